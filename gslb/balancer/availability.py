@@ -25,7 +25,14 @@ _IN_USE = (State.UP, State.UNKNOWN)
 
 @dataclass(frozen=True, slots=True)
 class EligibleServers:
-    """The servers that get requests, and whether they were chosen in panic mode."""
+    """The servers of a pool that get requests.
+
+    Attributes:
+        servers: The servers among which the algorithm picks.
+        available: How many servers are healthy and not kept out by a breaker.
+        total: How many servers count towards the panic threshold.
+        panic: Whether too few are available, so that the pool is in panic mode.
+    """
 
     servers: tuple[Server, ...]
     available: int

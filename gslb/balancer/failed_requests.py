@@ -1,4 +1,7 @@
-"""Counts failed requests by server, path, kind and client, for control."""
+"""Counts failed requests by server, path, kind and client.
+
+Each worker fills a `FailureTable`, and sends its contents to the control process once a second.
+"""
 
 from __future__ import annotations
 
@@ -10,16 +13,18 @@ from typing import NamedTuple
 COUNTED_MAX = 300  # failed requests that a worker counts per second; it ignores the rest
 KINDS_MAX = 50  # distinct kinds among them
 CLIENT_MAX = 5  # distinct kinds per client, so that one client can't hide the failures of others
-NEARLY_ALL = 0.9
+NEARLY_ALL = 0.9  # the share of the failures that `common_path` must cover
 HOST_MAX = 100
 UNKNOWN = ""
 
 # The first segments of a path, up to one that contains a number and is probably an id: /v1/orders
 # of /v1/orders/1234/items.
-_PATH = re.compile(rb"(?:/(?![!-.0->@-~]{0,30}[0-9]{2})[!-.0->@-~]{1,32}(?=[/? ]|\Z)){1,3}").match
+_match_path = re.compile(
+    rb"(?:/(?![!-.0->@-~]{0,30}[0-9]{2})[!-.0->@-~]{1,32}(?=[/? ]|\Z)){1,3}"
+).match
 _PATH_BYTES_MAX = 128
-_CUT_OFF = frozenset({"truncated", "idle_timeout"})
-_CLIENT = b"\r\nX-Real-IP: "
+_TRUNCATING_KINDS = frozenset({"truncated", "idle_timeout"})
+_CLIENT_FIELD = b"\r\nX-Real-IP: "
 
 
 class FailedRequest(NamedTuple):
@@ -44,19 +49,22 @@ class FailedRequest(NamedTuple):
     @property
     def is_seen(self) -> bool:
         """Whether the client got an error or a truncated response, and not a successful retry."""
-        return not self.server or self.kind.isdigit() or self.kind in _CUT_OFF
+        return not self.server or self.kind.isdigit() or self.kind in _TRUNCATING_KINDS
 
 
 FailureCounts = tuple[tuple[FailedRequest, int], ...]
 
 
 class FailureTable:
-    """The failed requests of one worker, until they are sent to control."""
+    """Counts the failed requests of one worker, until `take` hands them over.
+
+    The table is a sample: its size and the work for it stay small, however many requests fail.
+    """
 
     def __init__(self) -> None:
         self._counts: dict[FailedRequest, int] = {}
-        self._clients: Counter[str] = Counter()
-        self._left = COUNTED_MAX
+        self._kinds_by_client: Counter[str] = Counter()
+        self._remaining = COUNTED_MAX
 
     def add(
         self, pool: str, server: str, kind: str, host: str, message: bytes, peer: bytes
@@ -64,47 +72,55 @@ class FailureTable:
         """Count a failed request.
 
         Args:
-            pool: See FailedRequest.
-            server: See FailedRequest.
-            kind: See FailedRequest.
-            host: See FailedRequest.
+            pool: The name of the pool.
+            server: The server's id; "" if no server answered.
+            kind: The status that the client got, or why the try failed.
+            host: The host that the client requested.
             message: The request as it was sent to the server; b"" if it is no longer known.
             peer: The address of the connection, for a message that doesn't name its client.
         """
-        if not self._left:
+        if not self._remaining:
             return
-        self._left -= 1
+        self._remaining -= 1
         path, client = origin_of(message)
         failure = FailedRequest(
             pool, server, kind, host[:HOST_MAX], path, client or peer.decode("latin-1")
         )
         if failure in self._counts:
             self._counts[failure] += 1
-        elif len(self._counts) < KINDS_MAX and self._clients[failure.client] < CLIENT_MAX:
+        elif len(self._counts) < KINDS_MAX and self._kinds_by_client[failure.client] < CLIENT_MAX:
             self._counts[failure] = 1
-            self._clients[failure.client] += 1
+            self._kinds_by_client[failure.client] += 1
 
     def take(self) -> FailureCounts:
         """Return all failures with their counts, and reset the table."""
         counts = tuple(self._counts.items())
         if counts:
             self._counts.clear()
-            self._clients.clear()
-            self._left = COUNTED_MAX
+            self._kinds_by_client.clear()
+            self._remaining = COUNTED_MAX
         return counts
 
 
 def origin_of(message: bytes) -> tuple[str, str]:
     """Return the first segments of a request's path, and the client in its X-Real-IP header."""
     line_end = message.find(b"\r\n")
-    target = message.find(b" ", 0, max(0, line_end)) + 1
-    match = _PATH(message, target, min(line_end, target + _PATH_BYTES_MAX)) if target else None
+    target_start = message.find(b" ", 0, max(0, line_end)) + 1
+    match = (
+        _match_path(message, target_start, min(line_end, target_start + _PATH_BYTES_MAX))
+        if target_start
+        else None
+    )
     head_end = message.find(b"\r\n\r\n")
-    field = message.rfind(_CLIENT, 0, max(0, head_end)) + len(_CLIENT)
-    client = message[field : message.find(b"\r\n", field)] if field >= len(_CLIENT) else b""
+    value_start = message.rfind(_CLIENT_FIELD, 0, max(0, head_end)) + len(_CLIENT_FIELD)
+    client = (
+        message[value_start : message.find(b"\r\n", value_start)]
+        if value_start >= len(_CLIENT_FIELD)
+        else b""
+    )
     if match is not None:
         path = match[0].decode("ascii")
-    elif target:
+    elif target_start:
         path = "/"
     else:
         path = UNKNOWN
@@ -117,10 +133,10 @@ def common_path(counts: Mapping[str, int]) -> str:
     total = sum(counts.values())
     while True:
         depth = prefix.count("/") + 2
-        below = Counter[str]()
+        prefix_counts = Counter[str]()
         for path, count in counts.items():
-            below["/".join(path.split("/")[:depth])] += count
-        path, count = below.most_common(1)[0] if below else ("", 0)
+            prefix_counts["/".join(path.split("/")[:depth])] += count
+        path, count = prefix_counts.most_common(1)[0] if prefix_counts else ("", 0)
         if count < NEARLY_ALL * total or path in {prefix, "", "/"}:
             return prefix
         prefix = path

@@ -40,8 +40,19 @@ class _Union:
         return item in self._first or item in self._second
 
 
+def _with_epoch(server: Server, breakers: Mapping[str, BreakerState]) -> Server:
+    """Return the server with the current epoch of its breaker, if it has one."""
+    if server.id in breakers:
+        return replace(server, epoch=breakers[server.id].epoch)
+    return server
+
+
 class PoolState:
-    """One pool in one worker.
+    """Picks the servers of one pool for one worker, and counts their active requests.
+
+    For each try of a request, call `pick`, then `started` with the server, and `ended` when the try
+    is over. The pool's algorithm makes the choice. This class keeps it away from servers that are
+    unhealthy, full or recently unreachable, and sends a reduced share to those in slow start.
 
     `availability.py` decides which servers are usable. `max_connections` applies to all workers of
     the node together if `inflight` is set, and otherwise to this worker.
@@ -64,18 +75,18 @@ class PoolState:
     def __init__(self, pool: Pool, servers: Mapping[str, State] | None = None) -> None:
         self.pool = pool
         self._states: Mapping[str, State] = {}
-        self._all: Mapping[str, Server] = {}
-        self._held: Collection[str] = ()
+        self._servers_by_id: Mapping[str, Server] = {}
+        self._suspended: Collection[str] = ()  # kept out only by a breaker or an ejection
         self._breakers: Mapping[str, BreakerState] = {}
         # The servers that this worker has taken out, until the given time or until control decides.
         self._tripped: dict[str, float] = {}
         self._slow_starts = SlowStarts()
-        self._starting = False  # whether a usable server is in slow start
+        self._has_slow_start = False  # whether a usable server is in slow start
         self._eligible = EligibleServers((), 0, 0, panic=False)
         self._active: dict[str, int] = {}
-        self._full: dict[str, Server] = {}  # usable, at max_connections
+        self._full_servers: dict[str, Server] = {}  # usable, at max_connections
         self._suspects: dict[str, float] = {}  # when each is tested next; see `suspect`
-        self._free: OrderedDict[str, Server] = OrderedDict()  # usable, not full
+        self._free_servers: OrderedDict[str, Server] = OrderedDict()  # usable, not full
         self._picker: Picker = pool.algorithm.build(())
         self._apply(pool, of_pool(pool.name, servers or {}), {})
 
@@ -150,63 +161,62 @@ class PoolState:
     def _apply(
         self, pool: Pool, states: Mapping[str, State], own_breakers: Mapping[str, BreakerState]
     ) -> None:
+        """Recompute the usable servers, and pass them to the picker."""
         self._eligible = eligible(pool, states, own_breakers, self._tripped)
         usable = self._eligible.servers
         if own_breakers:
-            usable = tuple(
-                replace(server, epoch=own_breakers[server.id].epoch)
-                if server.id in own_breakers
-                else server
-                for server in usable
-            )
+            usable = tuple(_with_epoch(server, own_breakers) for server in usable)
         ready = usable  # for the algorithm; those in slow start are picked by `_pick_starting`
-        if self._slow_starts or self._starting:
+        if self._slow_starts or self._has_slow_start:
             ready, usable = self._slow_starts.divide(usable)
-        self._starting = len(ready) < len(usable)
-        changed = pool.algorithm != self.pool.algorithm
-        if changed:
+        self._has_slow_start = len(ready) < len(usable)
+        is_new_algorithm = pool.algorithm != self.pool.algorithm
+        if is_new_algorithm:
             self._picker = pool.algorithm.build(())
         if isinstance(self._picker, KeyedPicker):
             self._picker.configure(tuple(server for server in pool.servers if server.weight > 0))
         self._picker.update(ready)
-        if changed and self.inflight is not None and isinstance(self._picker, KeyedPicker):
+        if is_new_algorithm and self.inflight is not None and isinstance(self._picker, KeyedPicker):
             self._picker.share_inflight(self.inflight)
-        if changed:
+        if is_new_algorithm:
             for server in pool.servers:
                 for _ in range(self._active.get(server.id, 0)):
                     self._picker.started(server)
         self.pool = pool
         self._states = states
         self._breakers = own_breakers
-        self._all = {server.id: server for server in (*pool.servers, *usable)}
+        self._servers_by_id = {server.id: server for server in (*pool.servers, *usable)}
         # The servers that only a breaker or an ejection keeps out. They keep their sessions, but
         # the requests go to other servers for now.
-        held = set(self._tripped)
-        held.update(
+        suspended = set(self._tripped)
+        suspended.update(
             name
             for name, breaker in own_breakers.items()
             if breaker.phase is not BreakerPhase.CLOSED
         )
         if self._eligible.panic:
-            held.clear()
-        self._held = {name for name in held if states.get(name, State.UP) in _IN_USE}
+            suspended.clear()
+        self._suspended = {name for name in suspended if states.get(name, State.UP) in _IN_USE}
         picker: Any = self._picker
         self.observe = picker.observe if getattr(pool.algorithm, "observes", False) else None
         self.report = picker.report if getattr(pool.algorithm, "reports", False) else None
         self._suspects = {
             server.id: self._suspects[server.id] for server in usable if server.id in self._suspects
         }
-        self._full = {
+        self._full_servers = {
             server.id: server
             for server in usable
             if 0 < server.max_connections <= self._active.get(server.id, 0)
         }
-        self._free = OrderedDict(
-            (server.id, server) for server in usable if server.id not in self._full
+        self._free_servers = OrderedDict(
+            (server.id, server) for server in usable if server.id not in self._full_servers
         )
 
     def trip(self, server_id: str, until: float) -> None:
-        """Take a server out by this worker's own count, until a Status decides or `until`."""
+        """Take a server out of use because it has failed too often in this worker.
+
+        It stays out until a new Status changes its breaker, or until the time `until`.
+        """
         self._tripped[server_id] = until
         self._apply(self.pool, self._states, self._breakers)
 
@@ -246,23 +256,23 @@ class PoolState:
         Returns:
             The server, or None if no usable server outside `tried` has a free slot.
         """
-        if not self._free:
+        if not self._free_servers:
             return None
         if self._suspects:
             tried = self._with_suspects(tried)
         skip: Container[str] = tried
-        if self._full:
-            skip = _Union(tried, self._full) if tried else self._full
+        if self._full_servers:
+            skip = _Union(tried, self._full_servers) if tried else self._full_servers
         server = self._picker.pick(key, now, skip)
-        if self._starting:
+        if self._has_slow_start:
             server = self._pick_starting(server, skip)
         if server is not None and server.max_connections and self._is_full(server):
-            return self._with_room(server, key, now, tried)
+            return self._pick_with_free_slot(server, key, now, tried)
         if server is None:  # the picker gave up: take the remaining servers in turn
-            for server_id in self._free:
+            for server_id in self._free_servers:
                 if server_id not in tried:
-                    self._free.move_to_end(server_id)
-                    return self._free[server_id]
+                    self._free_servers.move_to_end(server_id)
+                    return self._free_servers[server_id]
         return server
 
     def _pick_starting(self, chosen: Server | None, skip: Container[str]) -> Server | None:
@@ -280,22 +290,23 @@ class PoolState:
         usual = self._active.get(chosen.id, 0) + 1
         return chosen if running * chosen.weight > 2 * usual * server.weight else server
 
-    def _with_room(
+    def _pick_with_free_slot(
         self, server: Server | None, key: bytes | int | None, now: float, tried: Collection[str]
     ) -> Server | None:
         """Return `server` or another one that has a free slot, counting all workers' requests."""
-        skip = set(tried) | self._full.keys()
+        skip = set(tried) | self._full_servers.keys()
         for _ in range(PICK_TRIES_MAX):
             if server is None or not self._is_full(server):
                 return server
             skip.add(server.id)
             server = self._picker.pick(key, now, skip)
-        for candidate in self._free.values():
+        for candidate in self._free_servers.values():
             if candidate.id not in skip and not self._is_full(candidate):
                 return candidate
         return None
 
     def _is_full(self, server: Server) -> bool:
+        """Whether the requests of all workers together have reached `max_connections`."""
         if not server.max_connections or self.inflight is None:
             return False
         return (
@@ -312,6 +323,7 @@ class PoolState:
             self._picker.share_inflight(counters)
 
     def _publish(self, server: Server) -> None:
+        """Write this worker's active requests on a limited server to shared memory."""
         if server.max_connections and self.inflight is not None:
             self.inflight.put(server.id, self._active.get(server.id, 0))
 
@@ -327,6 +339,7 @@ class PoolState:
 
     @property
     def suspects(self) -> Collection[str]:
+        """The ids of the servers that are avoided because a connect failed or was slow."""
         return self._suspects
 
     def suspects_to_test(self, now: float) -> list[str]:
@@ -338,13 +351,17 @@ class PoolState:
 
     def has_trusted(self, tried: Collection[str]) -> bool:
         """Whether a usable server is neither tried nor a suspect. With a queue, it may be full."""
-        others = self._free if self.pool.queue is None else (*self._free, *self._full)
+        others = (
+            self._free_servers
+            if self.pool.queue is None
+            else (*self._free_servers, *self._full_servers)
+        )
         return any(
             server_id not in tried and server_id not in self._suspects for server_id in others
         )
 
     def _with_suspects(self, tried: Collection[str]) -> Collection[str]:
-        """Add the suspects to `tried`, unless no server would be left: a suspect beats none."""
+        """Return `tried` together with the suspects, unless that would leave no server."""
         return {*tried, *self._suspects} if self.has_trusted(tried) else tried
 
     def started(self, server: Server) -> None:
@@ -353,7 +370,7 @@ class PoolState:
         active = self._active.get(server_id, 0) + 1
         self._active[server_id] = active
         if server.max_connections:
-            self._update_room(server_id, active)
+            self._update_fullness(server_id, active)
             self._publish(server)
         self._picker.started(server)
 
@@ -367,49 +384,55 @@ class PoolState:
             self._active[server_id] = active
         else:
             del self._active[server_id]
-        if server_id in self._full:
-            self._update_room(server_id, active)
+        if server_id in self._full_servers:
+            self._update_fullness(server_id, active)
         if server.max_connections:
             self._publish(server)
         self._picker.ended(server)
 
-    def _update_room(self, server_id: str, active: int) -> None:
+    def _update_fullness(self, server_id: str, active: int) -> None:
         """Move a usable server between free and full.
 
         The server is looked up by its id, because the caller's copy may have an older limit.
         """
-        server = self._free.get(server_id) or self._full.get(server_id)
+        server = self._free_servers.get(server_id) or self._full_servers.get(server_id)
         if server is None:
             return
         full = 0 < server.max_connections <= active
-        if full and server_id in self._free:
-            self._full[server_id] = self._free.pop(server_id)
-        elif not full and server_id in self._full:
-            self._free[server_id] = self._full.pop(server_id)
+        if full and server_id in self._free_servers:
+            self._full_servers[server_id] = self._free_servers.pop(server_id)
+        elif not full and server_id in self._full_servers:
+            self._free_servers[server_id] = self._full_servers.pop(server_id)
 
     # Sessions
 
     def session_server(self, server_id: str) -> Server | None:
         """Return the server unless it is down. As in HAProxy, a draining one keeps its sessions."""
-        server = self._all.get(server_id)
+        server = self._servers_by_id.get(server_id)
         if server is None or self._states.get(server_id) is State.DOWN:
             return None
         return server
 
     def own_server(self, server_id: str) -> Server | None:
-        """Return the server for a client with its own connection to it; None if down or out."""
-        return None if server_id in self._held else self.session_server(server_id)
+        """Return the server to which a client has a private connection.
+
+        Returns None if the server is down, or if a breaker or an ejection keeps it out of use.
+        """
+        return None if server_id in self._suspended else self.session_server(server_id)
 
     def full(self, server_id: str) -> bool:
         """Whether the server is at max_connections, or its breaker is open."""
-        if server_id in self._full or server_id in self._held:
+        if server_id in self._full_servers or server_id in self._suspended:
             return True
-        server = self._all.get(server_id)
+        server = self._servers_by_id.get(server_id)
         return server is not None and self._is_full(server)
 
     def only(self, server_id: str) -> Server | None:
-        """Return the server for a request that no other can serve; None if full, out or suspect."""
-        server = self._free.get(server_id)
+        """Return a specific server, for a request that no other server can handle.
+
+        Returns None if the server is full, not usable, or a suspect.
+        """
+        server = self._free_servers.get(server_id)
         if server is None or server_id in self._suspects or self._is_full(server):
             return None
         return server
@@ -425,7 +448,7 @@ class PoolState:
 
     def candidates(self) -> Iterable[Server]:
         """Return the servers that may get new sessions, including full ones."""
-        return itertools.chain(self._free.values(), self._full.values())
+        return itertools.chain(self._free_servers.values(), self._full_servers.values())
 
     # For metrics and status
 
@@ -441,7 +464,7 @@ class PoolState:
     @property
     def usable(self) -> int:
         """How many servers may get requests, including full ones."""
-        return len(self._free) + len(self._full)
+        return len(self._free_servers) + len(self._full_servers)
 
     @property
     def usable_servers(self) -> tuple[Server, ...]:

@@ -66,7 +66,7 @@ class RetryBudget:
 
 
 class RetryState:
-    """The tries of one request.
+    """Records the tries of one request, and decides about the next one.
 
     Args:
         retries: The retry settings.

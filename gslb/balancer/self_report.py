@@ -26,12 +26,12 @@ def self_report(
     clients that the region can take. Breakers and ejections lower the capacity, but don't change
     the state: it takes new requests to end them, and a region that reports no servers gets none.
     """
-    pools = _routed(balancer)
+    pools = _routed_pools(balancer)
     usable = _usable_counts(balancer, status)
     state = "up"
     if draining or status.draining:
         state = "draining"
-    elif not _are_enough(balancer, usable):
+    elif not _can_serve(balancer, usable):
         state = "no_servers"
     report = {
         "region": balancer.region,
@@ -48,28 +48,27 @@ def self_report(
 
 def has_servers(balancer: Balancer, status: Status) -> bool:
     """Whether the state in the self-report would be "up" if the node didn't drain."""
-    return _are_enough(balancer, _usable_counts(balancer, status))
+    return _can_serve(balancer, _usable_counts(balancer, status))
 
 
 def _usable_counts(balancer: Balancer, status: Status) -> dict[str, int]:
-    return {pool.name: len(_usable(pool, status, {})) for pool in _routed(balancer)}
+    return {pool.name: len(_usable_servers(pool, status, {})) for pool in _routed_pools(balancer)}
 
 
-def _are_enough(balancer: Balancer, usable: Mapping[str, int]) -> bool:
+def _can_serve(balancer: Balancer, usable: Mapping[str, int]) -> bool:
     """Whether the region can serve, given the number of usable servers of each routed pool."""
-    main = [route.pools for route in balancer.routes if route.takes_any and route.pools]
-    main = main or [(name,) for name in usable]
-    unserved = [all(usable[name] == 0 for name in names) for names in main]
+    pools_by_route = [route.pools for route in balancer.routes if route.takes_any and route.pools]
+    pools_by_route = pools_by_route or [(name,) for name in usable]
+    unserved = [all(usable[name] == 0 for name in names) for names in pools_by_route]
     if balancer.region_failover.mode != "refuse" and balancer.region_failover.services:
         return not all(unserved)
     return bool(unserved) and not any(unserved)
 
 
-def _routed(balancer: Balancer) -> list[Pool]:
-    return [
-        balancer.pools[name]
-        for name in dict.fromkeys(name for route in balancer.routes for name in route.pools)
-    ]
+def _routed_pools(balancer: Balancer) -> list[Pool]:
+    """Return the pools that at least one route uses, each once."""
+    names = dict.fromkeys(name for route in balancer.routes for name in route.pools)
+    return [balancer.pools[name] for name in names]
 
 
 def healthy_capacity(balancer: Balancer, status: Status, leaving: Collection[str] = ()) -> float:
@@ -82,17 +81,20 @@ def healthy_capacity(balancer: Balancer, status: Status, leaving: Collection[str
             they don't count.
     """
     usable = {
-        pool.name: _usable(pool, status, of_pool(pool.name, status.breakers))
-        for pool in _routed(balancer)
+        pool.name: _usable_servers(pool, status, of_pool(pool.name, status.breakers))
+        for pool in _routed_pools(balancer)
     }
     pools = [name for name, servers in usable.items() if servers or name not in leaving]
-    weights = sum(server.weight for name in pools for server in balancer.pools[name].servers)
-    if not weights:
+    total_weight = sum(server.weight for name in pools for server in balancer.pools[name].servers)
+    if not total_weight:
         return 0.0
-    return round(sum(server.weight for name in pools for server in usable[name]) / weights, 4)
+    usable_weight = sum(server.weight for name in pools for server in usable[name])
+    return round(usable_weight / total_weight, 4)
 
 
-def _usable(pool: Pool, status: Status, breakers: Mapping[str, BreakerState]) -> list[Server]:
+def _usable_servers(
+    pool: Pool, status: Status, breakers: Mapping[str, BreakerState]
+) -> list[Server]:
     """Return the available servers of `pool`; none if it panics with `panic: fail`."""
     states = of_pool(pool.name, status.servers)
     if pool.panic == "fail" and eligible(pool, states, breakers).panic:

@@ -69,7 +69,7 @@ def clear_loads(cells: Cells, slots: Mapping[str, int]) -> None:
 
 @dataclass(frozen=True, slots=True)
 class ServerStats:
-    """The counters of one server."""
+    """The counters of one server, summed over all workers."""
 
     active: int = 0  # running requests
     answers: int = 0  # responses
@@ -106,10 +106,17 @@ def stats_of(rows: Sequence[Cells], first: int) -> ServerStats:
         return NOTHING
     answers = sum(cells[1:TOOK_US])
     took_s = cells[TOOK_US] / MICROSECONDS
-    cpu = _load(row[first + CPU] for row in rows) if cells[CPU] else None
-    memory = _load(row[first + MEMORY] for row in rows) if cells[MEMORY] else None
+    cpu = _decode_load(row[first + CPU] for row in rows) if cells[CPU] else None
+    memory = _decode_load(row[first + MEMORY] for row in rows) if cells[MEMORY] else None
     return ServerStats(
-        cells[ACTIVE], answers, cells[ERRORS], cells[LOST], took_s, cpu, memory, cells[TLS_CONNECTS]
+        active=cells[ACTIVE],
+        answers=answers,
+        errors=cells[ERRORS],
+        lost=cells[LOST],
+        seconds=took_s,
+        cpu=cpu,
+        memory=memory,
+        tls_connects=cells[TLS_CONNECTS],
     )
 
 
@@ -118,7 +125,7 @@ def response_times(rows: Sequence[Cells], first: int) -> array[int]:
     return array("q", summed(rows, first + TIMES_FIRST, SERVER_CELLS - TIMES_FIRST))
 
 
-def _load(reports: Iterable[int]) -> float:
+def _decode_load(reports: Iterable[int]) -> float:
     """Decode the load that any one of the workers has received from the server."""
     return (next(filter(None, reports)) - 1) / _LOAD_UNIT
 
@@ -169,7 +176,7 @@ def pool_counters(rows: Sequence[Cells], firsts: Mapping[str, int]) -> PoolCount
         rows: The cells of each worker.
         firsts: The first cell of each server, by id.
     """
-    runs: list[tuple[int, int]] = []
+    runs: list[tuple[int, int]] = []  # the start and the end of each contiguous range of cells
     for first in firsts.values():
         if runs and runs[-1][1] == first:
             runs[-1] = runs[-1][0], first + SERVER_CELLS
@@ -185,9 +192,9 @@ def pool_counters(rows: Sequence[Cells], firsts: Mapping[str, int]) -> PoolCount
 
     return PoolCounters(
         tuple(firsts),
-        column(*range(1, TOOK_US)),
-        column(ERRORS),
-        column(LOST),
-        column(TOOK_US),
-        column(CLIENT_ERRORS),
+        answers=column(*range(1, TOOK_US)),
+        errors=column(ERRORS),
+        lost=column(LOST),
+        took_us=column(TOOK_US),
+        client_errors=column(CLIENT_ERRORS),
     )

@@ -22,31 +22,39 @@ WEIGHT_SCALE = 100  # weights are integers, so all are multiplied by this during
 
 
 class SlowStarts:
-    """The slow starts in one pool. Times are seconds on the caller's monotonic clock."""
+    """Schedules the requests for the servers of one pool that are in slow start.
 
-    __slots__ = ("_began", "_due", "_requests", "_steps")
+    `start` begins a slow start, and `step` advances it with time. Whenever a weight or the set of
+    servers changes, the pool calls `divide`. For each request, it calls `next` to learn whether a
+    starting server is due.
+
+    Times are in seconds, on the caller's monotonic clock.
+    """
+
+    __slots__ = ("_requests", "_schedule", "_starts", "_steps")
 
     def __init__(self) -> None:
-        self._began: dict[str, tuple[float, SlowStart]] = {}
+        self._starts: dict[str, tuple[float, SlowStart]] = {}
         self._steps: dict[str, int] = {}  # the current step, by server id
         self._requests = 0  # requests of the pool since the last `divide`
         # A heap of (number of its next request, position, interval in requests, server).
-        self._due: list[tuple[float, int, float, Server]] = []
+        self._schedule: list[tuple[float, int, float, Server]] = []
 
     def __bool__(self) -> bool:
-        return bool(self._began)
+        return bool(self._starts)
 
     def start(self, server: str, shape: SlowStart, now: float) -> None:
-        self._began[server] = now, shape
+        """Begin a slow start for the server with this id."""
+        self._starts[server] = now, shape
         self._steps[server] = 0
 
     def step(self, now: float) -> bool:
         """Advance to the step for `now`. Return whether any weight changes."""
         changed = False
-        for server, (began, shape) in tuple(self._began.items()):
+        for server, (began, shape) in tuple(self._starts.items()):
             step = int((now - began) / shape.window_s * STEPS + 1e-9)
             if step >= STEPS:
-                del self._began[server], self._steps[server]
+                del self._starts[server], self._steps[server]
                 changed = True
             elif step != self._steps[server]:
                 self._steps[server] = step
@@ -63,11 +71,12 @@ class SlowStarts:
             The servers for the algorithm, and all servers with their weights in this step.
         """
         remaining = {
-            server.id: (due - self._requests) / interval for due, _, interval, server in self._due
+            server.id: (due - self._requests) / interval
+            for due, _, interval, server in self._schedule
         }
         self._requests = 0
-        self._due = []
-        factors = [self._factor(server.id) for server in servers]
+        self._schedule = []
+        factors = [self._weight_factor(server.id) for server in servers]
         highest = max(factors, default=1.0)
         if all(factor == highest for factor in factors):
             return servers, servers
@@ -84,8 +93,8 @@ class SlowStarts:
                 interval = total / weights[position]
                 # The default spreads servers that joined together.
                 fraction = remaining.get(server.id, (position + 0.5) / len(servers))
-                self._due.append((fraction * interval, position, interval, server))
-        heapq.heapify(self._due)
+                self._schedule.append((fraction * interval, position, interval, server))
+        heapq.heapify(self._schedule)
         ready = tuple(
             server for server, factor in zip(servers, factors, strict=True) if factor == highest
         )
@@ -94,17 +103,18 @@ class SlowStarts:
     def next(self) -> Server | None:
         """Return the server in slow start for the next request, or None if the algorithm picks."""
         self._requests += 1
-        if not self._due or self._due[0][0] > self._requests:
+        if not self._schedule or self._schedule[0][0] > self._requests:
             return None
-        due, position, interval, server = self._due[0]
-        heapq.heapreplace(self._due, (due + interval, position, interval, server))
+        due, position, interval, server = self._schedule[0]
+        heapq.heapreplace(self._schedule, (due + interval, position, interval, server))
         return server
 
-    def _factor(self, server: str) -> float:
-        began = self._began.get(server)
+    def _weight_factor(self, server: str) -> float:
+        """Return the share of its full weight that a server has in the current step."""
+        began = self._starts.get(server)
         if began is None:
             return 1.0
-        shape = began[1]
-        done = self._steps[server] / STEPS
-        share: float = done ** (1 / shape.aggression)
+        _, shape = began
+        progress = self._steps[server] / STEPS
+        share: float = progress ** (1 / shape.aggression)
         return max(shape.min_weight, share)

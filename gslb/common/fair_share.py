@@ -34,7 +34,14 @@ def exceeds_share(held: int, free: int) -> bool:
 
 
 class Evictable(NamedTuple, Generic[T]):
-    """Work that may be evicted. It has been idle or stalled ``since``, and holds ``amount``."""
+    """A connection or request that may be closed to free a resource.
+
+    Attributes:
+        work: The connection or request.
+        client: The client to which it belongs.
+        since: When it became idle or stalled, in monotonic seconds.
+        amount: How much of the resource it holds.
+    """
 
     work: T
     client: bytes
@@ -43,9 +50,13 @@ class Evictable(NamedTuple, Generic[T]):
 
 
 def eviction_order(candidates: Iterable[Evictable[T]]) -> list[Evictable[T]]:
-    """Sort candidates for eviction: next is always the oldest of the client that holds the most."""
+    """Return the candidates in the order in which they should be evicted.
+
+    The next one is always the oldest candidate of the client that still holds the most.
+    """
     held: defaultdict[bytes, int] = defaultdict(int)
     ranked = []
+    # Rank each candidate by what its client still holds when all older ones have been evicted.
     for candidate in sorted(candidates, key=lambda evictable: evictable.since, reverse=True):
         held[candidate.client] += candidate.amount
         ranked.append((held[candidate.client], candidate))
@@ -72,12 +83,14 @@ class Progress:
         self._position = position
         self._credit_max_s = PROXY_CREDIT_MAX_S if is_proxied else CREDIT_MAX_S
         self.moved_at = now
-        self.stalls_at = now + min(
-            GRACE_S + max(0, position) / RATE_MIN_BYTES_PER_S, self._credit_max_s
-        )
+        credit_s = GRACE_S + max(0, position) / RATE_MIN_BYTES_PER_S
+        self.stalls_at = now + min(credit_s, self._credit_max_s)
 
     def observe(self, position: int, now: float) -> None:
-        """Record a new position. It may decrease, as some buffers are hidden; any change counts."""
+        """Record how many bytes the client has transferred by now.
+
+        The position may decrease, because some buffers are hidden. Any change counts as progress.
+        """
         moved = abs(position - self._position)
         if not moved:
             return

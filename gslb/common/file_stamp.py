@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-FileStamp = tuple[int, int, int]
+FileStamp = tuple[int, int, int]  # the inode, the size and the time of the last change
 
 
 def file_stamp(path: str | Path) -> FileStamp | None:

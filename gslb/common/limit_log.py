@@ -1,4 +1,7 @@
-"""Reports when a built-in limit is reached: counts it, and logs the key that raises it."""
+"""Reports that a built-in limit was reached, in the metrics and in the log.
+
+The log line names the configuration key that raises the limit.
+"""
 
 from __future__ import annotations
 

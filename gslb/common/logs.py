@@ -27,18 +27,21 @@ VALUE_MAX_CHARACTERS = 8192
 LOG_INTERVAL_S = 60.0  # the default of LogThrottle
 REPEAT_INTERVAL_S = 3600.0  # see `is_repeat`
 THROTTLED_KEYS_MAX = 128
-_STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime"}
-_BARE = re.compile(r"[^\s\"=\\\x00-\x1f\x7f]+")
+_STANDARD_ATTRIBUTES = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime"}
+_UNQUOTED_VALUE = re.compile(r"[^\s\"=\\\x00-\x1f\x7f]+")
 # Characters that could forge or break a line, control the terminal, or reverse the text's
 # direction.
-_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+_CONTROL_CHARACTER = re.compile(
+    r"[\x00-\x1f\x7f-\x9f\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]"
+)
 
 
-def _extra(record: logging.LogRecord) -> dict[str, object]:
-    return {key: value for key, value in vars(record).items() if key not in _STANDARD}
+def _extra_fields(record: logging.LogRecord) -> dict[str, object]:
+    """Return the fields that were passed to a logging call in ``extra``."""
+    return {key: value for key, value in vars(record).items() if key not in _STANDARD_ATTRIBUTES}
 
 
-def _line(text: str) -> str:
+def _single_line(text: str) -> str:
     """Escape a text so that it is one line, and truncate it if it is too long."""
     if len(text) > VALUE_MAX_CHARACTERS:
         text = text[:VALUE_MAX_CHARACTERS] + "…"
@@ -47,7 +50,7 @@ def _line(text: str) -> str:
 
 def escape_control(text: str) -> str:
     r"""Write control characters as ``\n`` or ``\u001b``, so that they can't forge lines."""
-    return _CONTROL.sub(lambda match: json.dumps(match[0])[1:-1], text)
+    return _CONTROL_CHARACTER.sub(lambda match: json.dumps(match[0])[1:-1], text)
 
 
 class TextFormatter(logging.Formatter):
@@ -57,16 +60,21 @@ class TextFormatter(logging.Formatter):
     """
 
     def format(self, record: logging.LogRecord) -> str:
-        at = datetime.fromtimestamp(record.created, UTC)
+        created = datetime.fromtimestamp(record.created, UTC)
         logger = record.name.removeprefix("gslb.")
-        parts = [f"{at:%Y-%m-%dT%H:%M:%SZ}", record.levelname, logger, _line(record.getMessage())]
-        for key, value in _extra(record).items():
+        parts = [
+            f"{created:%Y-%m-%dT%H:%M:%SZ}",
+            record.levelname,
+            logger,
+            _single_line(record.getMessage()),
+        ]
+        for key, value in _extra_fields(record).items():
             if key == "event":
                 continue
-            text = _line(str(value))
-            parts.append(
-                f"{key}={text if _BARE.fullmatch(text) else json.dumps(text, ensure_ascii=False)}"
-            )
+            text = _single_line(str(value))
+            if not _UNQUOTED_VALUE.fullmatch(text):
+                text = json.dumps(text, ensure_ascii=False)
+            parts.append(f"{key}={text}")
         line = " ".join(parts)
         return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
 
@@ -90,17 +98,16 @@ class JsonFormatter(logging.Formatter):
             "logger": record.name,
             "node": self._node,
             "pid": record.process,
-            "msg": _line(record.getMessage()),
+            "msg": _single_line(record.getMessage()),
         }
-        for key, value in _extra(record).items():
+        for key, value in _extra_fields(record).items():
             # JSON has no NaN
             is_number = isinstance(value, int) or (
                 isinstance(value, float) and math.isfinite(value)
             )
             is_native = is_number or value is None or key == "event"
-            members[f"{key}_" if key in members else key] = (
-                value if is_native else _line(str(value))
-            )
+            name = f"{key}_" if key in members else key
+            members[name] = value if is_native else _single_line(str(value))
         if record.exc_info:
             members["exception"] = self.formatException(record.exc_info)
         return json.dumps(members)
@@ -213,8 +220,9 @@ def install(default: NodeLog = _OUTSIDE_NODES) -> None:
         default: Gets the records that are made outside any node, such as in a library's thread.
     """
     root = logging.getLogger()
-    for old in [old for old in root.handlers if isinstance(old, _Dispatcher)]:
-        root.removeHandler(old)
+    installed = [handler for handler in root.handlers if isinstance(handler, _Dispatcher)]
+    for handler in installed:
+        root.removeHandler(handler)
     root.addHandler(_Dispatcher(default))
     root.setLevel(logging.WARNING)
     logging.getLogger("gslb").setLevel(logging.DEBUG)  # each node applies its own level

@@ -68,7 +68,11 @@ class HybridClock:
 
 
 class LwwMap(Generic[T]):
-    """The entries by key.
+    """A map in which the newest write to each key wins, on whichever node it was made.
+
+    To write, get a stamp from `tick` and pass the entry to `put`. To synchronize, a node sends its
+    `rows`, which are its entries as JSON objects, and the others `merge` them. An entry is deleted
+    by writing an inactive one, called a tombstone, for the same key.
 
     In all methods, ``now_ms`` is the time on this node's own clock (runtime/clock.py).
 
@@ -91,9 +95,9 @@ class LwwMap(Generic[T]):
         group: Callable[[T], Hashable] = lambda _: "",
     ) -> None:
         self._capacity = capacity
-        self._read = read
-        self._group = group
-        self._times = tuple(times)
+        self._parse_row = read
+        self._group_of = group
+        self._time_fields = tuple(times)
         # The keys of entries from disk that no other node has sent since the restart.
         self._restored: set[Hashable] = set()
         self._clock = HybridClock(node)
@@ -109,13 +113,13 @@ class LwwMap(Generic[T]):
 
     def put(self, entry: T, now_ms: int) -> bool:
         """Store a local entry. Return False if the map is full; tombstones always fit."""
-        others = Counter(
-            self._group(other)
+        group_sizes = Counter(
+            self._group_of(other)
             for key, other in self.entries.items()
             if key != entry.key and other.is_active(now_ms)
         )
-        group_size = others[self._group(entry)] + 1
-        is_full = others.total() >= self._capacity and group_size >= max(others.values())
+        group_size = group_sizes[self._group_of(entry)] + 1
+        is_full = group_sizes.total() >= self._capacity and group_size >= max(group_sizes.values())
         if entry.is_active(now_ms) and is_full:
             return False
         self._restored.discard(entry.key)
@@ -124,20 +128,20 @@ class LwwMap(Generic[T]):
         return True
 
     def _trim(self, now_ms: int) -> None:
-        """Keep the newest entries and tombstones of each group, so all nodes keep the same."""
-        ranked = self._ranked()
+        """Drop the entries beyond the capacity, in an order on which all nodes agree."""
+        ranked = self._rank_entries()
         active = [entry for entry in ranked if entry.is_active(now_ms)]
         tombstones = [entry for entry in ranked if not entry.is_active(now_ms)]
         tombstones_max = self._capacity * TOMBSTONES_PER_ENTRY
         for entry in (*active[self._capacity :], *tombstones[tombstones_max:]):
             del self.entries[entry.key]
 
-    def _ranked(self) -> list[T]:
+    def _rank_entries(self) -> list[T]:
         """Sort the entries: the newest of each group, then the second newest, and so on."""
         ranks: Counter[Hashable] = Counter()
         ranked = []
         for entry in sorted(self.entries.values(), key=lambda entry: entry.stamp, reverse=True):
-            group = self._group(entry)
+            group = self._group_of(entry)
             ranked.append((ranks[group], entry))
             ranks[group] += 1
         return [entry for _, entry in sorted(ranked, key=lambda pair: pair[0])]
@@ -165,7 +169,7 @@ class LwwMap(Generic[T]):
         """
         entries = []
         for row in list(rows)[: self._capacity * (TOMBSTONES_PER_ENTRY + 1)]:
-            entry = self._read(row) if isinstance(row, Mapping) else None
+            entry = self._parse_row(row) if isinstance(row, Mapping) else None
             if entry is None:
                 self.refused += 1
             else:
@@ -177,7 +181,8 @@ class LwwMap(Generic[T]):
         merged = []
         ahead_ms = 0 if then_ms is None else then_ms - now_ms
         for entry in entries:
-            if entry.stamp[0] > now_ms + AHEAD_MAX_MS:
+            stamp_ms, stamp_count, _ = entry.stamp
+            if stamp_ms > now_ms + AHEAD_MAX_MS:
                 self.refused += 1
                 continue
             current = self.entries.get(entry.key)
@@ -187,15 +192,15 @@ class LwwMap(Generic[T]):
             ):
                 continue
             self._restored.discard(entry.key)
-            self.entries[entry.key] = self._on_our_clock(entry, ahead_ms)
-            self._clock.receive(*entry.stamp[:2])
+            self.entries[entry.key] = self._to_local_clock(entry, ahead_ms)
+            self._clock.receive(stamp_ms, stamp_count)
             merged.append(self.entries[entry.key])
         self._trim(now_ms)
         return any(self.entries.get(entry.key) is entry for entry in merged)
 
-    def _on_our_clock(self, entry: T, ahead_ms: int) -> T:
+    def _to_local_clock(self, entry: T, ahead_ms: int) -> T:
         """Convert an entry's times from a clock that is ``ahead_ms`` ahead of ours."""
-        times = {name: at_ms for name in self._times if (at_ms := getattr(entry, name))}
+        times = {name: at_ms for name in self._time_fields if (at_ms := getattr(entry, name))}
         converted = {
             name: min(max(1, at_ms - ahead_ms), TIME_MAX_MS) for name, at_ms in times.items()
         }
@@ -209,7 +214,7 @@ class LwwMap(Generic[T]):
         With ``bytes_max``, return only as many as fit into that much JSON. The groups share this
         space equally, so large entries of one group can't displace those of another.
         """
-        entries = self._ranked()
+        entries = self._rank_entries()
         rows = [asdict(entry) for entry in entries]  # type: ignore[call-overload]  # see LwwEntry
         if bytes_max is None:
             return rows
@@ -217,7 +222,7 @@ class LwwMap(Generic[T]):
         candidates = []
         for entry, row in zip(entries, rows, strict=True):
             row_bytes = len(json.dumps(row))
-            group = self._group(entry)
+            group = self._group_of(entry)
             group_bytes[group] += row_bytes
             candidates.append((group_bytes[group], row_bytes, row))
         fitting = []

@@ -21,7 +21,7 @@ SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.
 TIME_RATIO = 1.1  # the largest ratio between two adjacent bounds of TIMES
 
 
-def _divided(bounds: Sequence[float]) -> Iterator[float]:
+def _subdivide(bounds: Sequence[float]) -> Iterator[float]:
     """Yield the bounds, with as many more in between as `TIME_RATIO` requires."""
     for low, high in itertools.pairwise(bounds):
         steps = math.ceil(math.log(high / low, TIME_RATIO))
@@ -31,23 +31,29 @@ def _divided(bounds: Sequence[float]) -> Iterator[float]:
 
 # The buckets in which times are counted, from 50 µs to 1 h: fine enough for percentiles within 5 %.
 # /metrics exports only the buckets of SECONDS, each of which is a sum of these.
-TIMES = tuple(_divided((0.00005, *SECONDS, 3600.0)))
+TIMES = tuple(_subdivide((0.00005, *SECONDS, 3600.0)))
 
 
-def _edge(plan: Plan) -> Iterable[Labels]:
+# The following functions are values for `Metric.each`. Each returns the label values of the series
+# that a metric has with a given Plan. `((),)` stands for a single series without such labels.
+
+
+def _on_edge(plan: Plan) -> Iterable[Labels]:
+    """One series on an edge, and none on a region node."""
     return ((),) if plan.balancer is None else ()
 
 
-def _region(plan: Plan) -> Iterable[Labels]:
+def _on_region(plan: Plan) -> Iterable[Labels]:
+    """One series on a region node, and none on an edge."""
     return ((),) if plan.balancer is not None else ()
 
 
-def _proxy(plan: Plan) -> Iterable[Labels]:
+def _on_proxy(plan: Plan) -> Iterable[Labels]:
     """One series on a region node, or on an edge that forwards requests."""
     return ((),) if plan.balancer is not None or plan.forwarding.modes else ()
 
 
-def _pools(plan: Plan) -> Iterable[Labels]:
+def _per_pool(plan: Plan) -> Iterable[Labels]:
     """One series for each pool, including those of region failover and of the front door."""
     balancer = plan.balancer or plan.forwarding.balancer
     return ((name,) for name in sorted({*balancer.pools, *balancer.region_failover.pools}))
@@ -60,7 +66,7 @@ def _by_name(names: Callable[[Balancer], Iterable[str]]) -> Callable[[Plan], Ite
     )
 
 
-def _bounded_servers(plan: Plan) -> Iterable[Labels]:
+def _per_bounded_server(plan: Plan) -> Iterable[Labels]:
     """One series for each server with max_connections or bounded loads. Workers share these."""
     balancer = plan.balancer
     if balancer is None:
@@ -74,20 +80,20 @@ def _bounded_servers(plan: Plan) -> Iterable[Labels]:
     )
 
 
-_bounded_pools = _by_name(
+_per_bounded_pool = _by_name(
     lambda balancer: [pool.name for pool in balancer.pools.values() if pool.bounds_loads]
 )
-_queued_pools = _by_name(
+_per_queued_pool = _by_name(
     lambda balancer: [pool.name for pool in balancer.pools.values() if pool.queue is not None]
 )
-_rates = _by_name(lambda balancer: balancer.limits.rates)
-_concurrency_limits = _by_name(lambda balancer: balancer.limits.concurrency)
-_adaptive = _by_name(
+_per_rate_limit = _by_name(lambda balancer: balancer.limits.rates)
+_per_concurrency_limit = _by_name(lambda balancer: balancer.limits.concurrency)
+_per_adaptive_limit = _by_name(
     lambda balancer: [
         name for name, limit in balancer.limits.concurrency.items() if limit.adaptive is not None
     ]
 )
-_limits = _by_name(
+_per_limit = _by_name(
     lambda balancer: [
         *balancer.limits.names,
         *(["shedding"] if balancer.limits.shedding is not None else []),
@@ -95,31 +101,34 @@ _limits = _by_name(
 )
 
 
-def _builtin_limits(plan: Plan) -> Iterable[Labels]:
+def _per_builtin_limit(plan: Plan) -> Iterable[Labels]:
     """One series for each limit that this kind of node has, with the key that raises it."""
     keys = {limit.label: limit.key(at_edge=plan.balancer is None) for limit in BuiltinLimit}
     return ((label, key) for label, key in keys.items() if key)
 
 
-def _tcp_pools(plan: Plan) -> Iterable[Labels]:
+def _per_tcp_pool(plan: Plan) -> Iterable[Labels]:
+    """One series for each pool that has a TCP listener."""
     return (
         (name,) for name in sorted({listener.pool for listener in plan.listeners if listener.pool})
     )
 
 
-def _logs(plan: Plan) -> Iterable[Labels]:
+def _per_log(plan: Plan) -> Iterable[Labels]:
+    """One series for each request log that is enabled."""
     logs = {"access": plan.access_log, "query": plan.query_log}
     return ((name,) for name, rule in logs.items() if rule is not None)
 
 
-def _answers(plan: Plan) -> Iterable[Labels]:
+def _per_service_region(plan: Plan) -> Iterable[Labels]:
+    """On an edge, one series for each region of each service."""
     services = sorted(plan.services) if plan.balancer is None else ()
     return (
         (service, region.name) for service in services for region in plan.services[service].regions
     )
 
 
-def _services(plan: Plan) -> Iterable[Labels]:
+def _per_service(plan: Plan) -> Iterable[Labels]:
     """One series for each service of the region, and one for requests with any other Host."""
     if plan.balancer is None:
         return ()
@@ -133,7 +142,8 @@ def _services(plan: Plan) -> Iterable[Labels]:
     return ((name,) for name in (*names, OTHER))
 
 
-def _forwards(plan: Plan) -> Iterable[Labels]:
+def _per_forwarded_region(plan: Plan) -> Iterable[Labels]:
+    """One series for each region of each service whose requests the front door forwards."""
     return (
         (service, region.name)
         for service in plan.forwarding.modes
@@ -161,7 +171,7 @@ class Metric:
     help: str
     labels: Labels = ()
     values: Labels = ()
-    each: Callable[[Plan], Iterable[Labels]] = _edge
+    each: Callable[[Plan], Iterable[Labels]] = _on_edge
     by: Literal["worker", "control"] = "worker"
     bounds: tuple[float, ...] = ()
     exported: bool = True
@@ -188,6 +198,7 @@ _control = partial(Metric, by="control")
 _shared = partial(Metric, by="control", outlives_control=True)
 
 
+# The possible values of labels.
 RCODES = (
     "NOERROR",
     "FORMERR",
@@ -277,7 +288,7 @@ _ALL = (
         "counter",
         "Steered DNS answers.",
         ("service", "region"),
-        each=_answers,
+        each=_per_service_region,
     ),
     Metric("gslb_dns_cache_entries", "gauge", "DNS answers in the cache."),
     Metric("gslb_dns_cache_evictions_total", "counter", "DNS answers removed from the full cache."),
@@ -295,14 +306,14 @@ _ALL = (
         "counter",
         "Redirects of the front door.",
         ("service", "region"),
-        each=_answers,
+        each=_per_service_region,
     ),
     Metric(
         "gslb_frontdoor_forwarded_total",
         "counter",
         "Attempts of the front door to forward a request to a region.",
         ("service", "region"),
-        each=_forwards,
+        each=_per_forwarded_region,
     ),
     Metric(
         "gslb_frontdoor_over_limit_total",
@@ -325,7 +336,7 @@ _ALL = (
         "Client requests to a pool, by status class. Health checks of services are not counted.",
         ("pool", "code"),
         CLASSES,
-        _pools,
+        _per_pool,
     ),
     Metric(
         "gslb_service_requests_total",
@@ -334,7 +345,7 @@ _ALL = (
         "5xx status.",
         ("service", "result"),
         SERVICE_RESULTS,
-        _services,
+        _per_service,
     ),
     Metric(
         "gslb_http_refused_total",
@@ -342,7 +353,7 @@ _ALL = (
         "Requests answered before a pool was selected.",
         ("code",),
         CODES,
-        each=_region,
+        each=_on_region,
     ),
     Metric(
         "gslb_http_upstream_errors_total",
@@ -350,10 +361,14 @@ _ALL = (
         "Failed attempts to get a response from a server.",
         ("pool", "reason"),
         UPSTREAM_ERRORS,
-        _pools,
+        _per_pool,
     ),
     Metric(
-        "gslb_http_retries_total", "counter", "Retries on another server.", ("pool",), each=_pools
+        "gslb_http_retries_total",
+        "counter",
+        "Retries on another server.",
+        ("pool",),
+        each=_per_pool,
     ),
     Metric(
         "gslb_http_load_reports_total",
@@ -361,7 +376,7 @@ _ALL = (
         "Load reports in responses; `invalid`: with at least one invalid value.",
         ("pool", "result"),
         LOAD_REPORTS,
-        _pools,
+        _per_pool,
     ),
     Metric(
         "gslb_http_mirrored_requests_total",
@@ -369,7 +384,7 @@ _ALL = (
         "Copies of requests for a mirror.",
         ("result",),
         MIRRORED,
-        _region,
+        _on_region,
     ),
     Metric(
         "gslb_region_failover_total",
@@ -377,7 +392,7 @@ _ALL = (
         "Region failover: requests that arrived while the region drained or had no server.",
         ("result",),
         ("proxied", "redirected", "no_region", "second_hop"),
-        _region,
+        _on_region,
     ),
     Metric(
         "gslb_remote_session_requests_total",
@@ -386,7 +401,7 @@ _ALL = (
         "or served here.",
         ("result",),
         ("forwarded", "busy", "failed", "no_tls", "unknown_host"),
-        _region,
+        _on_region,
     ),
     Metric(
         "gslb_http_queued_total",
@@ -394,65 +409,70 @@ _ALL = (
         "Requests that had to wait for a server.",
         ("pool", "result"),
         ("served", "timeout", "full"),
-        _pools,
+        _per_pool,
     ),
     Metric(
         "gslb_server_slots_in_use",
         "gauge",
         "Active requests on servers with max_connections or bounded loads.",
         ("pool", "server"),
-        each=_bounded_servers,
+        each=_per_bounded_server,
     ),
     Metric(
         "gslb_pool_slots_in_use",
         "gauge",
         "Active requests on the usable servers of a pool with bounded loads.",
         ("pool",),
-        each=_bounded_pools,
+        each=_per_bounded_pool,
     ),
     Metric(
         "gslb_http_queue_waiting",
         "gauge",
         "Requests that are waiting for a server.",
         ("pool",),
-        each=_queued_pools,
+        each=_per_queued_pool,
     ),
     Metric(
         "gslb_http_queue_oldest",
         "gauge",
         "When the first request in a worker's queue arrived, in µs; 0 if none.",
         ("pool",),
-        each=_queued_pools,
+        each=_per_queued_pool,
         exported=False,
     ),
-    Metric("gslb_http_connections_total", "counter", "Client connections accepted.", each=_proxy),
+    Metric(
+        "gslb_http_connections_total", "counter", "Client connections accepted.", each=_on_proxy
+    ),
     Metric(
         "gslb_http_upstream_connections_total",
         "counter",
         "Connections made to servers.",
         ("pool",),
-        each=_pools,
+        each=_per_pool,
     ),
     Metric(
         "gslb_http_active_connections",
         "gauge",
         "Open client connections; in a drain, without idle ones of a balancer.",
-        each=_proxy,
+        each=_on_proxy,
     ),
-    Metric("gslb_http_active_requests", "gauge", "Active requests.", each=_proxy),
+    Metric("gslb_http_active_requests", "gauge", "Active requests.", each=_on_proxy),
     Metric(
-        "gslb_http_tunnels", "gauge", "Open WebSockets and other upgraded connections.", each=_proxy
+        "gslb_http_tunnels",
+        "gauge",
+        "Open WebSockets and other upgraded connections.",
+        each=_on_proxy,
     ),
     Metric(
-        "gslb_http_received_bytes_total", "counter", "Bytes received from clients.", each=_proxy
+        "gslb_http_received_bytes_total", "counter", "Bytes received from clients.", each=_on_proxy
     ),
-    Metric("gslb_http_sent_bytes_total", "counter", "Bytes sent to clients.", each=_proxy),
+    Metric("gslb_http_sent_bytes_total", "counter", "Bytes sent to clients.", each=_on_proxy),
     Metric(
         "gslb_http_request_seconds",
         "histogram",
         "Time from a request's head to the end of its response.",
         ("pool",),
-        each=_pools,
+        each=_per_pool,
         bounds=SECONDS,
     ),
     Metric(
@@ -461,7 +481,7 @@ _ALL = (
         "Requests whose session was looked up for a key that was not in the worker's cache.",
         ("result",),
         ("found", "unknown", "late", "skipped"),
-        _region,
+        _on_region,
     ),
     # A region's limits
     Metric(
@@ -470,34 +490,34 @@ _ALL = (
         "Requests refused by a limit; the limit `shedding` is load shedding.",
         ("limit", "reason"),
         LIMITED,
-        _limits,
+        _per_limit,
     ),
     Metric(
         "gslb_limit_active_requests",
         "gauge",
         "Active requests under a concurrency limit.",
         ("limit",),
-        each=_concurrency_limits,
+        each=_per_concurrency_limit,
     ),
     Metric(
         "gslb_limit_concurrency",
         "gauge",
         "Current value of an adaptive concurrency limit.",
         ("limit",),
-        each=_adaptive,
+        each=_per_adaptive_limit,
     ),
     Metric(
         "gslb_limit_keys",
         "gauge",
         "Keys of a rate limit in the memory of the workers.",
         ("limit",),
-        each=_rates,
+        each=_per_rate_limit,
     ),
     Metric(
         "gslb_http_loop_lag_microseconds",
         "gauge",
         "How long requests wait for CPU time, summed over workers.",
-        each=_proxy,
+        each=_on_proxy,
     ),
     # Edges and regions
     Metric(
@@ -513,7 +533,7 @@ _ALL = (
         "counter",
         "How often a [built-in limit](#built-in-limits) was reached; `key` raises it.",
         ("limit", "key"),
-        each=_builtin_limits,
+        each=_per_builtin_limit,
     ),
     Metric(
         "gslb_log_lines_total",
@@ -521,7 +541,7 @@ _ALL = (
         "Lines of the access log and of the query log.",
         ("log", "result"),
         ("written", "dropped"),
-        _logs,
+        _per_log,
     ),
     # The control process
     _control(
@@ -602,28 +622,36 @@ _ALL = (
         "TCP connections.",
         ("pool", "result"),
         TCP_RESULTS,
-        each=_tcp_pools,
+        each=_per_tcp_pool,
     ),
     Metric(
         "gslb_tcp_connect_seconds",
         "histogram",
         "Time from accepting a client's connection to connecting to a server.",
         ("pool",),
-        each=_tcp_pools,
+        each=_per_tcp_pool,
         bounds=SECONDS,
     ),
     Metric(
-        "gslb_tcp_active_connections", "gauge", "Open TCP connections.", ("pool",), each=_tcp_pools
+        "gslb_tcp_active_connections",
+        "gauge",
+        "Open TCP connections.",
+        ("pool",),
+        each=_per_tcp_pool,
     ),
     Metric(
         "gslb_tcp_received_bytes_total",
         "counter",
         "Bytes from TCP clients.",
         ("pool",),
-        each=_tcp_pools,
+        each=_per_tcp_pool,
     ),
     Metric(
-        "gslb_tcp_sent_bytes_total", "counter", "Bytes to TCP clients.", ("pool",), each=_tcp_pools
+        "gslb_tcp_sent_bytes_total",
+        "counter",
+        "Bytes to TCP clients.",
+        ("pool",),
+        each=_per_tcp_pool,
     ),
     _control(
         "gslb_target_resolved",

@@ -1,8 +1,8 @@
 """A registry of plug-ins, such as policies, algorithms, checks and stores.
 
 Each module in the registry's package decorates its class with ``@REGISTRY.register("name")``. The
-registry imports all of these modules on first use, so adding a plug-in changes no other file. Pure
-except for those imports.
+registry imports all of these modules on first use, so adding a plug-in changes no other file.
+Apart from these imports, the registry does no I/O.
 """
 
 from __future__ import annotations

@@ -72,17 +72,16 @@ class _Context:
 
 
 class ReportType(Generic[T_co]):
-    """Validates JSON from another node."""
+    """Validates a JSON value from another node against a type, and keeps its valid part.
+
+    Args:
+        annotation: The type by which pydantic validates a value.
+        default: The result for a value that is null or invalid. It must not be modified.
+    """
 
     def __init__(self, annotation: Any, *, default: T_co) -> None:
-        """Define a type.
-
-        Args:
-            annotation: The type by which pydantic validates a value.
-            default: The result for a value that is null or invalid. It must not be modified.
-        """
         self._annotation = annotation
-        self._missing = Validated(default)
+        self._default_result = Validated(default)
 
     @cached_property
     def _adapter(self) -> TypeAdapter[T_co]:
@@ -92,12 +91,12 @@ class ReportType(Generic[T_co]):
     def validate(self, value: object) -> Validated[T_co]:
         """Validate a value from `json.loads`. An invalid one counts as one dropped entry."""
         if value is None:
-            return self._missing
+            return self._default_result
         context = _Context()
         try:
             valid = self._adapter.validate_python(value, context=context)
         except ValidationError:
-            return Validated(self._missing.value, dropped=1)
+            return Validated(self._default_result.value, dropped=1)
         return Validated(valid, context.dropped)
 
     def parse(self, value: object) -> T_co:

@@ -59,14 +59,14 @@ class SqliteFile:
             self.path.chmod(0o600)  # also if the file existed
             connection = sqlite3.connect(self.path, timeout=LOCK_WAIT_S, isolation_level=None)
             try:
-                self._prepare(connection)
+                self._initialize(connection)
             except BaseException:
                 connection.close()
                 raise
         self._connection = connection
         self._inode = self.path.stat().st_ino
 
-    def _prepare(self, connection: sqlite3.Connection) -> None:
+    def _initialize(self, connection: sqlite3.Connection) -> None:
         """Check and upgrade an existing file, or create the tables in a new one."""
         (version,) = connection.execute("PRAGMA user_version").fetchone()
         if version > self.version:
@@ -152,11 +152,11 @@ class SqliteFile:
         try:
             yield
         except sqlite3.Error as error:
-            raise self._translated(error) from error
+            raise self._convert_error(error) from error
         except OSError as error:
             raise DatabaseUnavailable(f"can't use {self.path}: {error.strerror}") from error
 
-    def _translated(self, error: sqlite3.Error) -> DatabaseUnavailable:
+    def _convert_error(self, error: sqlite3.Error) -> DatabaseUnavailable:
         code: Any = getattr(error, "sqlite_errorcode", None)
         code = code & 0xFF if isinstance(code, int) else None  # the low byte is the kind of error
         if code in {sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED}:

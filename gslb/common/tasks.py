@@ -57,7 +57,7 @@ class TaskFailures:
 
 
 class FailureLog:
-    """Counts failures by task."""
+    """Records which background tasks have failed recently, and how often."""
 
     def __init__(self) -> None:
         self.total = 0
@@ -246,12 +246,12 @@ def watch(loop: asyncio.AbstractEventLoop) -> None:
             loop.default_exception_handler(context)
         else:
             # uvloop calls this in the context of the callback, so the failure goes to its node.
-            record_failure(_origin(error), error)
+            record_failure(_first_gslb_function(error), error)
 
     loop.set_exception_handler(on_exception)
 
 
-def _origin(error: BaseException) -> str:
+def _first_gslb_function(error: BaseException) -> str:
     """Return the name of the first function of gslb in the traceback."""
     for frame, _ in traceback.walk_tb(error.__traceback__):
         if frame.f_globals.get("__name__", "").startswith("gslb."):

@@ -14,7 +14,7 @@ import bisect
 import itertools
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableSequence, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from gslb.common.metrics import METRICS, OTHER, SECONDS, TIMES, Labels, Metric
 from gslb.model import BuiltinLimit, Plan
@@ -38,13 +38,23 @@ LONG = 10  # the reference prints a longer list of label values only once
 Cells = MutableSequence[int] | memoryview
 
 
-def _key(name: str, values: Iterable[str]) -> str:
+def _series_key(name: str, values: Iterable[str]) -> str:
     """Return the key of a series: the metric's name and the label values, separated by tabs."""
     return "\t".join((name, *(value.replace("\t", " ") for value in values)))
 
 
+class _RemovedServer(NamedTuple):
+    """The cells of a server that has left the Plan."""
+
+    first_cell: int
+    generation: int  # of the first Plan without this server
+
+
 class SeriesTable:
-    """Assigns slots to the workers' series. A slot never changes, so old and new Plans agree.
+    """Decides which cell of shared memory holds each series of the workers' metrics.
+
+    The index of a series' first cell is called its slot. A slot never changes, so workers with an
+    old Plan and with a new one count in the same place.
 
     Servers have separate cells, which are reused, since servers may come and go for years.
     """
@@ -52,9 +62,8 @@ class SeriesTable:
     def __init__(self) -> None:
         self.slots: Mapping[str, int] = {}
         self.servers: Mapping[str, int] = {}  # the first cell of each server, by `pool/id`
-        # For each removed server, its first cell and the first Plan without it.
-        self._left: dict[str, tuple[int, int]] = {}
-        self._free = SCRATCH_CELLS
+        self._removed: dict[str, _RemovedServer] = {}
+        self._next_free_cell = SCRATCH_CELLS
 
     def assign(self, plan: Plan) -> Mapping[str, int]:
         """Add the series of ``plan``, and return the slot of each series.
@@ -88,23 +97,26 @@ class SeriesTable:
             The first cell of each reused block, which must be cleared.
         """
         current = dict.fromkeys(keys)
-        self._left.update(
-            {key: (first, generation) for key, first in self.servers.items() if key not in current}
-        )
+        for key, first_cell in self.servers.items():
+            if key not in current:
+                self._removed[key] = _RemovedServer(first_cell, generation)
         assigned = {key: self.servers[key] for key in current if key in self.servers}
-        assigned |= {key: self._left.pop(key)[0] for key in current if key in self._left}
+        assigned |= {
+            key: self._removed.pop(key).first_cell for key in current if key in self._removed
+        }
         reused = []
-        for key in [key for key in current if key not in assigned]:
-            is_full = self._free + SERVER_CELLS > MAX_SERIES
+        added = [key for key in current if key not in assigned]
+        for key in added:
+            is_full = self._next_free_cell + SERVER_CELLS > MAX_SERIES
             reusable = None
-            if self._left and (is_full or len(self._left) > LEFT_MAX):
-                reusable = next(iter(self._left))  # the one that was removed first
-            if reusable is not None and self._left[reusable][1] <= oldest:
-                assigned[key], _ = self._left.pop(reusable)
+            if self._removed and (is_full or len(self._removed) > LEFT_MAX):
+                reusable = next(iter(self._removed))  # the one that was removed first
+            if reusable is not None and self._removed[reusable].generation <= oldest:
+                assigned[key] = self._removed.pop(reusable).first_cell
                 reused.append(assigned[key])
             elif not is_full:
-                assigned[key] = self._free
-                self._free += SERVER_CELLS
+                assigned[key] = self._next_free_cell
+                self._next_free_cell += SERVER_CELLS
         self.servers = assigned
         return reused
 
@@ -116,10 +128,10 @@ class SeriesTable:
                 yield tuple(values), slot
 
     def _add(self, slots: dict[str, int], metric: Metric, values: Labels) -> None:
-        key = _key(metric.name, values)
-        if key not in slots and self._free + metric.width <= MAX_SERIES:
-            slots[key] = self._free
-            self._free += metric.width
+        key = _series_key(metric.name, values)
+        if key not in slots and self._next_free_cell + metric.width <= MAX_SERIES:
+            slots[key] = self._next_free_cell
+            self._next_free_cell += metric.width
 
 
 class Counters:
@@ -148,9 +160,9 @@ class Counters:
                 f"{name} is a {metric.by}'s metric with the labels {metric.labels}, not "
                 f"{tuple(labels)}"
             )
-        slot = self.slots.get(_key(name, (str(labels[label]) for label in metric.labels)))
+        slot = self.slots.get(_series_key(name, (str(labels[label]) for label in metric.labels)))
         if slot is None:
-            slot = self.slots.get(_key(name, (OTHER,) * len(metric.labels)), 0)
+            slot = self.slots.get(_series_key(name, (OTHER,) * len(metric.labels)), 0)
         return slot if slot + metric.width <= len(self.cells) else 0
 
     def own(self, name: str, **labels: object) -> int | None:
@@ -159,6 +171,7 @@ class Counters:
         return own if own != self.index(name, **dict.fromkeys(labels, OTHER)) else None
 
     def add(self, index: int, n: int = 1) -> None:
+        """Add ``n`` to the cell at ``index``."""
         self.cells[index] += n
 
     def observe(self, index: int, seconds: float) -> None:
@@ -174,10 +187,9 @@ class Counters:
 
 def summed(rows: Iterable[Cells], first: int, count: int = 1) -> list[int]:
     """Return ``count`` cells from ``first``, each summed over the rows of all processes."""
-    return [
-        sum(values)
-        for values in zip((0,) * count, *(row[first : first + count] for row in rows), strict=True)
-    ]
+    zeros = (0,) * count  # the result if there are no rows
+    slices = (row[first : first + count] for row in rows)
+    return [sum(values) for values in zip(zeros, *slices, strict=True)]
 
 
 def total(rows: Sequence[Cells], slots: Mapping[str, int], name: str, **labels: object) -> int:
@@ -195,7 +207,7 @@ class Gauges:
 
     def __init__(self, past: Mapping[tuple[str, Labels], float] | None = None) -> None:
         self.values: dict[tuple[str, Labels], float] = {}
-        self._past = past or {}
+        self._past_totals = past or {}
 
     def clear(self) -> None:
         """Delete all series, so that none remains for, say, a region that was removed."""
@@ -211,20 +223,28 @@ class Gauges:
             )
         key = name, tuple(str(labels[label]) for label in metric.labels)
         if key in self.values or len(self.values) < MAX_OBSERVED:
-            self.values[key] = float(value) + self._past.get(key, 0.0)
+            self.values[key] = float(value) + self._past_totals.get(key, 0.0)
 
     def totals(self) -> Mapping[tuple[str, Labels], float]:
         """Return the counters that would be lost with this process, for its successor."""
         current = {
-            key: value
-            for key, value in self.values.items()
-            if METRICS[key[0]].kind == "counter" and not METRICS[key[0]].outlives_control
+            (name, labels): value
+            for (name, labels), value in self.values.items()
+            if METRICS[name].kind == "counter" and not METRICS[name].outlives_control
         }
-        return dict(itertools.islice({**current, **self._past, **current}.items(), MAX_OBSERVED))
+        # The current series come first, so that the limit drops past ones, and their values win.
+        merged = {**current, **self._past_totals, **current}
+        return dict(itertools.islice(merged.items(), MAX_OBSERVED))
 
 
 class Collector:
-    """Renders the workers' and the control process's metrics. ``rows`` returns all their cells."""
+    """Renders the metrics of the workers and of the control process for Prometheus.
+
+    Args:
+        rows: Returns the cells of all processes.
+        series: Says which cells belong to which series.
+        gauges: The metrics of the control process.
+    """
 
     def __init__(
         self, rows: Callable[[], Sequence[Cells]], series: SeriesTable, gauges: Gauges
@@ -256,10 +276,10 @@ class Collector:
         for (name, labels), value in self._gauges.values.items():
             by_metric.setdefault(name, []).append((labels, [value]))
         for name, series in by_metric.items():
-            yield _family(METRICS[name], series)
+            yield _metric_family(METRICS[name], series)
 
 
-def _family(metric: Metric, series: Iterable[tuple[Labels, list[float]]]) -> core.Metric:
+def _metric_family(metric: Metric, series: Iterable[tuple[Labels, list[float]]]) -> core.Metric:
     """Convert a metric and its series to a metric family of prometheus_client."""
     from prometheus_client import core  # noqa: PLC0415 - not in a data worker
 

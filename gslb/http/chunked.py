@@ -44,6 +44,7 @@ _SIZE_START = re.compile(
 
 
 def _digit(value: int) -> bytes:
+    """Return a pattern for one hexadecimal digit, in either case."""
     digit = b"%x" % value
     return digit if value < 10 else b"[%b%b]" % (digit, digit.upper())
 
@@ -103,7 +104,7 @@ _IS_FORBIDDEN = re.compile(
 ).fullmatch
 
 
-class _Part(Enum):
+class _State(Enum):
     """The next part of the body: SIZE -> PAYLOAD -> LINE_END -> SIZE …, or TRAILERS after 0."""
 
     SIZE = auto()
@@ -112,21 +113,27 @@ class _Part(Enum):
     TRAILERS = auto()
 
 
-def _skip_chunks(data: bytes, at: int, steps: int) -> tuple[int, int]:
-    """Skip the whole chunks without extensions at `at`. Returns their end and the steps left."""
-    while steps and (line := _PLAIN_SIZE_LINE(data, at)) is not None:
+def _skip_chunks(data: bytes, offset: int, steps: int) -> tuple[int, int]:
+    """Skip the complete chunks without extensions that begin at `offset`.
+
+    Returns:
+        The offset after them, and the number of steps that are left.
+    """
+    while steps and (line := _PLAIN_SIZE_LINE(data, offset)) is not None:
         size = int(line[1], 16)
-        after = line.end() + size
-        if not size or not data.startswith(b"\r\n", after):
+        chunk_end = line.end() + size
+        if not size or not data.startswith(b"\r\n", chunk_end):
             break
         steps -= 1
-        small = _SMALL_CHUNKS(data, at) if size <= SMALL_BYTES_MAX else None
-        at = after + 2 if small is None else small.end()
-    return at, steps
+        small = _SMALL_CHUNKS(data, offset) if size <= SMALL_BYTES_MAX else None
+        offset = chunk_end + 2 if small is None else small.end()
+    return offset, steps
 
 
 class ChunkedBody:
     """An incremental parser for one chunked body.
+
+    Pass the received data to `feed`, and forward the pieces that it returns, until `done` is set.
 
     Args:
         blame: Who has sent the body, "client" or "server". If it is invalid, the status is 400 or
@@ -141,11 +148,11 @@ class ChunkedBody:
 
     __slots__ = (
         "_blame",
-        "_extended",
-        "_left",
-        "_part",
+        "_chunk_remaining",
+        "_extended_chunks",
         "_payload_only",
         "_pending",
+        "_state",
         "done",
         "is_clean",
         "trailers",
@@ -154,9 +161,9 @@ class ChunkedBody:
     def __init__(self, blame: str, payload_only: bool = False) -> None:
         self._blame = blame
         self._payload_only = payload_only
-        self._part = _Part.SIZE
-        self._extended = 0  # small chunks with extensions
-        self._left = 0  # bytes of the current chunk's payload still to come
+        self._state = _State.SIZE
+        self._extended_chunks = 0  # small chunks with extensions
+        self._chunk_remaining = 0  # bytes of the current chunk's payload still to come
         self._pending = b""  # the start of a line or of the trailers, kept until it is whole
         self.done = False
         self.is_clean = True
@@ -174,105 +181,110 @@ class ChunkedBody:
         Raises:
             HttpError: The body is invalid.
         """
-        held = len(self._pending)
-        if held:
+        pending_bytes = len(self._pending)
+        if pending_bytes:
             data = self._pending + data
             self._pending = b""
         view = memoryview(data)
         pieces: list[bytes | memoryview] = []
-        at = 0
+        offset = 0
         end = len(data)
         # The start of the bytes that are forwarded unchanged.
-        start = 0 if self._part is _Part.PAYLOAD or not self._payload_only else end
+        forward_from = 0 if self._state is _State.PAYLOAD or not self._payload_only else end
         steps = STEPS_MAX
-        while steps > 0 and at < end and not (self.done or self._pending):
+        while steps > 0 and offset < end and not (self.done or self._pending):
             steps -= 1
-            if self._part is _Part.PAYLOAD:
-                step = min(self._left, end - at)
-                at += step
-                self._left -= step
-                if self._left == 0:
-                    self._part = _Part.LINE_END
+            if self._state is _State.PAYLOAD:
+                step = min(self._chunk_remaining, end - offset)
+                offset += step
+                self._chunk_remaining -= step
+                if self._chunk_remaining == 0:
+                    self._state = _State.LINE_END
                     if self._payload_only:
-                        pieces.append(view[start:at])
-                        start = end
-            elif self._part is _Part.LINE_END:
-                if data.startswith(b"\r\n", at):
-                    at += 2
-                    self._part = _Part.SIZE
+                        pieces.append(view[forward_from:offset])
+                        forward_from = end
+            elif self._state is _State.LINE_END:
+                if data.startswith(b"\r\n", offset):
+                    offset += 2
+                    self._state = _State.SIZE
                 else:
-                    at, start = self._end_chunk(data, at, start, pieces)
-            elif self._part is _Part.TRAILERS:
-                at = self._end_with_trailers(data, at, held, pieces)
-                start = at
+                    offset, forward_from = self._end_chunk(data, offset, forward_from, pieces)
+            elif self._state is _State.TRAILERS:
+                offset = self._end_with_trailers(data, offset, pending_bytes, pieces)
+                forward_from = offset
             else:
                 if not self._payload_only:
-                    at, steps = _skip_chunks(data, at, steps)
-                if at < end:
-                    before = len(pieces)
-                    at, start = self._begin_chunk(data, at, start, pieces)
-                    steps -= PIECE_STEPS * (len(pieces) - before)
-        if start < at and self._part is not _Part.TRAILERS:
-            pieces.append(view[start:at])
-        return pieces, (end if self._pending else at) - held
+                    offset, steps = _skip_chunks(data, offset, steps)
+                if offset < end:
+                    piece_count = len(pieces)
+                    offset, forward_from = self._begin_chunk(data, offset, forward_from, pieces)
+                    steps -= PIECE_STEPS * (len(pieces) - piece_count)
+        if forward_from < offset and self._state is not _State.TRAILERS:
+            pieces.append(view[forward_from:offset])
+        return pieces, (end if self._pending else offset) - pending_bytes
 
     def _begin_chunk(
-        self, data: bytes, at: int, start: int, pieces: list[bytes | memoryview]
+        self, data: bytes, offset: int, forward_from: int, pieces: list[bytes | memoryview]
     ) -> tuple[int, int]:
-        """Parse a size line, and its chunk if it is complete. Returns the new `at` and `start`."""
-        match = _SIZE_LINE(data, at)
+        """Parse a size line, and also its chunk if that is complete.
+
+        Returns:
+            The new `offset`, and the new start of the bytes that are forwarded unchanged.
+        """
+        match = _SIZE_LINE(data, offset)
         if match is None and self._blame == "server":
-            match = _LAX_SIZE_LINE(data, at)
+            match = _LAX_SIZE_LINE(data, offset)
             self.is_clean = self.is_clean and match is None
-        if match is None or match.end() - at > SIZE_LINE_BYTES_MAX:
-            self._hold_size(data[at:])
-            return at, start
+        if match is None or match.end() - offset > SIZE_LINE_BYTES_MAX:
+            self._buffer_size_line(data[offset:])
+            return offset, forward_from
         size = int(match[1], 16)
-        payload = match.end()
+        payload_start = match.end()
         if self._payload_only:
-            start = payload
+            forward_from = payload_start
         elif match[2] or not size:
             self._count_extended(size)
-            pieces.append(memoryview(data)[start : match.start(2) if size else at])
+            pieces.append(memoryview(data)[forward_from : match.start(2) if size else offset])
             if size:
                 pieces.append(b"\r\n")
-            start = payload
-        after = payload + size
-        if not size or not data.startswith(b"\r\n", after):
-            self._left = size
-            self._part = _Part.PAYLOAD if size else _Part.TRAILERS
-            return payload, start
+            forward_from = payload_start
+        chunk_end = payload_start + size
+        if not size or not data.startswith(b"\r\n", chunk_end):
+            self._chunk_remaining = size
+            self._state = _State.PAYLOAD if size else _State.TRAILERS
+            return payload_start, forward_from
         if self._payload_only:
-            pieces.append(memoryview(data)[payload:after])
-            start = len(data)
-        return after + 2, start
+            pieces.append(memoryview(data)[payload_start:chunk_end])
+            forward_from = len(data)
+        return chunk_end + 2, forward_from
 
     def _count_extended(self, size: int) -> None:
+        """Count a small chunk with extensions, and reject a client that sends too many."""
         if 0 < size <= SMALL_BYTES_MAX:
-            self._extended += 1
-        if self._extended > SMALL_EXTENDED_MAX and self._blame == "client":
+            self._extended_chunks += 1
+        if self._extended_chunks > SMALL_EXTENDED_MAX and self._blame == "client":
             raise self._error("there are too many small chunks with extensions")
 
     def _end_chunk(
-        self, data: bytes, at: int, start: int, pieces: list[bytes | memoryview]
+        self, data: bytes, offset: int, forward_from: int, pieces: list[bytes | memoryview]
     ) -> tuple[int, int]:
         """Accept a server's bare LF after a chunk, or hold a CR until more data arrives.
 
-        Returns the new `at` and `start`.
+        Returns the new `offset` and `forward_from`.
         """
-        if data[at : at + 2] == b"\r":
+        if data[offset : offset + 2] == b"\r":
             self._pending = b"\r"
-            return at, start
-        if self._blame == "client" or data[at : at + 1] != b"\n":
+            return offset, forward_from
+        if self._blame == "client" or data[offset : offset + 1] != b"\n":
             raise self._error("a chunk does not end with CRLF")
-        self._part = _Part.SIZE
+        self._state = _State.SIZE
         self.is_clean = False
         if self._payload_only:
-            return at + 1, start
-        pieces += (memoryview(data)[start:at], b"\r\n")
-        return at + 1, at + 1
+            return offset + 1, forward_from
+        pieces += (memoryview(data)[forward_from:offset], b"\r\n")
+        return offset + 1, offset + 1
 
-    def _hold_size(self, rest: bytes) -> None:
+    def _buffer_size_line(self, rest: bytes) -> None:
         """Hold the start of a size line until the line is complete."""
         if (
             b"\n" in rest
@@ -284,19 +296,19 @@ class ChunkedBody:
         self._pending = rest
 
     def _end_with_trailers(
-        self, data: bytes, at: int, scanned: int, pieces: list[bytes | memoryview]
+        self, data: bytes, offset: int, scanned: int, pieces: list[bytes | memoryview]
     ) -> int:
         """Forward the last chunk with the allowed trailers, once they are complete.
 
         An earlier call has searched the first `scanned` bytes of `data` for their end. Returns the
         new position.
         """
-        last = _NO_TRAILERS(data, at) or _TRAILERS_END(data, max(at, scanned - 2))
-        end = last.end() if last is not None else len(data)
-        trailers = data[at:end]
+        terminator = _NO_TRAILERS(data, offset) or _TRAILERS_END(data, max(offset, scanned - 2))
+        end = terminator.end() if terminator is not None else len(data)
+        trailers = data[offset:end]
         if len(trailers) > TRAILER_BYTES_MAX:
             raise self._error("the trailers are too large")
-        if last is None:
+        if terminator is None:
             self._pending = trailers
             return end
         if _TRAILERS(trailers) is None:

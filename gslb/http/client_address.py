@@ -23,10 +23,10 @@ ADDRESS_CHARS_MAX = 128  # with brackets, a zone and a port
 PAIRS_MAX = 256  # pairs in one Forwarded field
 NOBODY: Address = ipaddress.IPv4Address(0)  # a peer without an address, as on a Unix socket
 # RFC 7239 §4: an optional pair, and its delimiter. A quoted string may contain delimiters.
-_PAIR = re.compile(
+_match_pair = re.compile(
     rb"[ \t]*+(?:([^\s;,=\"]++)=(?:([^\s;,=\"]++)|\"((?:[^\"\\]++|\\.)*)\"))?[ \t]*+(?:([;,])|\Z)"
 ).match
-_PORT = re.compile(r"(?:\[([^\]]*)\](?::\w*)?|([^:]*):\w*)").fullmatch
+_match_with_port = re.compile(r"(?:\[([^\]]*)\](?::\w*)?|([^:]*):\w*)").fullmatch
 
 
 def parse_address(text: str) -> Address | None:
@@ -41,7 +41,7 @@ def parse_address(text: str) -> Address | None:
 # Each connection and each HTTP/2 stream needs its peer's address several times.
 @lru_cache(maxsize=4_096)
 def _parse_address(text: str) -> Address | None:
-    match = _PORT(text)
+    match = _match_with_port(text)
     if match is not None:
         text = match[1] or match[2] or ""
     try:
@@ -123,21 +123,21 @@ def forwarded_hops(value: bytes) -> list[tuple[str, bytes]]:
     hops = []
     hop = ""
     scheme = b""
-    at = 0
+    offset = 0
     for _ in range(PAIRS_MAX):
-        pair = _PAIR(value, at)
+        pair = _match_pair(value, offset)
         if pair is None:
             break
-        name, plain, quoted, end = pair.groups()
+        name, plain, quoted, delimiter = pair.groups()
         if name is not None and name.lower() == b"for":
             hop = (plain or quoted or b"").decode("latin-1")
         elif name is not None and name.lower() == b"proto":
             scheme = plain or quoted or b""
-        if end != b";":
+        if delimiter != b";":
             hops.append((hop, scheme))
             hop = ""
             scheme = b""
-        if end is None:
+        if delimiter is None:
             return hops[-HOPS_MAX:]
-        at = pair.end()
+        offset = pair.end()
     return [("", b"")]

@@ -19,32 +19,41 @@ from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import UNTIL_CLOSE, ResponseHead
 from gslb.model import CompressionRule
 
-_FORBIDDING = re.compile(
+_forbids_compression = re.compile(
     rb"\n(?:content-encoding|content-range|content-md5|(?:content-|repr-)?digest):"
     rb"|\ncache-control:[^\r\n]*no-transform",
     re.IGNORECASE,
 ).search
-_TYPE = re.compile(rb"\ncontent-type:[ \t]*([a-z0-9.+-]+/[a-z0-9.+-]+)", re.IGNORECASE).search
+_find_content_type = re.compile(
+    rb"\ncontent-type:[ \t]*([a-z0-9.+-]+/[a-z0-9.+-]+)", re.IGNORECASE
+).search
 _STRONG_TAG = re.compile(rb'(\netag:[ \t]*)"', re.IGNORECASE)
 _STRONG_TAG_VALUE = re.compile(rb'\netag:[ \t]*("[^"\r]*")', re.IGNORECASE).search
 _UNCODED_ONLY = re.compile(rb"\n(?:accept-ranges|content-length):[^\n]*", re.IGNORECASE)
-_VARY = re.compile(rb"\nvary:[^\r\n]*(?:\*|accept-encoding)", re.IGNORECASE).search
-_ENTRY = re.compile(
+_varies_by_encoding = re.compile(rb"\nvary:[^\r\n]*(?:\*|accept-encoding)", re.IGNORECASE).search
+_match_coding = re.compile(
     rb"([!#$%&'*+.^_`|~0-9a-z-]+)(?:[ \t]*;[ \t]*q=([01](?:\.[0-9]{0,3})?))?", re.IGNORECASE
 ).fullmatch
 # The statuses whose bodies are complete representations.
-_STATUSES = frozenset({200, 201, 400, 401, 403, 404, 422, 500, 503})
+_COMPRESSIBLE_STATUSES = frozenset({200, 201, 400, 401, 403, 404, 422, 500, 503})
 ZSTD_WINDOW_LOG = 20  # 1 MiB of memory for each stream; RFC 9659 allows 8
 
 
 class Coder:
-    """Compresses the body of one response."""
+    """Compresses the body of one response as it arrives.
+
+    Call `feed` for each part of the body, and `finish` at its end.
+
+    Args:
+        name: The content coding, "gzip" or "zstd".
+        level: The compression level.
+    """
 
     def __init__(self, name: str, level: int) -> None:
         self._stream: Any  # zlib's and zstandard's have the same methods
         if name == "gzip":
             self._stream = zlib.compressobj(level, wbits=31)
-            self._flush = zlib.Z_SYNC_FLUSH
+            self._flush_mode = zlib.Z_SYNC_FLUSH
             return
         import zstandard  # noqa: PLC0415 - only if a route uses it
 
@@ -52,21 +61,22 @@ class Coder:
             level, window_log=ZSTD_WINDOW_LOG
         )
         self._stream = zstandard.ZstdCompressor(compression_params=parameters).compressobj()
-        self._flush = zstandard.COMPRESSOBJ_FLUSH_BLOCK
+        self._flush_mode = zstandard.COMPRESSOBJ_FLUSH_BLOCK
 
     def feed(self, pieces: Iterable[bytes | memoryview]) -> bytes:
         """Compress these pieces and flush. Returns b"" if there are none."""
-        out = [self._stream.compress(piece) for piece in pieces]
-        return b"".join((*out, self._stream.flush(self._flush))) if out else b""
+        compressed = [self._stream.compress(piece) for piece in pieces]
+        return b"".join((*compressed, self._stream.flush(self._flush_mode))) if compressed else b""
 
     def finish(self) -> bytes:
+        """End the compressed stream, and return its last bytes."""
         last: bytes = self._stream.flush()
         return last
 
 
 @dataclass(frozen=True, slots=True)
 class Compression:
-    """The compression of one route."""
+    """Decides whether and how the responses of one route are compressed."""
 
     rule: CompressionRule
 
@@ -80,7 +90,7 @@ class Compression:
             return ""
         weights: dict[bytes, float] = {}
         for entry in field.split(b",", 64)[:64]:
-            match = _ENTRY(entry.strip())
+            match = _match_coding(entry.strip())
             if match is not None:
                 weights.setdefault(match[1].lower(), min(float(match[2] or 1), 1.0))
         best = ""
@@ -94,15 +104,15 @@ class Compression:
 
     def applies(self, head: bytes, parsed: ResponseHead, length: int) -> bool:
         """Whether to compress a response. `length` is in bytes, CHUNKED or UNTIL_CLOSE."""
-        if parsed.status not in _STATUSES or (
+        if parsed.status not in _COMPRESSIBLE_STATUSES or (
             length < self.rule.min_bytes and length not in (CHUNKED, UNTIL_CLOSE)
         ):
             return False
-        content_type = _TYPE(head)
+        content_type = _find_content_type(head)
         return (
             content_type is not None
             and self._is_compressible(content_type[1].lower().decode("ascii"))
-            and not _FORBIDDING(head)
+            and not _forbids_compression(head)
         )
 
     def _is_compressible(self, content_type: str) -> bool:
@@ -120,7 +130,7 @@ def coded_head(head: bytes, coding: str) -> bytes:
 
     It gets Vary in both cases, because caches must keep the two variants apart.
     """
-    if not _VARY(head):
+    if not _varies_by_encoding(head):
         head = head[:-2] + b"Vary: Accept-Encoding\r\n\r\n"
     if not coding:
         return head

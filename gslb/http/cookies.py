@@ -11,7 +11,9 @@ from gslb.http.request import COOKIE_BYTES, cookie_lines
 from gslb.model import Sticky
 
 NAMES_MAX = 256
-_CACHING = re.compile(rb"\n(?i:((?:cdn-)?cache-control|surrogate-control|expires)):([^\r\n]*+)")
+_CACHING_FIELD = re.compile(
+    rb"\n(?i:((?:cdn-)?cache-control|surrogate-control|expires)):([^\r\n]*+)"
+)
 # The size of the cache of Cookie lines, and the longest line in it.
 LINES_MAX = 4096
 LINE_BYTES_MAX = 1024
@@ -19,13 +21,14 @@ LINE_BYTES_MAX = 1024
 
 @lru_cache(NAMES_MAX)
 def _set(name: bytes) -> re.Pattern[bytes]:
+    """Return a pattern that captures the value with which a response sets this cookie."""
     return re.compile(rb"\n(?i:set-cookie):[ \t]*" + re.escape(name) + rb"=([^;\r\n]*)")
 
 
 def without_cookie(message: bytes, name: bytes) -> bytes:
     """Remove the cookie `name` from a request, and its Cookie line if that becomes empty."""
     pieces = list[bytes]()
-    done = 0
+    copied_to = 0
     for start, end in cookie_lines(message, name, message.find(b"\r\n\r\n")):
         line = message[start:end]
         if end - start <= LINE_BYTES_MAX:
@@ -33,9 +36,9 @@ def without_cookie(message: bytes, name: bytes) -> bytes:
         else:
             stripped = line_without.__wrapped__(line, name)  # too long for the cache
         if stripped != line:
-            pieces += message[done:start], stripped
-            done = end if stripped else end + 2
-    return b"".join((*pieces, message[done:])) if pieces else message
+            pieces += message[copied_to:start], stripped
+            copied_to = end if stripped else end + 2
+    return b"".join((*pieces, message[copied_to:])) if pieces else message
 
 
 @lru_cache(LINES_MAX)  # a client sends the same line with each request
@@ -67,7 +70,7 @@ def with_cookie(head: bytes, cookie: bytes, now: int) -> bytes:
     there.
     """
     fields: dict[bytes, list[bytes]] = {b"cache-control": []}
-    for name, value in _CACHING.findall(head):
+    for name, value in _CACHING_FIELD.findall(head):
         fields.setdefault(name.lower(), []).extend(value.lower().replace(b" ", b"").split(b","))
     expires = b",".join(fields.pop(b"expires", []))
     if any(_is_fresh(fields[name], b"", now) for name in fields.keys() - {b"cache-control"}):

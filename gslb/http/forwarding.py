@@ -20,8 +20,8 @@ VIA = b"1.1 gslb"
 # their average size is at least CHUNK_BYTES_MIN.
 DECHUNKED_MAX = 16_384
 CHUNK_BYTES_MIN = 64
-_ADDRESS = re.compile(rb"[0-9A-Fa-f.:]{2,45}").fullmatch
-_REQUEST_ID = re.compile(rb"[\x21-\x7e]{1,128}").fullmatch
+_is_address = re.compile(rb"[0-9A-Fa-f.:]{2,45}").fullmatch
+_is_request_id = re.compile(rb"[\x21-\x7e]{1,128}").fullmatch
 _HOP_BY_HOP = frozenset(
     {
         b"connection",
@@ -35,7 +35,7 @@ _HOP_BY_HOP = frozenset(
         b"x-gslb-probe",
     }
 )
-_REPLACED = frozenset(
+_FORWARDING_FIELDS = frozenset(
     {
         b"forwarded",
         b"x-forwarded-for",
@@ -51,8 +51,8 @@ _FORM_LINE = re.compile(
     rb"\ncontent-type:[ \t]*+(?:multipart/form-data|application/x-www-form-urlencoded)",
     re.IGNORECASE,
 ).search
-_SCHEME = re.compile(rb"[A-Za-z]{2,5}").fullmatch
-_TLS = frozenset({b"https", b"wss"})  # Traefik sends wss for WebSockets
+_is_scheme = re.compile(rb"[A-Za-z]{2,5}").fullmatch
+_TLS_SCHEMES = frozenset({b"https", b"wss"})  # Traefik sends wss for WebSockets
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +134,7 @@ def request_head(
         for name, value, _, _ in dropped:
             if name in trusted_fields:
                 trusted_fields[name] += b", " + value
-            elif name in _REPLACED:
+            elif name in _FORWARDING_FIELDS:
                 trusted_fields[name] = value
 
     lines = [head.method + b" " + head.target + b" HTTP/1.1\r\n"]
@@ -168,26 +168,31 @@ def client_scheme(specials: Sequence[Field], peer: Peer, named: bytes = b"") -> 
             if field.name == b"x-forwarded-proto":
                 named = field.value.partition(b",")[0]
                 break
-    return named if _SCHEME(named) else peer.scheme
+    return named if _is_scheme(named) else peer.scheme
 
 
 def uses_tls(scheme: bytes) -> bool:
     """Return whether a client with this scheme uses TLS."""
-    return scheme.lower() in _TLS
+    return scheme.lower() in _TLS_SCHEMES
 
 
 def trusted_request_id(head: RequestHead, peer: Peer) -> bytes | None:
     """Return the request id from a trusted proxy or an edge, if it is a valid field value."""
     if peer.trusted or peer.from_edge:
         for field in head.specials:
-            if field.name == b"x-request-id" and _REQUEST_ID(field.value):
+            if field.name == b"x-request-id" and _is_request_id(field.value):
                 return field.value
     return None
 
 
 def _is_dropped(name: bytes, head: RequestHead, peer: Peer) -> bool:
     """Return whether a special field is removed. Some are added again with a new value."""
-    if name in _HOP_BY_HOP or name in _REPLACED or name == b"transfer-encoding" or b"_" in name:
+    if (
+        name in _HOP_BY_HOP
+        or name in _FORWARDING_FIELDS
+        or name == b"transfer-encoding"
+        or b"_" in name
+    ):
         return True
     if name == b"host":
         return head.absolute
@@ -210,7 +215,7 @@ def _forwarding_lines(
     if HOST(original_host):
         host = original_host
     quoted_host = b'"' + host + b'"' if b":" in host else host
-    element = b"for=%b;host=%b;proto=%b" % (_node(peer.address), quoted_host, scheme)
+    element = b"for=%b;host=%b;proto=%b" % (_to_forwarded_node(peer.address), quoted_host, scheme)
 
     # Take the earlier hops from the field that the trusted proxy maintains, and derive the other.
     chain = b""  # the earlier hops in X-Forwarded-For
@@ -219,11 +224,12 @@ def _forwarding_lines(
         if b"forwarded" in trusted_fields:
             elements = trusted_fields[b"forwarded"] + b", "
             hops = forwarded_hops(trusted_fields[b"forwarded"])
-            chain = b"".join(_address(hop.encode("latin-1")) + b", " for hop, _ in hops)
+            chain = b"".join(_from_forwarded_node(hop.encode("latin-1")) + b", " for hop, _ in hops)
     elif b"x-forwarded-for" in trusted_fields:
         chain = trusted_fields[b"x-forwarded-for"] + b", "
         elements = b"".join(
-            b"for=%b, " % _node(hop.strip()) for hop in chain.split(b",")[-HOPS_MAX - 1 : -1]
+            b"for=%b, " % _to_forwarded_node(hop.strip())
+            for hop in chain.split(b",")[-HOPS_MAX - 1 : -1]
         )
 
     return b"".join(
@@ -246,9 +252,9 @@ def _forwarding_lines(
     )
 
 
-def _node(address: bytes) -> bytes:
+def _to_forwarded_node(address: bytes) -> bytes:
     """Format an address as the node of a Forwarded field (RFC 7239 §6)."""
-    if not _ADDRESS(address):
+    if not _is_address(address):
         return b"unknown"
     if address.count(b":") > 1:
         return b'"[' + address + b']"'
@@ -257,10 +263,10 @@ def _node(address: bytes) -> bytes:
     return address
 
 
-def _address(node: bytes) -> bytes:
+def _from_forwarded_node(node: bytes) -> bytes:
     """Return the address in the node of a Forwarded field, for X-Forwarded-For."""
     bare = node.partition(b"]")[0].removeprefix(b"[")
-    return bare if _ADDRESS(bare) else b"unknown"
+    return bare if _is_address(bare) else b"unknown"
 
 
 def _kept_lines(

@@ -21,12 +21,36 @@ _TYPE_LINE = re.compile(rb"\ncontent-type:[ \t]*+" + _TYPE, re.IGNORECASE).searc
 # The HTTP status that each gRPC status counts as, by its number. This is Envoy's mapping, except
 # for two statuses that any client can cause, and that therefore must not count against a server:
 # DEADLINE_EXCEEDED by a short deadline, and INTERNAL by a message that can't be decoded.
-_COUNTS_AS = (200, 499, 500, 400, 408, 404, 409, 403, 429, 400, 409, 400, 501, 501, 503, 500, 401)
-_STATUSES = {b"%d" % number: status for number, status in enumerate(_COUNTS_AS)}
+_HTTP_STATUSES = {
+    b"0": 200,  # OK
+    b"1": 499,  # CANCELLED
+    b"2": 500,  # UNKNOWN
+    b"3": 400,  # INVALID_ARGUMENT
+    b"4": 408,  # DEADLINE_EXCEEDED
+    b"5": 404,  # NOT_FOUND
+    b"6": 409,  # ALREADY_EXISTS
+    b"7": 403,  # PERMISSION_DENIED
+    b"8": 429,  # RESOURCE_EXHAUSTED
+    b"9": 400,  # FAILED_PRECONDITION
+    b"10": 409,  # ABORTED
+    b"11": 400,  # OUT_OF_RANGE
+    b"12": 501,  # UNIMPLEMENTED
+    b"13": 501,  # INTERNAL
+    b"14": 503,  # UNAVAILABLE
+    b"15": 500,  # DATA_LOSS
+    b"16": 401,  # UNAUTHENTICATED
+}
 _UNIMPLEMENTED = b"12"
 _INTERNAL = b"13"
 _UNAVAILABLE = b"14"
-_OF_ERRORS = {400: _INTERNAL, 404: _UNIMPLEMENTED, 414: _INTERNAL, 431: _INTERNAL, 500: _INTERNAL}
+# The gRPC status for each HTTP status of gslb's own errors. All others become UNAVAILABLE.
+_GRPC_STATUSES = {
+    400: _INTERNAL,
+    404: _UNIMPLEMENTED,
+    414: _INTERNAL,
+    431: _INTERNAL,
+    500: _INTERNAL,
+}
 
 # The trailers of a response that can't be completed.
 BROKEN_OFF = b"grpc-status: %b\r\ngrpc-message: gslb: the response was truncated\r\n" % _UNAVAILABLE
@@ -44,7 +68,9 @@ def is_call(request: bytes) -> bool:
 
 def outcome(fields: Iterable[tuple[bytes, bytes]]) -> int:
     """Return the HTTP status that the gRPC status in these fields counts as; 0 if none."""
-    return next((_STATUSES.get(value, 500) for name, value in fields if name == b"grpc-status"), 0)
+    return next(
+        (_HTTP_STATUSES.get(value, 500) for name, value in fields if name == b"grpc-status"), 0
+    )
 
 
 def error_fields(status: int, fields: Iterable[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
@@ -62,6 +88,6 @@ def error_fields(status: int, fields: Iterable[tuple[bytes, bytes]]) -> list[tup
         (b":status", b"200"),
         (b"content-type", b"application/grpc"),
         *kept.items(),
-        (b"grpc-status", _OF_ERRORS.get(status, _UNAVAILABLE)),
+        (b"grpc-status", _GRPC_STATUSES.get(status, _UNAVAILABLE)),
         (b"grpc-message", b"gslb: " + detail.encode()),
     ]

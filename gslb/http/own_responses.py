@@ -46,7 +46,11 @@ ERRORS = {
     "total_timeout": (504, "the request took too long in total"),
     "first_byte_timeout": (504, "the server did not answer in time"),
 }
-_EXTRA = {405: b"Allow: " + ALLOWED_METHODS + b"\r\n", 503: b"Retry-After: %d\r\n" % RETRY_AFTER_S}
+# The header lines that an error with this status has by default.
+_DEFAULT_FIELDS = {
+    405: b"Allow: " + ALLOWED_METHODS + b"\r\n",
+    503: b"Retry-After: %d\r\n" % RETRY_AFTER_S,
+}
 
 
 def error_response(
@@ -79,7 +83,7 @@ def error_response(
         "request_id": request_id.decode("ascii"),
     }
     lines = b"X-Gslb-Error: %b\r\nX-Request-Id: %b\r\n" % (reason.encode(), request_id)
-    lines += _EXTRA.get(status, b"") if fields is None else fields
+    lines += _DEFAULT_FIELDS.get(status, b"") if fields is None else fields
     return _json_response(
         status, json.dumps(error).encode() + b"\n", date, lines, close=close, to_head=to_head
     )

@@ -18,16 +18,19 @@ from gslb.errors import HttpError
 V1_BYTES_MAX = 107  # §2.1, the longest line with its CRLF
 V2_HEAD_BYTES = 16
 V2_BODY_BYTES_MAX = 4096  # addresses take 36; the rest is TLVs
-_V1 = b"PROXY "
-_V2 = b"\r\n\r\n\x00\r\nQUIT\n"
-_LOCAL = 0x20
-_PROXY = 0x21
+_V1_SIGNATURE = b"PROXY "
+_V2_SIGNATURE = b"\r\n\r\n\x00\r\nQUIT\n"
+# The byte with the version and the command (§2.2).
+_COMMAND_LOCAL = 0x20
+_COMMAND_PROXY = 0x21
+# The byte with the address family and the transport protocol.
 _TCP4 = 0x11
 _TCP6 = 0x21
-_V4 = struct.Struct("!4s4sHH")
-_V6 = struct.Struct("!16s16sHH")
+# The source and destination addresses, followed by their ports.
+_IPV4_ADDRESSES = struct.Struct("!4s4sHH")
+_IPV6_ADDRESSES = struct.Struct("!16s16sHH")
 _UNKNOWN_V1 = b"PROXY UNKNOWN\r\n"
-_UNKNOWN_V2 = _V2 + bytes((_LOCAL, 0, 0, 0))
+_UNKNOWN_V2 = _V2_SIGNATURE + bytes((_COMMAND_LOCAL, 0, 0, 0))
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,15 +60,16 @@ class ProxyHeader:
         """Return how many of the peeked bytes belong to the header. Raises HttpError."""
         data = self.data + peeked
         if data[:1] == b"\r":
-            end = self._end_v2(data)
-        elif data[: len(_V1)] == _V1[: len(data)]:
-            end = self._end_v1(data)
+            end = self._scan_v2(data)
+        elif data[: len(_V1_SIGNATURE)] == _V1_SIGNATURE[: len(data)]:
+            end = self._scan_v1(data)
         else:
             raise _bad_header("the connection does not begin with a PROXY header")
         self.data = data[:end]
         return len(self.data) - (len(data) - len(peeked))
 
-    def _end_v1(self, data: bytes) -> int:
+    def _scan_v1(self, data: bytes) -> int:
+        """Return how much of `data` belongs to a text header, and parse it once complete."""
         newline = data.find(b"\n", 0, V1_BYTES_MAX)
         if newline >= 0:
             self.ends = parse_v1(data[: newline + 1])
@@ -74,8 +78,9 @@ class ProxyHeader:
             raise _bad_header("the PROXY line is too long")
         return len(data)
 
-    def _end_v2(self, data: bytes) -> int:
-        if data[: len(_V2)] != _V2[: len(data)]:
+    def _scan_v2(self, data: bytes) -> int:
+        """Return how much of `data` belongs to a binary header, and parse it once complete."""
+        if data[: len(_V2_SIGNATURE)] != _V2_SIGNATURE[: len(data)]:
             raise _bad_header("the connection does not begin with a PROXY header")
         if len(data) < V2_HEAD_BYTES:
             return len(data)
@@ -98,10 +103,10 @@ def parse_v1(line: bytes) -> ConnectionAddresses:
         raise _bad_header("the PROXY line is malformed")
     version = 4 if parts[1] == "TCP4" else 6
     try:
-        source = _address(parts[2], version)
-        destination = _address(parts[3], version)
-        source_port = _port(parts[4])
-        destination_port = _port(parts[5])
+        source = _parse_address(parts[2], version)
+        destination = _parse_address(parts[3], version)
+        source_port = _parse_port(parts[4])
+        destination_port = _parse_port(parts[5])
     except ValueError:
         raise _bad_header("the PROXY line contains no addresses") from None
     return ConnectionAddresses(source, source_port, destination, destination_port)
@@ -112,18 +117,20 @@ def parse_v2(data: bytes) -> ConnectionAddresses:
     command = data[12]
     family = data[13]
     body = data[V2_HEAD_BYTES:]
-    if command == _LOCAL:
+    if command == _COMMAND_LOCAL:
         return ConnectionAddresses()
-    if command != _PROXY:
+    if command != _COMMAND_PROXY:
         raise _bad_header("the PROXY header has an unknown version or command")
-    layout = {_TCP4: _V4, _TCP6: _V6}.get(family)
+    layout = {_TCP4: _IPV4_ADDRESSES, _TCP6: _IPV6_ADDRESSES}.get(family)
     if layout is None:
         # UNSPEC, datagrams or Unix sockets: there is no address of a TCP client.
         return ConnectionAddresses()
     if len(body) < layout.size:
         raise _bad_header("the PROXY header is too short for its addresses")
     source, destination, source_port, destination_port = layout.unpack_from(body)
-    return ConnectionAddresses(_text(source), source_port, _text(destination), destination_port)
+    return ConnectionAddresses(
+        _format_address(source), source_port, _format_address(destination), destination_port
+    )
 
 
 def encode(version: str, ends: ConnectionAddresses) -> bytes:
@@ -146,9 +153,9 @@ def encode(version: str, ends: ConnectionAddresses) -> bytes:
             ends.destination_port,
         )
         return " ".join(map(str, parts)).encode() + b"\r\n"
-    layout, family = (_V4, _TCP4) if source.version == 4 else (_V6, _TCP6)
+    layout, family = (_IPV4_ADDRESSES, _TCP4) if source.version == 4 else (_IPV6_ADDRESSES, _TCP6)
     body = layout.pack(source.packed, destination.packed, ends.source_port, ends.destination_port)
-    return _V2 + bytes((_PROXY, family)) + len(body).to_bytes(2, "big") + body
+    return _V2_SIGNATURE + bytes((_COMMAND_PROXY, family)) + len(body).to_bytes(2, "big") + body
 
 
 def _as_ipv6(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> ipaddress.IPv6Address:
@@ -158,18 +165,19 @@ def _as_ipv6(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> ipaddres
     return ipaddress.IPv6Address(b"\0" * 10 + b"\xff\xff" + address.packed)
 
 
-def _address(text: str, version: int) -> str:
+def _parse_address(text: str, version: int) -> str:
     address = ipaddress.ip_address(text)
     if address.version != version or "%" in text:
         raise ValueError(text)
     return str(address)
 
 
-def _text(packed: bytes) -> str:
+def _format_address(packed: bytes) -> str:
     return str(ipaddress.ip_address(packed))
 
 
-def _port(text: str) -> int:
+def _parse_port(text: str) -> int:
+    """Parse a decimal port without leading zeros, or raise ValueError."""
     if (
         not text.isdigit()
         or len(text) > 5

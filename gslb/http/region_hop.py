@@ -35,7 +35,9 @@ CHECK = b"check"  # its value in health checks
 MISDIRECTED = 421
 AGE_MAX_S = 60  # the clocks of regions may differ by this
 MAC_BYTES = 12
-_VALUE = re.compile(
+# The groups are: all signed parameters, the time, the client's address, its scheme, the mark of a
+# session that stays, and the signature.
+_match_value = re.compile(
     rb"(1;from=[A-Za-z0-9._-]{1,64};at=([0-9]{1,12});for=([0-9A-Fa-f.:]{2,45});proto=(https?)"
     rb"(;session=stays)?);sig=([A-Za-z0-9_-]{16})"
 ).fullmatch
@@ -114,7 +116,7 @@ def verify(
     Returns:
         The client; None if the field is invalid, too old, from the future, or from another cluster.
     """
-    match = _VALUE(value)
+    match = _match_value(value)
     if (
         match is None
         or abs(now - int(match[2])) > AGE_MAX_S

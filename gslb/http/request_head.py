@@ -101,6 +101,7 @@ REQUEST_SPECIAL = (
 # request.
 _CONNECTION_LOGIN = rb"uthorization:[ \t]*+(?:nego|ntlm)"
 is_connection_login = re.compile(rb"\n(?i:a" + _CONNECTION_LOGIN + rb")").search
+# Together, these match a field line whose name isn't special. The second needs a look-ahead.
 _ORDINARY, _ORDINARY_CAREFUL = ordinary_field(
     REQUEST_SPECIAL, b"cefhkptux", rb"(?!(?i:" + _CONNECTION_LOGIN + rb"))"
 )
@@ -149,7 +150,7 @@ _TOKENS = re.compile(
 ).fullmatch
 # A control byte that isn't part of a CRLF. A pattern that begins with a character class is searched
 # much faster.
-_NO_HEAD = re.compile(rb"[\x00-\x08\x0a-\x1f\x7f](?<!\r\n)(?!(?<=\r)(?:\n|\Z))").search
+_find_control_byte = re.compile(rb"[\x00-\x08\x0a-\x1f\x7f](?<!\r\n)(?!(?<=\r)(?:\n|\Z))").search
 
 ALLOWED_METHODS = b"GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS"
 # Fields that frame or route a message. A request is rejected if it spells one with underscores,
@@ -279,16 +280,16 @@ def parse_request(
         _check_partial(data, head_bytes_max, scanned)
         return None
     if end > head_bytes_max:
-        _too_large(data, head_bytes_max)
+        _raise_too_large(data, head_bytes_max)
     head = data[:end]
     line, _, rest = head.partition(b"\r\n")
-    method, target, minor = _request_line(line, head_bytes_max // TARGET_SHARE)
+    method, target, minor = _parse_request_line(line, head_bytes_max // TARGET_SHARE)
     if _FIELD_LINES(rest, 0, len(rest) - 2) is None:
-        _diagnose_fields(rest)
+        _raise_field_error(rest)
     fields_max = head_bytes_max // BYTES_PER_FIELD
     if rest.count(b"\n") > fields_max + 1:
         raise bad_request("too_many_fields", f"more than {fields_max} header fields", 431)
-    return _classify(method, target, minor, request_specials(head), end, scheme)
+    return _build_head(method, target, minor, request_specials(head), end, scheme)
 
 
 def _check_partial(data: bytes, head_bytes_max: int, scanned: int) -> None:
@@ -296,12 +297,12 @@ def _check_partial(data: bytes, head_bytes_max: int, scanned: int) -> None:
     _check_bytes(data, max(0, scanned - 1))
     line_end = data.find(b"\r\n")
     if len(data) > head_bytes_max or (line_end < 0 and len(data) > _line_bytes_max(head_bytes_max)):
-        _too_large(data, head_bytes_max)
+        _raise_too_large(data, head_bytes_max)
 
 
 def _check_bytes(data: bytes, start: int = 0) -> None:
     """Reject bytes that are invalid anywhere in a head (RFC 9112 §2.2, RFC 9110 §5.5)."""
-    if match := _NO_HEAD(data, start):
+    if match := _find_control_byte(data, start):
         if match[0] in (b"\r", b"\n"):
             raise bad_request("bare_line_end", "a bare CR or LF in the head")
         raise bad_request("control_byte", "a control byte in the head")
@@ -311,14 +312,15 @@ def _line_bytes_max(head_bytes_max: int) -> int:
     return head_bytes_max // TARGET_SHARE + LINE_BYTES_BESIDE_TARGET
 
 
-def _too_large(data: bytes, head_bytes_max: int) -> NoReturn:
+def _raise_too_large(data: bytes, head_bytes_max: int) -> NoReturn:
     """Raise 414 for a long request line (RFC 9110 §15.5.15), otherwise 431 (RFC 6585 §5)."""
     if not 0 <= data.find(b"\r\n") <= _line_bytes_max(head_bytes_max):
         raise bad_request("target_too_long", "the request target is too long", 414)
     raise bad_request("head_too_large", "the request head is too large", 431)
 
 
-def _request_line(line: bytes, target_bytes_max: int) -> tuple[bytes, bytes, int]:
+def _parse_request_line(line: bytes, target_bytes_max: int) -> tuple[bytes, bytes, int]:
+    """Parse a request line into its method, its target and the minor version of HTTP/1."""
     _check_bytes(line)
     match = _REQUEST_LINE(line)
     if match is None:
@@ -341,7 +343,7 @@ def _request_line(line: bytes, target_bytes_max: int) -> tuple[bytes, bytes, int
     return method, target, int(minor)
 
 
-def _diagnose_fields(rest: bytes) -> NoReturn:
+def _raise_field_error(rest: bytes) -> NoReturn:
     """Raise the error for the first invalid field line (RFC 9112 §5)."""
     for line in rest[:-2].split(b"\r\n"):
         if _FIELD_LINE(line + b"\r\n"):
@@ -356,7 +358,7 @@ def _diagnose_fields(rest: bytes) -> NoReturn:
     raise bad_request("bad_field", "the field lines are malformed")
 
 
-def _classify(
+def _build_head(
     method: bytes, target: bytes, minor: int, specials: tuple[Field, ...], end: int, scheme: bytes
 ) -> RequestHead:
     """Check the special fields, and build the RequestHead."""
@@ -379,10 +381,10 @@ def _classify(
             trailers = trailers or b"trailers" in value.lower().replace(b" ", b"").split(b",")
         elif b"_" in name and name.replace(b"_", b"-") in _CRITICAL:
             raise bad_request("field_alias", "a framing field spelled with an underscore")
-    host = _host(singletons.get(b"host"), minor)
+    host = _parse_host(singletons.get(b"host"), minor)
     absolute = target[:1] != b"/"
     if absolute:
-        target, host = _absolute(method, target, host, scheme)
+        target, host = _split_absolute_target(method, target, host, scheme)
     upgrade = b""
     if b"upgrade" in options and minor:
         upgrade = b",".join(field.value.lower() for field in specials if field.name == b"upgrade")
@@ -393,7 +395,7 @@ def _classify(
         host=host,
         length=_request_length(singletons, minor),
         close=minor == 0 or b"close" in options,
-        continues=_continues(singletons.get(b"expect"), minor),
+        continues=_expects_continue(singletons.get(b"expect"), minor),
         upgrade=upgrade,
         trailers=trailers,
         absolute=absolute,
@@ -403,7 +405,8 @@ def _classify(
     )
 
 
-def _host(value: bytes | None, minor: int) -> bytes:
+def _parse_host(value: bytes | None, minor: int) -> bytes:
+    """Validate the Host field and return it in lower case. Only HTTP/1.0 may omit it."""
     if value is None:
         if minor:
             raise bad_request("missing_host", "HTTP/1.1 requires a Host field")
@@ -413,7 +416,9 @@ def _host(value: bytes | None, minor: int) -> bytes:
     return value.lower()
 
 
-def _absolute(method: bytes, target: bytes, host: bytes, scheme: bytes) -> tuple[bytes, bytes]:
+def _split_absolute_target(
+    method: bytes, target: bytes, host: bytes, scheme: bytes
+) -> tuple[bytes, bytes]:
     """Split another form of target into origin-form and authority (RFC 9112 §3.2.2, §3.2.4)."""
     if target == b"*" and method == b"OPTIONS":
         return target, host
@@ -456,7 +461,7 @@ def _request_length(singletons: dict[bytes, bytes], minor: int) -> int:
     return parsed
 
 
-def _continues(value: bytes | None, minor: int) -> bool:
+def _expects_continue(value: bytes | None, minor: int) -> bool:
     """Whether the client waits for 100 Continue (RFC 9110 §10.1.1)."""
     if value is None or minor == 0:
         return False

@@ -85,7 +85,8 @@ is_connection_challenge = re.compile(rb"\n(?i:www-authenticate:[^\r\n]*\b(?:nego
 # For heads that violate the specification.
 _HEAD_END = re.compile(rb"\n\r?\n").search
 _UNSAFE = re.compile(rb"\x00|\r(?!\n)").search
-_SPACES = bytes(
+# A translation table that turns all control bytes except HT and LF into spaces.
+_CONTROL_TO_SPACE = bytes(
     32 if (byte < 32 and byte not in b"\t\n") or byte == 127 else byte for byte in range(256)
 )
 _STATUS_LINE = re.compile(rb"HTTP/([1-9]\.[0-9])[ \t]++([1-9][0-9]{2})(?:[ \t]++(.*))?").fullmatch
@@ -156,24 +157,25 @@ def parse_response(data: bytes, scanned: int = 0) -> ResponseHead | None:
     end = data.find(b"\r\n\r\n", max(0, scanned - 3)) + 4
     match = _ANY_RESPONSE(data, 0, end) if 4 <= end <= RESPONSE_HEAD_BYTES_MAX else None
     if match is not None:
-        return _classify(data, match, is_clean=True)
+        return _build_head(data, match, is_clean=True)
     if not data.startswith(b"HTTP/"[: len(data)]):
         raise bad_response("the response does not begin with HTTP/", data)
     head_end = _HEAD_END(data, max(0, scanned - 2))
     end = head_end.end() if head_end is not None else len(data)
     if end > RESPONSE_HEAD_BYTES_MAX:
         raise bad_response(f"the response head has more than {RESPONSE_HEAD_BYTES_MAX} bytes")
-    return _reparse(_cleaned(data[:end]), data[end:]) if head_end is not None else None
+    return _reparse(_repair_head(data[:end]), data[end:]) if head_end is not None else None
 
 
 def _reparse(head: bytes, rest: bytes, *, is_clean: bool = False) -> ResponseHead:
+    """Parse a head that has been corrected. `rest` is the data that follows it."""
     match = _ANY_RESPONSE(head)
     if match is None:
         raise bad_response(f"the response has more than {RESPONSE_FIELDS_MAX} header fields")
-    return _classify(head + rest, match, is_clean=is_clean)
+    return _build_head(head + rest, match, is_clean=is_clean)
 
 
-def _cleaned(head: bytes) -> bytes:
+def _repair_head(head: bytes) -> bytes:
     """Correct line ends, folded lines and control bytes (RFC 9112 §2.2, §5.2, RFC 9110 §5.5)."""
     if _UNSAFE(head):
         raise bad_response("the response head has a NUL or a bare CR")
@@ -189,18 +191,25 @@ def _cleaned(head: bytes) -> bytes:
             )
     minor = 1 if match[1] > b"1.0" else 0
     cleaned = b"HTTP/1.%d %b %b\n" % (minor, match[2], match[3] or b"") + rest
-    return cleaned.translate(_SPACES).replace(b"\n", b"\r\n")
+    return cleaned.translate(_CONTROL_TO_SPACE).replace(b"\n", b"\r\n")
 
 
-def _classify(data: bytes, match: re.Match[bytes], *, is_clean: bool) -> ResponseHead:
+def _build_head(data: bytes, match: re.Match[bytes], *, is_clean: bool) -> ResponseHead:
+    """Evaluate the special fields of a matched head, and build the ResponseHead.
+
+    `is_clean` is False if the head had to be corrected. The connection is then closed after the
+    response.
+    """
     minor = int(match[1])
     end = match.end()
     specials = special_fields(_RESPONSE_SPECIAL_LINE, data[:end])
     framing = [field for field in specials if field.name in _FRAMING]
-    length = _length(framing) if framing else UNTIL_CLOSE
+    length = _body_length(framing) if framing else UNTIL_CLOSE
     if len(framing) > 1 or (framing and length != CHUNKED and not framing[0].value.isdigit()):
         is_clean = is_clean and len({field.name for field in framing}) == 1
-        return _reparse(_reframed(data[:end], framing, length), data[end:], is_clean=is_clean)
+        return _reparse(
+            _replace_framing(data[:end], framing, length), data[end:], is_clean=is_clean
+        )
     options: frozenset[bytes] = frozenset()
     for field in specials:
         if field.name == b"connection":
@@ -226,7 +235,7 @@ def _classify(data: bytes, match: re.Match[bytes], *, is_clean: bool) -> Respons
     )
 
 
-def _length(framing: Sequence[Field]) -> int:
+def _body_length(framing: Sequence[Field]) -> int:
     """Return the length of the body (RFC 9112 §6.3). Raises HttpError if it is ambiguous."""
     first = framing[0]
     if len(framing) == 1 and first.name == b"content-length":  # as in most responses
@@ -250,7 +259,7 @@ def _length(framing: Sequence[Field]) -> int:
     return length
 
 
-def _reframed(head: bytes, framing: Sequence[Field], length: int) -> bytes:
+def _replace_framing(head: bytes, framing: Sequence[Field], length: int) -> bytes:
     """Replace the `framing` fields of a head with the one field for `length`."""
     pieces = []
     start = 0

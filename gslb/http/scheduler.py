@@ -1,5 +1,7 @@
 """Keeps the turns of a worker's event loop short when it has more work than CPU time.
 
+A turn is one iteration of the event loop.
+
 An event loop handles every ready socket in each turn. With 5,000 busy clients, a turn takes half a
 second, and a health probe, which needs six turns, would time out although the node is healthy. So
 expensive work waits in run queues, and each queue gets a few milliseconds of each turn. Overload
@@ -71,6 +73,7 @@ class RunQueue:
         asyncio.get_running_loop().call_soon(self._run)
 
     def _run(self) -> None:
+        """Run tasks until this turn's limit on their number or their time is reached."""
         tasks = self._tasks
         now = time.monotonic()
         turn_s = max(now - self._scheduled_at, TURN_S)
@@ -141,6 +144,7 @@ class TurnWatch:
         self._reads = 0
 
     def note_large_read(self) -> None:
+        """Count a read of more than LARGE_READ_BYTES, and now and then check the time."""
         self._reads += 1
         if self._reads % READS_PER_CHECK:
             return

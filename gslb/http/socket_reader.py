@@ -87,7 +87,12 @@ def unacknowledged_bytes(transport: asyncio.Transport) -> int:
 
 
 class SocketReader:
-    """Pauses reading from a transport for as long as any of several reasons applies."""
+    """Pauses reading from a transport for as long as any of several reasons applies.
+
+    A transport is only either paused or not, but several parts of the proxy may want to pause it at
+    the same time. Each of them passes its own bit to `pause` and `resume`, and reading continues
+    when no bit is left.
+    """
 
     __slots__ = ("_go_on", "paused", "transport")
 
@@ -105,7 +110,7 @@ class SocketReader:
         # When uvloop sees the end of the socket, it discards what a paused TLS connection has not
         # delivered. With these limits, it doesn't read ahead, so it doesn't see the end too early.
         self.transport.set_read_buffer_limits(1, 0)  # type: ignore[attr-defined]  # TLS only
-        self.transport.set_protocol(_TlsParts(self, tls, protocol))
+        self.transport.set_protocol(_TlsChunkReader(self, tls, protocol))
 
     def pause(self, reason: int) -> None:
         """Pause reading for a reason, which is one bit."""
@@ -124,7 +129,7 @@ class SocketReader:
         """Close the connection after everything that was written has been sent."""
         if self.transport.is_closing():
             return
-        if isinstance(protocol := self.transport.get_protocol(), _TlsParts):
+        if isinstance(protocol := self.transport.get_protocol(), _TlsChunkReader):
             protocol.watch_shutdown()
         self.transport.close()
 
@@ -164,7 +169,7 @@ class SocketReader:
             go_on()
 
 
-class _TlsParts(asyncio.BufferedProtocol):
+class _TlsChunkReader(asyncio.BufferedProtocol):
     """Passes the data from a TLS connection to `protocol`, one part in each turn."""
 
     __slots__ = ("_protocol", "_reader", "_shutdown_timer", "_size", "_tls")
@@ -223,20 +228,20 @@ class _TlsParts(asyncio.BufferedProtocol):
             SHUTDOWN_S, self._check_shutdown, unacknowledged_bytes(transport), 0.0
         )
 
-    def _check_shutdown(self, before: int, stalled_s: float) -> None:
+    def _check_shutdown(self, last_undelivered: int, stalled_s: float) -> None:
         """Abort the connection if everything is delivered, or if the peer has stopped reading.
 
         Args:
-            before: The number of undelivered bytes at the last check.
+            last_undelivered: The number of undelivered bytes at the last check.
             stalled_s: For how long that number had not changed.
         """
         undelivered = unacknowledged_bytes(self._reader.transport)
-        stalled_s = stalled_s + SHUTDOWN_S if undelivered == before else 0.0
+        stalled_s = stalled_s + SHUTDOWN_S if undelivered == last_undelivered else 0.0
         loop = asyncio.get_running_loop()
         self._shutdown_timer = loop.call_later(
             SHUTDOWN_S, self._check_shutdown, undelivered, stalled_s
         )
         # Wait for two checks: after the kernel's buffer was empty once, uvloop may have more.
-        is_delivered = not undelivered and not before
+        is_delivered = not undelivered and not last_undelivered
         if is_delivered or stalled_s >= UNREAD_S:
             self._reader.transport.abort()

@@ -14,20 +14,28 @@ _SHORT = b"|".join(re.escape(bytes([size])) + b".{%d}" % size for size in range(
 _SHORT_FRAMES = re.compile(b"(?:.(?:" + _SHORT + b")){1,2000}", re.DOTALL).match
 
 
-def frames_end(data: bytes, at: int) -> int:
+def frames_end(data: bytes, offset: int) -> int:
     """Like `frame_end`, but may skip several frames at once if they are short."""
-    short = _SHORT_FRAMES(data, at)
-    return short.end() if short is not None else frame_end(data, at)
+    short = _SHORT_FRAMES(data, offset)
+    return short.end() if short is not None else frame_end(data, offset)
 
 
-def frame_end(data: bytes, at: int) -> int:
-    """Return the end of the frame at `at`, even beyond `data`; 0 if its header is incomplete."""
-    left = len(data) - at
-    if left < 2:
+def frame_end(data: bytes, offset: int) -> int:
+    """Return where the frame at `offset` ends, or 0 if its header is incomplete.
+
+    The end may lie beyond `data`.
+    """
+    available = len(data) - offset
+    if available < 2:
         return 0
-    length = data[at + 1]
+    length = data[offset + 1]
+    # The second byte is the length, or announces one of 16 bits (126) or of 64 bits (127).
     if length < 126:
-        return at + 2 + length
+        return offset + 2 + length
     if length == 126:
-        return at + 4 + (data[at + 2] << 8 | data[at + 3]) if left >= 4 else 0
-    return at + 10 + int.from_bytes(data[at + 2 : at + 10]) if left >= HEADER_BYTES_MAX else 0
+        return offset + 4 + (data[offset + 2] << 8 | data[offset + 3]) if available >= 4 else 0
+    return (
+        offset + 10 + int.from_bytes(data[offset + 2 : offset + 10])
+        if available >= HEADER_BYTES_MAX
+        else 0
+    )

@@ -36,7 +36,7 @@ RETRY_KINDS = ("connect", "reset", "timeout")
 IDLE_MAX = 65_535  # one for each local port, so effectively unlimited
 CONNECT_FAILOVER_S = 2.0
 CONNECT_S = 60.0
-_TLS = ServerTls()  # for a server that uses HTTPS in a pool without TLS
+_DEFAULT_TLS = ServerTls()  # for a server that uses HTTPS in a pool without TLS
 
 # The status of a server in the registry.
 ACTIVE = "ACTIVE"
@@ -107,7 +107,7 @@ class HealthCheck:
     ] = None
 
 
-def _retry_on(value: Any) -> frozenset[str | int]:
+def _parse_retry_reasons(value: Any) -> frozenset[str | int]:
     kinds = ", ".join(RETRY_KINDS)
     if not isinstance(value, (list, tuple)):
         raise refusal(
@@ -146,7 +146,7 @@ class Retries:
     ] = 2
     on: Annotated[
         frozenset[str | int],
-        PlainValidator(_retry_on),
+        PlainValidator(_parse_retry_reasons),
         Hint("list of failures"),
         doc(
             "reasons for a retry: `connect` (nothing was sent: others are tried at once); for "
@@ -389,7 +389,7 @@ class Pool:
     def tls_to(self, server: Server) -> ServerTls | None:
         """Return the TLS settings for a server of this pool, or None for plain HTTP."""
         if server.protocol == "https":
-            return self.tls or _TLS
+            return self.tls or _DEFAULT_TLS
         return None if server.protocol == "http" else self.tls
 
 

@@ -150,8 +150,8 @@ class Internal:
     def __get_pydantic_core_schema__(
         self, source: Any, handler: GetCoreSchemaHandler
     ) -> CoreSchema:
-        return core_schema.no_info_plain_validator_function(_refuse)
+        return core_schema.no_info_plain_validator_function(_reject_as_unknown)
 
 
-def _refuse(_: object) -> object:
+def _reject_as_unknown(_: object) -> object:
     raise PydanticKnownError("extra_forbidden")

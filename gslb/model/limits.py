@@ -21,8 +21,11 @@ class RateLimit:
 
     Attributes:
         key: "all", "route", or a key that balancer/request_key.py supports.
+        burst: The size of the token bucket: how many requests may arrive at once.
+        scope: "local" if each node counts by itself, "shared" if nodes count together in Redis.
         quota: How many requests a worker may reserve, or 0 to choose this automatically.
         prefix: The length of the IPv6 prefix that counts as one client.
+        status: The HTTP status with which a request over the limit is refused.
     """
 
     name: str
@@ -99,7 +102,14 @@ class Shedding:
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """A balancer's limits by name, those that apply to every request, and its load shedding."""
+    """All limits of a balancer.
+
+    Attributes:
+        rates: The rate limits, by name.
+        concurrency: The concurrency limits, by name.
+        for_all: The names of the limits that apply to every request.
+        shedding: The settings of load shedding, or None if it is off.
+    """
 
     rates: dict[str, RateLimit] = field(default_factory=dict)
     concurrency: dict[str, ConcurrencyLimit] = field(default_factory=dict)

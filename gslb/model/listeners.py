@@ -24,7 +24,7 @@ _MODE = re.compile(r"0?[0-7]{3}")
 # Values
 
 
-def _address(text: str, info: ValidationInfo) -> str:
+def _parse_listen_address(text: str, info: ValidationInfo) -> str:
     if not text.startswith(UNIX):
         return listen_address(text)
     path = str(context_of(info).resolve(text.removeprefix(UNIX)))
@@ -34,7 +34,7 @@ def _address(text: str, info: ValidationInfo) -> str:
     return UNIX + path
 
 
-def _mode(text: str) -> int:
+def _parse_file_mode(text: str) -> int:
     if not _MODE.fullmatch(text):
         raise refusal(
             f"{text!r} is not a file mode", 'write three octal digits in quotes, such as "660"'
@@ -42,7 +42,7 @@ def _mode(text: str) -> int:
     return int(text, 8)
 
 
-def _networks(value: Any) -> tuple[str, ...]:
+def _parse_proxy_networks(value: Any) -> tuple[str, ...]:
     if value is False:
         return ()
     if value is True:
@@ -58,7 +58,7 @@ def _networks(value: Any) -> tuple[str, ...]:
     return tuple(network(item) for item in value)
 
 
-def _redirect(value: Any) -> str:
+def _parse_redirect(value: Any) -> str:
     if value is False:
         return ""
     if value is True:
@@ -70,8 +70,10 @@ def _redirect(value: Any) -> str:
     return target
 
 
-ListenAddress = Annotated[str, AfterValidator(_address), Hint("address:port or unix:path")]
-Mode = Annotated[int, FromText(_mode), Hint("octal digits", "`660`")]
+ListenAddress = Annotated[
+    str, AfterValidator(_parse_listen_address), Hint("address:port or unix:path")
+]
+Mode = Annotated[int, FromText(_parse_file_mode), Hint("octal digits", "`660`")]
 Ciphers = Annotated[
     str,
     Hint("OpenSSL cipher list"),
@@ -83,11 +85,11 @@ Ciphers = Annotated[
 ]
 ProxyNetworks = Annotated[
     tuple[str, ...],
-    PlainValidator(_networks),
+    PlainValidator(_parse_proxy_networks),
     Hint("`true`, `false` or list of networks", "`false`"),
 ]
 RedirectToHttps = Annotated[
-    str, PlainValidator(_redirect), Hint("`true`, `false` or URL", "`false`")
+    str, PlainValidator(_parse_redirect), Hint("`true`, `false` or URL", "`false`")
 ]
 
 

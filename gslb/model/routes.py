@@ -59,9 +59,12 @@ class Condition:
 
 @dataclass(frozen=True, slots=True)
 class Split:
-    """Divides requests among several pools by weight; every weight is above 0.
+    """Divides requests among several pools by weight.
 
-    `key`: requests with the same key stay together; "": by weight alone.
+    Attributes:
+        weights: The name and the weight of each pool. Every weight is above 0.
+        key: The part of a request that is hashed, so that equal values go to the same pool. If it
+            is empty, only the weights decide.
     """
 
     weights: tuple[tuple[str, int], ...]
@@ -168,6 +171,11 @@ class Route:
         path: The path to match, or "" for any. A final ``*`` makes it a prefix, others a glob.
         pattern: A regular expression for the whole path, used instead of ``path``.
         methods: The methods to match, or () for any.
+        conditions: Tests of header fields and query parameters, all of which must pass.
+        action: What happens instead of sending the request to ``pool``.
+        forward_host: The Host that servers get, or "" to keep the client's.
+        limits: The names of the limits that its requests must pass.
+        priority: Decides how early its requests are refused under overload.
     """
 
     pool: str = ""
@@ -182,7 +190,7 @@ class Route:
     request_fields: HeadEdits | None = None
     response_fields: HeadEdits | None = None
     mirror: Mirror | None = None
-    limits: tuple[str, ...] = ()  # names of limits that its requests must pass
+    limits: tuple[str, ...] = ()
     priority: Priority = "normal"
     breaker: BreakerRule | None = None
     compression: CompressionRule | None = None

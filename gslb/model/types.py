@@ -47,7 +47,7 @@ URL_MAX = 2048
 PATH_MAX = 1024
 
 # A label that the C library would parse as part of an IPv4 address.
-_NUMBER = re.compile(r"\d*|0[xX][0-9A-Fa-f]*").fullmatch
+_is_numeric_label = re.compile(r"\d*|0[xX][0-9A-Fa-f]*").fullmatch
 _LABEL = re.compile(r"[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?")
 # RFC 9110 §5.6.2: field and cookie names
 TOKEN = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]{1,128}").fullmatch
@@ -112,6 +112,7 @@ def host_name(text: str) -> str:
 
 
 def _server_host(text: str) -> str:
+    """Normalize an IP address or a host name, neither of which may have a port."""
     try:
         address = ipaddress.ip_address(text)
     except ValueError:
@@ -119,7 +120,7 @@ def _server_host(text: str) -> str:
     else:
         return str((address.version == 6 and address.ipv4_mapped) or address)
     # This also rejects forms like 127.1 and 0x7f000001.
-    if text.startswith("[") or ":" in text or all(map(_NUMBER, text.split("."))):
+    if text.startswith("[") or ":" in text or all(map(_is_numeric_label, text.split("."))):
         raise refusal(
             f"{text!r} is not a host",
             "write an IP address without brackets or port, or a host name",
@@ -191,7 +192,8 @@ def _address(text: str) -> str:
     return str(address)
 
 
-def _published(text: str) -> str:
+def _published_address(text: str) -> str:
+    """Normalize an IP address that clients are to connect to."""
     address = ipaddress.ip_address(_address(text))
     if address.is_unspecified or address.is_multicast:
         raise refusal(
@@ -201,8 +203,9 @@ def _published(text: str) -> str:
 
 
 def _target(text: str) -> str:
+    """Normalize a region's target, which is a published address or a host name."""
     host = _server_host(text)
-    return _published(host) if ":" in host or host.rpartition(".")[2].isdigit() else host
+    return _published_address(host) if ":" in host or host.rpartition(".")[2].isdigit() else host
 
 
 def network(text: str) -> str:
@@ -238,7 +241,7 @@ def listen_address(text: str) -> str:
     return f"[{address}]:{int(port)}" if bracketed else f"{address}:{int(port)}"
 
 
-Address = Annotated[str, AfterValidator(_published), Hint("IP address")]
+Address = Annotated[str, AfterValidator(_published_address), Hint("IP address")]
 Target = Annotated[str, AfterValidator(_target), Hint("IP address or host name")]
 Network = Annotated[str, AfterValidator(network), Hint("network or address")]
 Listen = Annotated[str, AfterValidator(listen_address), Hint("address:port")]
@@ -410,7 +413,8 @@ def _workers(value: object) -> int | Literal["auto"]:
     )
 
 
-def _secret(value: object, info: ValidationInfo) -> str:
+def _read_secret(value: object, info: ValidationInfo) -> str:
+    """Read a secret from the file or the environment variable that ``value`` names."""
     remedy = "write {file: path} or {env: NAME}: secrets must not be written in the configuration"
     if not isinstance(value, dict) or len(value) != 1:
         raise refusal("this doesn't specify the source of the secret", remedy)
@@ -445,19 +449,20 @@ def _secret(value: object, info: ValidationInfo) -> str:
     return text.strip()
 
 
-def _keys(value: object, info: ValidationInfo) -> tuple[str, ...]:
+def _read_keys(value: object, info: ValidationInfo) -> tuple[str, ...]:
+    """Read one secret or a list of them. The first one signs, and all of them verify."""
     sources = value if isinstance(value, list) else [value]
     if not 0 < len(sources) <= KEYS_MAX:
         raise refusal(
             "there are too many keys, or none",
             f"write 1 to {KEYS_MAX}: the first signs, all verify",
         )
-    return tuple(_secret(source, info) for source in sources)
+    return tuple(_read_secret(source, info) for source in sources)
 
 
 def _cluster_keys(value: object, info: ValidationInfo) -> tuple[str, ...]:
     """Read keys, which must be too long to be guessed from their signatures."""
-    keys = _keys(value, info)
+    keys = _read_keys(value, info)
     if min(map(len, keys)) < CLUSTER_KEY_MIN:
         raise refusal(
             f"a key is shorter than {CLUSTER_KEY_MIN} characters",
@@ -471,7 +476,7 @@ _TSIG_KEY_FILE = re.compile(r"\s*key\s.*\bsecret\s+\"?([^\s\";]+)\"?\s*;.*", re.
 
 def _tsig_secret(value: object, info: ValidationInfo) -> str:
     """Read a Base64 secret, either plain or from a BIND key file."""
-    text = _secret(value, info)
+    text = _read_secret(value, info)
     match = _TSIG_KEY_FILE.fullmatch(text)
     text = match[1] if match else text
     try:
@@ -486,7 +491,7 @@ def _tsig_secret(value: object, info: ValidationInfo) -> str:
 
 def _slack_url(value: object, info: ValidationInfo) -> str:
     """Read a Slack URL. It is a secret, since anyone who knows it can post to the channel."""
-    text = _secret(value, info)
+    text = _read_secret(value, info)
     try:
         return _hook_url(text) if context_of(info).has_secrets else text
     except PydanticCustomError:  # its message would reveal the URL
@@ -498,18 +503,18 @@ def _redis_secret(value: object, info: ValidationInfo) -> object:
     """Read a Redis URL that is given as a secret, as one with a password should be."""
     if not isinstance(value, dict):
         return value
-    secret = _secret(value, info)
+    secret = _read_secret(value, info)
     return secret if context_of(info).has_secrets else f"redis://{secret[:NAME_MAX]}"
 
 
 Workers = Annotated[Any, PlainValidator(_workers), Hint("`auto` or number")]
 Word = Annotated[str, StringConstraints(max_length=4096, pattern=r"^[^\x00]*$")]  # of a command
-SecretText = Annotated[str, PlainValidator(_secret), Hint("secret")]
-Secret = Annotated[str | None, PlainValidator(_secret), Hint("secret")]
+SecretText = Annotated[str, PlainValidator(_read_secret), Hint("secret")]
+Secret = Annotated[str | None, PlainValidator(_read_secret), Hint("secret")]
 SlackUrl = Annotated[str | None, PlainValidator(_slack_url), Hint("secret")]
 TsigSecret = Annotated[str, PlainValidator(_tsig_secret), Hint("secret")]
 _KEYS = Hint("secret, or a list of them")
-Keys = Annotated[tuple[str, ...], PlainValidator(_keys), _KEYS]
+Keys = Annotated[tuple[str, ...], PlainValidator(_read_keys), _KEYS]
 ClusterKeys = Annotated[tuple[str, ...], PlainValidator(_cluster_keys), _KEYS]
 RedisUrl = Annotated[
     str, BeforeValidator(_redis_secret), AfterValidator(_redis_url), Hint("URL or secret")

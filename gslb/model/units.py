@@ -17,13 +17,13 @@ from pydantic.json_schema import JsonSchemaValue
 from pydantic_core import CoreSchema, core_schema
 
 _DURATION = re.compile(r"(?<!\d)(\d+(?:\.\d+)?)(ms|s|m|h|d)")
-_SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
+_SECONDS_PER_UNIT = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
 _RATE = re.compile(r"(\d{1,12})/(\d{0,6})(s|m|h|d)")
 _SHARE = re.compile(r"(\d+(?:\.\d+)?)\s*%")
 _SIZE = re.compile(r"(\d{1,9})\s?(B|KiB|MiB|GiB)")
-_BYTES = {"GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10, "B": 1}
+_BYTES_PER_UNIT = {"GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10, "B": 1}
 _ESCAPE = re.compile(r"\\(x[0-9A-Fa-f]{2}|.?)", re.DOTALL)
-_NAMED = {"r": b"\r", "n": b"\n", "t": b"\t", "0": b"\0", "\\": b"\\"}
+_NAMED_ESCAPES = {"r": b"\r", "n": b"\n", "t": b"\t", "0": b"\0", "\\": b"\\"}
 DURATION_MAX_S = 366 * 86400.0
 ESCAPED_MAX = 1024
 
@@ -45,7 +45,7 @@ def parse_duration(value: object) -> float:
         text = value.strip()
         parts = _DURATION.findall(text)
         if parts and "".join(number + unit for number, unit in parts) == text:
-            seconds = sum(float(number) * _SECONDS[unit] for number, unit in parts)
+            seconds = sum(float(number) * _SECONDS_PER_UNIT[unit] for number, unit in parts)
             if seconds <= DURATION_MAX_S:
                 return seconds
             raise ValueError(f"{value!r} is longer than a year")
@@ -75,7 +75,7 @@ def parse_size(value: object) -> int:
     """Parse a size like ``512KiB``, ``1MiB`` or ``2GiB`` into bytes, or raise `ValueError`."""
     match = _SIZE.fullmatch(value.strip()) if isinstance(value, str) else None
     if match:
-        return int(match[1]) * _BYTES[match[2]]
+        return int(match[1]) * _BYTES_PER_UNIT[match[2]]
     raise ValueError(
         f"{value!r} is not a size: write a whole number with its unit, such as 512KiB, 1MiB or 2GiB"
     )
@@ -91,7 +91,7 @@ def parse_share(value: object) -> float:
 
 @dataclass(frozen=True, slots=True)
 class Rate:
-    """`count` in `period_s` seconds."""
+    """A rate of ``count`` events in ``period_s`` seconds."""
 
     count: int
     period_s: float
@@ -101,7 +101,7 @@ def parse_rate(value: object) -> Rate:
     """Parse a rate like ``100/s``, ``6000/m`` or ``10/30s``, or raise `ValueError`."""
     match = _RATE.fullmatch(value.strip()) if isinstance(value, str) else None
     if match and (multiple := int(match[2] or 1)) > 0:
-        return Rate(int(match[1]), multiple * _SECONDS[match[3]])
+        return Rate(int(match[1]), multiple * _SECONDS_PER_UNIT[match[3]])
     raise ValueError(f"{value!r} is not a rate: write it as 100/s or 6000/m")
 
 
@@ -117,11 +117,10 @@ def unescaped(text: str) -> bytes:
     position = 0
     for match in _ESCAPE.finditer(text):
         escape = match[1]
-        if escape not in _NAMED and len(escape) < 3:
+        if escape not in _NAMED_ESCAPES and len(escape) < 3:
             raise ValueError(rf"\{escape} is not a valid escape: write \r \n \t \0 \\ or \xNN")
-        result += text[position : match.start()].encode() + (
-            _NAMED.get(escape) or bytes.fromhex(escape[1:])
-        )
+        result += text[position : match.start()].encode()
+        result += _NAMED_ESCAPES.get(escape) or bytes.fromhex(escape[1:])
         position = match.end()
     return bytes(result) + text[position:].encode()
 

@@ -252,7 +252,10 @@ class Status:
 
 @dataclass(frozen=True, slots=True)
 class World:
-    """Everything that workers read; replaced as a whole."""
+    """The configuration and the current state: everything that a worker reads.
+
+    A World is immutable. When either part changes, the worker gets a new one.
+    """
 
     plan: Plan
     status: Status

@@ -38,6 +38,7 @@ from gslb.model import Server
 
 POINTS_PER_WEIGHT = 160
 POINTS_MAX = 16_777_216
+# The ring is indexed by the upper 10 bits of its 32-bit points.
 SECTORS = 1024
 SECTOR_SHIFT = 22
 _NUMBER_MASK = (1 << 32) - 1
@@ -58,7 +59,7 @@ def points_of(name: bytes, count: int) -> list[int]:
 class ConsistentHashPicker(KeyedPicker):
     """Picks the server at the first point of the ring at or after the key's hash."""
 
-    __slots__ = ("_numbers", "_points_max", "_position_of", "_ring", "_starts")
+    __slots__ = ("_numbers", "_points_max", "_position_of", "_ring", "_sector_starts")
 
     def __init__(self, servers: tuple[Server, ...], points_max: int, balance_factor: float) -> None:
         self._points_max = points_max
@@ -66,9 +67,11 @@ class ConsistentHashPicker(KeyedPicker):
         # The number of each server on the ring, by its name and its count of points.
         self._numbers: dict[tuple[bytes, int], int] = {}
         self._position_of: dict[int, int] = {}
+        self._sector_starts: list[int] = []  # the index in the ring at which each sector begins
         super().__init__(servers, balance_factor)
 
     def _build(self, servers: tuple[Server, ...]) -> None:
+        """Update the ring. Only the points of new or changed servers are computed."""
         old = self._numbers
         members = self._members(servers)
         number = max(old.values(), default=-1)
@@ -90,7 +93,7 @@ class ConsistentHashPicker(KeyedPicker):
         ring.sort()  # fast if little was added: Timsort merges sorted runs
         self._ring = array("Q", ring)
         # Index the ring by equal sectors: a binary search within one sector costs half as much.
-        self._starts = [
+        self._sector_starts = [
             bisect_left(self._ring, sector << SECTOR_SHIFT + 32) for sector in range(SECTORS + 1)
         ]
         self._position_of = {
@@ -103,7 +106,8 @@ class ConsistentHashPicker(KeyedPicker):
             server.id: POINTS_PER_WEIGHT * server.weight // server.scale for server in servers
         }
         total = sum(points.values())
-        halvings = max(0, (-(-total // self._points_max) - 1).bit_length())
+        excess_factor = -(-total // self._points_max)  # rounded up
+        halvings = max(0, (excess_factor - 1).bit_length())
         names: dict[bytes, int] = {}
         for server in servers:
             host = f"[{server.host}]" if ":" in server.host else server.host
@@ -116,7 +120,9 @@ class ConsistentHashPicker(KeyedPicker):
     def _first(self, key: bytes) -> int:
         point = zlib.crc32(key)
         sector = point >> SECTOR_SHIFT
-        return bisect_left(self._ring, point << 32, self._starts[sector], self._starts[sector + 1])
+        return bisect_left(
+            self._ring, point << 32, self._sector_starts[sector], self._sector_starts[sector + 1]
+        )
 
     def _position(self, point: int) -> int:
         return self._position_of[self._ring[point % len(self._ring)] & _NUMBER_MASK]

@@ -56,28 +56,28 @@ def _octets_of_ipv6(address: bytes) -> bytes:
 class IpHashPicker(KeyedPicker):
     """Picks a server by nginx's hash of the client's address."""
 
-    __slots__ = ("_as_nginx", "_ends", "_total")
+    __slots__ = ("_range_ends", "_total_weight", "_uses_nginx_hash")
 
     def _build(self, servers: tuple[Server, ...]) -> None:
-        self._ends = list(accumulate(server.weight for server in servers))
-        self._total = self._ends[-1]
-        self._as_nginx = self._total <= NGINX_WEIGHT_MAX
+        self._range_ends = list(accumulate(server.weight for server in servers))
+        self._total_weight = self._range_ends[-1]
+        self._uses_nginx_hash = self._total_weight <= NGINX_WEIGHT_MAX
 
     def _first(self, key: bytes) -> int:
         return self._again(89, key)
 
     def _again(self, point: int, key: bytes) -> int:
         octets = octets_of(key)
-        if not self._as_nginx:
+        if not self._uses_nginx_hash:
             return zlib.crc32(bytes(octets), point)
         for octet in octets:
             point = (point * 113 + octet) % 6271
         return point
 
     def _position(self, point: int) -> int:
-        if self._as_nginx:
-            return bisect_right(self._ends, point % self._total)
-        return bisect_right(self._ends, point * self._total >> 32)
+        if self._uses_nginx_hash:
+            return bisect_right(self._range_ends, point % self._total_weight)
+        return bisect_right(self._range_ends, point * self._total_weight >> 32)
 
 
 @ALGORITHMS.register("ip_hash", "source")

@@ -99,18 +99,18 @@ class PeakEwmaPicker:
             sampler.seed((state.server for state in order), now)
         self._now = now
         best: _ServerState | None = None
-        least = 0.0
-        left = min(CHOICES, len(order))
+        lowest_load = 0.0
+        choices_left = min(CHOICES, len(order))
         for _ in range(DRAWS_MAX):
             state = order[sampler.sample()]
             if state is best or state.server.id in skip:
                 continue
             load = self._load(state, now)
-            if best is None or load * SIMILAR < least:
+            if best is None or load * SIMILAR < lowest_load:
                 best = state
-                least = load
-            left -= 1
-            if not left:
+                lowest_load = load
+            choices_left -= 1
+            if not choices_left:
                 break
         return best.server if best is not None else None
 
@@ -179,14 +179,14 @@ class PeakEwmaPicker:
         if servers == self._servers:
             return
         self._servers = servers
-        before = self._states
-        costs = [state.cost for state in before.values() if state.cost is not None]
+        old_states = self._states
+        costs = [state.cost for state in old_states.values() if state.cost is not None]
         median_cost = median(costs) if costs else None
         self._states = {}
         self._order = []
-        mean = sum(server.weight for server in servers) / max(1, len(servers))
+        mean_weight = sum(server.weight for server in servers) / max(1, len(servers))
         for server in servers:
-            state = before.get(server.id)
+            state = old_states.get(server.id)
             if state is None:
                 state = _ServerState(server, self._pending.get(server.id, 0), median_cost)
                 if median_cost is not None:
@@ -194,7 +194,7 @@ class PeakEwmaPicker:
                     state.sampled_at = self._now
                     state.peaked_at = self._now
             state.server = server
-            state.weight_factor = mean / server.weight
+            state.weight_factor = mean_weight / server.weight
             self._states[server.id] = state
             self._order.append(state)
         self._sampler.set_weights([server.weight for server in servers])

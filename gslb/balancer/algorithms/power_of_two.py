@@ -46,18 +46,18 @@ class PowerOfTwoPicker:
         if not sampler.seeded:
             sampler.seed(servers, now)
         best = None
-        least = 0.0
-        left = self._candidate_count
-        for _ in range(min(left * DRAWS_PER_CHOICE, PICK_TRIES_MAX)):
+        lowest_load = 0.0
+        choices_left = self._candidate_count
+        for _ in range(min(choices_left * DRAWS_PER_CHOICE, PICK_TRIES_MAX)):
             server = servers[sampler.sample()]
             if server is best or server.id in skip:
                 continue
             load = active.get(server.id, 0) / server.weight
-            if best is None or load < least:
+            if best is None or load < lowest_load:
                 best = server
-                least = load
-            left -= 1
-            if not left:
+                lowest_load = load
+            choices_left -= 1
+            if not choices_left:
                 break
         return best
 

@@ -25,6 +25,7 @@ from array import array
 from dataclasses import dataclass
 from hashlib import blake2b
 from struct import Struct
+from typing import NamedTuple
 
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.balancer.selection.hashed import KeyedAlgorithm, KeyedPicker
@@ -35,7 +36,7 @@ BUCKETS = 16_384
 BUCKET_SHIFT = 18  # a bucket's number is the upper bits of a 32-bit hash
 ID_BITS = 64
 _MASK = (1 << 64) - 1
-_WORDS = Struct("<16I").unpack
+_unpack_words = Struct("<16I").unpack
 
 
 def id64(server_id: str) -> int:
@@ -68,13 +69,21 @@ def winner(bucket: int, salts: list[tuple[int, float]]) -> int:
 Node = int | tuple[int, int, "Node", "Node"]
 
 
-def tree_of(leaves: list[tuple[int, int, int]], depth: int = 0) -> tuple[Node, int]:
-    """Return the tree of sorted (hashed id, position, weight) tuples, and its total weight."""
+class _Leaf(NamedTuple):
+    """A server from which the tree is built. Leaves are sorted by `id_hash`."""
+
+    id_hash: int
+    position: int
+    weight: int
+
+
+def tree_of(leaves: list[_Leaf], depth: int = 0) -> tuple[Node, int]:
+    """Build the tree of a sorted list of servers. Return its root and its total weight."""
     if len(leaves) == 1:
-        return leaves[0][1], leaves[0][2]
+        return leaves[0].position, leaves[0].weight
     middle = 0
     while depth < ID_BITS:
-        middle = _first_with(leaves, 1 << ID_BITS - 1 - depth)
+        middle = _first_leaf_with_bit(leaves, 1 << ID_BITS - 1 - depth)
         if 0 < middle < len(leaves):
             break
         depth += 1
@@ -89,22 +98,22 @@ def tree_of(leaves: list[tuple[int, int, int]], depth: int = 0) -> tuple[Node, i
 def find(node: Node, number: int) -> int:
     """Return the position of the server for a key's hash."""
     seed = number.to_bytes(4)
-    words = _WORDS(blake2b(seed).digest())
+    words = _unpack_words(blake2b(seed).digest())
     while isinstance(node, tuple):
         depth, threshold, left, right = node
         while depth >= len(words):
-            words += _WORDS(blake2b(seed + bytes([len(words)])).digest())
+            words += _unpack_words(blake2b(seed + bytes([len(words)])).digest())
         node = left if words[depth] < threshold else right
     return node
 
 
-def _first_with(leaves: list[tuple[int, int, int]], bit: int) -> int:
+def _first_leaf_with_bit(leaves: list[_Leaf], bit: int) -> int:
     """Return the index of the first leaf with `bit` set. Their higher bits must be equal."""
     low = 0
     high = len(leaves)
     while low < high:
         middle = (low + high) // 2
-        if leaves[middle][0] & bit:
+        if leaves[middle].id_hash & bit:
             high = middle
         else:
             low = middle + 1
@@ -123,7 +132,7 @@ class RendezvousPicker(KeyedPicker):
             self._buckets = array("b", [-1]) * BUCKETS
         else:
             leaves = sorted(
-                (id64(server.id), position, server.weight)
+                _Leaf(id64(server.id), position, server.weight)
                 for position, server in enumerate(servers)
             )
             self._root, _ = tree_of(leaves)

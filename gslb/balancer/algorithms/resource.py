@@ -73,7 +73,8 @@ class ResourcePicker:
         self._now = -math.inf  # time of the last pick or report
         self._servers: tuple[Server, ...] = ()
         self._states: dict[str, _ServerLoad] = {}
-        self._heap: list[tuple[float, int, int, _ServerLoad]] = []  # deadline, tie, position
+        # Each entry has a server's deadline, a hash that breaks ties, its position and its state.
+        self._heap: list[tuple[float, int, int, _ServerLoad]] = []
         self._capacities: list[float] = []  # the capacities in use, sorted
         self.update(servers)
 
@@ -141,21 +142,21 @@ class ResourcePicker:
 
     def _capacity(self, state: _ServerLoad, load: LoadReport, now: float) -> float | None:
         """Estimate the requests per second at full load; None if the report is insufficient."""
-        busy = load.utilisation(self._options.memory_factor)
+        utilisation = load.utilisation(self._options.memory_factor)
         rate = load.rate or self._own_rate(state, now)
-        if not busy or not rate:
+        if not utilisation or not rate:
             return None
         if load.rate:
-            busy += (load.errors or 0.0) / rate * self._options.error_penalty
-        return min(max(rate / busy, CAPACITY_MIN), CAPACITY_MAX)
+            utilisation += (load.errors or 0.0) / rate * self._options.error_penalty
+        return min(max(rate / utilisation, CAPACITY_MIN), CAPACITY_MAX)
 
     def _own_rate(self, state: _ServerLoad, now: float) -> float:
         """Return this worker's requests per second to the server; 0 until it is measured."""
         elapsed = now - state.counted_from
         if elapsed >= WEIGH_INTERVAL_S:
-            fresh = state.requests / elapsed
+            current_rate = state.requests / elapsed
             share = min(1.0, elapsed / RATE_WINDOW_S) if state.rate else 1.0
-            state.rate += (fresh - state.rate) * share
+            state.rate += (current_rate - state.rate) * share
             state.requests = 0
             state.counted_from = now
         return state.rate
@@ -171,14 +172,15 @@ class ResourcePicker:
         if servers == self._servers:
             return
         self._servers = servers
+        # Each server keeps the fraction of its period that it still has to wait.
         soonest = self._heap[0][0] if self._heap else 0.0
         waits = {
             state.server.id: (deadline - soonest) * state.server.weight
             for deadline, _, _, state in self._heap
         }
-        before = self._states
+        old_states = self._states
         self._states = {
-            server.id: before.get(server.id) or _ServerLoad(server) for server in servers
+            server.id: old_states.get(server.id) or _ServerLoad(server) for server in servers
         }
         self._capacities = sorted(state.capacity for state in self._states.values() if state.used)
         self._heap = []

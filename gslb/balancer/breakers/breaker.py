@@ -35,11 +35,18 @@ class _Lease:
 
 
 class Breaker:
-    """The state machine of one breaker. Times are in seconds, on the caller's monotonic clock."""
+    """The state machine of one server's circuit breaker.
+
+    While the breaker is closed, `count` takes the results of requests, and opens it if too many
+    fail. After a while, `tick` makes it half-open. Then `lease` permits a few probes, and `result`
+    closes or reopens the breaker according to how they end.
+
+    Times are in seconds, on the caller's monotonic clock.
+    """
 
     __slots__ = (
+        "_backoff_factor",
         "_expired",
-        "_growth",
         "_last_lease",
         "_leases",
         "_open_for_s",
@@ -57,21 +64,26 @@ class Breaker:
         self.phase = BreakerPhase.CLOSED
         self.reason = ""
         self.since_s = 0.0
-        self._growth = 1  # multiplies `open_for`
+        self._backoff_factor = 1  # multiplies `open_for`
         self._open_for_s = 0.0  # how long it stays open this time, or stayed open last time
         self._last_lease = 0  # the numbers of leases are never reused
         self._leases: dict[int, _Lease] = {}
         self._expired: dict[int, _Lease] = {}
         self._successes = 0
 
-    def _enter(self, phase: BreakerPhase, reason: str, now: float) -> None:
+    def _enter_phase(self, phase: BreakerPhase, reason: str, now: float) -> None:
+        """Change to a new phase, and clear all counts and leases."""
         if phase is BreakerPhase.OPEN:
             # It stays open twice as long each time, unless it has been closed for as long as it was
             # open.
             was_closed = self.phase is BreakerPhase.CLOSED
-            fresh = was_closed and (not self._open_for_s or now - self.since_s >= self._open_for_s)
-            self._growth = 1 if fresh else min(2 * self._growth, OPEN_GROWTH_MAX)
-            self._open_for_s = self._rule.open_for_s * self._growth
+            resets_backoff = was_closed and (
+                not self._open_for_s or now - self.since_s >= self._open_for_s
+            )
+            self._backoff_factor = (
+                1 if resets_backoff else min(2 * self._backoff_factor, OPEN_GROWTH_MAX)
+            )
+            self._open_for_s = self._rule.open_for_s * self._backoff_factor
             reason += f"; retry after {format_duration(self._open_for_s)}"
         self.phase = phase
         self.reason = reason
@@ -97,17 +109,18 @@ class Breaker:
             return
         reason = self._window.add(successes, failures, run, now) or tripped
         if reason:
-            self._enter(BreakerPhase.OPEN, reason, now)
+            self._enter_phase(BreakerPhase.OPEN, reason, now)
 
     def tick(self, now: float) -> None:
         """Advance the time: an open breaker becomes half-open, and leases expire."""
         if self.phase is BreakerPhase.OPEN and now >= self.since_s + self._open_for_s:
-            self._enter(
+            self._enter_phase(
                 BreakerPhase.HALF_OPEN,
                 f"open for {format_duration(self._open_for_s)}; waiting for probes",
                 now,
             )
-        for number in [number for number, lease in self._leases.items() if now >= lease.until_s]:
+        overdue = [number for number, lease in self._leases.items() if now >= lease.until_s]
+        for number in overdue:
             self._expired[number] = self._leases.pop(number)
         while len(self._expired) > EXPIRED_MAX:
             del self._expired[next(iter(self._expired))]
@@ -139,12 +152,13 @@ class Breaker:
         if ok:
             self._successes += 1
             if self._successes >= self._rule.half_open_successes:
-                self._enter(BreakerPhase.CLOSED, f"{self._successes} probes succeeded", now)
+                self._enter_phase(BreakerPhase.CLOSED, f"{self._successes} probes succeeded", now)
         elif ok is False:
-            self._enter(BreakerPhase.OPEN, "a probe failed", now)
+            self._enter_phase(BreakerPhase.OPEN, "a probe failed", now)
 
     def lost(self, owner: int) -> None:
         """Delete the leases of a worker that has exited."""
         for leases in (self._leases, self._expired):
-            for number in [number for number, lease in leases.items() if lease.owner == owner]:
+            owned = [number for number, lease in leases.items() if lease.owner == owner]
+            for number in owned:
                 del leases[number]

@@ -52,7 +52,7 @@ class Outcome:
 
 
 @dataclass(slots=True)
-class _Count:
+class _ServerCounts:
     """The results of one server in one epoch."""
 
     epoch: int
@@ -60,22 +60,26 @@ class _Count:
     successes: int = 0  # not yet reported
     failures: dict[str, int] = field(default_factory=dict)
     uncounted: int = 0  # successes not yet in `window`: only a failure updates it
-    run: int = 0
-    gateway_run: int = 0
+    run: int = 0  # consecutive failures
+    gateway_run: int = 0  # consecutive failures of GATEWAY_KINDS
     tripped: str = ""
 
 
 class OutcomeTally:
-    """The unreported results of one pool in one worker."""
+    """Counts the results of one pool's requests in one worker, until they are reported.
 
-    __slots__ = ("_counts", "_epochs", "_pool", "_probes", "_rule")
+    Call `succeeded` or `failed` after each try. `take` returns what was counted since its last
+    call, in the form in which it is sent to control.
+    """
+
+    __slots__ = ("_counts", "_epochs", "_pool", "_probe_results", "_rule")
 
     def __init__(self, pool: str, rule: BreakerRule | None) -> None:
         self._pool = pool
         self._rule = rule
-        self._counts: dict[str, _Count] = {}
+        self._counts: dict[str, _ServerCounts] = {}
         self._epochs: dict[str, int] = {}  # by server id; the default is 0
-        self._probes: list[tuple[str, int, int, bool | None]] = []  # server, epoch, lease, result
+        self._probe_results: list[Outcome] = []
 
     def configure(self, rule: BreakerRule | None) -> None:
         """Apply the rule of a new Plan. If it has changed, all counts are cleared."""
@@ -92,22 +96,23 @@ class OutcomeTally:
 
     # Results
 
-    def _count(self, server: Server) -> _Count | None:
+    def _counts_for(self, server: Server) -> _ServerCounts | None:
         """Return the counts for a result, or None if its request began in another epoch."""
         count = self._counts.get(server.id)
         if count is not None:
             return count if count.epoch == server.epoch else None
         if server.epoch != self._epochs.get(server.id, 0):
             return None
-        count = _Count(server.epoch, FailureWindow(self._rule) if self._rule else None)
+        count = _ServerCounts(server.epoch, FailureWindow(self._rule) if self._rule else None)
         self._counts[server.id] = count
         return count
 
     def succeeded(self, server: Server) -> None:
+        """Count a successful request, or the success of a probe."""
         if server.lease:
             self.probed(server, ok=True)
             return
-        count = self._count(server)
+        count = self._counts_for(server)
         if count is not None:
             count.successes += 1
             count.uncounted += 1
@@ -119,7 +124,7 @@ class OutcomeTally:
         if server.lease:
             self.probed(server, ok=False)
             return ""
-        count = self._count(server)
+        count = self._counts_for(server)
         if count is None:
             return ""
         count.failures[kind] = count.failures.get(kind, 0) + 1
@@ -137,8 +142,8 @@ class OutcomeTally:
 
     def answer(self, server_id: str, epoch: int, lease: int, ok: bool | None) -> None:
         """Record the result of a lease, by its number."""
-        if len(self._probes) < PROBES_MAX:
-            self._probes.append((server_id, epoch, lease, ok))
+        if len(self._probe_results) < PROBES_MAX:
+            self._probe_results.append(Outcome(self._pool, server_id, epoch, probe=(lease, ok)))
 
     def forget(self, server_id: str) -> None:
         """Clear the counts of a server that is back in use without a decision by control."""
@@ -151,16 +156,18 @@ class OutcomeTally:
         outcomes = []
         for server, count in self._counts.items():
             if count.successes or count.failures:
-                runs = count.run, count.gateway_run
-                done = count.successes, count.failures
-                outcomes.append(
-                    Outcome(self._pool, server, count.epoch, *done, runs, count.tripped)
+                outcome = Outcome(
+                    self._pool,
+                    server,
+                    count.epoch,
+                    successes=count.successes,
+                    failures=count.failures,
+                    runs=(count.run, count.gateway_run),
+                    tripped=count.tripped,
                 )
+                outcomes.append(outcome)
                 count.successes = 0
                 count.failures = {}
-        outcomes += [
-            Outcome(self._pool, server, epoch, probe=(lease, ok))
-            for server, epoch, lease, ok in self._probes
-        ]
-        self._probes = []
+        outcomes += self._probe_results
+        self._probe_results = []
         return outcomes

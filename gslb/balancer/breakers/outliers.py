@@ -23,14 +23,18 @@ class _ServerRecord:
 
     successes: int = 0  # in this interval
     failures: int = 0
-    run: int = 0
-    gateway_run: int = 0
-    until_s: float = 0.0
+    run: int = 0  # consecutive failures
+    gateway_run: int = 0  # consecutive gateway failures
+    until_s: float = 0.0  # when its current ejection ends
     count: int = 0  # ejections not yet forgotten
 
 
 class OutlierDetector:
     """Finds and ejects the outliers of one pool.
+
+    `observe` counts results, and names a reason if a server has failed too often in a row; the
+    caller then calls `eject`. `tick` ends ejections, and ejects the servers whose success rate is
+    far below that of the others.
 
     Servers are given by their ids. Times are in seconds, on the caller's monotonic clock.
     """
@@ -132,7 +136,8 @@ class OutlierDetector:
 
     def tick(self, now: float, available: Collection[str]) -> None:
         """End the ejections that are over, and compare the servers at the end of an interval."""
-        for server in [server for server in self.reason if now >= self._records[server].until_s]:
+        returning = [server for server in self.reason if now >= self._records[server].until_s]
+        for server in returning:
             record = self._records[server]
             record.successes = 0
             record.failures = 0

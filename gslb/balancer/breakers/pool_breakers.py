@@ -56,7 +56,7 @@ class PoolBreakers:
     def configure(self, pool: Pool, now: float) -> None:
         """Apply a new Plan. Servers keep their state, unless the rule has changed."""
         ids = {server.id for server in pool.servers}
-        self._ids = ids
+        self._server_ids = ids
         old = self._pool
         self._pool = pool
         if pool.breaker != old.breaker:
@@ -73,7 +73,7 @@ class PoolBreakers:
         self.opened = {server: count for server, count in self.opened.items() if server in ids}
         self.states = {server: state for server, state in self.states.items() if server in ids}
         for server in tuple(self.states):
-            self._refresh(server, now)
+            self._update_state(server, now)
 
     # Results and time
 
@@ -84,15 +84,15 @@ class PoolBreakers:
         """
         server = outcome.server
         state = self.states.get(server)
-        if outcome.epoch != (state.epoch if state else 0) or server not in self._ids:
+        if outcome.epoch != (state.epoch if state else 0) or server not in self._server_ids:
             return
-        breaker = self._breaker(server)
+        breaker = self._breaker_for(server)
         failures = sum(outcome.failures.values())
         if breaker is not None:
             if outcome.probe is not None:
                 breaker.result(*outcome.probe, now)
             breaker.count(outcome.successes, failures, outcome.runs[0], now, outcome.tripped)
-        if self._refresh(server, now) or (state and state.phase is not BreakerPhase.CLOSED):
+        if self._update_state(server, now) or (state and state.phase is not BreakerPhase.CLOSED):
             return
         if self._detector is not None:
             gateway = sum(
@@ -101,8 +101,8 @@ class PoolBreakers:
             reason = self._detector.observe(
                 server, outcome.successes, failures, outcome.runs, gateway, now
             )
-            if reason and self._detector.eject(server, reason, self._available(states), now):
-                self._refresh(server, now)
+            if reason and self._detector.eject(server, reason, self._available_ids(states), now):
+                self._update_state(server, now)
 
     def tick(self, states: Mapping[str, State], now: float) -> None:
         """Advance the time. Call this several times a second."""
@@ -110,11 +110,11 @@ class PoolBreakers:
             # A closed breaker doesn't change with time.
             if state.phase is not BreakerPhase.CLOSED and server in self._breakers:
                 self._breakers[server].tick(now)
-                self._refresh(server, now)
+                self._update_state(server, now)
         if self._detector is not None and self._detector.is_due(now):
-            self._detector.tick(now, self._available(states))
+            self._detector.tick(now, self._available_ids(states))
             for server in {*self._detector.reason, *self.states}:
-                self._refresh(server, now)
+                self._update_state(server, now)
 
     def lost(self, owner: int) -> None:
         """Delete the leases of a worker that has exited."""
@@ -142,7 +142,7 @@ class PoolBreakers:
 
     # States
 
-    def _breaker(self, server: str) -> Breaker | None:
+    def _breaker_for(self, server: str) -> Breaker | None:
         """Return the server's breaker, which is created with its first result."""
         rule = self._pool.breaker
         if rule is None:
@@ -153,10 +153,10 @@ class PoolBreakers:
             self._breakers[server] = breaker
         return breaker
 
-    def _available(self, states: Mapping[str, State]) -> set[str]:
+    def _available_ids(self, states: Mapping[str, State]) -> set[str]:
         return {server.id for server in in_use(self._pool.servers, states, self.states)}
 
-    def _refresh(self, server: str, now: float) -> bool:
+    def _update_state(self, server: str, now: float) -> bool:
         """Update a server's state. Return whether it has changed, which begins a new epoch."""
         breaker = self._breakers.get(server)
         detector = self._detector

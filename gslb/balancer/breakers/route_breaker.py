@@ -14,6 +14,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import NamedTuple
 
 from gslb.balancer.availability import of_pool
 from gslb.balancer.breakers.outcomes import OutcomeTally
@@ -29,6 +30,14 @@ _CLOSED = BreakerState(BreakerPhase.CLOSED, 0)
 # Called at the end of an admitted request, with its result and the time. The result is one of
 # outcomes.KINDS for a failure, "" for a success, and None if it says nothing about the route.
 Permit = Callable[[str | None, float], None]
+
+
+class _HeldLease(NamedTuple):
+    """The permission to let one probe through a half-open breaker, until a request uses it."""
+
+    epoch: int
+    lease: int
+    start_by: float
 
 
 def names_of(routes: Sequence[Route]) -> list[str]:
@@ -79,25 +88,29 @@ class RouteBreaker:
         self._server = Server(ALL, "", 0)
         self._state = _CLOSED
         self._tripped_until = 0.0  # because of this worker's own count
-        # The leases: epoch, number, and until when a request may use it.
-        self._probes: deque[tuple[int, int, float]] = deque()
+        self._leases: deque[_HeldLease] = deque()
 
     # Requests
 
     def admit(self, now: float) -> Permit | None:
-        """Admit a request. Returns None if it must be refused with a 503."""
+        """Decide whether a request may pass.
+
+        Returns:
+            The function to call when the request ends, or None if it must be refused with a 503.
+        """
         phase = self._state.phase
         if phase is BreakerPhase.HALF_OPEN:
             self.sweep(now)
-            if not self._probes:
+            if not self._leases:
                 return None
-            epoch, lease, _ = self._probes.popleft()
-            return partial(self._ended, replace(self._server, epoch=epoch, lease=lease))
+            epoch, lease, _ = self._leases.popleft()
+            return partial(self._record_result, replace(self._server, epoch=epoch, lease=lease))
         if phase is not BreakerPhase.CLOSED or now < self._tripped_until:
             return None
-        return partial(self._ended, self._server)
+        return partial(self._record_result, self._server)
 
-    def _ended(self, server: Server, failed: str | None, now: float) -> None:
+    def _record_result(self, server: Server, failed: str | None, now: float) -> None:
+        """Count the result of an admitted request. See `Permit` for the values of `failed`."""
         if failed is None:
             if server.lease:
                 self.tally.probed(server, ok=None)
@@ -111,6 +124,7 @@ class RouteBreaker:
     # Messages from control
 
     def update(self, breakers: Mapping[str, BreakerState], now: float) -> None:
+        """Apply the state that control has decided for this breaker."""
         new = of_pool(self.name, breakers).get(ALL, _CLOSED)
         self.tally.update({ALL: new} if new is not _CLOSED else {})
         old = self._state
@@ -122,12 +136,12 @@ class RouteBreaker:
 
     def lease(self, server_id: str, epoch: int, lease: int, now: float) -> None:
         """Accept a lease: one of the next requests becomes a probe."""
-        if len(self._probes) < PROBES_HELD_MAX:
-            self._probes.append((epoch, lease, now + PROBE_START_S))
+        if len(self._leases) < PROBES_HELD_MAX:
+            self._leases.append(_HeldLease(epoch, lease, now + PROBE_START_S))
 
     def sweep(self, now: float) -> None:
         """Give back the leases that no request has used in time."""
-        while self._probes and self._probes[0][2] <= now:
-            epoch, lease, _ = self._probes.popleft()
+        while self._leases and self._leases[0].start_by <= now:
+            epoch, lease, _ = self._leases.popleft()
             self.tally.answer(ALL, epoch, lease, None)
             self._wake()

@@ -24,15 +24,30 @@ SMOOTHING = 0.2
 PARTS = 4  # old means leave the window part by part, not all at once
 
 
+# The results of `ConcurrencyLimiter.enter`.
+ADMITTED = 0
+SHARE_EXCEEDED = 1  # only a request of a higher priority would be admitted
+LIMIT_EXCEEDED = 2
+
+
 class GradientLimit:
-    """The adaptive limit of one worker. The limits in `adaptive` are for the whole node."""
+    """An adaptive concurrency limit, which falls when requests become slower.
+
+    The owner reports each completed request with `ended`, calls `tick` periodically, and reads the
+    result from `limit`.
+
+    Args:
+        adaptive: The settings. Their minimum and maximum apply to the whole node.
+        workers: The number of workers among which these are divided.
+        now: The current time, in monotonic seconds.
+    """
 
     __slots__ = (
         "_adaptive",
-        "_count",
         "_lowest_means",
         "_part_until",
-        "_peak",
+        "_peak_running",
+        "_sample_count",
         "_sum_s",
         "limit",
         "limit_max",
@@ -45,8 +60,8 @@ class GradientLimit:
         self.limit_max = max(self.limit_min, adaptive.limit_max // workers)
         self.limit = float(self.limit_min)  # starts low and grows within seconds if latency allows
         self._sum_s = 0.0
-        self._count = 0
-        self._peak = 0
+        self._sample_count = 0
+        self._peak_running = 0
         # The lowest mean of each part of the window, the current part last.
         self._lowest_means = [math.inf] * PARTS
         self._part_until = now + adaptive.window_s / PARTS
@@ -54,34 +69,36 @@ class GradientLimit:
     def ended(self, seconds: float, running: int) -> None:
         """Record a request's duration, and how many were running in this worker, including it."""
         self._sum_s += seconds
-        self._count += 1
-        self._peak = max(self._peak, running)
+        self._sample_count += 1
+        self._peak_running = max(self._peak_running, running)
 
     def tick(self, now: float) -> None:
         """Adapt the limit to the requests since the last call. Call this a few times a second."""
         if now >= self._part_until:
             self._lowest_means = [*self._lowest_means[1:], math.inf]
             self._part_until = now + self._adaptive.window_s / PARTS
-        if self._count < SAMPLES_MIN:
+        if self._sample_count < SAMPLES_MIN:
             return
-        mean_s = max(self._sum_s / self._count, 1e-6)
-        peak = self._peak
+        mean_s = max(self._sum_s / self._sample_count, 1e-6)
+        peak = self._peak_running
         self._sum_s = 0.0
-        self._count = 0
-        self._peak = 0
+        self._sample_count = 0
+        self._peak_running = 0
         self._lowest_means[-1] = min(self._lowest_means[-1], mean_s)
         gradient = max(
             GRADIENT_MIN, min(1.0, self._adaptive.tolerance * min(self._lowest_means) / mean_s)
         )
-        wanted = self.limit * gradient + math.sqrt(self.limit)
-        if wanted > self.limit and peak < self.limit / 2:
+        target = self.limit * gradient + math.sqrt(self.limit)
+        if target > self.limit and peak < self.limit / 2:
             return
-        wanted = self.limit * (1 - SMOOTHING) + wanted * SMOOTHING
-        self.limit = min(max(wanted, float(self.limit_min)), float(self.limit_max))
+        target = self.limit * (1 - SMOOTHING) + target * SMOOTHING
+        self.limit = min(max(target, float(self.limit_min)), float(self.limit_max))
 
 
 class ConcurrencyLimiter:
-    """One concurrency limit in one worker.
+    """Limits how many requests run at the same time.
+
+    Call `enter` before a request is sent to a server, and `leave` when an admitted request ends.
 
     Args:
         name: The name of the limit.
@@ -92,7 +109,7 @@ class ConcurrencyLimiter:
         others: The shared memory of the other workers.
     """
 
-    __slots__ = ("_cell", "_cells", "_others", "gradient", "limit_max", "name")
+    __slots__ = ("_cell", "_cells", "_other_workers", "gradient", "limit_max", "name")
 
     def __init__(
         self,
@@ -108,7 +125,7 @@ class ConcurrencyLimiter:
         self.gradient = gradient
         self._cells = cells
         self._cell = cell
-        self._others = others
+        self._other_workers = others
 
     @property
     def running(self) -> int:
@@ -122,8 +139,7 @@ class ConcurrencyLimiter:
             share: The part of the limit that requests of this priority may use.
 
         Returns:
-            0 if the request is admitted, 1 if only a higher priority would be, and 2 if the limit
-            is reached.
+            ADMITTED, or why the request is refused: SHARE_EXCEEDED or LIMIT_EXCEEDED.
         """
         cells = self._cells
         cell = self._cell
@@ -132,13 +148,13 @@ class ConcurrencyLimiter:
         if self.gradient is not None:
             limit = self.gradient.limit
         else:
-            for other in self._others:
+            for other in self._other_workers:
                 running += other[cell]
         # One request may always run, so that there is something to measure.
         if running + 1 > limit * share and not (running == 0 and limit >= 1):
-            return 2 if running + 1 > limit else 1
+            return LIMIT_EXCEEDED if running + 1 > limit else SHARE_EXCEEDED
         cells[cell] += 1
-        return 0
+        return ADMITTED
 
     def leave(self, seconds: float | None) -> None:
         """End an admitted request. `seconds` is its duration, or None if it failed."""

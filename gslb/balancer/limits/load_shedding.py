@@ -26,7 +26,15 @@ def rank_of(route: int, header: bytes | None, trusted: bool) -> int:
 
 
 class LoadShedder:
-    """Measures the lag of one worker's event loop, and refuses requests accordingly."""
+    """Decides which requests to refuse when a worker's event loop lags.
+
+    The owner reports the lag periodically with `measure`, and asks `refuses` for each request.
+    Above the configured lag, batch requests are refused. Above NORMAL_FACTOR times that lag, a
+    growing share of the normal requests is refused, too. Critical requests are never refused.
+
+    Args:
+        shedding: The settings, or None if load shedding is off.
+    """
 
     __slots__ = ("_credit", "_lag_max_s", "lag_s", "shares", "shedding")
 
@@ -57,6 +65,7 @@ class LoadShedder:
         threshold_s = self._lag_max_s * NORMAL_FACTOR
         if self.lag_s < threshold_s:
             return False
+        # Admit the share threshold / lag of the requests, evenly spaced.
         self._credit += threshold_s / self.lag_s
         if self._credit >= 1.0:
             self._credit -= 1.0

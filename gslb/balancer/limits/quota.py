@@ -70,7 +70,10 @@ def quota_size(limit: RateLimit, workers: int) -> int:
     if limit.quota:
         return limit.quota
     rate = limit.count / limit.period_s
-    return max(1, min(limit.burst, max(limit.burst // (2 * workers), math.ceil(rate * ADVANCE_S))))
+    half_share = limit.burst // (2 * workers)
+    advance_tokens = math.ceil(rate * ADVANCE_S)
+    size = max(half_share, advance_tokens)
+    return max(1, min(limit.burst, size))
 
 
 class _KeyQuota:
@@ -88,23 +91,33 @@ class _KeyQuota:
 
 
 class QuotaSpender:
-    """One worker's quotas of one rate limit. `workers` is the number of the node's workers."""
+    """Admits the requests of one worker by spending its quotas of a shared rate limit.
+
+    `admit` spends a token, and notes the keys that run low in `wanted`. The owner collects these
+    with `take_requests`, sends them to control, and passes each answer to `granted`.
+
+    Args:
+        limit: The settings of the limit.
+        workers: The number of workers of the node.
+        keys_max: How many keys are remembered. The least recently used one is evicted.
+    """
 
     def __init__(self, limit: RateLimit, workers: int, keys_max: int = KEYS_MAX) -> None:
         self.limit = limit
         self.meter = meter_of(limit)
         self.quota = quota_size(limit, workers)
-        self.minimum = max(1, min(self.quota, math.ceil(limit.count / limit.period_s * ADVANCE_S)))
+        advance_tokens = math.ceil(limit.count / limit.period_s * ADVANCE_S)
+        self.minimum = max(1, min(self.quota, advance_tokens))
         self.local: LocalRateLimiter | None = None  # used while control is unavailable
         self.wanted: OrderedDict[bytes, _KeyQuota] = OrderedDict()
         self._workers = workers
         self._keys_max = keys_max
-        self._held: OrderedDict[bytes, _KeyQuota] = OrderedDict()
-        self._low = self.quota // 2
-        self._epoch = 1
+        self._quotas: OrderedDict[bytes, _KeyQuota] = OrderedDict()
+        self._refill_threshold = self.quota // 2
+        self._epoch = 1  # increases when local counting begins, so that late grants are ignored
 
     def __len__(self) -> int:
-        return len(self._held)
+        return len(self._quotas)
 
     # Requests
 
@@ -115,40 +128,45 @@ class QuotaSpender:
         """
         if self.local is not None:
             return self.local.admit(key, now)
-        held = self._quota_of(key)
-        if held.advance and held.due <= now:
-            held.tokens += held.advance
-            held.advance = 0
-        if held.tokens:
-            held.tokens -= 1
+        quota = self._quota_of(key)
+        if quota.advance and quota.due <= now:
+            quota.tokens += quota.advance
+            quota.advance = 0
+        if quota.tokens:
+            quota.tokens -= 1
             wait_s = 0.0
         else:
-            wait_s = max(held.due - now, ADVANCE_S) if held.advance else ADVANCE_S
-        if held.tokens <= self._low and not held.advance and held.requested != self._epoch:
-            self.wanted[key] = held
+            wait_s = max(quota.due - now, ADVANCE_S) if quota.advance else ADVANCE_S
+        if (
+            quota.tokens <= self._refill_threshold
+            and not quota.advance
+            and quota.requested != self._epoch
+        ):
+            self.wanted[key] = quota
         return wait_s
 
     def _quota_of(self, key: bytes) -> _KeyQuota:
-        table = self._held
-        held = table.get(key)
-        if held is None:
-            held = _KeyQuota(self.quota)
-            table[key] = held
+        """Return the quota of a key. An unknown key gets an opening quota."""
+        table = self._quotas
+        quota = table.get(key)
+        if quota is None:
+            quota = _KeyQuota(self.quota)
+            table[key] = quota
             if len(table) > self._keys_max:
                 evicted, _ = table.popitem(last=False)
                 self.wanted.pop(evicted, None)
         else:
             table.move_to_end(key)
-        return held
+        return quota
 
     def left(self, key: bytes, now: float) -> tuple[int, float]:
         """Return this worker's tokens for the key, and the seconds until more may be spent."""
         if self.local is not None:
             return self.local.left(key, now)
-        held = self._held.get(key)
-        if held is None:
+        quota = self._quotas.get(key)
+        if quota is None:
             return self.quota, 0.0
-        return held.tokens, max(0.0, held.due - now) if held.advance else 0.0
+        return quota.tokens, max(0.0, quota.due - now) if quota.advance else 0.0
 
     # Control
 
@@ -156,23 +174,23 @@ class QuotaSpender:
         """Turn the keys in `wanted` into quota requests for one message."""
         requests: list[QuotaRequest] = []
         while self.wanted and len(requests) < count_max:
-            key, held = self.wanted.popitem(last=False)
-            want = self.quota - held.tokens
+            key, quota = self.wanted.popitem(last=False)
+            want = self.quota - quota.tokens
             requests.append(
-                QuotaRequest(self.limit.name, key, want, min(self.minimum, want), held.charge)
+                QuotaRequest(self.limit.name, key, want, min(self.minimum, want), quota.charge)
             )
-            held.requested = self._epoch
-            held.charge = 0
+            quota.requested = self._epoch
+            quota.charge = 0
         return requests
 
     def granted(self, key: bytes, given: int, delay_s: float, now: float) -> None:
         """Apply a grant, unless the key was evicted or `use_local` called since the request."""
-        held = self._held.get(key)
-        if held is None or held.requested != self._epoch:
+        quota = self._quotas.get(key)
+        if quota is None or quota.requested != self._epoch:
             return
-        held.requested = 0
-        held.advance = given
-        held.due = now + delay_s
+        quota.requested = 0
+        quota.advance = given
+        quota.due = now + delay_s
 
     def use_local(self) -> None:
         """Count locally, with this worker's share of the rate. Pending requests are forgotten."""

@@ -22,16 +22,16 @@ class QuotaBounds:
 
     def __init__(self, meter: Meter, ahead_s: float = 0.0) -> None:
         self._ahead_s = ahead_s
-        self._whole = LocalRateLimiter(meter)
-        self._share = LocalRateLimiter(meter)
+        self._whole_limit = LocalRateLimiter(meter)
+        self._own_share = LocalRateLimiter(meter)
 
     def set_nodes(self, nodes: int) -> None:
         """Set the number of nodes that share the limit, including this one."""
-        self._share.meter = self._whole.meter.share(nodes)
+        self._own_share.meter = self._whole_limit.meter.share(nodes)
 
     def grant(self, request: QuotaRequest, now: float) -> QuotaGrant:
         """Grant a quota without Redis: this node counts alone, with the whole limit."""
-        granted = self._whole.grant(
+        granted = self._whole_limit.grant(
             request.key, request.want, request.minimum, request.charge, now + self._ahead_s
         )
         return QuotaGrant(request.limit, request.key, *granted)
@@ -46,21 +46,20 @@ class QuotaBounds:
         """
         now += self._ahead_s
         uncounted = 0
-        _, share_delay_s = self._share.preview(
+        _, share_delay_s = self._own_share.preview(
             request.key, request.want, request.minimum, request.charge, now
         )
         if share_delay_s < delay_s:
-            granted, delay_s = self._share.grant(
+            granted, delay_s = self._own_share.grant(
                 request.key, request.want, request.minimum, request.charge, now
             )
             uncounted = max(0, granted - given)
             given = granted
         else:
             # Take only the tokens that are available, without a debt for later.
-            self._share.grant(request.key, given, 0, 0, now)
-        allowed, allowed_delay_s = self._whole.grant(
+            self._own_share.grant(request.key, given, 0, 0, now)
+        allowed, allowed_delay_s = self._whole_limit.grant(
             request.key, given, min(given, request.minimum), request.charge, now
         )
-        return QuotaGrant(
-            request.limit, request.key, allowed, max(delay_s, allowed_delay_s)
-        ), uncounted
+        grant = QuotaGrant(request.limit, request.key, allowed, max(delay_s, allowed_delay_s))
+        return grant, uncounted

@@ -95,7 +95,12 @@ def network(address: bytes, prefix: int) -> bytes:
 
 
 class LocalRateLimiter:
-    """One rate limit that this process counts by itself."""
+    """Counts requests against a rate limit, separately for each key, within one process.
+
+    Args:
+        meter: The algorithm and its rate.
+        keys_max: How many keys are remembered. The least recently used one is evicted.
+    """
 
     def __init__(self, meter: Meter, keys_max: int = KEYS_MAX) -> None:
         self.meter = meter
@@ -108,7 +113,8 @@ class LocalRateLimiter:
     def _state(self, key: bytes) -> Any:
         return self._states.get(key, self.meter.empty_state)
 
-    def _keep(self, key: bytes, state: Any) -> None:
+    def _store(self, key: bytes, state: Any) -> None:
+        """Store the state of a key, and evict the least recently used key if necessary."""
         states = self._states
         states[key] = state
         states.move_to_end(key)
@@ -118,7 +124,7 @@ class LocalRateLimiter:
     def admit(self, key: bytes, now: float) -> float:
         """Return 0.0 if the request is admitted, and otherwise the seconds to wait. O(1)."""
         state, wait_s = self.meter.take(self._state(key), now)
-        self._keep(key, state)
+        self._store(key, state)
         return wait_s
 
     def grant(
@@ -130,7 +136,7 @@ class LocalRateLimiter:
             The number of tokens, and the seconds until they may be spent.
         """
         state, given, delay_s = self.meter.grant(self._state(key), want, minimum, charge, now)
-        self._keep(key, state)
+        self._store(key, state)
         return given, delay_s
 
     def preview(

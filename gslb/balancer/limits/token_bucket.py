@@ -19,7 +19,11 @@ _EPSILON = 1e-9  # tokens: a rounding error must not refuse a request
 
 @dataclass(frozen=True, slots=True)
 class TokenBucket:
-    """`rate` tokens a second, `burst` at most."""
+    """A bucket that gains `rate` tokens a second, and holds at most `burst` tokens.
+
+    The object is immutable. The caller stores the state of each key, which is the time at which its
+    bucket is full again, and passes it to each method.
+    """
 
     rate: float
     burst: float

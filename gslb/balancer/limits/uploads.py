@@ -21,11 +21,11 @@ MEMORY_DEFAULT_BYTES = 1 << 30  # until the worker has measured its host
 
 
 class BufferMemory:
-    """The memory for bodies in one worker.
+    """Accounts for the memory that request and response bodies occupy in one worker.
 
     Attributes:
-        limit_bytes: `buffers.memory`.
-        body_bytes_max: `buffers.body`.
+        limit_bytes: The limit for all bodies together, from the setting `buffers.memory`.
+        body_bytes_max: How much of one body is buffered, from the setting `buffers.body`.
         upload_bytes: The size of the buffered request bodies.
         transit_bytes: What waits to be written to slow clients and servers, as last measured.
     """
@@ -47,6 +47,7 @@ class BufferMemory:
 
     @property
     def is_scarce(self) -> bool:
+        """Whether at least half of the memory is in use."""
         return self.excess_bytes >= 0
 
     @property
@@ -84,13 +85,14 @@ class Upload:
         self.began = now
         self.moved = now
         self.size_bytes = 0
-        self._count(received_bytes)
+        self._charge(received_bytes)
 
     def add(self, pieces: Iterable[bytes | memoryview], now: float) -> None:
+        """Append received pieces to the body, and charge their memory."""
         before = len(self._body)
         for piece in pieces:
             self._body += piece
-        self._count(len(self._body) - before)
+        self._charge(len(self._body) - before)
         self.moved = now
 
     @property
@@ -109,8 +111,8 @@ class Upload:
 
     def release(self) -> None:
         """Return the memory, when the request is no longer buffered anywhere."""
-        self._count(-self.size_bytes)
+        self._charge(-self.size_bytes)
 
-    def _count(self, size_bytes: int) -> None:
+    def _charge(self, size_bytes: int) -> None:
         self.size_bytes += size_bytes
         self._memory.upload_bytes += size_bytes

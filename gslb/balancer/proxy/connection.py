@@ -72,7 +72,12 @@ CLIENT_LEFT = 8  # a reason to pause reading, like SLOW_SERVER and NOT_CONNECTED
 
 
 class Connection(HttpConnection):
-    """One client connection of the proxy. HttpConnection handles keep-alive and pipelining.
+    """Reads HTTP requests from one client, and hands them to its `Stream`.
+
+    `Proxy.protocol` creates an instance for each connection. It parses one request at a time, adds
+    the forwarding fields, and passes the body on as it arrives. When the response is complete, the
+    stream calls `response_done`, and the connection reads the next request or closes. The base
+    class handles keep-alive and pipelining.
 
     Args:
         shared: The components of the worker's proxy.
@@ -213,6 +218,7 @@ class Connection(HttpConnection):
         queue.submit(self._start_deferred)
 
     def _start_deferred(self) -> None:
+        """Start a request that `_defer` has queued, or refuse it if it has waited too long."""
         if self.phase != DEFERRED or self.transport.is_closing():
             return
         runtime = self.runtime
@@ -322,7 +328,11 @@ class Connection(HttpConnection):
             self.stream.dispatch(head.target, data, head.end, head.specials)
 
     def _count_for_client(self) -> bool:
-        """Count a proxy's connection for the request's client. False if that one has too many."""
+        """Attribute a proxy's connection to the client of its current request.
+
+        Returns:
+            False if that client already has too many connections.
+        """
         address = self.client_address()
         return address == self.peer.address or self.runtime.clients.attribute(self, address)
 
@@ -344,6 +354,7 @@ class Connection(HttpConnection):
         return [body] if body else [], data[len(body) :]
 
     def _body(self, data: bytes) -> None:
+        """Forward a part of the request body that has just arrived."""
         self._body_bytes += len(data)
         if len(data) > LARGE_READ_BYTES:
             self.runtime.turn.note_large_read()
@@ -371,6 +382,7 @@ class Connection(HttpConnection):
             self._buffer_rest(rest)
 
     def _next_part(self) -> None:
+        """Process the data that was buffered while reading was paused."""
         data = self._buffer
         self._buffer = b""
         if data:
@@ -400,7 +412,10 @@ class Connection(HttpConnection):
         self._next_part()
 
     def waits_for_client(self) -> bool:
-        """Whether more of the request's body is to come, and its server doesn't hold it back."""
+        """Whether the request is waiting for the client to send more of its body.
+
+        This is false while reading is paused because the server is slow.
+        """
         request = self.request
         return (
             request.phase == WAITING
@@ -496,6 +511,7 @@ class Connection(HttpConnection):
         return None
 
     def _observe(self, now: float) -> Progress:
+        """Record how many bytes the client has transferred, and return its progress."""
         request = self.request
         has_response = self.phase != BUSY or request.phase == STREAMING
         delivered = self.writer.sent_bytes - self.socket.undelivered_bytes() if has_response else 0
@@ -617,6 +633,7 @@ class Connection(HttpConnection):
             self.abort()
 
     def report_timeout(self, limit: BuiltinLimit) -> None:
+        """Log that the timeout `limit` has expired for this client."""
         pool = self.request.pool if self.phase in (BUSY, TUNNEL) else None
         details = {} if pool is None else {"pool": pool.name}
         self.runtime.limit_log.reached(limit, client=self.client_address().decode(), **details)

@@ -39,12 +39,13 @@ from gslb.model import Balancer, BuiltinLimit, Server, ServerTls
 from gslb.model.units import host_port
 
 RECHECK_S = 1.0  # how often a connect that takes too long looks for another server or region
-# A timer that is later than this has waited for our own work, and so may the server's answer.
+# A timer that fires later than this was delayed by this worker. The server's answer may have been
+# delayed in the same way, so the server isn't blamed for that time.
 POLL_S = 0.005
 WARM_PAUSE_S = 1.0  # time between two tries to open spare connections to a server
 
 # Errors of this host, which say nothing about the server: no descriptors, ports or memory.
-_OWN_ERRORS = frozenset(
+_LOCAL_ERRNOS = frozenset(
     {errno.EMFILE, errno.ENFILE, errno.EADDRNOTAVAIL, errno.ENOBUFS, errno.ENOMEM}
 )
 
@@ -64,13 +65,21 @@ class ConnectingRequest(ConnectionWaiter, Protocol):
 
 
 class Connector:
-    """The connections that one worker is opening, and its TLS contexts for servers."""
+    """Opens the connections of one worker to its servers.
+
+    A request that finds no idle connection calls `connect`, and is called back when the connection
+    is open or has failed. The proxy's sweep also uses the connector to open spare connections, and
+    to test servers that were unreachable. The connector owns the TLS contexts for all servers.
+
+    Args:
+        runtime: The shared state of the worker's proxy.
+        close_idle: Closes all idle connections. It is called when no file descriptor is free.
+    """
 
     def __init__(self, runtime: Runtime, close_idle: Callable[[], None]) -> None:
-        """`close_idle` is called if no file descriptor is free."""
         self._runtime = runtime
         self._tasks: set[asyncio.Task[None]] = set()
-        self._keys = TlsSecrets()
+        self._secrets = TlsSecrets()
         self._contexts: dict[ServerTls, ssl.SSLContext] = {}
         self._http2_contexts: dict[ServerTls, ssl.SSLContext] = {}
         self._is_closed = False
@@ -80,18 +89,21 @@ class Connector:
 
     def configure(self, balancer: Balancer) -> None:
         """Apply the TLS settings of a new Plan. Unchanged contexts keep their TLS sessions."""
-        self._contexts = self._renewed(self._contexts, balancer.server_tls, HTTP)
-        self._http2_contexts = self._renewed(self._http2_contexts, balancer.http2_tls, HTTP2)
+        self._contexts = self._updated_contexts(self._contexts, balancer.server_tls, HTTP)
+        self._http2_contexts = self._updated_contexts(
+            self._http2_contexts, balancer.http2_tls, HTTP2
+        )
 
-    def _renewed(
+    def _updated_contexts(
         self, current: dict[ServerTls, ssl.SSLContext], wanted: set[ServerTls], alpn: str
     ) -> dict[ServerTls, ssl.SSLContext]:
-        created = client_contexts(wanted - current.keys(), {}, self._keys, log.error, alpn)
+        """Return a TLS context for each of the `wanted` settings, reusing the `current` ones."""
+        created = client_contexts(wanted - current.keys(), {}, self._secrets, log.error, alpn)
         return {tls: created.get(tls) or current[tls] for tls in wanted}
 
     def certify(self, keys: TlsSecrets) -> None:
         """Use these certificates and authorities for new connections."""
-        self._keys = keys
+        self._secrets = keys
         self._contexts = client_contexts(self._contexts, self._contexts, keys, log.error)
         self._http2_contexts = client_contexts(
             self._http2_contexts, self._http2_contexts, keys, log.error, HTTP2
@@ -130,21 +142,22 @@ class Connector:
         task.add_done_callback(self._tasks.discard)
 
     async def _connect(self, dial: _Dial, opened: Callable[[], None]) -> None:
+        """Carry out one connection attempt, and report its result to the request."""
         runtime = self._runtime
         connections = dial.connections
         request = dial.request
         if dial.is_abandoned:
             dial.cancel()
             return
-        upstream, open_connection = self._prepare(dial)
+        upstream, open_connection = self._create_upstream(dial)
         failure = None
         try:
             await dial.wait_for(open_connection())
             refuse_admin(connections.host, upstream.transport, runtime.balancer.admins)
         except OSError as error:
-            failure = self._failure(error, dial)
+            failure = self._to_http_error(error, dial)
         except asyncio.CancelledError:
-            _drop(upstream)
+            _discard_failed(upstream)
             raise
         else:
             # A server may be far away. A new stream on an open connection takes no time, so it
@@ -157,7 +170,7 @@ class Connector:
         finally:
             dial.leave_waiting()
         if failure is not None:
-            _drop(upstream)
+            _discard_failed(upstream)
         elif upstream.phase == CLOSED:
             failure = _unreachable("connect_failed", "server")
         elif not dial.is_wanted:
@@ -169,8 +182,8 @@ class Connector:
             else:
                 request.connected(upstream)
 
-    def _failure(self, error: OSError, dial: _Dial) -> HttpError:
-        """Translate a failed connect for its request, and report what needs an operator."""
+    def _to_http_error(self, error: OSError, dial: _Dial) -> HttpError:
+        """Convert a failed connect to an HTTP error, and log what an operator should know."""
         connections = dial.connections
         limit_log = self._runtime.limit_log
         server = host_port(connections.host, connections.port)
@@ -187,11 +200,12 @@ class Connector:
             self._close_idle()
         elif error.errno == errno.EADDRNOTAVAIL:
             limit_log.reached(BuiltinLimit.LOCAL_PORTS, server=server)
-        if error.errno in _OWN_ERRORS:
+        if error.errno in _LOCAL_ERRNOS:
             return _unreachable("server_busy", "us")
         return _unreachable("connect_failed", "server")
 
     def _log_tls_failure(self, connections: ServerConnections, error: OSError) -> None:
+        """Log a failed TLS handshake, at most once in FAULTS_APART_S for each server."""
         now = self._runtime.clock()
         if now < connections.tls_log_due:
             return
@@ -203,7 +217,7 @@ class Connector:
         server = host_port(connections.host, connections.port)
         log.warning("server %s: no TLS connection", server, extra={"reason": reason})
 
-    def _prepare(self, dial: _Dial) -> tuple[Upstream, Callable[[], Awaitable[None]]]:
+    def _create_upstream(self, dial: _Dial) -> tuple[Upstream, Callable[[], Awaitable[None]]]:
         """Return a new Upstream, and the function that connects it.
 
         That function raises ssl.SSLError if TLS fails, and OSError if the network does.
@@ -256,14 +270,14 @@ class Connector:
                 header,
                 is_surplus,
             )
-        first: asyncio.BaseProtocol = handshake or protocol
+        initial_protocol: asyncio.BaseProtocol = handshake or protocol
         if connections.addresses:
             transport, _ = await loop.create_connection(
-                lambda: first, sock=await self._connect_to_any_address(connections)
+                lambda: initial_protocol, sock=await self._connect_to_any_address(connections)
             )
         else:
             transport, _ = await loop.create_connection(
-                lambda: first, connections.host, connections.port
+                lambda: initial_protocol, connections.host, connections.port
             )
         if handshake is None:
             if header:
@@ -282,9 +296,8 @@ class Connector:
         first = int(self._runtime.random() * len(connections.addresses))
         last_error = OSError()
         for address in (*connections.addresses[first:], *connections.addresses[:first]):
-            sock = socket.socket(
-                socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM
-            )
+            family = socket.AF_INET6 if ":" in address else socket.AF_INET
+            sock = socket.socket(family, socket.SOCK_STREAM)
             sock.setblocking(False)
             try:
                 await self._runtime.loop.sock_connect(sock, (address, connections.port))
@@ -320,25 +333,27 @@ class Connector:
                 )
 
     def close(self) -> None:
+        """Cancel all connection attempts, and start no new ones."""
         self._is_closed = True
         for task in tuple(self._tasks):
             task.cancel()
 
 
 class _Dial:
-    """One attempt to connect to a server, with its timeouts. Time in our own queues doesn't count.
+    """One attempt to connect to a server, with its timeouts.
 
-    After the server's usual time, the request is notified that the server is slow. After
-    `connect_failover_s`, the attempt ends if the request can go elsewhere, and after
-    `connect_limit_s` in any case.
+    When the attempt takes longer than is usual for this server, the request is notified that the
+    server is slow. After `connect_failover_s`, the attempt ends if the request can go to another
+    server or region. After `connect_limit_s`, it ends in any case. Time spent in this worker's own
+    run queues doesn't count towards these timeouts.
     """
 
     __slots__ = (
         "_attempt",
-        "_began",
         "_is_slow",
-        "_own_s",
+        "_own_delay_s",
         "_runtime",
+        "_started_at",
         "_timeout",
         "_timer",
         "connections",
@@ -353,7 +368,11 @@ class _Dial:
         self.request = request
         self._attempt = request.attempt if request is not None else 0
         self._is_slow = False
-        self._own_s = 0.0
+        self._own_delay_s = 0.0  # the part of the wait that this worker has caused itself
+        # These are set by `wait_for`.
+        self._started_at: float
+        self._timeout: asyncio.Timeout
+        self._timer: asyncio.TimerHandle
 
     @property
     def is_wanted(self) -> bool:
@@ -362,6 +381,7 @@ class _Dial:
 
     @property
     def is_abandoned(self) -> bool:
+        """Whether the attempt was made for a request that no longer waits for it."""
         return self.request is not None and not self.is_wanted
 
     def is_surplus(self) -> bool:
@@ -374,37 +394,47 @@ class _Dial:
         self.leave_waiting()
 
     def leave_waiting(self) -> None:
+        """Remove the request from those that would take any idle connection to the server."""
         waiting = self.connections.waiting
         if self.request is not None and waiting.get(self.request) == self._attempt:
             del waiting[self.request]
 
     def succeeded(self) -> None:
+        """Record the times of a completed TLS handshake, which `silent_s` uses."""
         if self.connections.tls is not None:
-            self.connections.handshakes.append((self._began, self._runtime.clock()))
+            self.connections.handshakes.append((self._started_at, self._runtime.clock()))
 
     def waited_s(self) -> float:
         """Return how long the attempt has waited for the server."""
         if self.connections.tls is not None:
             scheduler = self._runtime.scheduler
-            self._own_s = max(
-                self._own_s, scheduler.connects.delay_s + scheduler.server_handshakes.delay_s
+            self._own_delay_s = max(
+                self._own_delay_s, scheduler.connects.delay_s + scheduler.server_handshakes.delay_s
             )
-        return self._runtime.clock() - self._began - self._own_s
+        return self._runtime.clock() - self._started_at - self._own_delay_s
 
     def silent_s(self) -> float:
-        """Like `waited_s`, but only since the server last completed an earlier handshake.
+        """Return how long the attempt has waited without any progress of the server.
 
-        Such a server is working through a burst. Leaving it would waste its work, and bring the
-        burst to the next server.
+        A server that completes TLS handshakes which began before this one is working through a
+        burst, so each of them restarts the time. Leaving such a server would waste its work, and
+        bring the burst to the next server.
         """
-        earlier = [ended for began, ended in self.connections.handshakes if began <= self._began]
+        earlier = [
+            ended for began, ended in self.connections.handshakes if began <= self._started_at
+        ]
         since_progress_s = self._runtime.clock() - max(earlier, default=-math.inf)
         return min(self.waited_s(), since_progress_s)
 
     async def wait_for(self, opening: Awaitable[None]) -> None:
-        """Raise what `opening` raises, or TimeoutError."""
-        self._began = self._runtime.clock()
-        self._check_after(
+        """Wait until `opening` has connected, and enforce the timeouts meanwhile.
+
+        Raises:
+            TimeoutError: If the attempt takes too long.
+            OSError: If `opening` fails.
+        """
+        self._started_at = self._runtime.clock()
+        self._schedule_check(
             min(self.connections.patience_s, self._runtime.balancer.timeouts.connect_failover_s)
         )
         try:
@@ -413,20 +443,25 @@ class _Dial:
         finally:
             self._timer.cancel()
 
-    def _check_after(self, delay_s: float) -> None:
+    def _schedule_check(self, delay_s: float) -> None:
         self._timer = self._runtime.loop.call_later(
-            delay_s, self._check, self._runtime.clock() + delay_s
+            delay_s, self._check_timeouts, self._runtime.clock() + delay_s
         )
 
-    def _check(self, due: float) -> None:
+    def _check_timeouts(self, due: float) -> None:
+        """End the attempt, or notify the request that it is slow, if the time has come.
+
+        Args:
+            due: When this call was scheduled to run.
+        """
         late_s = self._runtime.clock() - due
-        if late_s > POLL_S and self._own_s < RECHECK_S:
-            self._own_s += late_s
+        if late_s > POLL_S and self._own_delay_s < RECHECK_S:
+            self._own_delay_s += late_s
         silent_s = self.silent_s()
         timeouts = self._runtime.balancer.timeouts
         patience_s = self.connections.patience_s
         failover_s = timeouts.connect_failover_s
-        if self._is_over(silent_s):
+        if self._has_timed_out(silent_s):
             self._timeout.reschedule(self._runtime.loop.time())
             return
         if (
@@ -437,10 +472,14 @@ class _Dial:
         ):
             self._is_slow = True
             self.request.connect_is_slow()
-        ahead_s = [at_s - silent_s for at_s in (patience_s, failover_s) if at_s > silent_s]
-        self._check_after(max(POLL_S, min(ahead_s, default=RECHECK_S)))
+        remaining_s = [
+            threshold_s - silent_s
+            for threshold_s in (patience_s, failover_s)
+            if threshold_s > silent_s
+        ]
+        self._schedule_check(max(POLL_S, min(remaining_s, default=RECHECK_S)))
 
-    def _is_over(self, silent_s: float) -> bool:
+    def _has_timed_out(self, silent_s: float) -> bool:
         timeouts = self._runtime.balancer.timeouts
         if self.waited_s() >= timeouts.connect_limit_s:
             return True
@@ -532,23 +571,28 @@ class PrivateConnections:
         """Make a connection private while it serves a request."""
         upstream.keep_until = PRIVATE
         previous = self._by_pool.get(pool.name)
-        if previous is not None and previous[1] is not upstream:
-            previous[1].abort()
+        if previous is not None:
+            _, previous_upstream = previous
+            if previous_upstream is not upstream:
+                previous_upstream.abort()
         self._by_pool[pool.name] = server.id, upstream
 
     def knows(self, pools: Iterable[str]) -> bool:
-        """Whether a server of one of these pools may know the client."""
+        """Whether the client has had a private connection to a server of one of `pools`."""
         return any(name in self._by_pool for name in pools)
 
     def server(self, pool: ProxyPool) -> Server | None:
-        """Return the usable server that knows the client. It may be at `max_connections`."""
+        """Return the usable server to which the client has an open private connection.
+
+        The server is returned even if it has reached `max_connections`.
+        """
         server_id, upstream = self._by_pool.get(pool.name, ("", None))
         if upstream is None or not is_open(upstream):
             return None
         return pool.state.own_server(server_id)
 
     def server_for(self, pool: ProxyPool, picked: Server | None) -> Server | None:
-        """Return the server that knows the client, or else the one that was `picked`."""
+        """Return the server of the client's private connection, or else `picked`."""
         server = self.server(pool)
         if server is not None and picked is not None and pool.recorder is not None:
             # The breaker of `picked` may be half-open, with this request as its probe.
@@ -599,7 +643,10 @@ def refuse_admin(
 
 
 def has_safe_idle(connections: ServerConnections, now: float) -> bool:
-    """Whether the next idle connection is safe for a request that can't be sent again."""
+    """Whether the next idle connection is safe for a request that can't be sent again.
+
+    Idle connections that turn out to be closed are discarded on the way.
+    """
     while connections.idle and now > connections.unsafe_until:
         if is_open(connections.idle[-1]):
             return True
@@ -612,7 +659,7 @@ def is_open(upstream: Upstream) -> bool:
     return not upstream.transport.is_closing() and not closed_by_peer((upstream.transport,))
 
 
-def _drop(upstream: Upstream) -> None:
+def _discard_failed(upstream: Upstream) -> None:
     """Give up a connection that could not be opened."""
     if upstream.established:
         upstream.abort()

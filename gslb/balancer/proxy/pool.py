@@ -1,4 +1,4 @@
-"""A pool in one worker's proxy: picks servers, holds their connections, and counts requests."""
+"""The proxy's view of a pool: server selection, connections, the queue and the metrics."""
 
 from __future__ import annotations
 
@@ -21,8 +21,9 @@ from gslb.common.metrics import CLASSES, LOAD_REPORTS, TIMES, UPSTREAM_ERRORS
 from gslb.common.telemetry import MICROSECONDS, TIME_SUM, Counters
 from gslb.model import Plan, Pool, Server, Status
 
-LOADS_MAX_S = 30.0  # older load reports are not shown
+LOADS_MAX_S = 30.0  # a server's load report is published until it is this old
 FAULTS_APART_S = 60.0  # time between two log lines about invalid responses of one server
+# The first digit of a status code is handled as a byte, as it appears in the status line.
 _ZERO = ord("0")
 _FIVE = ord("5")
 
@@ -30,7 +31,14 @@ log = logging.getLogger("gslb.worker")
 
 
 class ProxyPool:
-    """One pool in one worker. It lasts as long as new Plans have a pool of this name.
+    """Combines everything that a worker's proxy keeps for one pool.
+
+    A request calls `pick` to get a server, and takes a connection to it from `connections`. It
+    calls `started` and `ended` around each try, and `answered` or `lost` to count the result. The
+    choice of the server is delegated to a `PoolState`, which does no I/O.
+
+    The object survives reloads as long as the configuration has a pool of this name. The proxy
+    calls `update` with each new Plan.
 
     Attributes:
         pick: Chooses the server for a new request. See `bind_pick`.
@@ -47,8 +55,8 @@ class ProxyPool:
     """
 
     __slots__ = (
-        "_faults_at",
-        "_loaded",
+        "_fault_logged_at",
+        "_published_servers",
         "_slots_per_server",
         "active",
         "budget",
@@ -97,10 +105,12 @@ class ProxyPool:
         self.services = ServiceCells(counters)
         self.active = 0
         self.try_deadline = 0.0
-        self._loaded: set[str] = set()  # servers for which a load was written
-        self._faults_at: dict[str, float] = {}  # by server id, when the last fault was logged
+        # The servers whose cells may hold a load, which `publish_loads` has to overwrite.
+        self._published_servers: set[str] = set()
+        self._slots_per_server: float = 0  # the mean `max_connections`; 0 if a server has none
+        self._fault_logged_at: dict[str, float] = {}  # by server id, when the last fault was logged
         self.bind_pick()
-        self._count_into(counters)
+        self._bind_metrics(counters)
 
     # Plans
 
@@ -112,7 +122,15 @@ class ProxyPool:
         counters: Counters,
         plan: Plan,
     ) -> None:
-        """Apply a new Plan. `connections` has those to each of the pool's servers, by its id."""
+        """Apply a new Plan.
+
+        Args:
+            pool: The new settings and servers of the pool.
+            status: The current health of the servers, and the states of their breakers.
+            connections: The connections to each of the pool's servers, by server id.
+            counters: The worker's metrics, as the new Plan lays them out.
+            plan: The new Plan, which has the secrets and regions for sticky sessions.
+        """
         cells = {
             server.id: counters.own("gslb_server_slots_in_use", pool=pool.name, server=server.id)
             for server in pool.servers
@@ -124,19 +142,22 @@ class ProxyPool:
         self.state.update(pool, status.servers, status.breakers, self.runtime.clock())
         self.state.share_inflight(self.inflight)
         # A server that has come back may have old numbers in its cells.
-        self._loaded |= connections.keys() - self.connections.keys()
+        self._published_servers |= connections.keys() - self.connections.keys()
         self.connections = connections
         self.loads = {
             server_id: load for server_id, load in self.loads.items() if server_id in connections
         }
-        self._faults_at = {
+        self._fault_logged_at = {
             server_id: logged_at
-            for server_id, logged_at in self._faults_at.items()
+            for server_id, logged_at in self._fault_logged_at.items()
             if server_id in connections
         }
         self.budget.share = pool.retries.budget
         limits = [server.max_connections for server in pool.servers if server.weight > 0]
-        self._slots_per_server = sum(limits) / len(limits) if limits and all(limits) else 0
+        if limits and all(limits):
+            self._slots_per_server = sum(limits) / len(limits)
+        else:
+            self._slots_per_server = 0
         if pool.queue is None and not self.queue:  # requests that still wait are served first
             self.queue = None
         elif pool.queue is not None and self.queue is None:
@@ -148,16 +169,19 @@ class ProxyPool:
         self.report = self.state.report
         key_text = getattr(pool.algorithm, "key", None)
         self.key = parse_key(key_text) if key_text is not None else None
-        self._count_into(counters)
+        self._bind_metrics(counters)
 
     @property
     def slots(self) -> int:
-        """How many requests its usable servers take at a time; 0 unless all have a limit."""
+        """The number of requests that the usable servers can handle at the same time.
+
+        It is 0 unless every server has `max_connections`.
+        """
         return int(self._slots_per_server * self.state.usable)
 
     @property
     def free_slots(self) -> int:
-        """How many more requests its usable servers take from all workers, if it has `slots`."""
+        """The number of `slots` that no request of any worker occupies."""
         free = 0
         for server in self.state.usable_servers:
             in_use = self.state.active(server.id) + self.inflight.others(server.id)
@@ -165,9 +189,13 @@ class ProxyPool:
         return free
 
     def bind_pick(self) -> None:
-        """Set `pick` and `ended`, which saves tests for every request. Nothing else may set them.
+        """Choose the functions behind `pick` and `ended`.
 
-        Probes of half-open servers come first, then the requests in the queue, then the algorithm.
+        Binding them in advance saves several tests for every request. Nothing else may set these
+        attributes.
+
+        Probes of half-open servers are served first, then the requests in the queue. After that,
+        the pool's algorithm decides.
         """
         recorder = self.recorder
         queue = self.queue
@@ -181,11 +209,11 @@ class ProxyPool:
             self.ended = queue.ended
 
     def enqueue(self, request: QueuedRequest) -> tuple[float, str]:
-        """Queue a request.
+        """Add a request to the pool's queue, because no server has a free slot.
 
         Returns:
-            How many seconds it may wait, and "". If it can't wait, 0.0 and a reason from
-            `own_responses.ERRORS`.
+            How many seconds the request may wait, and an empty string. If it can't wait, 0.0 and a
+            reason from `own_responses.ERRORS`.
         """
         rule = self.state.pool.queue
         if not self.state.usable:
@@ -197,7 +225,7 @@ class ProxyPool:
         return rule.timeout_s, ""
 
     def record_outcomes(self, reporter: OutcomeReporter) -> None:
-        """Record the results of requests if the pool of the new Plan uses them."""
+        """Start or stop recording the results of requests, as the new Plan requires."""
         if not self.state.pool.guarded and self.state.observe is None:
             self.recorder = None
         elif self.recorder is None:
@@ -247,7 +275,7 @@ class ProxyPool:
                 self.report(server.id, load, now)
 
     def publish_loads(self, now: float) -> None:
-        """Write each server's running requests, and its load report if that is recent."""
+        """Write each server's running requests and recent load report to shared memory."""
         running = self.state.running
         loads = {
             server_id: (load.cpu, load.memory)
@@ -255,18 +283,18 @@ class ProxyPool:
             if now - received_at < LOADS_MAX_S
         }
         busy = {server_id for server_id, count in running.items() if count}.union(loads)
-        for server_id in busy | self._loaded:
+        for server_id in busy | self._published_servers:
             write_load(
                 self.cells,
                 self.servers[server_id],
                 running.get(server_id, 0),
                 loads.get(server_id, NO_LOAD),
             )
-        self._loaded = busy
+        self._published_servers = busy
 
     # Counters
 
-    def _count_into(self, counters: Counters) -> None:
+    def _bind_metrics(self, counters: Counters) -> None:
         """Find the cells of the pool's metrics, which change with the Plan."""
         name = self.name
         index = counters.index
@@ -296,7 +324,9 @@ class ProxyPool:
         self.servers = ServerCells("", {})
 
     def answered(self, digit: int, seconds: float, host: str, server_id: str = "") -> None:
-        """Count a response. This is on the hot path.
+        """Count a response in the metrics of its pool, its service and its server.
+
+        This is on the hot path.
 
         Args:
             digit: The first digit of its status, as a byte.
@@ -334,8 +364,8 @@ class ProxyPool:
         """
         self.cells[self.servers[server_id] + LOST] += 1
         now = self.runtime.clock()
-        if fault and now - self._faults_at.get(server_id, -FAULTS_APART_S) >= FAULTS_APART_S:
-            self._faults_at[server_id] = now
+        if fault and now - self._fault_logged_at.get(server_id, -FAULTS_APART_S) >= FAULTS_APART_S:
+            self._fault_logged_at[server_id] = now
             log.warning(
                 "server %s/%s: invalid response", self.name, server_id, extra={"reason": fault}
             )

@@ -19,7 +19,7 @@ _IS_CHUNKED = re.compile(rb"\n(?i:transfer-encoding:)").search
 
 
 class UpstreamProtocol(Enum):
-    """What the connections to a server speak."""
+    """The version of HTTP that is used on the connections to a server."""
 
     HTTP1 = auto()
     HTTP2 = auto()
@@ -48,6 +48,10 @@ def needs_alternative(alternative: UpstreamProtocol, request: bytes) -> bool:
 
 
 def _may_share(request: bytes) -> bool:
-    """A chunked body may end with trailers, unless it is that of a gRPC call."""
+    """Whether a request is safe to send on a connection that other clients use.
+
+    Its head must be small, and it must have no trailers. Any chunked body may end with trailers,
+    except that of a gRPC call.
+    """
     end = request.find(b"\r\n\r\n", 0, SHARED_HEAD_BYTES_MAX)
     return end >= 0 and (_IS_CHUNKED(request, 0, end) is None or grpc.is_call(request))

@@ -1,7 +1,7 @@
-"""The HTTP proxy of one worker: builds its components, applies Worlds, checks deadlines, drains.
+"""The HTTP proxy of one worker.
 
-`Proxy.protocol` is the factory for `loop.create_server`. The package's docstring describes the life
-of a request.
+This module builds the components of the proxy, applies new configurations, checks deadlines, and
+drains connections. The docstring of the package describes the life of a request.
 """
 
 from __future__ import annotations
@@ -66,7 +66,14 @@ _ConnectionsKey = tuple[
 
 
 class Proxy:
-    """The HTTP proxy of one worker. It needs a running event loop.
+    """The HTTP reverse proxy of one worker.
+
+    Create it in a running event loop, and use `protocol` as the protocol factory of a listener.
+    Call `swap` whenever the configuration or the health of servers changes. To shut down, call
+    `drain`, and then `close` when the grace period is over.
+
+    Requests have no timers of their own. Instead, a periodic sweep checks all deadlines, measures
+    the load of the worker, and publishes its metrics.
 
     Args:
         plan: The first Plan. It must have a balancer.
@@ -111,6 +118,8 @@ class Proxy:
         self._is_late = False
         self._congested_until = 0.0
         self._default_buffer_bytes = default_buffer_bytes
+        self._shedding = False  # the value of `_may_shed` that the rules were last told
+        self._active_cells: list[int] = []  # the gauges of connections, requests and tunnels
         self.guard = ResourceGuard(runtime, workers)
         self.limiter = Limiter(
             clock,
@@ -147,14 +156,17 @@ class Proxy:
             if isinstance(pool.stickiness, StickTable)
         }
 
-    # Worlds
+    # Configuration and status
 
     def swap(self, world: World) -> None:
-        """Use this World from now on. Servers that stay keep their connections and counters."""
+        """Apply a new Plan or Status.
+
+        Servers that remain in the configuration keep their connections and counters.
+        """
         balancer = world.plan.balancer
         status = world.status
         assert balancer is not None
-        failed_over = {name for name in self._stick_tables() if not self._serves(name)}
+        failed_over = {name for name in self._stick_tables() if not self._serves_locally(name)}
         if world.plan is not self._world.plan or not self.pools:
             self._configure(world.plan, balancer, status)
         else:
@@ -168,14 +180,14 @@ class Proxy:
             self._close_after_response()
         for name, table in self._stick_tables().items():
             table.drains = self.failover.draining
-            if name in failed_over and self._serves(name):
+            if name in failed_over and self._serves_locally(name):
                 table.mark_stale(self.runtime.wall_s)
         self._choose_inspection()
         self._world = world
         self._report_region()
         self.serve_queues()
 
-    def _serves(self, pool: str) -> bool:
+    def _serves_locally(self, pool: str) -> bool:
         """Whether a pool serves its requests; otherwise they go to other regions."""
         return not self.failover.draining and bool(self.pools[pool].state.usable)
 
@@ -192,6 +204,7 @@ class Proxy:
         return Counters(self._cells, plan.counters or self._slots)
 
     def _configure(self, plan: Plan, balancer: Balancer, status: Status) -> None:
+        """Apply a new Plan to all components, and close the connections to removed servers."""
         counters = self._counters(plan)
         self.runtime.configure(plan, balancer, counters)
         self.guard.memory.limit_bytes = balancer.buffers.memory_bytes or self._default_buffer_bytes
@@ -207,11 +220,11 @@ class Proxy:
         self._mirrors.configure(counters)
         self.lookups.configure(counters)
         self.connector.configure(balancer)
-        kept: dict[_ConnectionsKey, ServerConnections] = {}
+        in_use: dict[_ConnectionsKey, ServerConnections] = {}
         for name in self.pools.keys() - balancer.pools.keys():
             self.pools[name].leave()
         self.pools = {
-            name: self._pool(pool, status, kept, plan, self.pools)
+            name: self._update_pool(pool, status, in_use, plan, self.pools)
             for name, pool in balancer.pools.items()
         }
         # The front door has no region, and doesn't count by service.
@@ -219,13 +232,13 @@ class Proxy:
         for pool in self.pools.values():
             pool.services = services
         self._region_pools = {
-            name: self._pool(pool, Status(), kept, plan, self._region_pools)
+            name: self._update_pool(pool, Status(), in_use, plan, self._region_pools)
             for name, pool in balancer.region_failover.pools.items()
         }
         for address, connections in self._server_connections.items():
-            if address not in kept:
+            if address not in in_use:
                 connections.retire()
-        self._server_connections = kept
+        self._server_connections = in_use
         breakers = self.reporter.route_breakers(balancer.routes)
         pools = {**self.pools, **self._region_pools}
         for pool in pools.values():
@@ -239,11 +252,11 @@ class Proxy:
         self._rules.configure(balancer, self.pools, breakers)
         self._tick()
 
-    def _pool(
+    def _update_pool(
         self,
         pool: Pool,
         status: Status,
-        kept: dict[_ConnectionsKey, ServerConnections],
+        in_use: dict[_ConnectionsKey, ServerConnections],
         plan: Plan,
         previous: dict[str, ProxyPool],
     ) -> ProxyPool:
@@ -256,9 +269,11 @@ class Proxy:
         protocol, alternative = protocols_of(pool)
         for server in pool.servers:
             address = (server.host, server.port, pool.tls_to(server), *settings, server.addresses)
-            connections[server.id] = self._keep((*address, protocol), kept)
+            connections[server.id] = self._connections_for((*address, protocol), in_use)
             if alternative is not None:
-                connections[server.id].alternative = self._keep((*address, alternative), kept)
+                connections[server.id].alternative = self._connections_for(
+                    (*address, alternative), in_use
+                )
         counters = self._counters(plan)
         proxy_pool = previous.get(pool.name) or ProxyPool(
             self.runtime,
@@ -269,15 +284,19 @@ class Proxy:
         proxy_pool.update(pool, status, connections, counters, plan)
         return proxy_pool
 
-    def _keep(
-        self, address: _ConnectionsKey, kept: dict[_ConnectionsKey, ServerConnections]
+    def _connections_for(
+        self, key: _ConnectionsKey, in_use: dict[_ConnectionsKey, ServerConnections]
     ) -> ServerConnections:
-        """Return the connections to this address, reusing those of the previous Plan."""
-        if address not in kept:
-            kept[address] = self._server_connections.get(address) or ServerConnections(*address)
-        return kept[address]
+        """Return the connections for `key`, and add them to `in_use`.
+
+        If the previous Plan had connections with the same address and settings, they are reused.
+        """
+        if key not in in_use:
+            in_use[key] = self._server_connections.get(key) or ServerConnections(*key)
+        return in_use[key]
 
     def _report_region(self) -> None:
+        """Rebuild the self-report, which the region serves at its well-known URL."""
         world = self._world
         runtime = self.runtime
         leaving = runtime.draining and not self._handover
@@ -288,11 +307,12 @@ class Proxy:
     # For the worker
 
     def protocol(self, scheme: bytes = b"http", source: str = "") -> asyncio.Protocol:
-        """Return the protocol for one client connection. Connection describes the arguments."""
+        """Create the protocol for a client connection. See Connection for the arguments."""
         return Connection(self._shared, scheme, source)
 
     @property
     def active(self) -> int:
+        """The number of open client connections."""
         return len(self.runtime.connections)
 
     def serve_queues(self) -> None:
@@ -305,7 +325,7 @@ class Proxy:
         """Use these certificates and authorities for new connections to servers."""
         self.connector.certify(keys)
 
-    # Time
+    # Periodic work
 
     @property
     def connections(self) -> set[Connection]:
@@ -318,6 +338,7 @@ class Proxy:
 
     @property
     def _may_shed(self) -> bool:
+        """Whether requests may currently be refused because a resource is scarce."""
         return self.limiter.shedder.active or self.guard.restricts_clients
 
     def _measure_load(self, late_s: float, now: float) -> None:
@@ -333,7 +354,10 @@ class Proxy:
         self.limiter.tick(now, max(late_s, scheduler.requests.delay_s))
 
     def _queue_transfers(self) -> None:
-        """End a turn that is too long: the transfers that it has not read wait in a run queue."""
+        """Shorten an iteration of the event loop that is taking too long.
+
+        The transfers that it hasn't read yet continue later, from a run queue.
+        """
         self.runtime.is_congested = True
         self._congested_until = max(self._congested_until, self.runtime.clock() + CONGESTED_S)
         for connection in self.connections:
@@ -364,7 +388,7 @@ class Proxy:
             self._drain_sessions(now)
         self._tunnel_drain.close_late(now)
         pools = (*self.pools.values(), *self._region_pools.values())
-        self._expire(pools, now)
+        self._expire_overdue(pools, now)
         self._sweep_server_connections(now)
         for pool in pools:
             restored = pool.state.sweep(now)
@@ -393,13 +417,13 @@ class Proxy:
         if open_count > self.runtime.clients.capacity:
             self._close_idle()
 
-    def _expire(self, pools: Sequence[ProxyPool], now: float) -> None:
+    def _expire_overdue(self, pools: Sequence[ProxyPool], now: float) -> None:
         """End connections and requests that are past their deadline, and count active ones."""
         requests = 0
         tunnels = 0
-        leaving = 0  # idle connections of a balancer: no client waits for their end
-        late: list[Callable[[], None]] = []
-        unread: list[Connection] = []
+        closing_idle = 0  # idle connections of a balancer: no client waits for their end
+        expirations: list[Callable[[], None]] = []
+        paused: list[Connection] = []
         started_before = now - (self.runtime.balancer.timeouts.total_s or math.inf)
         for pool in pools:
             pool.active = 0
@@ -412,36 +436,36 @@ class Proxy:
                     requests += 1
                     request.pool.active += 1
                     if request.started - request.collected_s < started_before:
-                        late.append(request.expire_total)
+                        expirations.append(request.expire_total)
                         continue
                 if connection.socket.paused:
-                    unread.append(connection)
+                    paused.append(connection)
             elif connection.phase == TUNNEL:
                 tunnels += 1
             elif connection.phase == IDLE and connection.writer.closing and connection.peer.trusted:
-                leaving += 1
+                closing_idle += 1
             if deadline < now:
-                late.append(connection.expire)
-        for expire in late:
+                expirations.append(connection.expire)
+        for expire in expirations:
             expire()
-        counts = self.active - leaving, requests, tunnels
+        counts = self.active - closing_idle, requests, tunnels
         for index, value in zip(self._active_cells, counts, strict=True):
             self._cells[index] = value
-        self._end_abandoned(unread, now)
+        self._end_abandoned(paused, now)
 
-    def _end_abandoned(self, unread: Sequence[Connection], now: float) -> None:
+    def _end_abandoned(self, paused: Sequence[Connection], now: float) -> None:
         """End the requests of clients that have left.
 
         Args:
-            unread: The connections that are paused, so that their EOF would go unnoticed.
+            paused: The connections that are paused, so that their EOF would go unnoticed.
             now: Monotonic seconds.
         """
         waiting = {
             connection.transport: connection
-            for connection in unread
+            for connection in paused
             if connection.phase == BUSY and not connection.socket.is_paused(CLIENT_LEFT)
         }
-        for connection in unread:
+        for connection in paused:
             has_left = connection.phase == BUSY and connection.transport not in waiting
             if has_left and connection.deadline < now:
                 connection.abort()
@@ -502,6 +526,7 @@ class Proxy:
         self._tunnel_drain.sweep_last(tunnels, SWEEP_INTERVAL_S, now)
 
     def close(self) -> None:
+        """Abort all connections, and stop the periodic work."""
         self._timer.cancel()
         if self.runtime.access_log is not None:
             self.runtime.access_log.close(wait=True)

@@ -1,9 +1,12 @@
-"""Chooses another region for a request that this one can't serve: it drains, or has no server.
+"""Chooses another region for a request that this region can't serve.
 
-Region failover steers like the front door, but without this region. It also forwards requests to
-the region where their sticky session lives. The other regions are the servers of special pools,
-with persistent connections. This module only decides; the Stream acts. A request goes to at most
-one other region (`http/region_hop.py`).
+This happens while the region drains, or when it has no usable server. The choice follows the same
+steering as at the front door, but leaves out this region. A request is also forwarded if its sticky
+session lives in another region.
+
+The other regions are the servers of special pools, with persistent connections. This module only
+decides, and the Stream carries out the decision. A request goes to at most one other region (see
+`http/region_hop.py`).
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ from gslb.balancer.proxy.streams.request_extras import RequestExtras
 from gslb.balancer.proxy.upstream_request import UpstreamRequest
 from gslb.balancer.sessions.session import Session, lives_in, session_unit, states_for
 from gslb.balancer.sessions.stickiness import MOVES, STAYS
-from gslb.common.telemetry import Counters
+from gslb.common.telemetry import Cells, Counters
 from gslb.http import grpc, region_hop
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.forwarding import Peer, client_scheme, uses_tls
@@ -44,8 +47,9 @@ from gslb.steering.decision_cache import DecisionCache
 from gslb.steering.geo.locate import Locator
 
 _REFUSE = RegionFailoverRule("refuse")
-LOSSES_MAX = 2  # a request that so many servers got without answering is not sent again
-_SAFE = frozenset({b"GET", b"HEAD"})
+# A request isn't sent again after this many servers have received it without answering.
+LOSSES_MAX = 2
+_SAFE_METHODS = frozenset({b"GET", b"HEAD"})
 # Errors after which nothing was sent to a server.
 UNSENT = frozenset(
     {
@@ -57,11 +61,12 @@ UNSENT = frozenset(
         "server_busy",
     }
 )
+# The values of the label `result` of `gslb_remote_session_requests_total`.
 FORWARDS = ("forwarded", "busy", "failed", "no_tls", "unknown_host")
 
 
 class Forward(NamedTuple):
-    """Send the request to another region."""
+    """The decision to forward a request to `server`, which stands for another region."""
 
     pool: ProxyPool
     server: Server
@@ -69,65 +74,83 @@ class Forward(NamedTuple):
 
 
 class RegionRedirect(NamedTuple):
-    """Send the client to another region."""
+    """The decision to redirect the client to another region."""
 
     status: int
     start: bytes  # status line and fields of the response
 
 
 class RegionFailover:
-    """The other regions, for one worker."""
+    """Decides whether a request leaves this region, and where it goes.
+
+    Each worker has one instance, which the proxy updates with `swap`. A Stream calls `decide` for a
+    request that can't be served here, and `decide_by_session` for one whose session may live
+    elsewhere. In the receiving region, `forwarded_client` verifies the request's signature.
+
+    Attributes:
+        pools: The pools whose servers are the other regions, by name.
+        draining: Whether this region drains. Requests then go to another region, unless their
+            session stays here.
+        session_share: The share of the sessions that stay during a drain. See Status.
+    """
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self.pools: Mapping[str, ProxyPool] = {}
-        # The region drains: requests go to another one, unless their session stays.
         self.draining = False
-        self.session_share = 1.0  # see Status
+        self.session_share = 1.0
         self._secret = b""
         self._old_secrets: tuple[bytes, ...] = ()
         self._rule = _REFUSE
         self._world: World | None = None
+        # The metrics are looked up by `swap`.
+        self._cells: Cells
+        self._result_cells: dict[str, int] = {}
         self.locate(Locator(None, {}))
 
     # Worlds
 
     def swap(self, world: World, pools: Mapping[str, ProxyPool], counters: Counters) -> None:
-        """Use this World from now on; `pools` have its other regions as servers."""
+        """Apply a new Plan or Status. The servers of `pools` are the other regions."""
         balancer = world.plan.balancer
-        before = self._world
+        previous = self._world
         assert balancer is not None
         self.pools = pools
         self.draining = world.status.draining and bool(balancer.region_failover.services)
         self.session_share = world.status.session_share
         self._world = world
-        if before is None or before.plan is not world.plan:
+        if previous is None or previous.plan is not world.plan:
             self._rule = balancer.region_failover
             self._secret = world.plan.session_secret
             self._old_secrets = world.plan.old_session_secrets
-            self._results = {
-                result: counters.index("gslb_region_failover_total", result=result)
-                for result in ("proxied", "redirected", "no_region", "second_hop")
-            } | {
-                result: counters.index("gslb_remote_session_requests_total", result=result)
-                for result in FORWARDS
-            }
-            self._cells = counters.cells
+            self._bind_metrics(counters)
             self.locate(Locator(None, self._rule.steered))
         else:
-            self._regions.update(world.status)
-        states = self._states(world)
+            self._decisions.update(world.status)
+        states = self._unavailable_regions(world)
         now = self._runtime.clock()
         for name, pool in pools.items():
             if name != self._rule.sessions:  # draining regions keep their sessions
                 pool.state.update(pool.state.pool, states, {}, now)
 
+    def _bind_metrics(self, counters: Counters) -> None:
+        """Look up the cells of the metrics, which can move with each Plan."""
+        self._cells = counters.cells
+        self._result_cells = {
+            result: counters.index("gslb_region_failover_total", result=result)
+            for result in ("proxied", "redirected", "no_region", "second_hop")
+        }
+        for result in FORWARDS:
+            self._result_cells[result] = counters.index(
+                "gslb_remote_session_requests_total", result=result
+            )
+
     def locate(self, locator: Locator) -> None:
         """Use this Locator from now on, and discard the cached decisions."""
         status = self._world.status if self._world is not None else Status()
-        self._regions = DecisionCache(self._rule.steered, status, locator.find, _first_region)
+        self._decisions = DecisionCache(self._rule.steered, status, locator.find, _first_region)
 
-    def _states(self, world: World) -> Mapping[str, State]:
+    def _unavailable_regions(self, world: World) -> Mapping[str, State]:
         """Return the regions that are not up, in the form of `Status.servers`."""
         return {
             f"{pool}/{name}": status.state
@@ -137,9 +160,11 @@ class RegionFailover:
         }
 
     def tunnel_unit(self, session: bytes) -> float:
-        """Return the `session_unit` of a new tunnel.
+        """Return the number that decides when a new tunnel is closed in a drain.
 
-        It is -1.0 if no other region could take the tunnel, so that it stays.
+        This is normally the `session_unit` of its session. If that session should have left
+        already, no other region could take the tunnel; then the result is -1.0, so that the tunnel
+        stays.
         """
         unit = session_unit(session)
         return -1.0 if self.draining and unit >= self.session_share else unit
@@ -197,7 +222,7 @@ class RegionFailover:
     def applies(self, reason: str, request: UpstreamRequest) -> bool:
         """Whether a request that has failed may be sent to another region."""
         pool = request.pool
-        return _may_travel(reason, request) and (
+        return _may_leave_region(reason, request) and (
             pool is None or pool.state.pool.name not in self.pools
         )
 
@@ -210,7 +235,7 @@ class RegionFailover:
         """
         status, detail = ERRORS[reason]
         is_forwarded = extras is not None and extras.peer is not None
-        if is_forwarded and _may_travel(reason, request):
+        if is_forwarded and _may_leave_region(reason, request):
             return region_hop.MISDIRECTED, detail
         return status, detail
 
@@ -235,12 +260,12 @@ class RegionFailover:
         if hop is not None and not hop.from_edge:
             self._count("second_hop")
             return None
-        service, named = self._service(host)
-        client = self._client(request, hop or peer)
+        service, named = self._find_service(host)
+        client = self._identify_client(request, hop or peer)
         choice = None
         if service:
             steered_as = self._steered_as(service, host, named=named)
-            choice = self._find(service, steered_as, client.address)
+            choice = self._choose_region(service, steered_as, client.address)
         if choice is None:
             self._count("no_region")
             return None
@@ -259,7 +284,7 @@ class RegionFailover:
             return _redirect(region, url, request)
         self._count("proxied")
         public_name = "" if named else self._public_name(service, host)
-        signed = self._signed(request, client._replace(keeps_session=keeps_session), public_name)
+        signed = self._sign(request, client._replace(keeps_session=keeps_session), public_name)
         return Forward(pool, server, signed)
 
     def decide_by_session(
@@ -281,16 +306,16 @@ class RegionFailover:
         hop = extras.peer
         if (hop is not None and not hop.from_edge) or session is None or stickiness is None:
             return STAYS if hop is not None and hop.keeps_session else MOVES
-        service, named = self._service(host)
+        service, named = self._find_service(host)
         # For an unknown host, the other region may serve something else.
         is_known_host = named or bool(self._own_host(host))
         if not is_known_host:
             self._count("unknown_host")
-        client = self._client(extras.original, hop or peer)
+        client = self._identify_client(extras.original, hop or peer)
         states = self._region_states(service, session) if is_known_host else {}
         if states:
-            permitted = self._regions.permitted(
-                self._steered_as(service, host, named=named), _parsed(client.address)
+            permitted = self._decisions.permitted(
+                self._steered_as(service, host, named=named), _parse_client_address(client.address)
             )
             states = {
                 name: state
@@ -310,7 +335,7 @@ class RegionFailover:
         if server is not None and (client.scheme != b"https" or server.protocol == "https"):
             self._count("forwarded")
             name = "" if named else self._public_name(service, host)
-            return Forward(pool, server, self._signed(extras.original, client, name))
+            return Forward(pool, server, self._sign(extras.original, client, name))
         if server is not None:
             self._count("no_tls")
         if self.draining:
@@ -342,7 +367,7 @@ class RegionFailover:
         return True
 
     def _count(self, result: str) -> None:
-        self._cells[self._results[result]] += 1
+        self._cells[self._result_cells[result]] += 1
 
     def _own_host(self, host: str) -> str:
         """Return the host or wildcard in this region's URLs that matches `host`, or ""."""
@@ -356,15 +381,15 @@ class RegionFailover:
         labels = below(host_name(host), self._own_host(host))
         return service.replace("*", labels, 1) if settings.is_wildcard else settings.public_name
 
-    def _signed(self, request: bytes, client: region_hop.RegionHop, host: str) -> bytes:
+    def _sign(self, request: bytes, client: region_hop.RegionHop, host: str) -> bytes:
         """Return the request with the signed hop field. `host` replaces its Host, unless empty."""
         runtime = self._runtime
         return region_hop.sign(
             request, runtime.balancer.region, client, self._secret, runtime.wall_s, host.encode()
         )
 
-    def _client(self, request: bytes, peer: Peer) -> region_hop.RegionHop:
-        """Return the client's address and scheme. A trusted proxy names them in its fields."""
+    def _identify_client(self, request: bytes, peer: Peer) -> region_hop.RegionHop:
+        """Return the client's address and scheme, from the headers if `peer` is trusted."""
         if not peer.trusted:
             return region_hop.RegionHop(peer.address, peer.scheme)
         specials = request_specials(request[: request.index(b"\r\n\r\n") + 4])
@@ -372,7 +397,7 @@ class RegionFailover:
         has_tls = uses_tls(client_scheme(specials, peer, forwarded_scheme))
         return region_hop.RegionHop(address, b"https" if has_tls else b"http")
 
-    def _service(self, host: str) -> tuple[str, bool]:
+    def _find_service(self, host: str) -> tuple[str, bool]:
         """Find the service that a Host stands for.
 
         Returns:
@@ -390,26 +415,33 @@ class RegionFailover:
         return self._rule.own.get(own_host) or default, False
 
     def _steered_as(self, service: str, host: str, *, named: bool) -> str:
-        """Return the key in `RegionFailoverRule.steered`, for the results of `_service`."""
+        """Return the key in `RegionFailoverRule.steered` by which a request is steered.
+
+        `service` and `named` are the results of `_find_service`.
+        """
         if named or not self._rule.shared:
             return service
         key = self._rule.shared_key(self._own_host(host))
         return key if key in self._rule.shared else service
 
-    def _find(
+    def _choose_region(
         self, service: str, steered_as: str, address: bytes
     ) -> tuple[ProxyPool, Server, Region] | None:
-        """Find the region for a client, and its pool and server. None if no other one is up.
+        """Choose another region for a client.
 
-        A retry may go to any server of the pool, so the pool has only regions that the client may
-        get.
+        A retry may go to any server of the returned pool. That pool therefore contains only the
+        regions to which this client may be sent.
+
+        Returns:
+            The pool, the server that stands for the region, and the region. None if no other region
+            is up.
         """
-        client = _parsed(address)
+        client = _parse_client_address(address)
         rule = self._rule
-        region = self._regions.find(steered_as, client, self._runtime.clock())
+        region = self._decisions.find(steered_as, client, self._runtime.clock())
         if region is None:
             return None
-        permitted = self._regions.permitted(steered_as, client)
+        permitted = self._decisions.permitted(steered_as, client)
         if permitted is None:
             pool_name = rule.pool_of[service]
         else:
@@ -422,12 +454,15 @@ class RegionFailover:
         return None
 
 
-def _may_travel(reason: str, request: UpstreamRequest) -> bool:
-    """Whether a failed request may go to another region: its last try was not sent, or not read.
+def _may_leave_region(reason: str, request: UpstreamRequest) -> bool:
+    """Whether a failed request may be sent to another region.
 
-    A request that crashes servers must not go from region to region. So after one server was lost
-    with it, it may go only if the next server, which never had it, was down too: then something
-    else is ending the servers. After two losses it never goes.
+    It may only if its last try wasn't sent, or wasn't read by the server.
+
+    A request that crashes servers must not go from region to region. If one server has died with
+    the request, it may leave only if the next server, which never received it, was down too. That
+    shows that something else is ending the servers. After two such losses, the request never
+    leaves.
     """
     retries = request.retries
     is_unread = reason == "upstream_closed" and retries is not None and retries.unread
@@ -438,7 +473,7 @@ def _may_travel(reason: str, request: UpstreamRequest) -> bool:
     return len(retries.lost_at) < LOSSES_MAX and retries.tried[-1] not in retries.lost_at
 
 
-def _parsed(address: bytes) -> Address:
+def _parse_client_address(address: bytes) -> Address:
     return parse_address(address.decode("ascii", "replace")) or NOBODY
 
 
@@ -449,7 +484,7 @@ def _first_region(decision: Decision) -> Region | None:
 def _redirect(region: Region, url: str, request: bytes) -> RegionRedirect:
     """Redirect like the front door: 302 for GET and HEAD, otherwise 307 (RFC 9110 §15.4)."""
     method, target, _ = request.split(b" ", 2)
-    status = HTTPStatus.FOUND if method in _SAFE else HTTPStatus.TEMPORARY_REDIRECT
+    status = HTTPStatus.FOUND if method in _SAFE_METHODS else HTTPStatus.TEMPORARY_REDIRECT
     target = target if target[:1] == b"/" else b"/"
     line = b"HTTP/1.1 %d %b\r\n" % (status, status.phrase.encode())
     fields = region.name.encode(), url.rstrip("/").encode(), target

@@ -14,12 +14,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Collection
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from gslb.balancer.pool import PoolState
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.selection.inflight import InflightCounters
-from gslb.common.telemetry import MICROSECONDS, Counters
+from gslb.common.telemetry import MICROSECONDS, Cells, Counters
 from gslb.model import Server
 
 # Requests that came to different workers within this time may be served in any order.
@@ -37,21 +37,40 @@ class QueuedRequest(Protocol):
     def leave_queue(self, server: Server) -> None: ...
 
 
+class _QueueEntry(NamedTuple):
+    """A request in the queue. It has stopped waiting if its `attempt` differs from this one."""
+
+    request: QueuedRequest
+    attempt: int
+    queued_us: int  # when it was added, in monotonic microseconds
+
+
 class RequestQueue:
-    """The queue of one pool in one worker."""
+    """Holds the requests of one pool in one worker until a server has a free slot.
+
+    A pool with a queue uses `pick` and `ended` in place of the methods of its `PoolState`. If
+    `pick` returns no server, the request is queued with `add`. When its turn comes, the queue calls
+    its `leave_queue` method with a server.
+
+    Args:
+        state: The state of the pool.
+        inflight: Gives access to the shared memory of all workers.
+        runtime: The shared state of the worker's proxy.
+    """
 
     # Picks a server for the first request in the queue. `ProxyPool.bind_pick` sets it.
     pick_server: Pick
 
     def __init__(self, state: PoolState, inflight: InflightCounters, runtime: Runtime) -> None:
-        """`inflight` has the cells of each worker."""
         self._state = state
         self._inflight = inflight
         self._runtime = runtime
-        # Each request with its attempt, and when it came in microseconds.
-        self._waiting: deque[tuple[QueuedRequest, int, int]] = deque()
+        self._waiting: deque[_QueueEntry] = deque()
         self._is_scheduled = False  # `serve` will be called
         self._is_handing_over = False  # free servers are left to other workers
+        # The cells of shared memory are looked up by `configure`.
+        self._cells: Cells
+        self._result_cells: dict[str, int] = {}
         self._size_cell: int | None = None
         self._oldest_cell: int | None = None
 
@@ -62,15 +81,13 @@ class RequestQueue:
     def remove_cancelled(self) -> None:
         """Remove the requests that no longer wait, for example because their client has left."""
         self._waiting = deque(
-            (request, attempt, queued_us)
-            for request, attempt, queued_us in self._waiting
-            if request.attempt == attempt
+            entry for entry in self._waiting if entry.request.attempt == entry.attempt
         )
 
     def configure(self, counters: Counters) -> None:
         name = self._state.pool.name
         self._cells = counters.cells
-        self._results = {
+        self._result_cells = {
             result: counters.index("gslb_http_queued_total", pool=name, result=result)
             for result in ("served", "timeout", "full")
         }
@@ -79,13 +96,17 @@ class RequestQueue:
         self._publish()
 
     def _publish(self) -> None:
+        """Show the other workers how many requests wait here, and since when."""
         if self._size_cell is not None:
             self._inflight.set(self._size_cell, len(self._waiting))
         if self._oldest_cell is not None:
-            self._inflight.set(self._oldest_cell, self._waiting[0][2] if self._waiting else 0)
+            oldest_us = self._waiting[0].queued_us if self._waiting else 0
+            self._inflight.set(self._oldest_cell, oldest_us)
 
     def _is_full(self, size: int) -> bool:
+        """Whether the queues of all workers together hold `size` requests or more."""
         others = self._inflight.sum_others(self._size_cell) if self._size_cell is not None else 0
+        # The second test is exact but slower, because it first removes cancelled requests.
         return len(self._waiting) + others >= size and len(self) + others >= size
 
     def _oldest_elsewhere(self) -> int:
@@ -94,14 +115,14 @@ class RequestQueue:
 
     def count(self, result: str) -> None:
         """Count a request by how its wait ended, or that the queue was full."""
-        self._cells[self._results[result]] += 1
+        self._cells[self._result_cells[result]] += 1
 
     def pick(
         self, key: bytes | int | None, now: float, tried: Collection[str] = ()
     ) -> Server | None:
-        """Pick a server for a new request; None while others wait, since they come first."""
+        """Pick a server for a new request, or return None if earlier requests are waiting."""
         oldest = self._oldest_elsewhere()
-        if (oldest and oldest + ORDER_US < now * MICROSECONDS) or self._first() is not None:
+        if (oldest and oldest + ORDER_US < now * MICROSECONDS) or self._first_waiting() is not None:
             return None
         return self.pick_server(key, now, tried)
 
@@ -111,7 +132,8 @@ class RequestQueue:
         if queue is None or self._is_full(queue.size):
             self.count("full")
             return False
-        self._waiting.append((request, request.attempt, int(self._runtime.clock() * MICROSECONDS)))
+        now_us = int(self._runtime.clock() * MICROSECONDS)
+        self._waiting.append(_QueueEntry(request, request.attempt, now_us))
         self._publish()
         if len(self._waiting) == 1:
             # Another worker may have freed a server just before it could see this request.
@@ -137,10 +159,10 @@ class RequestQueue:
         """
         self._is_scheduled = False
         has_room = True
-        while has_room and (request := self._first()) is not None:
+        while has_room and (request := self._first_waiting()) is not None:
             oldest = self._oldest_elsewhere()
-            if in_order and oldest and oldest + ORDER_US < self._waiting[0][2]:
-                self._leave_servers()
+            if in_order and oldest and oldest + ORDER_US < self._waiting[0].queued_us:
+                self._begin_handover()
                 break
             server = self.pick_server(request.key, self._runtime.clock())
             if server is None:
@@ -151,26 +173,27 @@ class RequestQueue:
                 request.leave_queue(server)
         self._publish()
         if has_room:
-            self._wake_other()
+            self._wake_oldest_worker()
 
-    def _wake_other(self) -> None:
+    def _wake_oldest_worker(self) -> None:
+        """Wake the other worker that has the oldest waiting request, if there is one."""
         oldest = self._oldest_elsewhere()
         if oldest and self._oldest_cell is not None:
             worker = self._inflight.find_other(self._oldest_cell, oldest)
             if worker is not None:
                 self._runtime.wake(worker)
 
-    def _leave_servers(self) -> None:
+    def _begin_handover(self) -> None:
         """Leave free servers to other workers, and take those still free after HANDOVER_S."""
         if not self._is_handing_over:
             self._is_handing_over = True
-            self._runtime.loop.call_later(HANDOVER_S, self._take_servers)
+            self._runtime.loop.call_later(HANDOVER_S, self._end_handover)
 
-    def _take_servers(self) -> None:
+    def _end_handover(self) -> None:
         self._is_handing_over = False
         self.serve(in_order=False)
 
-    def _first(self) -> QueuedRequest | None:
+    def _first_waiting(self) -> QueuedRequest | None:
         """Return the first request that still waits, and remove those before it."""
         while self._waiting:
             request, attempt, _ = self._waiting[0]

@@ -46,10 +46,23 @@ class SlotWaiter(NamedTuple):
 
 
 class ResourceGuard:
-    """Guards the resources of one worker. Clients are identified by `client_address.client_key`."""
+    """Protects the buffer memory and the server slots of one worker from greedy clients.
+
+    The proxy calls `sweep` periodically. While a resource is scarce, the sweep closes stalled
+    requests, and restricts the clients that hold too much of it. `refusing_limit` then refuses the
+    new requests of these clients.
+
+    Uploads and WebSockets occupy a server for as long as their client likes, so they are also
+    counted when they start, by `hold_slot`.
+
+    Clients are identified by `client_address.client_key`.
+
+    Args:
+        runtime: The shared state of the worker's proxy.
+        workers: The number of workers of the node, which share the slots of each pool.
+    """
 
     def __init__(self, runtime: Runtime, workers: int) -> None:
-        """`workers` is the number of the node's workers, which share the slots of pools."""
         self.memory = BufferMemory()
         self.restricts_clients = False  # whether each request must pass `refusing_limit`
         self._runtime = runtime
@@ -58,7 +71,8 @@ class ResourceGuard:
         self._held: Counter[SlotKey] = Counter()  # see `hold_slot`
         self._waiters: dict[SlotKey, deque[SlotWaiter]] = {}
         self._restricted: dict[SlotKey, float] = {}  # with the end of the restriction
-        self._large_holders: set[bytes] = set()  # of memory, when it was last exhausted
+        # The clients that held at least the average amount of memory when it was last exhausted.
+        self._large_holders: set[bytes] = set()
         self._large_holders_until = 0.0
 
     # New requests
@@ -86,7 +100,11 @@ class ResourceGuard:
         return True
 
     def wait_for_slot(self, key: SlotKey, waiter: SlotWaiter, waiters_max: int) -> bool:
-        """Queue a request that `hold_slot` has refused. False if its client has too many."""
+        """Queue a request that `hold_slot` has refused.
+
+        Returns:
+            False if `waiters_max` requests of this client are already waiting.
+        """
         waiters = self._waiters.setdefault(key, deque())
         while waiters and not waiters[0].is_waiting():
             waiters.popleft()
@@ -109,7 +127,7 @@ class ResourceGuard:
             del self._held[key]
 
     def _is_most_of(self, pool: ProxyPool, slots: int) -> bool:
-        """Whether these are at least half of this worker's part of the pool's slots."""
+        """Whether `slots` is at least half of this worker's part of the pool's slots."""
         return 0 < pool.slots <= 2 * self._workers * slots
 
     # Running requests
@@ -141,6 +159,7 @@ class ResourceGuard:
     def _free_slots(
         self, pool: ProxyPool, waiting: list[Evictable[GuardedConnection]], now: float
     ) -> None:
+        """Restrict clients that hold most of a pool, and evict stalled requests if it is full."""
         stalled = [candidate for candidate in waiting if candidate.since <= now]
         # With a queue, a full pool is normal, and the requests of a client that makes progress must
         # wait their turn.
@@ -159,6 +178,7 @@ class ResourceGuard:
         holders: dict[GuardedConnection, int],
         now: float,
     ) -> None:
+        """Restrict the largest holders of memory, and evict requests while it is scarce."""
         memory = self.memory
         if memory.is_exhausted:
             self._large_holders = _large_holders(holders)
@@ -173,9 +193,8 @@ class ResourceGuard:
         # This is the only case in which slow transfers are closed, too. Otherwise the kernel would
         # kill the worker with all of them.
         overdrawn_bytes = memory.used_bytes - memory.limit_bytes - freed_bytes
-        self._evict_bytes(
-            [candidate for candidate in weighted if candidate.since > now], overdrawn_bytes
-        )
+        progressing = [candidate for candidate in weighted if candidate.since > now]
+        self._evict_bytes(progressing, overdrawn_bytes)
 
     def _evict_bytes(
         self, candidates: list[Evictable[GuardedConnection]], wanted_bytes: int
@@ -211,6 +230,7 @@ def _by_limited_pool(
 
 
 def _headroom(pool: ProxyPool) -> int:
+    """Return the number of free slots at or below which a pool's slots are scarce."""
     return max(1, pool.slots // HEADROOM_SHARE)
 
 

@@ -20,7 +20,12 @@ from gslb.http.response_head import UNTIL_CLOSE, ResponseHead
 
 
 class ResponseWriter:
-    """The writer of one client connection."""
+    """Writes the responses of one client connection.
+
+    A plain response is written unchanged by `plain`. For any other response of a server, `frame`
+    builds the head and chooses a framing that the client understands, `body` forwards each part of
+    the body, and `end_body` completes it. The remaining methods write gslb's own responses.
+    """
 
     __slots__ = ("_encoder", "_write", "closing", "minor", "runtime", "sent_bytes", "transport")
 

@@ -36,7 +36,11 @@ class RetriedRequest(Protocol):
 
 
 class RequestRetries:
-    """The tries of one request after the first. `end` returns their share of the retry budget.
+    """Schedules further tries of a request whose first try has failed.
+
+    The request creates this object at its first failure, and calls `retry` after each failed try.
+    `RetryState` decides whether and where to retry; this class sets the timers and counts the
+    metrics. The request must call `end` to return its share of the retry budget.
 
     Args:
         request: The request.
@@ -66,10 +70,12 @@ class RequestRetries:
 
     @property
     def tried(self) -> tuple[str, ...]:
+        """The ids of the servers that were tried, in order."""
         return self._state.tried
 
     @property
     def deadline(self) -> float:
+        """The time after which no try starts, in monotonic seconds."""
         return self._state.deadline
 
     def retry(self, kind: str, reason: str) -> bool:
@@ -91,7 +97,7 @@ class RequestRetries:
         if kind == "connect" and self._try_other_server(reason, now):
             return True
         if kind == "connect" and pool.queue is not None and self._state.may_wait(pool.state, now):
-            self._count(reason)
+            self._count_retry(reason)
             request.enqueue(pool)
             return True
         usable = pool.state.usable
@@ -101,10 +107,13 @@ class RequestRetries:
             if kind != "status":
                 request.release_server(reason)
             return False
-        self._count(reason)
+        self._count_retry(reason)
         request.pause(self._state.deadline)
         runtime.loop.call_later(
-            self._state.delay_s(kind, runtime.random()), self._try_again, request.attempt, reason
+            self._state.delay_s(kind, runtime.random()),
+            self._retry_after_backoff,
+            request.attempt,
+            reason,
         )
         return True
 
@@ -147,13 +156,13 @@ class RequestRetries:
         server = self._state.other_server(self._pool.state, request.key, now)
         if server is None:
             return False
-        self._count(reason)
+        self._count_retry(reason)
         request.pause(self._state.deadline)
-        request.runtime.loop.call_soon(self._try, request.attempt, server)
+        request.runtime.loop.call_soon(self._start_try, request.attempt, server)
         return True
 
-    def _count(self, reason: str) -> None:
-        """Count a failed try that another one follows."""
+    def _count_retry(self, reason: str) -> None:
+        """Release the server of a failed try, and count the failure and the retry."""
         pool = self._pool
         self._request.release_server(reason)
         pool.failed(ERROR_LABELS[reason])
@@ -169,19 +178,20 @@ class RequestRetries:
         self._state.tried += (server.id,)
         self.tried_at = self._request.runtime.clock()
 
-    def _try(self, attempt: int, server: Server) -> None:
+    def _start_try(self, attempt: int, server: Server) -> None:
         """Make the next try, unless the client is gone or the deadline has passed."""
         if self._request.attempt == attempt:
             self.tried_at = self._request.runtime.clock()
             self._request.try_next(self._pool, server)
 
-    def _try_again(self, attempt: int, reason: str) -> None:
+    def _retry_after_backoff(self, attempt: int, reason: str) -> None:
+        """Choose a server after the backoff delay, and make the next try."""
         request = self._request
         if request.attempt != attempt:
             return  # the client is gone, or the deadline has passed
         server = self._state.next_server(self._pool.state, request.key, request.runtime.clock())
         if server is not None:
-            self._try(attempt, server)
+            self._start_try(attempt, server)
         elif request.runtime.clock() >= self._state.deadline:
             request.fail("first_byte_timeout" if reason == "refused_status" else reason)
         else:

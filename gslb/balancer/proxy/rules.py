@@ -1,7 +1,8 @@
-"""The rules of routes in one worker: chooses the pool, and changes requests and responses.
+"""Applies the rules of routes: limits, breakers, rewrites, sticky sessions and compression.
 
-`Rules.find` is on the hot path, and is all that a route without rules needs. `Rules.apply` is for
-the other routes (`RouteEntry.inspects_request`). Rules only decide; the Stream acts.
+`Rules.find` is on the hot path, and is all that a route without rules needs. The requests of other
+routes also pass through `Rules.apply` (see `RouteEntry.inspects_request`). This module only
+decides, and the Stream carries out the decisions.
 """
 
 from __future__ import annotations
@@ -40,7 +41,10 @@ _NOT_MODIFIED = b"HTTP/1.1 304 "
 
 
 class RouteEntry:
-    """A route in one worker: its pool, and what else its requests need.
+    """A route, compiled for one worker.
+
+    Most routes only name a pool. The flags below are computed in advance, so that the requests of
+    such routes can skip all rules after a single test.
 
     Attributes:
         pool: The first pool of the route. It is None if the route answers by itself.
@@ -123,16 +127,21 @@ class RouteEntry:
 
 
 def _inspects_response(pool: ProxyPool) -> bool:
+    """Whether the pool learns session cookies from responses, or retries by status."""
     learns = isinstance(pool.stickiness, StickTable) and bool(pool.stickiness.learned)
     return learns or bool(pool.state.pool.retries.statuses)
 
 
 def _inspects_request(pool: ProxyPool) -> bool:
+    """Whether the pool chooses servers by a part of the request."""
     return pool.key is not None or pool.stickiness is not None
 
 
 class RoutedRequest:
-    """A request, and what the rules have decided about it. `release` frees its limits.
+    """A request together with the decisions that the rules have made about it.
+
+    `Rules.apply` creates it, and the Stream keeps it until the response ends. The Stream must then
+    call `release`, because the request may count against concurrency limits.
 
     Attributes:
         received: The request as the client sent it.
@@ -234,10 +243,20 @@ class RoutedRequest:
 
 
 class Rules:
-    """The routes of one worker."""
+    """Finds the route of each request, and applies its rules.
 
-    find: Callable[[str, str], RouteEntry | None]  # by host and path
-    choose: Callable[[Request], RouteEntry | None]  # by all conditions
+    Each worker has one instance. A Stream calls `find` for every request. If the route has rules,
+    it calls `apply` before the request is sent, and `edit_response_head` when the response arrives.
+
+    Attributes:
+        find: Returns the first route that matches a host and a path, ignoring other conditions.
+        choose: Returns the first route whose conditions all match a request.
+        pools: The worker's pools, by name.
+        session_share: The share of the sessions that stay during a drain. See Status.
+    """
+
+    find: Callable[[str, str], RouteEntry | None]
+    choose: Callable[[Request], RouteEntry | None]
 
     def __init__(
         self,
@@ -253,9 +272,9 @@ class Rules:
         self._lookups = lookups
         self.pools: Mapping[str, ProxyPool] = {}
         self._entries: list[RouteEntry] = []
-        self._strict = False
+        self._strict_targets = False
         self._inspects_all = False
-        self.session_share = 1.0  # see Status
+        self.session_share = 1.0
         self._used_sessions = used_sessions
 
     def configure(
@@ -264,10 +283,10 @@ class Rules:
         pools: Mapping[str, ProxyPool],
         breakers: Iterable[RouteBreaker | None],
     ) -> None:
-        """Take the routes of a new Plan, and their breakers in the same order."""
+        """Compile the routes of a new Plan. `breakers` has an entry for each route, in order."""
         self.pools = pools
-        self._strict = balancer.strict_targets
-        self._inspects_all = self._strict or self._runtime.access_log is not None
+        self._strict_targets = balancer.strict_targets
+        self._inspects_all = self._strict_targets or self._runtime.access_log is not None
         self._entries = [
             RouteEntry(route, pools, self._limiter, breaker)
             for route, breaker in zip(balancer.routes, breakers, strict=True)
@@ -282,7 +301,9 @@ class Rules:
             entry.applies_rules = entry.has_rules or everything
             entry.only_sessions = entry.has_only_sessions and not everything
             entry.inspects_request = entry.applies_rules or self._inspects_all
-            entry.only_logs = entry.inspects_request and not (entry.applies_rules or self._strict)
+            entry.only_logs = entry.inspects_request and not (
+                entry.applies_rules or self._strict_targets
+            )
 
     # Requests
 
@@ -309,11 +330,11 @@ class Rules:
             The request with its server, or why it gets none: the refusal of a limit, the route's
             own response, or a reason from `own_responses.ERRORS`.
         """
-        chosen = self.choose(request) if entry.route.conditional else entry
-        if chosen is None:
+        route_entry = self.choose(request) if entry.route.conditional else entry
+        if route_entry is None:
             return "no_route"
-        routed = RoutedRequest(chosen, request, forwarded)
-        refused = self._admit(chosen, request, routed, trusted, now)
+        routed = RoutedRequest(route_entry, request, forwarded)
+        refused = self._admit(route_entry, request, routed, trusted, now)
         if refused is not None:
             routed.release(None, None, now)
             return refused
@@ -359,10 +380,10 @@ class Rules:
                 return error.reason
         routed.edits = actions.response
         if actions.split is not None:
-            routed.pool = self._split(actions.split, request)
+            routed.pool = self._choose_split_pool(actions.split, request)
         return None
 
-    def _split(self, split: TrafficSplitter, request: Request) -> ProxyPool:
+    def _choose_split_pool(self, split: TrafficSplitter, request: Request) -> ProxyPool:
         """Return the pool that the split chooses, or the next one that has a usable server."""
         pools = [self.pools[name] for name in split.order(request)]
         return next((pool for pool in pools if pool.state.usable), pools[0])
@@ -446,10 +467,10 @@ class Rules:
 
         A request whose session may live in another region stays for now: `apply` handles it.
         """
-        chosen = self.choose(request) if entry.route.conditional else entry
-        if chosen is None:
+        route_entry = self.choose(request) if entry.route.conditional else entry
+        if route_entry is None:
             return True
-        for name in chosen.route.pools:
+        for name in route_entry.route.pools:
             session = self._session_in(self.pools[name], request)
             if session is None:
                 return False

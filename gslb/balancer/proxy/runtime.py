@@ -23,7 +23,11 @@ from gslb.model import Address, Balancer, Plan
 
 
 class Runtime(HttpServer):
-    """The shared state of one worker's proxy. Only the worker's event loop uses it."""
+    """The state that all connections of one worker's proxy share.
+
+    Only the worker's event loop uses it, and that loop must be running when it is created. The
+    proxy calls `configure` with each Plan, and `tick` in each sweep. See Proxy for the arguments.
+    """
 
     balancer: Balancer
     default_host: bytes  # used for an HTTP/1.0 request without a Host
@@ -37,7 +41,6 @@ class Runtime(HttpServer):
         turn: TurnWatch,
         clients: ClientConnections | None,
     ) -> None:
-        """Need a running event loop. Proxy describes the arguments."""
         super().__init__(clock, wall_clock, clients)
         self.wake = wake
         self.turn = turn
@@ -49,10 +52,14 @@ class Runtime(HttpServer):
         self.scheduler = get_scheduler()
         # The worker is short of CPU time or of connections. See `Connection._defer`.
         self.is_congested = False
+        # The deadlines of a wait that begins now. They are set by `tick`.
+        self.first_byte_deadline: float
+        self.tunnel_deadline: float
 
-    # Plans
+    # Configuration
 
     def configure(self, plan: Plan, balancer: Balancer, counters: Counters) -> None:
+        """Apply the timeouts, trusted proxies, access log and metrics of a new Plan."""
         self.balancer = balancer
         timeouts = balancer.timeouts
         self.head_s = timeouts.head_s
@@ -62,7 +69,7 @@ class Runtime(HttpServer):
         region = plan.regions.get(balancer.region)
         self.default_host = region.authority.encode() if region is not None else b"localhost"
         self.upgrades = frozenset(token.encode() for token in balancer.upgrades)
-        self._trusted = parse_networks(balancer.trusted_proxies)
+        self._trusted_networks = parse_networks(balancer.trusted_proxies)
         self.limit_log.configure(counters, at_edge=not balancer.region)
         index = counters.index
         self._cells = counters.cells
@@ -73,9 +80,11 @@ class Runtime(HttpServer):
             counters,
             lambda template: AccessLines(template, self.id_prefix),
         )
-        refused = "gslb_http_refused_total" if balancer.region else "gslb_frontdoor_requests_total"
-        self._refused = {int(code): index(refused, code=code) for code in CODES}
-        self._refused_other = index(refused, code="other")
+        refused_metric = (
+            "gslb_http_refused_total" if balancer.region else "gslb_frontdoor_requests_total"
+        )
+        self._refused_cells = {int(code): index(refused_metric, code=code) for code in CODES}
+        self._refused_other_cell = index(refused_metric, code="other")
         self._connections = index("gslb_http_connections_total")
         self._received_cell = index("gslb_http_received_bytes_total")
         self._sent_cell = index("gslb_http_sent_bytes_total")
@@ -83,7 +92,9 @@ class Runtime(HttpServer):
     def client_end(self, peer: Peer, specials: Sequence[Field]) -> tuple[bytes, bytes]:
         """Return the canonical address and the scheme of a client behind trusted proxies."""
         address = parse_address(peer.address.decode()) or NOBODY
-        client, scheme = client_end(specials, address, self._trusted, self.balancer.real_ip_header)
+        client, scheme = client_end(
+            specials, address, self._trusted_networks, self.balancer.real_ip_header
+        )
         return str(client).encode(), scheme
 
     # Connections
@@ -94,9 +105,10 @@ class Runtime(HttpServer):
         self.is_congested = self.is_congested or self.clients.has_overflow
 
     def peer(self, address: Address, scheme: bytes) -> Peer:
+        """Describe the peer of a new connection, including whether it is a trusted proxy."""
         return Peer(
             str(address).encode(),
-            is_trusted(address, self._trusted),
+            is_trusted(address, self._trusted_networks),
             scheme,
             real_ip_header=self.balancer.real_ip_header,
             via=self.balancer.via,
@@ -105,7 +117,8 @@ class Runtime(HttpServer):
     # Counters
 
     def count_refused(self, status: int) -> None:
-        self._cells[self._refused.get(status, self._refused_other)] += 1
+        """Count a response that the proxy has sent itself, by its status."""
+        self._cells[self._refused_cells.get(status, self._refused_other_cell)] += 1
 
     def publish_bytes(self) -> None:
         """Add the bytes since the last call to the shared counters."""

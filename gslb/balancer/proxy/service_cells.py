@@ -13,7 +13,10 @@ _UNCOUNTED = 0, 0  # a scratch cell
 
 
 class ServiceCells:
-    """The cells for successful and for failed responses, by Host.
+    """Maps a Host header to the two counters of its service: successes and failures.
+
+    Each counter is given as the index of a cell in shared memory. Without a `plan`, nothing is
+    counted; this is for forwarded requests, which the other region counts.
 
     Attributes:
         by_host: The cache of `look_up`. The hot path reads it directly.
@@ -22,7 +25,6 @@ class ServiceCells:
     __slots__ = ("_counters", "_plan", "by_host")
 
     def __init__(self, counters: Counters, plan: Plan | None = None) -> None:
-        """Without a `plan`, nothing is counted: a forwarded request counts in the other region."""
         self._counters = counters
         self._plan = plan
         self.by_host: dict[str, tuple[int, int]] = {}

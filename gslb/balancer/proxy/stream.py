@@ -95,7 +95,14 @@ class SharedComponents(NamedTuple):
 
 
 class Stream:
-    """The current request of a client connection. It is reused for the next request.
+    """Handles the current request of a client connection, until its response ends.
+
+    The connection calls `dispatch` for a complete request, or `begin` if more of the body is to
+    come or the request asks for an upgrade. The stream applies the rules of the route, and lets its
+    `UpstreamRequest` talk to the server. If no server can answer, it tries another region or writes
+    an error response.
+
+    A connection has one stream, which it reuses for all its requests.
 
     Attributes:
         request: The request as it is forwarded, and its state at the server's side.
@@ -187,6 +194,7 @@ class Stream:
     # The client and its request
 
     def _make_extras(self) -> RequestExtras:
+        """Return the extras of the current request, creating them on first use."""
         if self.extras is None:
             self.extras = RequestExtras()
         return self.extras
@@ -411,7 +419,10 @@ class Stream:
         return True
 
     def _restore_extras(self) -> None:
-        """Make the extras that a request skipped by its KnownSession; failures need them."""
+        """Create the extras that were skipped for a request with a KnownSession.
+
+        They are needed only if such a request fails.
+        """
         request = self.request
         session = self._known_session
         if self.extras is None and session is not None and session.number == request.number:
@@ -609,6 +620,7 @@ class Stream:
         return True
 
     def _send_to_region(self, decision: Forward | RegionRedirect) -> None:
+        """Carry out the decision to forward the request or to redirect the client."""
         request = self.request
         request.end_retries()
         if isinstance(decision, Forward):

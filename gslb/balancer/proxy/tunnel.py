@@ -49,7 +49,7 @@ class Tunnel:
         session_unit: Decides when the tunnel leaves in a drain. See `sessions/session.py`.
     """
 
-    __slots__ = ("_open", "client", "client_end", "is_leaving", "session_unit", "upstream")
+    __slots__ = ("_open_ends", "client", "client_end", "is_leaving", "session_unit", "upstream")
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class Tunnel:
         self.upstream = upstream
         self.session_unit = session_unit
         self.is_leaving = False  # `leave` was called
-        self._open = 2
+        self._open_ends = 2  # the ends that haven't closed yet
         server_end = WebSocketEnd(self, upstream) if websocket else TunnelEnd(self, upstream)
         self.client_end = ClientEnd(self, reader)
         self.client_end.other = server_end
@@ -93,8 +93,8 @@ class Tunnel:
     def lost(self, end: TunnelEnd) -> None:
         """Flush and close the other end, after `end` has closed."""
         end.other.reader.close()
-        self._open -= 1
-        if not self._open:
+        self._open_ends -= 1
+        if not self._open_ends:
             self.client.tunnel_ended(self.upstream)
 
 
@@ -109,40 +109,47 @@ class TunnelDrain:
     def __init__(self) -> None:
         self._leaving: deque[tuple[float, Tunnel]] = deque()  # with the time when they are closed
         # When the first and the last WebSocket leave, before the worker stops.
-        self._first = math.inf
-        self._last = math.inf
+        self._first_leaves_at = math.inf
+        self._last_leaves_at = math.inf
 
     def stop(self, grace_s: float, now: float) -> None:
         """Schedule WebSockets to leave in the last quarter of `grace_s`, with time to answer."""
         grace_s = min(grace_s, WEBSOCKETS_LEAVE_S)
-        self._last = now + grace_s - min(ANSWER_S, grace_s / 4)
-        self._first = self._last - grace_s / 4
+        self._last_leaves_at = now + grace_s - min(ANSWER_S, grace_s / 4)
+        self._first_leaves_at = self._last_leaves_at - grace_s / 4
 
     def sweep_last(self, tunnels: Iterable[Tunnel], interval_s: float, now: float) -> None:
         """End the WebSockets that are due within `interval_s`.
 
         They are spread evenly over the time, because their clients reconnect immediately.
         """
-        if now >= self._first:
+        if now >= self._first_leaves_at:
             staying = [
                 tunnel for tunnel in tunnels if tunnel.is_websocket and not tunnel.is_leaving
             ]
-            left_s = max(interval_s, self._last - now)
+            left_s = max(interval_s, self._last_leaves_at - now)
             due_count = math.ceil(len(staying) * interval_s / left_s)
             for tunnel in staying[:due_count]:
-                self._end(tunnel, now)
+                self._begin_close(tunnel, now)
 
     def sweep(self, tunnels: Iterable[Tunnel], session_share: float, now: float) -> None:
-        """End the tunnels whose session is not in `session_share`. `now` is monotonic."""
+        """End the tunnels whose session has to leave the draining region.
+
+        Args:
+            tunnels: All tunnels of the worker.
+            session_share: The share of the sessions that may still stay.
+            now: The current time, in monotonic seconds.
+        """
         for tunnel in tunnels:
             if (
                 tunnel.session_unit >= session_share
                 and not tunnel.is_leaving
                 and (tunnel.is_websocket or not session_share)
             ):
-                self._end(tunnel, now)
+                self._begin_close(tunnel, now)
 
-    def _end(self, tunnel: Tunnel, now: float) -> None:
+    def _begin_close(self, tunnel: Tunnel, now: float) -> None:
+        """Ask a tunnel to close, and schedule its abort in case it doesn't."""
         tunnel.leave()
         self._leaving.append((now + ANSWER_S, tunnel))
 
@@ -198,7 +205,7 @@ class TunnelEnd(asyncio.Protocol):
 
 
 class ClientEnd(TunnelEnd):
-    """The end at the client."""
+    """The client's end of a tunnel, which forwards data to the server."""
 
     __slots__ = ()
 
@@ -217,12 +224,14 @@ class ClientEnd(TunnelEnd):
 class WebSocketEnd(TunnelEnd):
     """The server's end of a WebSocket. It knows where the next frame begins."""
 
-    __slots__ = ("_head", "_next")
+    __slots__ = ("_frame_remaining", "_partial_header")
 
     def __init__(self, tunnel: Tunnel, reader: SocketReader) -> None:
         super().__init__(tunnel, reader)
-        self._next = 0  # bytes until the next frame begins
-        self._head = b""  # the start of an incomplete frame header; `_next` is 1 then
+        self._frame_remaining = 0  # bytes until the next frame begins
+        self._partial_header = (
+            b""  # the start of an incomplete frame header; `_frame_remaining` is 1 then
+        )
 
     def data_received(self, data: bytes) -> None:
         client = self.tunnel.client
@@ -231,31 +240,32 @@ class WebSocketEnd(TunnelEnd):
         size = len(data)
         runtime.sent += size
         # Most often, it is one short frame.
-        if self._next or not 1 < size < 128 or data[1] + 2 != size:
-            self._follow(data)
+        if self._frame_remaining or not 1 < size < 128 or data[1] + 2 != size:
+            self._track_frames(data)
             if size > LARGE_READ_BYTES:
                 runtime.turn.note_large_read()
         if runtime.is_congested:
             self.reader.end_turn()
         self.other.transport.write(data)
 
-    def _follow(self, data: bytes) -> None:
-        offset = self._next
-        if self._head:
-            data = self._head + data
+    def _track_frames(self, data: bytes) -> None:
+        """Skip over the frames in `data`, to find out where the next frame begins."""
+        offset = self._frame_remaining
+        if self._partial_header:
+            data = self._partial_header + data
             offset = 0
-            self._head = b""
+            self._partial_header = b""
         size = len(data)
         if size > LONG_READ_BYTES:
             self.reader.end_turn()
         while offset < size:
             end = frames_end(data, offset)
             if not end:
-                self._head = data[offset:]
-                self._next = 1
+                self._partial_header = data[offset:]
+                self._frame_remaining = 1
                 return
             offset = end
-        self._next = offset - size
+        self._frame_remaining = offset - size
 
     def leave(self) -> None:
         """Send the client a close frame after the current frame, and nothing more."""
@@ -263,7 +273,7 @@ class WebSocketEnd(TunnelEnd):
         end.ended = self.ended
         end.other = self.other
         self.other.other = end
-        end.start(self._next, self._head)
+        end.start(self._frame_remaining, self._partial_header)
         self.reader.attach(end)
 
 
@@ -274,7 +284,7 @@ class LeavingEnd(TunnelEnd):
     (RFC 6455 §7.1.1).
     """
 
-    __slots__ = ("_head", "_left")
+    __slots__ = ("_bytes_left", "_partial_header")
 
     def start(self, left: int, head: bytes) -> None:
         """Send the close frame as soon as the current frame has ended.
@@ -283,29 +293,30 @@ class LeavingEnd(TunnelEnd):
             left: The bytes of the current frame that are still to come.
             head: The start of its header, if that is incomplete.
         """
-        self._left = left
-        self._head = head
+        self._bytes_left = left
+        self._partial_header = head
         if not left:
-            self._close(b"")
+            self._send_close_frame(b"")
 
     def data_received(self, data: bytes) -> None:
-        if self._head:
-            head = self._head + data
+        if self._partial_header:
+            head = self._partial_header + data
             end = frame_end(head, 0)
             if not end:
-                self._head = head
+                self._partial_header = head
                 self._send(data)
                 return
-            self._left = end - len(self._head)
-            self._head = b""
-        if self._left > len(data):
-            self._left -= len(data)
+            self._bytes_left = end - len(self._partial_header)
+            self._partial_header = b""
+        if self._bytes_left > len(data):
+            self._bytes_left -= len(data)
             self._send(data)
-        elif self._left:
-            self._close(data[: self._left])
+        elif self._bytes_left:
+            self._send_close_frame(data[: self._bytes_left])
 
-    def _close(self, rest: bytes) -> None:
-        self._left = 0
+    def _send_close_frame(self, rest: bytes) -> None:
+        """Send the `rest` of the current frame, followed by the close frame."""
+        self._bytes_left = 0
         self._send(rest + CLOSE)
 
     def _send(self, data: bytes) -> None:

@@ -251,7 +251,12 @@ class ServerConnections:
 
 
 class Upstream(SocketReader, asyncio.Protocol):
-    """One connection to a server. It serves one request at a time."""
+    """A connection to a server, which serves one request at a time.
+
+    A request calls `begin`, and then writes itself to the connection. The upstream parses the
+    response, and passes it to the request and its writer. After a complete response, it returns to
+    the idle connections of its server if it can be reused.
+    """
 
     __slots__ = (
         "_is_counted",

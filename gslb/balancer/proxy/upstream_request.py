@@ -295,6 +295,7 @@ class UpstreamRequest:
             self.connected(connections.idle.pop())
 
     def connected(self, upstream: Upstream) -> None:
+        """Send the request on a connection that has just become available."""
         if self.pool and self.server:
             self.pool.state.trust(self.server.id)
         self.send(upstream)

@@ -13,7 +13,14 @@ from gslb.model import Route, Split
 
 
 class RouteActions:
-    """The actions of one route, in one worker.
+    """The compiled actions of one route. An action that the route lacks is None.
+
+    Attributes:
+        split: Chooses one of the route's pools.
+        answer: The redirect or fixed response that is sent instead of using a pool.
+        request: Changes the request before it is forwarded.
+        response: Changes the headers of the response.
+        mirror: Selects the requests that are copied to the pool named `mirror_pool`.
 
     Raises:
         ValueError: A pattern or a redirect is invalid. Validation rejects such routes earlier.

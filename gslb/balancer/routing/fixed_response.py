@@ -19,8 +19,8 @@ from gslb.model import Redirect, Respond
 BODILESS = frozenset({204, 205, 304})  # RFC 9110 §15.3.5, §15.3.6, §15.4.5
 _NO_LENGTH = frozenset({204, 304})
 BODY_BYTES_MAX = 65_536
-_PIECE = re.compile(r"\{(\w*)\}")
-_LOCATION = re.compile(
+_PLACEHOLDER = re.compile(r"\{(\w*)\}")
+_match_location = re.compile(
     r"(?:(https?|\{scheme\})://(\{host\}|[^/?{}]*?)(:[0-9]{1,5})?(?=[/?]|\{path\}|\Z))?(.*)"
 ).fullmatch
 
@@ -32,10 +32,10 @@ class RedirectLocation:
         ValueError: The template is invalid. The message is meant for the user.
     """
 
-    __slots__ = ("_kept_port", "_pieces", "absolute")
+    __slots__ = ("_keeps_port", "_pieces", "absolute")
 
     def __init__(self, to: str) -> None:
-        match = _LOCATION(to)
+        match = _match_location(to)
         scheme, host, port, rest = match.groups() if match is not None else (None, None, None, to)
         self.absolute = scheme is not None
         if self.absolute and host != "{host}" and not (host and HOST(host.encode())):
@@ -52,10 +52,10 @@ class RedirectLocation:
                 f"{to!r} is not a valid location: start it with https://, http:// or /"
             )
         start = f"{scheme}://{host}{port or ''}" if self.absolute else ""
-        self._kept_port = scheme == "{scheme}" and port is None
-        self._pieces = tuple(_PIECE.split(start + rest))  # literal, name, literal, …
+        self._keeps_port = scheme == "{scheme}" and port is None
+        self._pieces = tuple(_PLACEHOLDER.split(start + rest))  # literal, name, literal, …
         unknown = set(self._pieces[1::2]) - {"scheme", "host", "path", "query"}
-        misplaced = {"scheme", "host"} & set(_PIECE.split(rest)[1::2])
+        misplaced = {"scheme", "host"} & set(_PLACEHOLDER.split(rest)[1::2])
         if unknown or misplaced:
             name = min(unknown or misplaced)
             raise ValueError(
@@ -78,7 +78,7 @@ class RedirectLocation:
         """
         values = {
             "scheme": scheme,
-            "host": authority if self._kept_port else host_name(authority),
+            "host": authority if self._keeps_port else host_name(authority),
             "path": path,
             "query": query,
         }
@@ -101,15 +101,15 @@ class FixedResponse:
         route_path: The path of the route. It is a prefix if the redirect replaces the prefix.
     """
 
-    __slots__ = ("_body", "_location", "_prefix", "_start", "_stem", "status")
+    __slots__ = ("_body", "_head_start", "_location", "_prefix", "_route_prefix", "status")
 
     def __init__(self, action: Redirect | Respond, route_path: str) -> None:
         self.status = action.status
         self._location: RedirectLocation | None = None
         self._prefix: str | None = None
-        self._stem = route_path.removesuffix("*")
+        self._route_prefix = route_path.removesuffix("*")
         self._body = b""
-        lines = [f"HTTP/1.1 {self.status} {_phrase(self.status)}"]
+        lines = [f"HTTP/1.1 {self.status} {_reason_phrase(self.status)}"]
         if isinstance(action, Redirect):
             self._location = RedirectLocation(action.to)
             self._prefix = action.prefix
@@ -121,7 +121,7 @@ class FixedResponse:
             if self._body:
                 lines.append(f"Content-Type: {action.content_type}")
             lines += [f"{name}: {value}" for name, value in action.fields]
-        self._start = "\r\n".join(lines).encode("latin-1") + b"\r\n"
+        self._head_start = "\r\n".join(lines).encode("latin-1") + b"\r\n"
 
     def reply(self, request: Request, scheme: bytes, end: bytes) -> bytes:
         """Return the whole response. `end` has further header lines, and the empty line."""
@@ -131,14 +131,14 @@ class FixedResponse:
             if path[:1] != "/":
                 path = "/"  # `OPTIONS *`
             if self._prefix is not None:
-                path = replaced_prefix(path, self._stem, self._prefix)
+                path = replaced_prefix(path, self._route_prefix, self._prefix)
             location = b"Location: %b\r\n" % self._location.of(
                 scheme.decode(), request.host, path, query
             )
         return b"".join(
-            (self._start, location, end, b"" if request.method == b"HEAD" else self._body)
+            (self._head_start, location, end, b"" if request.method == b"HEAD" else self._body)
         )
 
 
-def _phrase(status: int) -> str:
+def _reason_phrase(status: int) -> str:
     return HTTPStatus(status).phrase if status in HTTPStatus._value2member_map_ else ""

@@ -17,14 +17,14 @@ def services_of_pools(plan: Plan) -> Mapping[str, str]:
     balancer = plan.balancer
     if balancer is None:
         return {}
-    local = {
+    local_services = {
         name
         for name, service in plan.services.items()
         if not service.home and any(region.name == balancer.region for region in service.regions)
     }
-    names = {
-        **{name: name for name in local},
-        **{alias: name for alias, name in plan.aliases.items() if name in local},
+    service_by_name = {
+        **{name: name for name in local_services},
+        **{alias: name for alias, name in plan.aliases.items() if name in local_services},
     }
     fully_routed = {
         plan.service_of(host)
@@ -37,7 +37,9 @@ def services_of_pools(plan: Plan) -> Mapping[str, str]:
         services = set[str]()
         for host in _hosts(route) or ("*",):
             if host.startswith("*"):
-                matching = {service for name, service in names.items() if name.endswith(host[1:])}
+                matching = {
+                    service for name, service in service_by_name.items() if name.endswith(host[1:])
+                }
                 # A wildcard doesn't get the services whose requests all go to another route.
                 services |= matching - fully_routed
             else:

@@ -45,8 +45,8 @@ FORWARDING = frozenset(
 UNTOUCHABLE_REQUEST = _CONNECTION_AND_FRAMING | FORWARDING | {"expect", "host"}
 UNTOUCHABLE_RESPONSE = _CONNECTION_AND_FRAMING | {"date"}
 _HOST_LINE = re.compile(rb"\r\nhost:[^\r\n]*", re.IGNORECASE)
-_GROUP = re.compile(r"\\(.)", re.DOTALL)
-_END = b"\r\n\r\n"
+_GROUP_REFERENCE = re.compile(r"\\(.)", re.DOTALL)
+_HEAD_END = b"\r\n\r\n"
 
 
 def canonical(name: bytes) -> bytes:
@@ -78,7 +78,7 @@ class HeaderEdits:
 
     def apply_to_message(self, message: bytes) -> bytes:
         """Apply the edits to a head that may be followed by a part of the body."""
-        end = message.index(_END) + len(_END)
+        end = message.index(_HEAD_END) + len(_HEAD_END)
         return self.apply(message[:end]) + message[end:]
 
 
@@ -103,7 +103,7 @@ def parse_substitute(text: str, groups: int) -> tuple[str | int, ...]:
         ValueError: It refers to a missing group, or ends in a backslash.
     """
     parts: list[str | int] = []
-    for index, part in enumerate(_GROUP.split(text)):
+    for index, part in enumerate(_GROUP_REFERENCE.split(text)):
         if index % 2 == 0:
             parts.append(part)
         elif part in "123456789" and int(part) <= groups:
@@ -123,16 +123,16 @@ class TargetRewrite:
         route_path: The path of the route. It is a prefix if `rewrite.prefix` is set.
     """
 
-    __slots__ = ("_normalize", "_parts", "_path", "_pattern", "_prefix", "_stem")
+    __slots__ = ("_normalize", "_path", "_pattern", "_prefix", "_route_prefix", "_substitution")
 
     def __init__(self, rewrite: Rewrite, route_path: str) -> None:
-        self._stem = route_path.removesuffix("*")
+        self._route_prefix = route_path.removesuffix("*")
         self._prefix = rewrite.prefix
         self._path = rewrite.path
         self._normalize = rewrite.normalize
         self._pattern = compile_pattern(rewrite.regex) if rewrite.regex is not None else None
         groups = self._pattern.groups if self._pattern is not None else 0
-        self._parts = (
+        self._substitution = (
             parse_substitute(rewrite.substitute, groups) if rewrite.regex is not None else ()
         )
 
@@ -163,8 +163,9 @@ class TargetRewrite:
         return result
 
     def _new_path(self, path: str) -> str:
+        """Apply the configured kind of rewrite to a path without its query."""
         if self._prefix is not None:
-            return replaced_prefix(path, self._stem, self._prefix)
+            return replaced_prefix(path, self._route_prefix, self._prefix)
         if self._path is not None:
             return self._path
         if self._normalize:
@@ -177,7 +178,7 @@ class TargetRewrite:
             return path
         return "".join(
             part if isinstance(part, str) else (match.group(part) or b"").decode("ascii")
-            for part in self._parts
+            for part in self._substitution
         )
 
 
@@ -205,7 +206,7 @@ class RequestRewrite:
         Raises:
             HttpError: The new target is invalid (500).
         """
-        end = sent.index(_END) + len(_END)
+        end = sent.index(_HEAD_END) + len(_HEAD_END)
         head = sent[:end]
         if self._target is not None:
             start = head.index(b" ") + 1

@@ -22,13 +22,19 @@ Test = Callable[[Request], bool]
 Indexes = dict[str, list[int]]
 
 
-class _Paths:
-    """The routes of one host."""
+class _PathIndex:
+    """Indexes the routes of one host by their exact path, their prefix or their pattern.
 
-    __slots__ = ("_any_path", "_exact", "_lengths", "_patterns", "_prefixes", "_set")
+    Args:
+        routes: Each route with its index in the declared order.
+
+    Raises:
+        ValueError: RE2 doesn't support a pattern.
+    """
+
+    __slots__ = ("_any_path", "_exact", "_pattern_set", "_patterns", "_prefix_lengths", "_prefixes")
 
     def __init__(self, routes: Iterable[tuple[int, Route]]) -> None:
-        """Raise ValueError for patterns that RE2 does not support."""
         self._exact: Indexes = {}
         self._prefixes: Indexes = {}
         patterns: Indexes = {}
@@ -46,10 +52,10 @@ class _Paths:
                 indexes.append(index)
             if not route.conditional:
                 unconditional.add(index)
-        self._lengths = tuple(sorted({len(prefix) for prefix in self._prefixes if prefix}))
+        self._prefix_lengths = tuple(sorted({len(prefix) for prefix in self._prefixes if prefix}))
         self._any_path = self._prefixes.get("", ())
         self._patterns = list(patterns.values())  # by index in the set
-        self._set = PatternSet(tuple(patterns)) if patterns else None
+        self._pattern_set = PatternSet(tuple(patterns)) if patterns else None
 
     def first(self, path: str, best: int) -> int:
         """Return the lowest index of a route that matches `path`, or `best` if that is lower."""
@@ -58,25 +64,26 @@ class _Paths:
         indexes = self._exact.get(path)
         if indexes is not None and indexes[0] < best:
             best = indexes[0]
-        for length in self._lengths:
+        for length in self._prefix_lengths:
             indexes = self._prefixes.get(path[:length])
             if indexes is not None and indexes[0] < best:
                 best = indexes[0]
-        if self._set is not None:
+        if self._pattern_set is not None:
             best = min([best, *(indexes[0] for indexes in self._by_pattern(path))])
         return best
 
     def all(self, path: str) -> set[int]:
         """Return the indexes of all routes that match `path`."""
-        prefixes = (self._prefixes.get(path[:length], ()) for length in self._lengths)
+        prefixes = (self._prefixes.get(path[:length], ()) for length in self._prefix_lengths)
         return {*self._any_path}.union(
             self._exact.get(path, ()), *prefixes, *self._by_pattern(path)
         )
 
     def _by_pattern(self, path: str) -> list[list[int]]:
-        if not self._set:
+        """Return the route indexes of each pattern that matches `path`."""
+        if not self._pattern_set:
             return []
-        return [self._patterns[index] for index in self._set.matching(path.encode("ascii"))]
+        return [self._patterns[index] for index in self._pattern_set.matching(path.encode("ascii"))]
 
 
 class Router(Generic[T]):
@@ -91,7 +98,7 @@ class Router(Generic[T]):
         ValueError: RE2 doesn't support a pattern.
     """
 
-    __slots__ = ("_any", "_catch_all", "_conditions", "_has_wildcards", "_hosts", "_values")
+    __slots__ = ("_any_host", "_catch_all", "_conditions", "_has_wildcards", "_hosts", "_values")
 
     def __init__(self, routes: Sequence[Route], values: Sequence[T]) -> None:
         self._values = values
@@ -102,15 +109,17 @@ class Router(Generic[T]):
         for index, route in enumerate(routes):
             for host in route.hosts:
                 hosts.setdefault(host.lower(), []).append((index, route))
-        self._hosts = {host: _Paths(listed) for host, listed in hosts.items()}
+        self._hosts = {host: _PathIndex(listed) for host, listed in hosts.items()}
         self._has_wildcards = any(host.startswith("*.") for host in hosts)
-        self._any = _Paths((index, route) for index, route in enumerate(routes) if not route.hosts)
+        self._any_host = _PathIndex(
+            (index, route) for index, route in enumerate(routes) if not route.hosts
+        )
         # Many balancers have one route for everything, which needs no search.
         self._catch_all = values[0] if routes and _matches_any_target(routes[0]) else None
 
-    def _paths(self, host: str) -> Iterator[_Paths]:
+    def _indexes_for(self, host: str) -> Iterator[_PathIndex]:
         """Yield the routes for any host, and those for each form of this host's name."""
-        yield self._any
+        yield self._any_host
         authority = host.lower()
         name = host_name(authority)
         if name in self._hosts:
@@ -137,14 +146,14 @@ class Router(Generic[T]):
         if "%" in path or "//" in path or "/." in path:
             path = normal_path(path)
         best = len(self._values)
-        for paths in self._paths(host) if self._hosts else (self._any,):
+        for paths in self._indexes_for(host) if self._hosts else (self._any_host,):
             best = paths.first(path, best)
         return self._values[best] if best < len(self._values) else None
 
     def choose(self, request: Request) -> T | None:
         """Return the value of the first route that matches, including its conditions, or None."""
         path = normal_path(request.path.decode("ascii"))
-        matching = set[int]().union(*(paths.all(path) for paths in self._paths(request.host)))
+        matching = set[int]().union(*(paths.all(path) for paths in self._indexes_for(request.host)))
         for index in sorted(matching):
             conditions = self._conditions[index]
             if conditions is None or conditions(request):
@@ -159,21 +168,22 @@ def _matches_any_target(route: Route) -> bool:
 def compile_conditions(route: Route) -> Test:
     """Compile the conditions of a route into one test. Raises ValueError for a bad pattern."""
     methods = frozenset(method.encode("ascii") for method in route.methods)
-    tests = tuple(_test(condition) for condition in route.conditions)
+    tests = tuple(_compile_condition(condition) for condition in route.conditions)
     return lambda request: (
         (not methods or request.method in methods) and all(test(request) for test in tests)
     )
 
 
-def _test(condition: Condition) -> Test:
+def _compile_condition(condition: Condition) -> Test:
+    """Compile a condition on a header or a query parameter into a test of a request."""
     name = condition.name.encode("ascii")
-    value = _value(condition)
+    matches = _compile_value_test(condition)
     if condition.source == "header":
-        return lambda request: value(request.header(name))
-    return lambda request: value(request.query(name))
+        return lambda request: matches(request.header(name))
+    return lambda request: matches(request.query(name))
 
 
-def _value(condition: Condition) -> Callable[[bytes | None], bool]:
+def _compile_value_test(condition: Condition) -> Callable[[bytes | None], bool]:
     """Return the test for a value, which is None if the header or parameter is missing."""
     text = condition.text.encode("latin-1")
     match condition.kind:

@@ -32,14 +32,14 @@ def rendezvous(key: bytes, weights: Sequence[tuple[str, int]]) -> list[str]:
 
 
 class TrafficSplitter:
-    """One traffic split in one worker."""
+    """Chooses among the pools of one route by their weights. Each worker has its own."""
 
-    __slots__ = ("_current", "_key", "_total", "_weights")
+    __slots__ = ("_credits", "_key", "_total_weight", "_weights")
 
     def __init__(self, split: Split) -> None:
         self._weights = split.weights
-        self._total = sum(weight for _, weight in self._weights)
-        self._current = dict.fromkeys((name for name, _ in self._weights), 0)
+        self._total_weight = sum(weight for _, weight in self._weights)
+        self._credits = dict.fromkeys((name for name, _ in self._weights), 0)
         self._key: RequestKey | None = parse_key(split.key) if split.key else None
 
     def order(self, request: Request) -> Iterator[str]:
@@ -51,15 +51,15 @@ class TrafficSplitter:
         if key is not None:
             yield from rendezvous(key, self._weights)
             return
-        current = self._current
+        credits_by_pool = self._credits
         for name, weight in self._weights:
-            current[name] += weight
-        first = max(current, key=current.__getitem__)
-        current[first] -= self._total
+            credits_by_pool[name] += weight
+        first = max(credits_by_pool, key=credits_by_pool.__getitem__)
+        credits_by_pool[first] -= self._total_weight
         yield first
         yield from sorted(
             (name for name, _ in self._weights if name != first),
-            key=current.__getitem__,
+            key=credits_by_pool.__getitem__,
             reverse=True,
         )
 
@@ -67,15 +67,16 @@ class TrafficSplitter:
 class PercentSampler:
     """Selects a percentage of all calls, evenly: 25 % is every fourth."""
 
-    __slots__ = ("_percent", "_sum")
+    __slots__ = ("_credit", "_percent")
 
     def __init__(self, percent: float) -> None:
         self._percent = percent
-        self._sum = 0.0
+        self._credit = 0.0
 
     def next(self) -> bool:
-        self._sum += self._percent
-        if self._sum < 100.0:
+        """Return whether this call is selected."""
+        self._credit += self._percent
+        if self._credit < 100.0:
             return False
-        self._sum -= 100.0
+        self._credit -= 100.0
         return True

@@ -74,30 +74,32 @@ class KeyedPicker(ABC):
 
     __slots__ = (
         "_active",
+        "_balance_factor",
         "_configured",
-        "_cumulative",
-        "_factor",
-        "_live",
+        "_cumulative_weights",
         "_running_total",
         "_servers",
         "_turn",
         "_usable",
+        "_usable_by_position",
         "_usable_ids",
         "inflight",
     )
 
     def __init__(self, servers: tuple[Server, ...], balance_factor: float = 0.0) -> None:
-        self._factor = balance_factor
+        self._balance_factor = balance_factor
         self.inflight: InflightCounters | None = None  # shared with the other workers of the node
         self._active: dict[str, int] = {}  # counted only if loads are bounded
         self._running_total = 0  # requests on the usable servers
         self._turn = 0
         self._configured: tuple[Server, ...] = ()
         self._servers: tuple[Server, ...] = ()
-        self._live: list[Server | None] = []  # by position: the server, None while it is not usable
+        self._usable_by_position: list[
+            Server | None
+        ] = []  # by position: the server, None while it is not usable
         self._usable: tuple[Server, ...] = ()
         self._usable_ids: Container[str] = ()
-        self._cumulative: list[int] = []  # cumulative weights of the usable servers
+        self._cumulative_weights: list[int] = []  # cumulative weights of the usable servers
         self.update(servers)
 
     # Defined by an algorithm
@@ -124,32 +126,32 @@ class KeyedPicker(ABC):
         if not self._usable:
             return None
         if key is None or key == b"":
-            return self._in_turn(skip)
+            return self._pick_in_turn(skip)
         text = key if isinstance(key, bytes) else b"%d" % key
         point = self._first(text)
-        server = self._live[self._position(point)]
+        server = self._usable_by_position[self._position(point)]
         if (
             server is not None
             and server.id not in skip
-            and (not self._factor or self._has_room(server))
+            and (not self._balance_factor or self._has_room(server))
         ):
             return server
-        return self._pick_beyond(text, point, skip)
+        return self._pick_fallback(text, point, skip)
 
-    def _pick_beyond(self, key: bytes, point: int, skip: Container[str]) -> Server | None:
+    def _pick_fallback(self, key: bytes, point: int, skip: Container[str]) -> Server | None:
         """Find a server with room at the key's next points, then elsewhere, then by the hash."""
-        live = self._live
-        crowded = False
+        by_position = self._usable_by_position
+        found_overloaded = False
         for _ in range(PICK_TRIES_MAX):
-            server = live[self._position(point)]
+            server = by_position[self._position(point)]
             if server is not None and server.id not in skip:
-                if not self._factor or self._has_room(server):
+                if not self._balance_factor or self._has_room(server):
                     return server
-                crowded = True
+                found_overloaded = True
             point = self._again(point, key)
-        if crowded:
+        if found_overloaded:
             return self._pick_with_room(skip)
-        server = self._by_weight((point * _GOLDEN) & _MASK)
+        server = self._pick_by_weight((point * _GOLDEN) & _MASK)
         return server if server.id not in skip else None
 
     def _pick_with_room(self, skip: Container[str]) -> Server | None:
@@ -161,7 +163,7 @@ class KeyedPicker(ABC):
         lowest_load = inf
         best = None
         for _ in range(PICK_TRIES_MAX):
-            server = self._in_turn(skip)
+            server = self._pick_in_turn(skip)
             if server is None:
                 break
             if self._has_room(server):
@@ -172,18 +174,20 @@ class KeyedPicker(ABC):
                 best = server
         return best
 
-    def _in_turn(self, skip: Container[str]) -> Server | None:
+    def _pick_in_turn(self, skip: Container[str]) -> Server | None:
         """Return the next server that is not in `skip`, in an order that is even by weight."""
         for _ in range(PICK_TRIES_MAX):
             self._turn = (self._turn + _GOLDEN) & _MASK
-            server = self._by_weight(self._turn)
+            server = self._pick_by_weight(self._turn)
             if server.id not in skip:
                 return server
         return None
 
-    def _by_weight(self, number: int) -> Server:
+    def _pick_by_weight(self, number: int) -> Server:
         """Map a 32-bit number to a usable server. Each has a range in proportion to its weight."""
-        return self._usable[bisect_right(self._cumulative, number * self._cumulative[-1] >> 32)]
+        return self._usable[
+            bisect_right(self._cumulative_weights, number * self._cumulative_weights[-1] >> 32)
+        ]
 
     def _has_room(self, server: Server) -> bool:
         """Whether one more request is within the bound. An idle server always has room."""
@@ -191,22 +195,23 @@ class KeyedPicker(ABC):
         if self.inflight is not None:
             inflight += self.inflight.others(ALL)
         return (
-            self._running(server.id) * self._cumulative[-1]
-            < self._factor * (inflight + 1) * server.weight
+            self._running(server.id) * self._cumulative_weights[-1]
+            < self._balance_factor * (inflight + 1) * server.weight
         )
 
     def _running(self, server_id: str) -> int:
+        """Return the active requests on a server, including those of the other workers."""
         own = self._active.get(server_id, 0)
         return own + self.inflight.others(server_id) if self.inflight is not None else own
 
     # Running requests
 
     def started(self, server: Server) -> None:
-        if self._factor:
+        if self._balance_factor:
             self._count(server.id, 1)
 
     def ended(self, server: Server) -> None:
-        if self._factor:
+        if self._balance_factor:
             self._count(server.id, -1)
 
     def _count(self, server_id: str, change: int) -> None:
@@ -229,7 +234,7 @@ class KeyedPicker(ABC):
 
     def share_inflight(self, counters: InflightCounters) -> None:
         """Start sharing the counts of active requests. Overwrites those of a dead worker."""
-        if self._factor:
+        if self._balance_factor:
             self.inflight = counters
             for server in self._servers:
                 self._publish(server.id)
@@ -250,10 +255,10 @@ class KeyedPicker(ABC):
             self._servers = all_servers
             if all_servers:
                 self._build(all_servers)
-        self._live = [usable.get(server.id) for server in all_servers]
+        self._usable_by_position = [usable.get(server.id) for server in all_servers]
         self._usable = servers
         self._usable_ids = usable.keys()
-        self._cumulative = list(accumulate(server.weight for server in servers))
+        self._cumulative_weights = list(accumulate(server.weight for server in servers))
         self._running_total = sum(
             active for server_id, active in self._active.items() if server_id in usable
         )

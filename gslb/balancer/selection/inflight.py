@@ -25,20 +25,20 @@ class InflightCounters:
         others: The cells of each other worker.
     """
 
-    __slots__ = ("_cells", "_index", "_others")
+    __slots__ = ("_cell_by_server", "_cells", "_others")
 
     def __init__(self, cells: Cells, others: Sequence[Cells]) -> None:
         self._cells = cells
         self._others = others
-        self._index: Mapping[str, int] = {}  # by server id
+        self._cell_by_server: Mapping[str, int] = {}  # by server id
 
     def update(self, index: Mapping[str, int]) -> None:
         """Set the index of each server's cell. Only the pool writes to these cells."""
-        self._index = index
+        self._cell_by_server = index
 
     def put(self, server_id: str, active: int) -> None:
         """Publish the number of this worker's active requests on the server."""
-        index = self._index.get(server_id)
+        index = self._cell_by_server.get(server_id)
         if index is not None:
             self._cells[index] = active
 
@@ -47,6 +47,7 @@ class InflightCounters:
         self._cells[cell] = value
 
     def sum_others(self, cell: int) -> int:
+        """Return the sum of this cell over the other workers."""
         return sum(cells[cell] for cells in self._others)
 
     def least_other(self, cell: int) -> int:
@@ -67,5 +68,5 @@ class InflightCounters:
 
     def others(self, server_id: str) -> int:
         """Return the number of the other workers' active requests on the server."""
-        index = self._index.get(server_id)
+        index = self._cell_by_server.get(server_id)
         return self.sum_others(index) if index is not None else 0

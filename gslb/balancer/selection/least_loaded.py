@@ -28,7 +28,9 @@ from gslb.model import Server
 # more than this.
 OUTDATED_MAX = 1024
 
-_Entry = tuple[float, float, int, Server]  # load, deadline, position in the pool
+# A server's load, its deadline, its position in the pool, and the server. Each request creates
+# two entries, so this is a plain tuple.
+_Entry = tuple[float, float, int, Server]
 
 
 class LeastLoadedPicker:
@@ -52,12 +54,12 @@ class LeastLoadedPicker:
             if entries.get(server.id) is not entry:
                 heapq.heappop(heap)
             elif server.id in skip:
-                return self._pick_beyond(skip)
+                return self._pick_skipping(skip)
             else:
                 return server
         return None
 
-    def _pick_beyond(self, skip: Container[str]) -> Server | None:
+    def _pick_skipping(self, skip: Container[str]) -> Server | None:
         """Return the least loaded server that is not in `skip`, when the top one is."""
         popped: list[_Entry] = []
         best = None

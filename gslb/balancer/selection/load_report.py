@@ -22,8 +22,8 @@ ENTRIES_MAX = 64
 UTILISATION_MAX = 100.0  # above 1 a server is overloaded; above this the value is an error
 RATE_MAX = 1e9  # per second
 
-_NUMBER = re.compile(r"\d{1,20}(?:\.\d{0,20})?(?:[eE][+-]?\d{1,3})?").fullmatch
-_NAMES = {  # ORCA's names, and their forms in protobuf's JSON
+_is_number = re.compile(r"\d{1,20}(?:\.\d{0,20})?(?:[eE][+-]?\d{1,3})?").fullmatch
+_ATTRIBUTES = {  # ORCA's names, and their forms in protobuf's JSON
     "cpu_utilization": "cpu",
     "cpuUtilization": "cpu",
     "mem_utilization": "memory",
@@ -34,7 +34,7 @@ _NAMES = {  # ORCA's names, and their forms in protobuf's JSON
     "rpsFractional": "rate",
     "eps": "errors",
 }
-_LIMITS = {"cpu": UTILISATION_MAX, "memory": UTILISATION_MAX, "application": UTILISATION_MAX}
+_MAXIMUMS = {"cpu": UTILISATION_MAX, "memory": UTILISATION_MAX, "application": UTILISATION_MAX}
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,10 +79,10 @@ def parse_report(value: bytes) -> tuple[LoadReport | None, int]:
     values: dict[str, float] = {}
     invalid = 0
     for name, reported in entries:
-        attribute = _NAMES.get(name)
+        attribute = _ATTRIBUTES.get(name)
         if attribute is None:
             continue  # the application's own metrics, and others that are not used here
-        number = _parse_number(reported, _LIMITS.get(attribute, RATE_MAX))
+        number = _parse_number(reported, _MAXIMUMS.get(attribute, RATE_MAX))
         if number is None or attribute in values:
             invalid += 1
         else:
@@ -113,7 +113,7 @@ def _parse_json(text: str) -> list[tuple[str, Any]] | None:
 def _parse_number(value: Any, limit: float) -> float | None:
     """Return the value as a number from 0 to `limit`, or None."""
     if isinstance(value, str):  # in JSON, too: protobuf's parsers accept numbers in quotes
-        if not _NUMBER(value):
+        if not _is_number(value):
             return None
         value = float(value)
     if isinstance(value, bool) or not isinstance(value, int | float):

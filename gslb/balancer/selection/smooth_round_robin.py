@@ -32,7 +32,7 @@ RESUME_STEPS_MAX = 10_000
 
 
 @dataclass(slots=True)
-class _Group:
+class _WeightGroup:
     """The servers of one weight.
 
     `credit` is that of the members from `next` on. Those before have been picked in this round.
@@ -44,13 +44,15 @@ class _Group:
     next: int = 0
 
 
-class _Smooth:
+class _SmoothOrder:
     """The order of nginx, which the first round computes and stores.
 
     It starts at `phase`, a fraction of the round from 0 to 1.
     """
 
-    def __init__(self, servers: tuple[Server, ...], groups: list[_Group], phase: float) -> None:
+    def __init__(
+        self, servers: tuple[Server, ...], groups: list[_WeightGroup], phase: float
+    ) -> None:
         self._servers = servers
         self._groups = groups
         self._total = sum(group.weight * len(group.members) for group in groups)
@@ -100,13 +102,14 @@ class _Smooth:
         return self._position / self._total
 
 
-class _Earliest:
+class _DeadlineOrder:
     """Earliest deadline first, for rounds that are too long to store.
 
     `waits` is the property of that name from before an update.
     """
 
     def __init__(self, servers: tuple[Server, ...], waits: dict[str, float]) -> None:
+        # Each entry has a server's deadline, a hash that breaks ties, its position and the server.
         self._heap = [
             (
                 waits.get(server.id, 0.5) / server.weight,
@@ -143,7 +146,7 @@ class SmoothRoundRobinPicker:
 
     def __init__(self, servers: tuple[Server, ...]) -> None:
         self._servers: tuple[Server, ...] = ()
-        self._round: _Smooth | _Earliest | None = None
+        self._round: _SmoothOrder | _DeadlineOrder | None = None
         self._picks: Iterator[Server] = iter(())
         self.update(servers)
 
@@ -173,14 +176,16 @@ class SmoothRoundRobinPicker:
             return
         old = self._round
         divisor = math.gcd(*(server.weight for server in servers))
-        groups: dict[int, _Group] = {}
+        groups: dict[int, _WeightGroup] = {}
         for position, server in enumerate(servers):
             weight = server.weight // divisor
-            groups.setdefault(weight, _Group(weight, [])).members.append(position)
+            groups.setdefault(weight, _WeightGroup(weight, [])).members.append(position)
         picks = sum(weight * len(group.members) for weight, group in groups.items())
         if picks * len(groups) <= SMOOTH_STEPS_MAX:
-            phase = old.phase if isinstance(old, _Smooth) else 0.0
-            self._round = _Smooth(servers, list(groups.values()), phase)
+            phase = old.phase if isinstance(old, _SmoothOrder) else 0.0
+            self._round = _SmoothOrder(servers, list(groups.values()), phase)
         else:
-            self._round = _Earliest(servers, old.waits if isinstance(old, _Earliest) else {})
+            self._round = _DeadlineOrder(
+                servers, old.waits if isinstance(old, _DeadlineOrder) else {}
+            )
         self._picks = iter(self._round)

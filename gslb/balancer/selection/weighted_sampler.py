@@ -24,9 +24,14 @@ WARM_UP_STEPS = 4  # steps after which similar seeds have given very different s
 
 
 class WeightedSampler:
-    """Returns random indexes, each with a probability in proportion to its weight."""
+    """Draws random indexes, each with a probability in proportion to its weight.
 
-    __slots__ = ("_alias", "_keep", "_span", "_state", "_total", "seeded")
+    Call `set_weights` and `seed` before the first `sample`. A draw picks a column of the alias
+    table, and a part of that column. Parts below the column's threshold give its own index, and the
+    others give its alias.
+    """
+
+    __slots__ = ("_aliases", "_span", "_state", "_thresholds", "_total", "seeded")
 
     def __init__(self) -> None:
         self._state = 0
@@ -51,15 +56,15 @@ class WeightedSampler:
         self._span = count * total
         # An index of average weight has `total` parts.
         parts = [weight * count for weight in weights]
-        self._alias = list(range(count))
-        self._keep = [total] * count
+        self._aliases = list(range(count))
+        self._thresholds = [total] * count
         small = [i for i in range(count) if parts[i] < total]
         large = [i for i in range(count) if parts[i] > total]
         while small:
             light = small.pop()
             heavy = large[-1]  # if one has too few parts, another has too many
-            self._keep[light] = parts[light]
-            self._alias[light] = heavy
+            self._thresholds[light] = parts[light]
+            self._aliases[light] = heavy
             parts[heavy] -= total - parts[light]
             if parts[heavy] <= total:
                 large.pop()
@@ -71,4 +76,4 @@ class WeightedSampler:
         state = (self._state * _MULTIPLIER + _INCREMENT) & _MASK
         self._state = state
         position, part = divmod(state * self._span >> 64, self._total)
-        return position if part < self._keep[position] else self._alias[position]
+        return position if part < self._thresholds[position] else self._aliases[position]

@@ -34,8 +34,8 @@ MOVES_MAX = 255
 COOKIE_BYTES_MAX = 512
 COOKIES_MAX = 8  # cookies of one name that are read in a request
 UNSEALED_MAX = 4096  # size of each process's cache of verified cookies
-_FIXED = struct.Struct(f"!BBII{TAG_BYTES}s{TAG_BYTES}s{ID_BYTES}sB")
-_UNITS = float(1 << 64)
+_FIXED_FIELDS = struct.Struct(f"!BBII{TAG_BYTES}s{TAG_BYTES}s{ID_BYTES}sB")
+_HASH_RANGE = float(1 << 64)  # the number of values of a 64-bit hash
 _ACCEPTING = (State.UP, State.UNKNOWN)  # the states in which a region takes sessions
 
 
@@ -74,7 +74,7 @@ def tag(secret: bytes, pool: str, server_id: str) -> bytes:
 def seal(session: Session, secret: bytes, pool: str) -> bytes:
     """Return the cookie's value. The signature covers `pool`, so no other pool accepts it."""
     home = session.home.encode()
-    fixed = _FIXED.pack(
+    fixed = _FIXED_FIELDS.pack(
         VERSION,
         min(session.moves, MOVES_MAX),
         session.issued,
@@ -102,7 +102,7 @@ def unseal(value: bytes, secret: bytes, pool: str, old: tuple[bytes, ...] = ()) 
         these secrets.
     """
     # Check the length first, so that the cache never holds oversized values.
-    if not _FIXED.size + MAC_BYTES < len(value) * 3 // 4 <= COOKIE_BYTES_MAX:
+    if not _FIXED_FIELDS.size + MAC_BYTES < len(value) * 3 // 4 <= COOKIE_BYTES_MAX:
         return None
     return _unsealed(value, secret, pool, old)
 
@@ -118,16 +118,16 @@ def _unsealed(value: bytes, secret: bytes, pool: str, old: tuple[bytes, ...]) ->
     mac = decoded[-MAC_BYTES:]
     if not any(hmac.compare_digest(mac, _mac(body, key, pool)) for key in (secret, *old)):
         return None
-    version, moves, issued, moved, server, home_tag, session_id, home_length = _FIXED.unpack_from(
-        body
+    version, moves, issued, moved, server_tag, home_tag, session_id, home_length = (
+        _FIXED_FIELDS.unpack_from(body)
     )
     if version != VERSION:
         return None
-    names = body[_FIXED.size :].decode("ascii", "replace")
+    names = body[_FIXED_FIELDS.size :].decode("ascii", "replace")
     home = names[:home_length]
     region = names[home_length:]
     return Session(
-        session_id, region, server, issued, moved, moves, home, home_tag if home else b""
+        session_id, region, server_tag, issued, moved, moves, home, home_tag if home else b""
     )
 
 
@@ -204,8 +204,9 @@ def renamed(session: Session, names: Mapping[str, str]) -> Session:
 
 
 def _score(session_id: bytes, name: str, weight: float) -> float:
+    """Return the score of a server or region in weighted rendezvous hashing."""
     digest = blake2b(session_id + name.encode(), digest_size=8).digest()
-    return -weight / math.log((int.from_bytes(digest, "big") + 0.5) / _UNITS)
+    return -weight / math.log((int.from_bytes(digest, "big") + 0.5) / _HASH_RANGE)
 
 
 def session_unit(session_id: bytes) -> float:

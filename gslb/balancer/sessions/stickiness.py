@@ -80,7 +80,17 @@ SPILL = SessionLookup(spill=True)
 
 
 class CookieStickiness:
-    """Sessions by our own cookie, which holds all that is known of them."""
+    """Keeps sessions on their servers with a signed cookie that gslb sets.
+
+    The cookie holds everything that is known about a session, so the worker stores no sessions.
+    `find` reads it from a request. `begin` creates a new session, and `sealed` turns a session into
+    the cookie's value.
+
+    Args:
+        sticky: The pool's settings for sticky sessions.
+        secret: The cluster's secret, with which cookies are signed.
+        region: The name of this region.
+    """
 
     def __init__(self, sticky: Sticky, secret: bytes, region: str) -> None:
         self.sticky = sticky
@@ -88,14 +98,14 @@ class CookieStickiness:
         self.region = region
         self.name = sticky.name.encode()
         self._pool = ""
-        self._ids: dict[bytes, str] = {}  # tag -> server id
+        self._ids_by_tag: dict[bytes, str] = {}  # tag -> server id
         self._old_secrets: tuple[bytes, ...] = ()  # accepted, too
         self._old_tags: dict[bytes, bytes] = {}  # tag by an old secret -> tag
         self._servers: tuple[Server, ...] = ()
         self._regions: Mapping[str, str] = {}  # current or former name -> current name
         self._cookie_names: Mapping[str, str] = {}  # of renamed regions: current -> former name
         # When the tag of each unknown server was first seen; 0 if the server was removed.
-        self._unknown: dict[bytes, int] = {}
+        self._unknown_tags: dict[bytes, int] = {}
         self.forwards = False  # requests are forwarded to the region where their session lives
 
     def update(
@@ -120,9 +130,9 @@ class CookieStickiness:
             self._servers = servers
             self._old_secrets = old_secrets
             tags = {server.id: tag(self.secret, pool, server.id) for server in servers}
-            old_ids = self._ids
-            self._ids = {server_tag: server_id for server_id, server_tag in tags.items()}
-            self._unknown |= dict.fromkeys(old_ids.keys() - self._ids.keys(), 0)
+            old_ids = self._ids_by_tag
+            self._ids_by_tag = {server_tag: server_id for server_id, server_tag in tags.items()}
+            self._unknown_tags |= dict.fromkeys(old_ids.keys() - self._ids_by_tag.keys(), 0)
             self._old_tags = {
                 tag(old_secret, pool, server_id): server_tag
                 for old_secret in old_secrets
@@ -143,7 +153,7 @@ class CookieStickiness:
             return NONE
         if not guest and self.is_away(session, now):
             return SessionLookup(away=session)
-        lookup = self._find(session, state, now)
+        lookup = self._place_session(session, state, now)
         if guest == STAYS and lookup.server is not None:
             return lookup._replace(session=None)
         return lookup
@@ -156,34 +166,35 @@ class CookieStickiness:
             session.home != self.region and returns(session, self.sticky, now)
         )
 
-    def _find(self, session: Session, state: PoolState, now: int) -> SessionLookup:
+    def _place_session(self, session: Session, state: PoolState, now: int) -> SessionLookup:
+        """Choose the server in this region for a valid session, which may move it."""
         home = self._server_by_tag(session.home_tag, state) if session.home == self.region else None
         if home is not None and returns(session, self.sticky, now):
-            return self._lookup(home, moved(session, self.region, session.home_tag, now), state)
+            return self._result_for(home, moved(session, self.region, session.home_tag, now), state)
         server = self._server_by_tag(session.tag, state) if session.region == self.region else None
         if server is not None:
-            return self._lookup(server, renewed(session, self.sticky, now), state)
+            return self._result_for(server, renewed(session, self.sticky, now), state)
         # The session was sent back to the region where it began.
         if home is not None and session.region != self.region:
-            return self._lookup(home, moved(session, self.region, session.home_tag, now), state)
+            return self._result_for(home, moved(session, self.region, session.home_tag, now), state)
         if self.is_new(session, now):
             return SPILL
         server = rendezvous(session.id, state.candidates())
         if server is None:
             return NONE
         new = moved(session, self.region, tag(self.secret, self._pool, server.id), now)
-        return self._lookup(server, new, state)
+        return self._result_for(server, new, state)
 
     def is_new(self, session: Session, now: int) -> bool:
         """Whether the session's server may be one that this node doesn't know yet.
 
         A reload reaches the nodes one after another.
         """
-        if session.region != self.region or session.tag in self._ids:
+        if session.region != self.region or session.tag in self._ids_by_tag:
             return False
-        if len(self._unknown) >= UNKNOWN_MAX:
-            self._unknown.clear()
-        return now - self._unknown.setdefault(session.tag, now) < UNKNOWN_S
+        if len(self._unknown_tags) >= UNKNOWN_MAX:
+            self._unknown_tags.clear()
+        return now - self._unknown_tags.setdefault(session.tag, now) < UNKNOWN_S
 
     def successor(
         self, request: Request, state: PoolState, now: int, tried: Collection[str] = ()
@@ -204,7 +215,7 @@ class CookieStickiness:
             return None
         if self._regions and (session.region != self.region or session.home):
             # An unknown region with one of our servers is this region, before it was renamed.
-            if session.region not in self._regions and session.tag in self._ids:
+            if session.region not in self._regions and session.tag in self._ids_by_tag:
                 session = replace(session, region=self.region, issued=0)  # the cookie is renewed
             session = renamed(session, self._regions)
         tags = self._old_tags
@@ -235,14 +246,16 @@ class CookieStickiness:
         return Session(ident, self.region, tag(self.secret, self._pool, server.id), now)
 
     def sealed(self, session: Session) -> bytes:
+        """Return the signed value of the cookie for `session`."""
         return seal(renamed(session, self._cookie_names), self.secret, self._pool)
 
     def _server_by_tag(self, server_tag: bytes, state: PoolState) -> Server | None:
-        server_id = self._ids.get(server_tag)
+        server_id = self._ids_by_tag.get(server_tag)
         return state.session_server(server_id) if server_id is not None else None
 
     @staticmethod
-    def _lookup(server: Server, session: Session | None, state: PoolState) -> SessionLookup:
+    def _result_for(server: Server, session: Session | None, state: PoolState) -> SessionLookup:
+        """Return the result for `server`, or SPILL if that server is full."""
         return SPILL if state.full(server.id) else SessionLookup(server, session)
 
 
@@ -268,9 +281,9 @@ class LearnedCookie(CookieStickiness):
     def server_of(self, session: Session) -> str:
         """Return the id of the session's server in this region, or ""."""
         if session.region == self.region:
-            return self._ids.get(session.tag, "")
+            return self._ids_by_tag.get(session.tag, "")
         if session.home == self.region:
-            return self._ids.get(session.home_tag, "")
+            return self._ids_by_tag.get(session.home_tag, "")
         return ""
 
     def begin_for(self, key: bytes, server: Server, now: int) -> Session:
@@ -295,7 +308,7 @@ def hashed(key: bytes) -> bytes:
 
 
 class StickTable:
-    """Sessions by a key of the request.
+    """Keeps sessions on their servers with a table that maps a request's key to a server.
 
     A key's server is remembered for at least `ttl` after its last request. The table stores hashes
     of the keys, because it is sent to control and saved, and a key may be the secret of a login.
@@ -314,10 +327,12 @@ class StickTable:
         self.key: RequestKey = (
             RequestKey("cookie", self.learned) if self.learned else parse_key(sticky.by)
         )
-        # By the hash of a key: the id of its server, and when the entry expires.
+        # Maps the hash of a key to the id of its server and the time at which the entry expires.
+        # The most recently used entry is last.
         self._table: OrderedDict[bytes, tuple[str, int]] = OrderedDict()
-        # By the hash of a key that was looked up: its region or "", and when the answer expires.
-        self._answers: OrderedDict[bytes, tuple[str, int]] = OrderedDict()
+        # Maps the hash of a key that was looked up, and has no server here, to its region or ""
+        # and the time at which that answer expires.
+        self._lookup_answers: OrderedDict[bytes, tuple[str, int]] = OrderedDict()
         self._unsent: deque[tuple[bytes, str]] = deque(maxlen=UNSENT_MAX)
         self.looks_up = False  # there are records of sessions, in which keys can be looked up
         self.forwards = False  # as in CookieStickiness
@@ -355,7 +370,7 @@ class StickTable:
             and session is None
             and self.server_of(key_hash, now, self._stale_before) is None
         ):
-            region, until = self._answers.get(key_hash, ("", 0))
+            region, until = self._lookup_answers.get(key_hash, ("", 0))
             if until < now:
                 return SessionLookup(unknown=key_hash)
             if (region or self.drains) and self.forwards:
@@ -368,7 +383,7 @@ class StickTable:
             if server is None:
                 return NONE
         if guest != STAYS:
-            self._use(key_hash, server.id, now)
+            self._record_use(key_hash, server.id, now)
         if state.full(server.id):
             return SPILL
         if self.cookie is None or guest == STAYS:
@@ -378,6 +393,7 @@ class StickTable:
         return SessionLookup(server, self.cookie.changed(session, server, now))
 
     def _on_new_server(self, session: Session | None, now: int) -> bool:
+        """Whether our cookie names a server that this node may not know yet."""
         return self.cookie is not None and session is not None and self.cookie.is_new(session, now)
 
     def session_here(self, request: Request, state: PoolState, now: int) -> bytes | None:
@@ -400,7 +416,7 @@ class StickTable:
             elif not server_id:
                 server_id = self.cookie.server_of(session)
         elif server_id is None and self.forwards:
-            region, until = self._answers.get(key_hash, ("", 0))
+            region, until = self._lookup_answers.get(key_hash, ("", 0))
             may_be_away = region != "" if until >= now else self.looks_up
             if may_be_away:
                 return None
@@ -409,6 +425,7 @@ class StickTable:
     def successor(
         self, request: Request, state: PoolState, now: int, tried: Collection[str] = ()
     ) -> Server | None:
+        """Return the server for a session whose own server is in `tried` or is full."""
         key = self.key.of(request)
         if key is None or len(key) > KEY_BYTES_MAX:
             return None
@@ -417,9 +434,9 @@ class StickTable:
     def learn(self, value: bytes, server_id: str, now: int) -> None:
         """Record that a server has set its session cookie to `value`."""
         if 0 < len(value) <= KEY_BYTES_MAX:
-            self._use(hashed(value), server_id, now)
+            self._record_use(hashed(value), server_id, now)
 
-    def _use(self, key: bytes, server_id: str, now: int) -> None:
+    def _record_use(self, key: bytes, server_id: str, now: int) -> None:
         """Record the use of a session.
 
         It is shared with the other workers if it is new, has moved, or was not renewed for half of
@@ -450,19 +467,19 @@ class StickTable:
         if self.server_of(key, now, self._stale_before) is not None:
             return
         if server_id:
-            self._use(key, server_id, now)
+            self._record_use(key, server_id, now)
         else:
-            self._answers[key] = region, now + ANSWER_S
-            self._answers.move_to_end(key)
-            if len(self._answers) > ANSWERS_MAX:
-                self._answers.popitem(last=False)
+            self._lookup_answers[key] = region, now + ANSWER_S
+            self._lookup_answers.move_to_end(key)
+            if len(self._lookup_answers) > ANSWERS_MAX:
+                self._lookup_answers.popitem(last=False)
 
     def mark_stale(self, now: int) -> None:
         """Look each session up again before its next use, as other regions have served it."""
         if self.looks_up and self.forwards:
             # Sessions may have been renewed in this very second, before their clients left.
             self._stale_before = now + 1
-            self._answers.clear()
+            self._lookup_answers.clear()
 
     def server_of(self, key: bytes, now: int, since: int = 0) -> str | None:
         """Return the id of a session's server, by the hash of its key.

@@ -44,7 +44,7 @@ class Details(NamedTuple):
     retry_seconds: float = 0.0  # the duration of all tries before the last one
 
 
-# One request and its response.
+# One request and its response. It is a plain tuple, because one is created for each request.
 AccessRecord = tuple[
     float,  # when it ended, as Unix time
     int | bytes | Details,  # the request's number (b"" if it has none), or its details
@@ -99,12 +99,13 @@ class AccessLines:
             values[_TARGET :: self.width] = map(escaped, targets)
         for column in (_HOST, _POOL, _SERVER):
             values[column :: self.width] = map(str.encode, values[column :: self.width])
-        values[:: self.width] = _times(values[:: self.width])
+        values[:: self.width] = _format_times(values[:: self.width])
         if Details in map(type, values[_DETAILS :: self.width]):
-            return self._mixed(values)
+            return self._format_mixed(values)
         return self._usual_format(values)
 
-    def _mixed(self, values: Sequence[Any]) -> bytes:
+    def _format_mixed(self, values: Sequence[Any]) -> bytes:
+        """Format a batch in which some records have `Details`, keeping their order."""
         texts: list[bytes] = []
         records = zip(*[iter(values)] * self.width, strict=True)
         for kind, group in groupby(records, lambda record: type(record[_DETAILS])):
@@ -117,11 +118,12 @@ class AccessLines:
 
 
 def _with_details(time: bytes, details: Details, *others: Any) -> tuple[Any, ...]:
+    """Return the values of a record, with its `Details` expanded into separate fields."""
     request_id, reason, tries, retry_seconds = details
     return time, escaped(request_id), *others, reason.encode(), tries, retry_seconds
 
 
-def _times(ends: Iterable[float]) -> list[bytes]:
+def _format_times(ends: Iterable[float]) -> list[bytes]:
     """Format times, reusing the text for requests that end in the same millisecond."""
     times: list[bytes] = []
     text = b""

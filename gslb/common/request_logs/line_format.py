@@ -75,7 +75,7 @@ class LineFormat:
         indexes = {name: index for index, name in enumerate(variable)}
         text = ""
         picked: list[int] = []
-        for literal, field, options, cast in _parsed(template):
+        for literal, field, options, cast in _parse_template(template):
             text += literal.replace("%", "%%")
             if field is not None:
                 if field not in fields or options or cast:
@@ -86,23 +86,24 @@ class LineFormat:
                 if field in indexes:
                     picked.append(indexes[field])
         self.width = len(indexes)  # values of a record
-        self._line = text.encode() + b"\n"
-        self._picked = picked
-        self._takes_all = picked == list(range(self.width))
+        self._line_format = text.encode() + b"\n"
+        self._value_indexes = picked
+        self._uses_all_values = picked == list(range(self.width))
 
     def __call__(self, values: Sequence[Any]) -> bytes:
         """Format records whose values are concatenated, which saves an object for each record."""
         records = len(values) // self.width
-        picked = self._picked
-        if not self._takes_all:
+        picked = self._value_indexes
+        if not self._uses_all_values:
             chosen = [None] * (records * len(picked))
             for position, index in enumerate(picked):
                 chosen[position :: len(picked)] = values[index :: self.width]
             values = chosen
-        return self._line * records % tuple(values)
+        return self._line_format * records % tuple(values)
 
 
-def _parsed(template: str) -> list[tuple[str, str | None, str | None, str | None]]:
+def _parse_template(template: str) -> list[tuple[str, str | None, str | None, str | None]]:
+    """Split a template into literal texts and fields, as `string.Formatter.parse` does."""
     try:
         return list(Formatter().parse(template))
     except ValueError as error:

@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from queue import SimpleQueue
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 from gslb.common.tasks import keep_thread
 from gslb.common.telemetry import Cells, Counters
@@ -54,8 +54,20 @@ class Formatter(Protocol):
 Lines = TypeVar("Lines", bound=Formatter)
 
 
+class _Batch(NamedTuple):
+    """Formatted lines that the event loop hands to the writer thread."""
+
+    texts: list[bytes]
+    size_bytes: int
+    lines: int
+
+
 class RequestLog(Generic[Lines]):
-    """One log of one worker. Creating it starts a thread, and needs a running event loop.
+    """Collects the records of one log in one worker, and writes them in the background.
+
+    Callers pass each record to ``add``. A timer formats the records in batches, and hands the lines
+    to a thread that writes them. Creating the log starts that thread, and needs a running event
+    loop; `close` stops it.
 
     Args:
         name: The log's name in metrics.
@@ -71,9 +83,12 @@ class RequestLog(Generic[Lines]):
         self.name = name
         self.rule = rule
         self.lines = lines
-        self._cells: tuple[Cells, int, int] | None = None  # the metric's cells for each result
-        self._values: list[Any] = []  # the values of all records: a list for each would cost more
-        self.add = self._values.extend
+        # The shared memory, and the indexes of the counters for written and dropped lines.
+        self._cells: tuple[Cells, int, int] | None = None
+        self._record_values: list[
+            Any
+        ] = []  # the values of all records: a list for each would cost more
+        self.add = self._record_values.extend
         self._texts: list[bytes] = []  # formatted, but not yet passed to the thread
         self._text_bytes = 0
         self._text_lines = 0
@@ -82,26 +97,27 @@ class RequestLog(Generic[Lines]):
         self._done = 0  # bytes that the thread has processed
         self._written = 0  # lines that the thread wrote
         self._dropped = 0  # lines that the thread dropped
-        self._unqueued = 0  # lines that the loop dropped
+        self._dropped_early = 0  # lines that the loop dropped
         self._published = 0, 0  # written and dropped lines that are counted in the metric
-        self._problem = ""
-        self._reported = ""
-        self._batches: SimpleQueue[tuple[list[bytes], int, int] | None] = SimpleQueue()
-        self._file = _File(rule.file)
-        self._thread = keep_thread(f"the {name} log", self._run)
+        self._problem = ""  # why the last write failed; the thread sets it
+        self._logged_problem = ""  # the problem that was last logged
+        self._batches: SimpleQueue[_Batch | None] = SimpleQueue()
+        self._file = _LogFile(rule.file)
+        self._thread = keep_thread(f"the {name} log", self._write_batches)
         self._loop = asyncio.get_running_loop()
         self._write_at = self._loop.time() + FLUSH_S
         self._timer = self._loop.call_later(FLUSH_S, self._tick)
 
     # In the event loop
 
-    def _format(self) -> None:
+    def _format_batch(self) -> None:
+        """Format one batch of records, or drop it if the thread is too far behind."""
         size = BATCH_RECORDS * self.lines.width
-        values = self._values[:size]
-        del self._values[:size]
+        values = self._record_values[:size]
+        del self._record_values[:size]
         records = len(values) // self.lines.width
         if self._queued - self._done > PENDING_BYTES_MAX:
-            self._unqueued += records
+            self._dropped_early += records
         elif records:
             text = self.lines(values)
             self._texts.append(text)
@@ -111,20 +127,21 @@ class RequestLog(Generic[Lines]):
                 self._hand_over()
 
     def _hand_over(self) -> None:
+        """Pass the formatted lines to the writer thread."""
         self._write_at = self._loop.time() + FLUSH_S
         if self._texts:
             self._queued += self._text_bytes
-            self._batches.put((self._texts, self._text_bytes, self._text_lines))
+            self._batches.put(_Batch(self._texts, self._text_bytes, self._text_lines))
         self._texts = []
         self._text_bytes = 0
         self._text_lines = 0
 
     def _tick(self) -> None:
         """Format a single batch, so that requests don't wait long. Run again sooner if busy."""
-        waiting = len(self._values) // self.lines.width
+        waiting = len(self._record_values) // self.lines.width
         if waiting > WAITING_MAX:  # requests arrive faster than they can be formatted
-            del self._values[WAITING_MAX * self.lines.width :]
-            self._unqueued += waiting - WAITING_MAX
+            del self._record_values[WAITING_MAX * self.lines.width :]
+            self._dropped_early += waiting - WAITING_MAX
         if waiting > BATCH_RECORDS:
             delay_s = 0.0
         elif waiting:
@@ -132,29 +149,35 @@ class RequestLog(Generic[Lines]):
         else:
             delay_s = FLUSH_S
         self._timer = self._loop.call_later(delay_s, self._tick)
-        self._format()
+        self._format_batch()
         if self._loop.time() >= self._write_at:
             self._hand_over()
-        self._count()
-        if self._problem != self._reported:
-            self._reported = self._problem
-            if self._reported:
+        self._publish_counts()
+        if self._problem != self._logged_problem:
+            self._logged_problem = self._problem
+            if self._logged_problem:
                 log.error(
-                    "%s can't be written, its lines are dropped: %s", self._file, self._reported
+                    "%s can't be written, its lines are dropped: %s",
+                    self._file,
+                    self._logged_problem,
                 )
             else:
                 log.info("%s is writable again", self._file)
 
-    def _count(self) -> None:
-        totals = self._written, self._dropped + self._unqueued
-        if self._cells is None or totals == self._published:
+    def _publish_counts(self) -> None:
+        """Add the lines that were written or dropped since the last call to the metric."""
+        written = self._written
+        dropped = self._dropped + self._dropped_early
+        if self._cells is None or (written, dropped) == self._published:
             return
-        cells, written, dropped = self._cells
-        cells[written] += totals[0] - self._published[0]
-        cells[dropped] += totals[1] - self._published[1]
-        self._published = totals
+        cells, written_cell, dropped_cell = self._cells
+        published_written, published_dropped = self._published
+        cells[written_cell] += written - published_written
+        cells[dropped_cell] += dropped - published_dropped
+        self._published = written, dropped
 
     def count_into(self, counters: Counters) -> None:
+        """Look up the cells of the log's metric in the counters of a new Plan."""
         written, dropped = (
             counters.index("gslb_log_lines_total", log=self.name, result=result)
             for result in ("written", "dropped")
@@ -167,8 +190,8 @@ class RequestLog(Generic[Lines]):
         With ``wait``, block for up to `CLOSE_S`. This is for a process that is about to exit.
         """
         self._timer.cancel()
-        while self._values:
-            self._format()
+        while self._record_values:
+            self._format_batch()
         self._hand_over()
         self._batches.put(None)
         if wait:
@@ -178,13 +201,14 @@ class RequestLog(Generic[Lines]):
     def _count_rest(self, within_s: float) -> None:
         """Count the lines that the thread is still writing."""
         ended = not self._thread.is_alive()
-        self._count()
+        self._publish_counts()
         if not ended and within_s > 0:
             self._loop.call_later(FLUSH_S, self._count_rest, within_s - FLUSH_S)
 
     # In the thread
 
-    def _run(self) -> None:
+    def _write_batches(self) -> None:
+        """Write batches until `close` sends None."""
         while (batch := self._batches.get()) is not None:
             texts, size, lines = batch
             lost = lines
@@ -198,14 +222,14 @@ class RequestLog(Generic[Lines]):
         self._file.close()
 
 
-class _File:
+class _LogFile:
     """The log file, or standard output. Its methods may block."""
 
     def __init__(self, path: str) -> None:
         self._path = path
         self._descriptor = None if path else _STDOUT
         self._identity: tuple[int, int] | None = None
-        self._is_torn = False  # whether the file ends in the middle of a line
+        self._has_partial_line = False  # whether the file ends in the middle of a line
         self._is_regular = not path and stat.S_ISREG(os.fstat(_STDOUT).st_mode)
         self._checks_at = 0.0  # when to check next whether the file was moved
         self.problem = ""
@@ -215,21 +239,23 @@ class _File:
 
     def append(self, texts: Sequence[bytes]) -> int:
         """Append texts that consist of whole lines, and return how many lines were lost."""
-        done = 0
+        written_bytes = 0
         data = b""
         try:
             descriptor = self._open()
-            if self._is_torn:
+            if self._has_partial_line:
                 os.write(descriptor, b"\n")
-                self._is_torn = False
+                self._has_partial_line = False
             if self._is_regular:  # joining the texts would cost more than writing them
-                done = os.writev(descriptor, texts)
-            if done < sum(map(len, texts)):
+                written_bytes = os.writev(descriptor, texts)
+            if written_bytes < sum(map(len, texts)):
                 data = b"".join(texts)
-            while done < len(data):
-                end = data.rfind(b"\n", done, done + PIPE_BYTES) + 1
+            while written_bytes < len(data):
+                end = data.rfind(b"\n", written_bytes, written_bytes + PIPE_BYTES) + 1
                 try:
-                    done += os.write(descriptor, data[done : end or done + PIPE_BYTES])
+                    written_bytes += os.write(
+                        descriptor, data[written_bytes : end or written_bytes + PIPE_BYTES]
+                    )
                 except BlockingIOError:  # somebody has made it non-blocking
                     poller = select.poll()  # select.select takes no descriptor above 1023
                     poller.register(descriptor, select.POLLOUT)
@@ -237,8 +263,10 @@ class _File:
         except OSError as error:
             self.problem = error.strerror or str(error)
             data = data or b"".join(texts)
-            self._is_torn = self._is_torn or (done > 0 and data[done - 1] != 10)
-            return data.count(b"\n", done)
+            self._has_partial_line = self._has_partial_line or (
+                written_bytes > 0 and data[written_bytes - 1] != ord("\n")
+            )
+            return data.count(b"\n", written_bytes)
         self.problem = ""
         return 0
 
@@ -259,7 +287,7 @@ class _File:
             self._descriptor = os.open(self._path, flags, FILE_MODE)
             status = os.fstat(self._descriptor)
             self._identity = status.st_dev, status.st_ino
-            self._is_torn = False
+            self._has_partial_line = False
             self._is_regular = stat.S_ISREG(status.st_mode)
         return self._descriptor
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from gslb.common.resolver.dns_query import DnsReply, UnusableReply, encode_query, parse_reply
 from gslb.errors import GslbError
 
-TRY_S = 2.0
+TRY_S = 2.0  # the timeout of one query to one resolver
 ROUNDS = 2  # rounds of queries to all resolvers
 UDP_BYTES_MAX = 4096  # larger than the payload size that we advertise
 SYSTEM_MAX = 3  # resolv.conf(5): MAXNS
@@ -27,8 +27,11 @@ def system_resolvers(file: Path = Path("/etc/resolv.conf")) -> list[tuple[str, i
         lines = file.read_text(errors="replace").splitlines()
     except OSError:
         return []
-    entries = [line.split() for line in lines]
-    resolvers = [(entry[1], 53) for entry in entries if len(entry) > 1 and entry[0] == "nameserver"]
+    resolvers = []
+    for line in lines:
+        words = line.split()
+        if len(words) > 1 and words[0] == "nameserver":
+            resolvers.append((words[1], 53))
     return resolvers[:SYSTEM_MAX]
 
 
@@ -55,6 +58,7 @@ async def lookup(resolvers: Sequence[tuple[str, int]], name: str, kind: str) -> 
 
 
 async def _query(host: str, port: int, name: str, kind: str) -> DnsReply:
+    """Query one resolver over UDP, and again over TCP if the reply is truncated."""
     query_id = secrets.randbelow(65_536)
     wire = encode_query(name, kind, query_id)
     loop = asyncio.get_running_loop()
@@ -79,6 +83,7 @@ async def query_over_tcp(host: str, port: int, message: bytes) -> bytes:
     reader, writer = await asyncio.open_connection(host, port)
     try:
         writer.write(len(message).to_bytes(2, "big") + message)
-        return await reader.readexactly(int.from_bytes(await reader.readexactly(2), "big"))
+        length = int.from_bytes(await reader.readexactly(2), "big")
+        return await reader.readexactly(length)
     finally:
         writer.transport.abort()

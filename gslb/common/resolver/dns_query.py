@@ -38,9 +38,13 @@ AAAA = 28
 SRV = 33
 TYPES = {"A": A, "AAAA": AAAA, "SRV": SRV}
 
-_FIXED = struct.Struct("!HHIH")  # fixed part of a record: type, class, TTL, length of the data
-_SERVICE = struct.Struct("!HHH")
-_ODD = re.compile(rb"[^!-~]|[.\\]")  # bytes that no host name has; each becomes a backslash
+_RECORD_HEADER = struct.Struct(
+    "!HHIH"
+)  # fixed part of a record: type, class, TTL, length of the data
+_SRV_FIELDS = struct.Struct("!HHH")
+_INVALID_HOST_BYTE = re.compile(
+    rb"[^!-~]|[.\\]"
+)  # bytes that no host name has; each becomes a backslash
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,14 +89,14 @@ def encode_query(name: str, kind: str, number: int) -> bytes:
 def parse_reply(wire: bytes, name: str, kind: str, number: int) -> DnsReply:
     """Parse the reply to a query from `encode_query`, or raise `UnusableReply`."""
     try:
-        ident, flags, questions, *counts = struct.unpack_from("!6H", wire)
+        reply_id, flags, questions, *counts = struct.unpack_from("!6H", wire)
         reader = _Reader(wire)
-        question, at = reader.name(HEADER_BYTES) if questions == 1 else ("", HEADER_BYTES)
+        question, offset = reader.name(HEADER_BYTES) if questions == 1 else ("", HEADER_BYTES)
         if (
-            ident != number
+            reply_id != number
             or not flags & QR
             or question != _canonical(name)
-            or wire[at : at + 2] != TYPES[kind].to_bytes(2)
+            or wire[offset : offset + 2] != TYPES[kind].to_bytes(2)
         ):
             raise UnusableReply("the reply is for another query")
         rcode = flags & 0xF
@@ -100,7 +104,7 @@ def parse_reply(wire: bytes, name: str, kind: str, number: int) -> DnsReply:
             raise UnusableReply(f"the resolver answers {dnslib.RCODE.get(rcode, rcode)}")
         if flags & TC:
             return DnsReply(truncated=True)
-        return _records(reader, at + 4, counts, _canonical(name), TYPES[kind])
+        return _build_reply(reader, offset + 4, counts, _canonical(name), TYPES[kind])
     except (IndexError, struct.error, ipaddress.AddressValueError) as error:
         raise UnusableReply(f"it is malformed: {error}") from error
 
@@ -122,57 +126,58 @@ class _Reader:
         self.wire = wire
         self._names: dict[int, str] = {}  # names that pointers have led to, by offset
 
-    def name(self, at: int, pointers: int = 0) -> tuple[str, int]:
-        """Return the name at ``at``, in lower case and without a trailing dot, and its end."""
-        start = at
+    def name(self, offset: int, pointers: int = 0) -> tuple[str, int]:
+        """Return the name at ``offset``, in lower case and without a trailing dot, and its end."""
+        start = offset
         labels: list[str] = []
-        while length := self.wire[at]:
+        while length := self.wire[offset]:
             if length >= 0xC0:
-                target = (length & 0x3F) << 8 | self.wire[at + 1]
+                target = (length & 0x3F) << 8 | self.wire[offset + 1]
                 if target >= start or pointers == POINTERS_MAX:
                     raise UnusableReply("it is malformed: an invalid compression pointer")
                 if target not in self._names:
                     self._names[target] = self.name(target, pointers + 1)[0]
                 labels += filter(None, [self._names[target]])
-                at += 1
+                offset += 1
                 break
-            labels.append(
-                _ODD.sub(rb"\\", self.wire[at + 1 : at + 1 + length]).decode("ascii").lower()
-            )
-            at += 1 + length
-            if at - start >= NAME_BYTES_MAX:
+            label = self.wire[offset + 1 : offset + 1 + length]
+            labels.append(_INVALID_HOST_BYTE.sub(rb"\\", label).decode("ascii").lower())
+            offset += 1 + length
+            if offset - start >= NAME_BYTES_MAX:
                 break
         text = ".".join(labels)
         if len(text) > NAME_BYTES_MAX - 2:
             raise UnusableReply("it is malformed: a name that is too long")
-        return text, at + 1
+        return text, offset + 1
 
-    def section(self, at: int, count: int) -> tuple[list[_Record], int]:
-        """Return ``count`` records starting at ``at``, and the offset after them."""
+    def section(self, offset: int, count: int) -> tuple[list[_Record], int]:
+        """Return ``count`` records starting at ``offset``, and the offset after them."""
         records = []
         for _ in range(count):
-            owner, at = self.name(at)
-            kind, _, ttl_s, size = _FIXED.unpack_from(self.wire, at)
-            at += _FIXED.size
-            records.append(_Record(owner, kind, ttl_s, at, size))
-            at += size
-        if at > len(self.wire):
+            owner, offset = self.name(offset)
+            kind, _, ttl_s, size = _RECORD_HEADER.unpack_from(self.wire, offset)
+            offset += _RECORD_HEADER.size
+            records.append(_Record(owner, kind, ttl_s, offset, size))
+            offset += size
+        if offset > len(self.wire):
             raise UnusableReply("it is malformed: it ends within a record")
-        return records, at
+        return records, offset
 
     def address(self, record: _Record) -> str:
         data = self.wire[record.at : record.at + record.size]
         return str(ipaddress.IPv4Address(data) if record.type == A else ipaddress.IPv6Address(data))
 
     def target(self, record: _Record) -> DnsTarget:
-        priority, weight, port = _SERVICE.unpack_from(self.wire, record.at)
-        return DnsTarget(self.name(record.at + _SERVICE.size)[0], port, priority, weight)
+        priority, weight, port = _SRV_FIELDS.unpack_from(self.wire, record.at)
+        return DnsTarget(self.name(record.at + _SRV_FIELDS.size)[0], port, priority, weight)
 
 
-def _records(reader: _Reader, at: int, counts: list[int], name: str, kind: int) -> DnsReply:
-    answer, at = reader.section(at, counts[0])
-    authority, at = reader.section(at, counts[1])
-    additional, _ = reader.section(at, counts[2])
+def _build_reply(reader: _Reader, offset: int, counts: list[int], name: str, kind: int) -> DnsReply:
+    """Read the sections of a reply, and follow its CNAMEs to the requested records."""
+    answer_count, authority_count, additional_count = counts
+    answer, offset = reader.section(offset, answer_count)
+    authority, offset = reader.section(offset, authority_count)
+    additional, _ = reader.section(offset, additional_count)
     owners = [name]
     ttls = []
     for _ in range(CHAIN_MAX):
@@ -184,9 +189,8 @@ def _records(reader: _Reader, at: int, counts: list[int], name: str, kind: int) 
             break
         ttls.append(alias.ttl_s)
         owners.append(reader.name(alias.at)[0])
-    matching = [record for record in answer if record.owner == owners[-1] and record.type == kind][
-        :RECORDS_MAX
-    ]
+    matching = [record for record in answer if record.owner == owners[-1] and record.type == kind]
+    matching = matching[:RECORDS_MAX]
     ttls += [record.ttl_s for record in matching]
     targets = [reader.target(record) for record in matching] if kind == SRV else []
     return DnsReply(
@@ -200,6 +204,7 @@ def _records(reader: _Reader, at: int, counts: list[int], name: str, kind: int) 
 
 
 def _glue(reader: _Reader, additional: Iterable[_Record]) -> dict[str, tuple[str, ...]]:
+    """Return the addresses in the additional section, by name."""
     names: dict[str, list[str]] = {}
     for record in additional:
         if record.type in {A, AAAA}:

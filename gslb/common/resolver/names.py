@@ -48,6 +48,7 @@ class ResolvedName:
         return self.problem not in {"", _NOT_YET, _RESTORED}
 
     def usable(self, now: float) -> bool:
+        """Return whether the name has addresses that are not older than `KEEP_S`."""
         return bool(self.ipv4 or self.ipv6) and now - self.at <= KEEP_S
 
 

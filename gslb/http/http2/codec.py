@@ -96,7 +96,11 @@ __all__ = [
 
 
 class Http2Codec:
-    """The codec of one connection. `take` returns its output; `receive` and `take` cause `events`.
+    """Converts between the bytes and the events of one HTTP/2 connection, without I/O.
+
+    Pass received bytes to `receive`, which returns the resulting events. The `send_…` methods queue
+    frames, and `take` returns the bytes to write. Since `take` can cause events too, call `events`
+    after it.
 
     Writing to a stream or a connection that the peer has ended does nothing. Each byte of a body
     has to be acknowledged, even if its stream is closed.

@@ -42,6 +42,10 @@ _scheduled = NodeLocal[list["Multiplexer"]](list)  # see `flush_soon`
 class Multiplexer(asyncio.Protocol, ABC):
     """The base class of HTTP/2 connections to clients and to servers.
 
+    It connects one socket to many `StreamTransport` objects. Received data isn't processed at once.
+    At the end of each turn of the event loop, the connection decodes its input, delivers it to the
+    streams, encodes what they have written, and writes that to the socket in one piece.
+
     Attributes:
         transports: All its transports, also those without a current stream.
         streams: The transports by the id of their current stream.
@@ -97,6 +101,7 @@ class Multiplexer(asyncio.Protocol, ABC):
                 self._reader.pause(UNDECODED)
 
     def _take(self, events: Sequence[Any]) -> None:
+        """Pass the codec's events on to the streams to which they belong."""
         for event in events:
             kind = type(event)
             if kind is StreamClosed:
@@ -152,6 +157,7 @@ class Multiplexer(asyncio.Protocol, ABC):
         _each(Multiplexer._write, [connection for connection in due if connection._output])  # noqa: SLF001 - of this class
 
     def _decode(self) -> None:
+        """Decode buffered input, until it is used up or this turn's limits are reached."""
         codec = self.codec
         ends_at = monotonic() + STEP_S
         transports_max = len(self.transports) + TURN_NEW_TRANSPORTS_MAX
@@ -172,6 +178,7 @@ class Multiplexer(asyncio.Protocol, ABC):
             self._reader.resume(UNDECODED)
 
     def _deliver(self) -> None:
+        """Let the ready streams pass their data to their protocols, for up to STEP_S."""
         ready = self.ready
         ends_at = monotonic() + STEP_S
         while ready:
@@ -182,6 +189,7 @@ class Multiplexer(asyncio.Protocol, ABC):
                 return
 
     def _encode(self) -> None:
+        """Collect the frames to send, and resume the streams whose queue has drained."""
         self._is_scheduled = False  # what the protocols have written until now is sent in this turn
         if self.ready or self._has_input:
             self.flush_soon()
@@ -205,6 +213,7 @@ class Multiplexer(asyncio.Protocol, ABC):
             self.close()
 
     def _submit(self) -> None:
+        """Pass the collected complete responses to the codec."""
         for response in self.responses:
             self.codec.send_response(*response)
         self.responses.clear()

@@ -58,7 +58,11 @@ class ClientConnection(Protocol):
 
 
 class ClientConnections:
-    """All client connections of one worker.
+    """Limits the client connections of one worker, across all its listeners.
+
+    A listener calls `add` for each new connection, and closes the connection that this may return.
+    It calls `remove` when a connection has closed. This class only decides; it closes nothing
+    itself.
 
     Args:
         on_limit: Called with the scope, the new connection's client, and whether that connection
@@ -223,6 +227,7 @@ class ClientConnections:
     # When there is no room
 
     def _lacks_room(self, client: bytes) -> Scope | None:
+        """Return the limit that another connection of `client` would exceed, or None."""
         held = len(self._of_client.get(client, ()))
         if 0 < self.client_max <= held:
             return "client"
@@ -246,6 +251,7 @@ class ClientConnections:
         return None
 
     def _next_in_ranking(self, client: bytes, now: float) -> ClientConnection | None:
+        """Return the next idle or stalled connection to close in favour of `client`."""
         if self._ranking_evictions_left <= 0 or now > self._ranking_expires_at:
             self._rank(now)
         self._ranking_evictions_left -= 1
@@ -264,6 +270,7 @@ class ClientConnections:
         return None
 
     def _rank(self, now: float) -> None:
+        """Sort the idle and stalled connections in the order of eviction."""
         candidates = []
         for connection, client in self._clients.items():
             since = connection.waits_since

@@ -66,6 +66,7 @@ class Http2Connection(Multiplexer):
         return None if stream.is_closing() else stream
 
     def _keep_one(self) -> None:
+        """Add an idle transport, whose deadlines apply to the connection, or else close."""
         stream = self._add()
         if stream is None:
             self.close()
@@ -73,6 +74,7 @@ class Http2Connection(Multiplexer):
             self.free.append(stream)
 
     def _take_other(self, event: object) -> None:
+        """Start a stream for a new request, or note that the client has sent GOAWAY."""
         if type(event) is not RequestReceived or self.is_closed:
             self._is_leaving = self._is_leaving or type(event) is GoAwayReceived
             return

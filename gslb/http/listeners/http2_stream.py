@@ -1,4 +1,4 @@
-"""An HTTP/2 stream from a client: its request becomes HTTP/1.1, and the response frames."""
+"""Adapts a client's HTTP/2 stream: translates its request to HTTP/1.1, and the response back."""
 
 from __future__ import annotations
 
@@ -85,6 +85,7 @@ class RequestStream(StreamTransport):
         self._translate(headers)
 
     def _translate(self, headers: Fields) -> None:
+        """Build the HTTP/1.1 head for the header fields of a request, or refuse it."""
         fields: dict[bytes, bytes] = {}
         lines: list[bytes] = []
         cookies: list[bytes] = []

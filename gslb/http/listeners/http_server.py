@@ -124,7 +124,11 @@ class HttpServer:
 
 
 class HttpConnection(asyncio.Protocol, ABC):
-    """One client connection.
+    """The base class for an HTTP/1.1 connection from a client.
+
+    It parses request heads, and passes each to `_accept`, or to `_refuse` if it is invalid. A
+    subclass answers the request, and then calls `_wait_for_next` to keep the connection open, or
+    `_end` to close it.
 
     Args:
         runtime: The server that it belongs to.
@@ -225,6 +229,7 @@ class HttpConnection(asyncio.Protocol, ABC):
         self.socket.pause(PIPELINED)
 
     def _parse(self, data: bytes, scanned: int = 0) -> None:
+        """Handle the head at the start of `data`, or buffer it while it is incomplete."""
         runtime = self.runtime
         if len(data) > LONG_READ_BYTES:
             self.socket.end_turn()

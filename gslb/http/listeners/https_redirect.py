@@ -121,7 +121,7 @@ class HttpsRedirect(RedirectServer):
 
 
 class _Connection(RedirectConnection):
-    """One client connection."""
+    """A client connection whose requests are redirected to HTTPS."""
 
     __slots__ = ()
     runtime: HttpsRedirect

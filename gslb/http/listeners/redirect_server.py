@@ -30,7 +30,11 @@ SAFE = frozenset({b"GET", b"HEAD"})
 
 
 class RedirectServer(HttpServer, ABC):
-    """All connections of one worker."""
+    """The base class for servers that answer requests with redirects.
+
+    It holds what the connections of one worker share, and periodically closes those whose deadline
+    has passed.
+    """
 
     def __init__(
         self,
@@ -82,7 +86,7 @@ class RedirectServer(HttpServer, ABC):
 
 
 class RedirectConnection(HttpConnection, ABC):
-    """One client connection."""
+    """A client connection of a RedirectServer. Subclasses implement `respond`."""
 
     __slots__ = ("_logged", "closing", "write")
     runtime: RedirectServer

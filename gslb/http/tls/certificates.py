@@ -42,7 +42,7 @@ def facts(certificate: bytes, key: bytes, passphrase: bytes | None) -> Certifica
     Raises:
         TlsError: The certificate or the key is invalid, or they don't match.
     """
-    chain = _certificates(certificate, CHAIN_MAX)
+    chain = _parse_certificates(certificate, CHAIN_MAX)
     if not chain:
         raise TlsError(
             "contains no certificate",
@@ -50,11 +50,13 @@ def facts(certificate: bytes, key: bytes, passphrase: bytes | None) -> Certifica
         )
     leaf = chain[0]
     public = leaf.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
-    if _public_of(key, passphrase) != public:
+    if _public_key_of(key, passphrase) != public:
         remedy = "write the key with which the certificate was requested"
         raise TlsError("is not the key of its certificate", remedy, "key")
     return CertificateInfo(
-        _names(leaf), leaf.not_valid_before_utc.timestamp(), leaf.not_valid_after_utc.timestamp()
+        _subject_names(leaf),
+        leaf.not_valid_before_utc.timestamp(),
+        leaf.not_valid_after_utc.timestamp(),
     )
 
 
@@ -66,7 +68,7 @@ def kind_of(certificate: bytes, key: bytes) -> Hashable:
     if b"ENCRYPTED" in key:
         return None
     kinds: list[Hashable] = [*_BLOCKS(certificate), *_BLOCKS(key)]
-    for member in _certificates(certificate, CHAIN_MAX):
+    for member in _parse_certificates(certificate, CHAIN_MAX):
         try:
             public = member.public_key()
         except (ValueError, UnsupportedAlgorithm):
@@ -80,7 +82,7 @@ def kind_of(certificate: bytes, key: bytes) -> Hashable:
 
 def check_authorities(pem: bytes) -> None:
     """Raise TlsError unless `pem` contains certificates."""
-    if not _certificates(pem, AUTHORITIES_MAX):
+    if not _parse_certificates(pem, AUTHORITIES_MAX):
         raise TlsError(
             "contains no certificate", "write the authorities' certificates in PEM", "ca"
         )
@@ -102,7 +104,8 @@ def day(unix_s: float) -> str:
     return datetime.fromtimestamp(unix_s, UTC).strftime("%Y-%m-%d")
 
 
-def _certificates(pem: bytes, count_max: int) -> list[x509.Certificate]:
+def _parse_certificates(pem: bytes, count_max: int) -> list[x509.Certificate]:
+    """Parse the certificates in `pem`. Raise TlsError if one is invalid, or too many."""
     if b"-----BEGIN CERTIFICATE-----" not in pem:
         return []
     try:
@@ -116,7 +119,7 @@ def _certificates(pem: bytes, count_max: int) -> list[x509.Certificate]:
     return certificates
 
 
-def _names(certificate: x509.Certificate) -> tuple[str, ...]:
+def _subject_names(certificate: x509.Certificate) -> tuple[str, ...]:
     """Return the subject alternative names, or else the common name (RFC 6125 §6.4.4)."""
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -127,7 +130,7 @@ def _names(certificate: x509.Certificate) -> tuple[str, ...]:
     return (*names.get_values_for_type(x509.DNSName), *addresses)
 
 
-def _public_of(key: bytes, passphrase: bytes | None) -> bytes:
+def _public_key_of(key: bytes, passphrase: bytes | None) -> bytes:
     """Return the public key for a private key, in DER. Raises TlsError."""
     if b"PRIVATE KEY-----" not in key:
         raise TlsError(
@@ -137,10 +140,10 @@ def _public_of(key: bytes, passphrase: bytes | None) -> bytes:
         # Proving that an RSA key's factors are prime would take 50 ms per certificate and start.
         private = load_pem_private_key(key, passphrase, unsafe_skip_rsa_key_validation=True)
         if isinstance(private, RSAPrivateKey):
-            _check_numbers(private)
+            _check_rsa_numbers(private)
     except TypeError as error:  # a passphrase is missing, or is given for a key without encryption
         if passphrase is not None:
-            return _public_of(key, None)
+            return _public_key_of(key, None)
         raise TlsError(
             "is encrypted", "set passphrase_file to the file with its passphrase", "key"
         ) from error
@@ -158,7 +161,7 @@ def _public_of(key: bytes, passphrase: bytes | None) -> bytes:
     return private.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
 
-def _check_numbers(key: RSAPrivateKey) -> None:
+def _check_rsa_numbers(key: RSAPrivateKey) -> None:
     """Raise ValueError if a damaged RSA key has inconsistent numbers (RFC 8017 §3.2)."""
     numbers = key.private_numbers()
     p = numbers.p

@@ -32,7 +32,7 @@ _VERSIONS = {"1.2": ssl.TLSVersion.TLSv1_2, "1.3": ssl.TLSVersion.TLSv1_3}
 HTTP = "http/1.1"
 HTTP2 = "h2"
 # The attribute of a connection that holds its SNI name. Python keeps that only for clients.
-_NAME = "gslb_server_name"
+_SNI_ATTRIBUTE = "gslb_server_name"
 # OpenSSL's X509_V_ERR_…: self-signed, or its issuer is missing
 _UNKNOWN_AUTHORITY = {18, 19, 20, 21}
 T = TypeVar("T")
@@ -41,15 +41,23 @@ log = logging.getLogger("gslb.worker")
 
 
 class TlsTerminator:
-    """The TLS of one listener. The supervisor creates it, and each process calls `update`."""
+    """Holds the TLS settings and the certificates of one listener.
+
+    The supervisor creates it before it forks, so that all workers share the keys of session
+    tickets. Each process then calls `update` whenever the settings or the certificates change.
+
+    Attributes:
+        context: The context with which every connection begins. During the handshake, the
+            connection switches to the context of the certificate for its server name.
+    """
 
     def __init__(self) -> None:
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.context.options |= ssl.OP_NO_RENEGOTIATION
-        self.context.sni_callback = self._switch
+        self.context.sni_callback = self._select_certificate
         self._names: SniTable[CertifiedKey] = SniTable(())
         self._context_of: Callable[[CertifiedKey], ssl.SSLContext | None] = lambda _: None
-        self._inputs: object = None
+        self._inputs: object = None  # what `update` last applied, to skip a call without changes
 
     def update(self, tls: ListenTls, keys: TlsSecrets, *, http2: bool = False) -> None:
         """Use these settings from the next handshake on.
@@ -70,10 +78,10 @@ class TlsTerminator:
         available = [keys.pairs[pair] for pair in tls.pairs if pair in keys.pairs]
         self._configure(self.context, tls, keys, http2)
         self._names = SniTable((material.facts.names, material) for material in available)
-        self._context_of = lru_cache(CONTEXTS_MAX)(partial(self._certified, tls, keys, http2))
+        self._context_of = lru_cache(CONTEXTS_MAX)(partial(self._create_context, tls, keys, http2))
         self._inputs = inputs
 
-    def _switch(
+    def _select_certificate(
         self, connection: ssl.SSLObject, name: str | None, context: ssl.SSLContext
     ) -> int | None:
         """The SNI callback, which is called for every handshake, with or without a name."""
@@ -83,7 +91,7 @@ class TlsTerminator:
         if selected is None:
             return ssl.ALERT_DESCRIPTION_INTERNAL_ERROR
         connection.context = selected
-        setattr(connection, _NAME, name)
+        setattr(connection, _SNI_ATTRIBUTE, name)
         return None
 
     def serves(self, connection: ssl.SSLObject, host: str) -> bool:
@@ -92,11 +100,11 @@ class TlsTerminator:
         Browsers send the requests for all names of a certificate over one HTTP/2 connection, even
         if it is a wildcard.
         """
-        name = getattr(connection, _NAME, None)
+        name = getattr(connection, _SNI_ATTRIBUTE, None)
         own = self._names.own(host)
         return not name or own is None or own is self._names.find(name)
 
-    def _certified(
+    def _create_context(
         self, tls: ListenTls, keys: TlsSecrets, http2: bool, material: CertifiedKey
     ) -> ssl.SSLContext | None:
         """Create the context for one certificate.
@@ -121,7 +129,7 @@ class TlsTerminator:
         set_ciphers(context, tls.ciphers)
         context.verify_mode = ssl.CERT_REQUIRED if tls.client_ca else ssl.CERT_NONE
         if tls.client_ca:
-            _trust(context, keys.authorities.get(tls.client_ca))
+            _load_authorities(context, keys.authorities.get(tls.client_ca))
 
 
 def set_ciphers(context: ssl.SSLContext, ciphers: str) -> None:
@@ -150,7 +158,7 @@ def client_context(tls: ServerTls, keys: TlsSecrets, alpn: str = HTTP) -> ssl.SS
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     elif tls.ca:
-        _trust(context, keys.authorities.get(tls.ca))
+        _load_authorities(context, keys.authorities.get(tls.ca))
     else:
         context.load_default_certs()
     if tls.pair is not None:
@@ -222,7 +230,7 @@ def verification_error(
     load_pair(server_context, material)
     if authorities is None:
         verifying_context.load_default_certs()
-    _trust(verifying_context, authorities)
+    _load_authorities(verifying_context, authorities)
     to_server = ssl.MemoryBIO()
     to_client = ssl.MemoryBIO()
     client = verifying_context.wrap_bio(to_client, to_server, server_hostname=name)
@@ -268,7 +276,8 @@ def _as_file(data: bytes) -> Iterator[str]:
         os.close(descriptor)
 
 
-def _trust(context: ssl.SSLContext, pem: bytes | None) -> None:
+def _load_authorities(context: ssl.SSLContext, pem: bytes | None) -> None:
+    """Make `context` trust the certificate authorities in `pem`. Raises TlsError."""
     if pem is None:
         return  # no authority is trusted: every certificate is refused
     try:

@@ -23,7 +23,9 @@ PASSPHRASE_BYTES_MAX = 1024
 CERTIFICATES_KEPT_MAX = 16_384
 KINDS_MAX = 256
 _UNENCRYPTED = b""
-_usable: set[Hashable] = set()  # the kinds of certificates and keys that OpenSSL has accepted
+_accepted_kinds: set[Hashable] = (
+    set()
+)  # the kinds of certificates and keys that OpenSSL has accepted
 
 
 def stamp_of(source: CertificateSource) -> Hashable:
@@ -41,17 +43,17 @@ def read_pair(source: CertificateSource) -> CertifiedKey:
 def _read_once(source: CertificateSource, stamp: Hashable) -> CertifiedKey:
     """Read a source. The stamp is only a part of the cache key."""
     del stamp
-    certificate = _read(source.certificate, "certificate")
-    key = _read(source.key, "key")
+    certificate = _read_file(source.certificate, "certificate")
+    key = _read_file(source.key, "key")
     passphrase = _UNENCRYPTED
     if source.passphrase_file:
-        line = _read(source.passphrase_file, "passphrase_file", PASSPHRASE_BYTES_MAX)
+        line = _read_file(source.passphrase_file, "passphrase_file", PASSPHRASE_BYTES_MAX)
         passphrase = line.rstrip(b"\r\n")
     try:
         material = CertifiedKey(
             certificate, key, passphrase, facts(certificate, key, passphrase or None)
         )
-        _try(material)
+        _check_with_openssl(material)
     except TlsError as error:
         paths = {"key": source.key, "passphrase_file": source.passphrase_file}
         path = paths.get(error.part, source.certificate)
@@ -59,22 +61,22 @@ def _read_once(source: CertificateSource, stamp: Hashable) -> CertifiedKey:
     return material
 
 
-def _try(material: CertifiedKey) -> None:
+def _check_with_openssl(material: CertifiedKey) -> None:
     """Raise TlsError if OpenSSL rejects a certificate or its key.
 
     That depends only on the kinds of keys and signatures. A test takes a millisecond, so only one
     certificate of each kind is tested.
     """
     kind = kind_of(material.certificate, material.key)
-    if kind is None or kind not in _usable:
+    if kind is None or kind not in _accepted_kinds:
         try_pair(material)
-        if kind is not None and len(_usable) < KINDS_MAX:
-            _usable.add(kind)
+        if kind is not None and len(_accepted_kinds) < KINDS_MAX:
+            _accepted_kinds.add(kind)
 
 
 def read_authorities(path: str) -> bytes:
     """Read a file of CA certificates. Raises TlsError, which names the file."""
-    pem = _read(path, "ca")
+    pem = _read_file(path, "ca")
     try:
         check_authorities(pem)
     except TlsError as error:
@@ -82,7 +84,8 @@ def read_authorities(path: str) -> bytes:
     return pem
 
 
-def _read(path: str, part: str, size_max: int = FILE_BYTES_MAX) -> bytes:
+def _read_file(path: str, part: str, size_max: int = FILE_BYTES_MAX) -> bytes:
+    """Read a file of at most `size_max` bytes. A TlsError names `part` as the setting."""
     try:
         with Path(path).open("rb") as file:
             data = file.read(USUAL_BYTES)  # a read allocates all that it may return

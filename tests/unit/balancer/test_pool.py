@@ -127,9 +127,9 @@ def test_a_new_algorithm_knows_what_is_running():
 
 def test_a_status_about_others_rebuilds_nothing():
     pool = PoolState(make(A, B))
-    free = pool._free
+    free = pool._free_servers
     pool.update(pool.pool, {"api/x": State.DOWN})
-    assert pool._free is free
+    assert pool._free_servers is free
 
 
 @given(st.lists(st.tuples(st.integers(0, 3), st.booleans()), max_size=80), st.integers(0, 3))

@@ -97,7 +97,7 @@ def test_no_text_breaks_or_forges_a_line(message, value):
     line = text("%s", message, reason=value)
     assert len(line.splitlines()) == 1
     line.encode()
-    assert parsed("%s", message, reason=value)["msg"] == logs._line(message)
+    assert parsed("%s", message, reason=value)["msg"] == logs._single_line(message)
 
 
 def test_length_is_bounded():

@@ -76,7 +76,10 @@ class StreamReset(Exception):
 
 
 class ServerConnection(Multiplexer):
-    """An HTTP/2 connection to a server.
+    """An HTTP/2 connection to a server, which carries several requests at a time.
+
+    `open_stream` creates it when no existing connection has room. It closes when its last stream
+    has closed.
 
     Args:
         connections: All connections to this server.
@@ -109,9 +112,9 @@ class ServerConnection(Multiplexer):
 
     @property
     def has_room(self) -> bool:
-        return len(self.transports) + self.waiting < (
-            self._connections.streams_max or SERVER_STREAMS_MAX
-        )
+        """Whether the server's limit of concurrent streams allows one more."""
+        streams_max = self._connections.streams_max or SERVER_STREAMS_MAX
+        return len(self.transports) + self.waiting < streams_max
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -119,7 +122,7 @@ class ServerConnection(Multiplexer):
             socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS
         )
         tls = transport.get_extra_info("ssl_object")
-        if self.opened.done():  # too late
+        if self.opened.done():  # the attempt was given up in the meantime
             self.close()
         elif tls is not None and tls.selected_alpn_protocol() != HTTP2:
             self._has_answered = True
@@ -130,6 +133,7 @@ class ServerConnection(Multiplexer):
         super().data_received(data)
 
     def _take_other(self, event: object) -> None:
+        """Handle the events that only a client receives: responses, SETTINGS and GOAWAY."""
         if type(event) is ResponseReceived or type(event) is InformationalResponseReceived:
             stream = self.streams.get(event.stream_id)
             if isinstance(stream, ResponseStream):
@@ -146,16 +150,18 @@ class ServerConnection(Multiplexer):
             self.retire()
 
     def count_reset(self) -> None:
+        """Count a stream that we have reset, and retire the connection at RESETS_MAX."""
         self._resets += 1
         if self._resets == RESETS_MAX:
             self.loop.call_soon(self.retire)
 
     def count_broken_response(self) -> None:
+        """Count an incomplete response, and retire the connection at BROKEN_RESPONSES_MAX."""
         self._broken_responses += 1
         if self._broken_responses == BROKEN_RESPONSES_MAX:
             self.loop.call_soon(self.retire)
 
-    # The end
+    # Closing
 
     def retire(self) -> None:
         """Take no new requests, and close after the current ones."""
@@ -203,7 +209,7 @@ class ServerConnection(Multiplexer):
                 self._has_answered
                 and self._connections.protocol is not UpstreamProtocol.HTTP2_OPTIONAL
             ):
-                _report_version(host_port(self._connections.host, self._connections.port))
+                _log_missing_http2(host_port(self._connections.host, self._connections.port))
             self.opened.set_result(NoHttp2(errno.ECONNRESET, "the server sent no settings"))
         super().connection_lost(self._goaway_error or exc)
 
@@ -216,19 +222,20 @@ class ResponseStream(StreamTransport):
         outcome: The HTTP status as which its gRPC status counts; 0 without one.
     """
 
-    __slots__ = ("_to_head", "is_grpc", "outcome")
+    __slots__ = ("_is_head_request", "is_grpc", "outcome")
     connection: ServerConnection
 
     # Requests
 
     def _write_head(self, data: bytes) -> bytes:
+        """Open a stream with the request head in `data`, and return the data after it."""
         connection = self.connection
         head = read_request(data, connection.scheme)
         self._is_ended = False
         self._is_read = False
         self._is_sent = False
         self.is_grpc = False
-        self._to_head = data.startswith(b"HEAD ")
+        self._is_head_request = data.startswith(b"HEAD ")
         self._expected = UNTIL_CLOSE
         self.outcome = 0
         # An upgrade is refused here, so that the Connector opens an HTTP/1.1 connection for it.
@@ -250,7 +257,12 @@ class ResponseStream(StreamTransport):
     # Responses
 
     def receive_head(self, fields: Fields, *, end: bool) -> None:
-        """Take the head of an interim or a final response."""
+        """Convert the head of an interim or final response to HTTP/1.1, for the Upstream.
+
+        Args:
+            fields: The header fields, including `:status`.
+            end: Whether the server has ended the stream with this head, so that no body follows.
+        """
         values = dict(fields)
         status = values[b":status"]
         length = parse_length(values.get(b"content-length", b""))
@@ -258,7 +270,7 @@ class ResponseStream(StreamTransport):
         framing = []
         if status < b"200":
             pass
-        elif self._to_head or status in (b"204", b"304"):
+        elif self._is_head_request or status in (b"204", b"304"):
             self._expected = 0
         elif end:
             self._expected = 0
@@ -295,7 +307,7 @@ class ResponseStream(StreamTransport):
         if self.connection.is_retired and not self.stream:
             self._lose()
 
-    # The end
+    # Closing
 
     def _reset(self, error: int) -> None:
         self.connection.count_reset()
@@ -308,7 +320,7 @@ class ResponseStream(StreamTransport):
             self._lose(exc=StreamReset(error))
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """A complete response is still delivered."""
+        """Fail the stream, unless its response is complete and only waits for delivery."""
         if not (self.stream and self._is_ended):
             self._resume_writing()
             self._lose(exc=exc)
@@ -385,7 +397,7 @@ async def _connect(
         raise
 
 
-def _report_version(address: str) -> None:
+def _log_missing_http2(address: str) -> None:
     if is_repeat("no HTTP/2", address):
         return
     log.error(

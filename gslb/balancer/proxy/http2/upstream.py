@@ -9,7 +9,11 @@ from gslb.http.response_head import ResponseHead
 
 
 class Http2Upstream(ReportingUpstream):
-    """An Upstream whose transport is a ResponseStream."""
+    """An Upstream that uses one stream of an HTTP/2 connection as its transport.
+
+    It counts a gRPC call by its gRPC status instead of its HTTP status. It also tells a stream that
+    the server has refused, whose request can be sent again, from one that was reset later.
+    """
 
     __slots__ = ()
     transport: ResponseStream

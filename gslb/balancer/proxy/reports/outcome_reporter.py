@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 from gslb.balancer.availability import of_pool
 from gslb.balancer.breakers.outcomes import (
@@ -34,7 +35,7 @@ SMALL_BYTES_MAX = 4096  # every server takes a request of this size; it is uWSGI
 PROBES_HELD_MAX = 1000  # leases that wait for a request
 
 Report = Callable[[tuple[Outcome, ...]], object]
-_FAILURE = ord("5")
+_SERVER_ERROR_DIGIT = ord("5")
 # The client's method or version is unknown, so the server has not failed. HAProxy does the same.
 _CLIENT_STATUSES = frozenset({b"501", b"505"})
 
@@ -70,9 +71,18 @@ ERROR_LABELS = {
 }
 
 
+class _HeldLease(NamedTuple):
+    """The permission to send one probe to a half-open server, until a request uses it."""
+
+    server_id: str
+    epoch: int
+    lease: int
+    start_by: float
+
+
 def answered_as(line: bytes) -> str:
     """Return the kind of failure of a response with this status line; "" for a success."""
-    if line[9] != _FAILURE or line[9:12] in _CLIENT_STATUSES:
+    if line[9] != _SERVER_ERROR_DIGIT or line[9:12] in _CLIENT_STATUSES:
         return ""
     return GATEWAY if line[9:12] in GATEWAY_STATUSES else SERVER_ERROR
 
@@ -102,24 +112,35 @@ def blamed(reason: str, size: int, *, unfinished: bool, is_late: bool, is_paced:
 
 
 class OutcomeRecorder:
-    """Records the results of one pool's requests, and holds the leases that are still unused."""
+    """Records the results of one pool's requests in one worker.
+
+    The proxy calls `answered` or `ended` after each try. The results feed the pool's algorithm, if
+    it uses response times, and the tally from which control decides about circuit breakers and
+    outliers.
+
+    To test a half-open server, control gives the worker a lease. The recorder holds it until `pick`
+    turns a request into a probe.
+
+    Args:
+        state: The state of the pool.
+        reporter: Sends the tally to control.
+        on_probes: Called when `probes` may have become empty or non-empty.
+    """
 
     __slots__ = ("_guarded", "_on_probes", "_reporter", "_state", "probes", "tally")
 
     def __init__(
         self, state: PoolState, reporter: OutcomeReporter, on_probes: Callable[[], None]
     ) -> None:
-        """`on_probes` is called when `probes` may have become empty or non-empty."""
         self._state = state
         self._reporter = reporter
         self._on_probes = on_probes
         self.tally = OutcomeTally(state.pool.name, state.pool.breaker)
         self._guarded = state.pool.guarded
-        # The server's id, the epoch, the lease, and until when the probe may start.
-        self.probes: deque[tuple[str, int, int, float]] = deque()
+        self.probes: deque[_HeldLease] = deque()
 
     def update(self, breakers: Mapping[str, BreakerState], now: float) -> None:
-        """Take a new Plan or Status, after the pool's state."""
+        """Apply a new Plan or Status. The pool's state must be updated first."""
         del now
         pool = self._state.pool
         self._guarded = pool.guarded
@@ -142,10 +163,10 @@ class OutcomeRecorder:
             observe(server.id, now - began, True, now)
         if not self._guarded:
             return
-        failed = answered_as(line)
+        failure_kind = answered_as(line)
         rule = self._state.pool.breaker
-        if failed and (rule is None or rule.statuses):
-            self._failed(server, failed)
+        if failure_kind and (rule is None or rule.statuses):
+            self._record_failure(server, failure_kind)
             return
         self.tally.succeeded(server)
         if server.lease:
@@ -167,12 +188,13 @@ class OutcomeRecorder:
             return
         kind = FAILURES.get(reason)
         if kind is not None:
-            self._failed(server, kind)
+            self._record_failure(server, kind)
         elif server.lease:
             self.tally.probed(server, ok=None)
             self._reporter.wake()
 
-    def _failed(self, server: Server, kind: str) -> None:
+    def _record_failure(self, server: Server, kind: str) -> None:
+        """Count a failure, and take the server out of use if it has failed too often."""
         now = self._reporter.clock()
         if self.tally.failed(server, kind, now):
             rule = self._state.pool.breaker
@@ -187,19 +209,19 @@ class OutcomeRecorder:
     # Probes
 
     def lease(self, server_id: str, epoch: int, lease: int, now: float) -> None:
-        """Take a lease: one of the next requests goes to this half-open server."""
+        """Accept a lease, so that one of the next requests goes to this half-open server."""
         if len(self.probes) < PROBES_HELD_MAX:
-            self.probes.append((server_id, epoch, lease, now + PROBE_START_S))
+            self.probes.append(_HeldLease(server_id, epoch, lease, now + PROBE_START_S))
             self._on_probes()
 
     def pick(
         self, key: bytes | int | None, now: float, tried: Collection[str] = ()
     ) -> Server | None:
-        """Like `PoolState.pick`, but the servers of leases come first."""
+        """Pick a half-open server for which a lease is held, or else ask the pool."""
         server = None
         while self.probes and server is None:
-            server_id, epoch, lease, until = self.probes.popleft()
-            server = self._state.probe(server_id, epoch, lease) if now < until else None
+            server_id, epoch, lease, start_by = self.probes.popleft()
+            server = self._state.probe(server_id, epoch, lease) if now < start_by else None
             if server is None:
                 self._return_lease(server_id, epoch, lease)
         if not self.probes:
@@ -212,7 +234,7 @@ class OutcomeRecorder:
 
     def sweep(self, now: float) -> None:
         """Return the leases that no request has used in time."""
-        while self.probes and self.probes[0][3] <= now:
+        while self.probes and self.probes[0].start_by <= now:
             server_id, epoch, lease, _ = self.probes.popleft()
             self._return_lease(server_id, epoch, lease)
         if not self.probes:
@@ -220,7 +242,15 @@ class OutcomeRecorder:
 
 
 class OutcomeReporter:
-    """Sends the outcomes of one worker to control by `report`."""
+    """Collects the results of all pools and routes of a worker, and sends them to control.
+
+    It also passes the breaker states and the leases from control on to the right pool or route.
+
+    Args:
+        loop: The worker's event loop.
+        clock: Returns the current time, in monotonic seconds.
+        report: Sends a batch of outcomes to control.
+    """
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, clock: Callable[[], float], report: Report
@@ -251,7 +281,7 @@ class OutcomeReporter:
         routes: Iterable[RouteBreaker | None],
         breakers: Mapping[str, BreakerState],
     ) -> None:
-        """Take the pools and the route breakers of a new Plan."""
+        """Register the pools and the route breakers of a new Plan."""
         self._recorders = {
             **{breaker.name: breaker for breaker in routes if breaker is not None},
             **recorders,
@@ -259,11 +289,13 @@ class OutcomeReporter:
         self.update(breakers)
 
     def update(self, breakers: Mapping[str, BreakerState]) -> None:
+        """Pass the breaker states of a new Status on to all pools and routes."""
         now = self.clock()
         for recorder in self._recorders.values():
             recorder.update(breakers, now)
 
     def lease(self, pool: str, server_id: str, epoch: int, lease: int) -> None:
+        """Pass a lease from control on to its pool or route, if that still exists."""
         recorder = self._recorders.get(pool)
         if recorder is not None:
             recorder.lease(server_id, epoch, lease, self.clock())
@@ -271,12 +303,13 @@ class OutcomeReporter:
     # Reports
 
     def wake(self) -> None:
-        """Report at once, or REPORT_INTERVAL_S after the last report."""
+        """Schedule a report for now, or for REPORT_INTERVAL_S after the last one."""
         if self._timer is None:
             wait_s = max(0.0, self._reported_at + REPORT_INTERVAL_S - self.clock())
             self._timer = self._loop.call_later(wait_s, self._report)
 
     def sweep(self, now: float) -> None:
+        """Return unused leases, and report if nothing was reported for PLAIN_INTERVAL_S."""
         for recorder in self._recorders.values():
             recorder.sweep(now)
         if self._recorders and now >= self._reported_at + PLAIN_INTERVAL_S and self._timer is None:

@@ -1,4 +1,6 @@
-"""What a worker exchanges with control about sessions: new ones, unknown ones, those of a drain.
+"""Exchanges sticky sessions between a worker and the control process.
+
+SessionSender shares new sessions, and UsedSessionSender reports those that are used during a drain.
 
 SessionLookups lets a request with an unknown key wait until control has found its session. No other
 request waits for another process. Without this, a user who is logged in on one server could be sent
@@ -13,19 +15,20 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable, Mapping, Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.sessions.stickiness import StickTable
-from gslb.common.telemetry import Counters
+from gslb.common.telemetry import Cells, Counters
 
-WAIT_MAX_S = 0.02
-# The last part of that time is for reading: if this worker was busy, the answer may be there.
+WAIT_MAX_S = 0.02  # the longest time that a request waits for a lookup
+# The last part of that time lets a busy worker read an answer that has already arrived.
 READ_S = 0.002
 LATE_MAX = 3  # after this many late answers in a row, no request waits; fewer may be chance
 TEST_INTERVAL_S = 0.25
-KEYS_MAX = 1000  # keys that are looked up at the same time
-# Requests that wait. If there are more keys or requests, the algorithm decides at once.
+# The limits for the keys that are looked up, and for the requests that wait, at the same time.
+# Beyond them, a request doesn't wait, and the pool's algorithm picks its server.
+KEYS_MAX = 1000
 WAITERS_MAX = 2000
 GATHER_S = 0.01  # sessions are collected for this time, and sent together
 RESEND_S = 0.25  # after this time they are sent again, if control was unreachable
@@ -43,18 +46,37 @@ class PausableRequest(Protocol):
     def pause(self, deadline: float) -> None: ...
 
 
+class _Waiter(NamedTuple):
+    """A request that waits for a lookup, as long as its `attempt` keeps this value."""
+
+    request: PausableRequest
+    attempt: int
+    resume: Callable[[], None]
+
+
 class Lookup:
     """One key that is looked up, and the requests that wait for its session."""
 
-    __slots__ = ("name", "waiting")
+    __slots__ = ("key", "pool", "waiting")
 
-    def __init__(self, name: tuple[str, bytes]) -> None:
-        self.name = name  # the pool and the key
-        self.waiting: list[tuple[PausableRequest, int, Callable[[], None]]] = []
+    def __init__(self, pool: str, key: bytes) -> None:
+        self.pool = pool
+        self.key = key
+        self.waiting: list[_Waiter] = []
 
 
 class SessionLookups:
-    """The session lookups of one worker."""
+    """Asks the control process for the sessions that this worker doesn't know.
+
+    For a request with an unknown key, call `look_up`, and then `wait` with its result. The lookups
+    of one iteration of the event loop are sent together. Their answers arrive at `take`, which
+    resumes the requests.
+
+    Args:
+        runtime: The shared state of the worker's proxy.
+        tables: Returns the stick tables, by the name of their pool.
+        send: Sends the keys of one pool to control. It returns False if control is unreachable.
+    """
 
     def __init__(
         self,
@@ -62,7 +84,6 @@ class SessionLookups:
         tables: Callable[[], Mapping[str, StickTable]],
         send: Callable[[str, tuple[bytes, ...]], bool],
     ) -> None:
-        """`tables` returns the sessions by pool. `send` returns False if control is unreachable."""
         self.send = send
         self._runtime = runtime
         self._tables = tables
@@ -70,12 +91,15 @@ class SessionLookups:
         self._unsent: list[Lookup] = []
         self._waiting = 0
         self._late = 0  # late answers in a row; those that were requested together count once
-        self._tests = 0
+        self._test_count = 0
         self._testing = False
+        # The metrics are looked up by `configure`.
+        self._cells: Cells
+        self._result_cells: dict[str, int] = {}
 
     def configure(self, counters: Counters) -> None:
         self._cells = counters.cells
-        self._results = {
+        self._result_cells = {
             result: counters.index("gslb_session_lookups_total", result=result)
             for result in ("found", "unknown", "late", "skipped")
         }
@@ -96,7 +120,7 @@ class SessionLookups:
         return lookup
 
     def _start_lookup(self, pool: str, key: bytes) -> Lookup:
-        lookup = Lookup((pool, key))
+        lookup = Lookup(pool, key)
         self._lookups[pool, key] = lookup
         if not self._unsent:
             self._runtime.loop.call_soon(self._send)
@@ -107,50 +131,58 @@ class SessionLookups:
         """Call `resume` after the answer or after WAIT_MAX_S, unless the request has ended."""
         request.pause(math.inf)  # `_expire` ends it
         self._waiting += 1
-        lookup.waiting.append((request, request.attempt, resume))
+        lookup.waiting.append(_Waiter(request, request.attempt, resume))
 
     def _send(self) -> None:
+        """Send the new lookups, in one message for each pool, and start their timeout."""
         by_pool: dict[str, list[Lookup]] = {}
         for lookup in self._unsent:
-            by_pool.setdefault(lookup.name[0], []).append(lookup)
+            by_pool.setdefault(lookup.pool, []).append(lookup)
         self._unsent = []
         for pool, lookups in by_pool.items():
-            if self.send(pool, tuple(lookup.name[1] for lookup in lookups)):
+            if self.send(pool, tuple(lookup.key for lookup in lookups)):
                 self._runtime.loop.call_later(WAIT_MAX_S - READ_S, self._expire_soon, lookups)
             else:  # there is no link to control yet, which doesn't mean that it is slow
-                self._end(lookups, "skipped")
+                self._give_up(lookups, "skipped")
 
     def _expire_soon(self, lookups: Sequence[Lookup]) -> None:
         self._runtime.loop.call_later(READ_S, self._expire, lookups)
 
     def _expire(self, lookups: Sequence[Lookup]) -> None:
         """Let the algorithm decide for the lookups that got no answer in time."""
-        if self._end(lookups, "late"):
+        if self._give_up(lookups, "late"):
             self._late += 1
             if self._late >= LATE_MAX and not self._testing:
                 self._test()
 
     def _test(self) -> None:
-        """Look up keys that nobody has, until an answer is in time."""
+        """Test control with lookups of made-up keys, until one is answered in time."""
         pool = next(iter(self._tables()), None)
         self._testing = pool is not None and self._late >= LATE_MAX
         if pool is None:
             self._late = 0
         elif self._testing:
             self._runtime.loop.call_later(TEST_INTERVAL_S, self._test)
-            self._tests += 1
-            self._start_lookup(pool, b"%d" % self._tests)
+            self._test_count += 1
+            self._start_lookup(pool, b"%d" % self._test_count)
 
-    def _end(self, lookups: Sequence[Lookup], result: str) -> bool:
-        """Stop waiting for these answers. Return whether any was missing."""
-        missing = [lookup for lookup in lookups if self._lookups.get(lookup.name) is lookup]
-        for lookup in missing:
-            del self._lookups[lookup.name]
+    def _give_up(self, lookups: Sequence[Lookup], result: str) -> bool:
+        """Resume the requests of unanswered lookups, and return whether there were any."""
+        unanswered = [
+            lookup for lookup in lookups if self._lookups.get((lookup.pool, lookup.key)) is lookup
+        ]
+        for lookup in unanswered:
+            del self._lookups[lookup.pool, lookup.key]
             self._resume(lookup, result)
-        return bool(missing)
+        return bool(unanswered)
 
     def take(self, pool: str, entries: Sequence[tuple[bytes, str, str]]) -> None:
-        """Take control's answer: the key, the region and the server's id of each session."""
+        """Store control's answer to a lookup, and resume the requests that wait for it.
+
+        Args:
+            pool: The name of the pool.
+            entries: The key, the region and the server id of each session.
+        """
         now_s = int(self._runtime.wall_clock())
         table = self._tables().get(pool)
         for key, region, server_id in entries:
@@ -171,11 +203,19 @@ class SessionLookups:
                 resume()
 
     def _count(self, result: str) -> None:
-        self._cells[self._results[result]] += 1
+        self._cells[self._result_cells[result]] += 1
 
 
 class SessionSender:
-    """Sends new and changed sessions by `send(pool, entries)`, and takes those of other workers."""
+    """Shares new and changed sessions with the other workers, through control.
+
+    Args:
+        loop: The worker's event loop.
+        tables: Returns the stick tables, by the name of their pool.
+        wall_clock: Returns the current Unix time.
+        send: Sends the entries of one pool to control. It returns False if control is unreachable;
+            the entries are then sent again later.
+    """
 
     def __init__(
         self,
@@ -184,24 +224,23 @@ class SessionSender:
         wall_clock: Callable[[], float],
         send: Callable[[str, Entries], bool],
     ) -> None:
-        """`tables` returns the sessions by pool. `send` returns False if control is unreachable."""
         self.send = send
         self._loop = loop
         self._tables = tables
         self._wall_clock = wall_clock
-        self._due = False
+        self._is_send_scheduled = False
 
     def send_soon(self) -> None:
         """Send the new and changed sessions after GATHER_S, in one batch."""
         self._send_in(GATHER_S)
 
     def _send_in(self, seconds: float) -> None:
-        if not self._due:
-            self._due = True
+        if not self._is_send_scheduled:
+            self._is_send_scheduled = True
             self._loop.call_later(seconds, self._send)
 
     def _send(self) -> None:
-        self._due = False
+        self._is_send_scheduled = False
         for pool, table in self._tables().items():
             entries = table.take_unsent()
             if entries and not self.send(pool, entries):
@@ -209,7 +248,7 @@ class SessionSender:
                 self._send_in(RESEND_S)
 
     def take(self, pool: str, entries: Sequence[tuple[bytes, str]]) -> None:
-        """Take sessions of another worker."""
+        """Store the sessions of another worker, given as pairs of a key and a server id."""
         table = self._tables().get(pool)
         if table is not None:
             now_s = int(self._wall_clock())
@@ -217,7 +256,10 @@ class SessionSender:
                 table.remember(key, server_id, now_s)
 
     def take_first(self, pool: str, entries: Sequence[tuple[bytes, str]]) -> None:
-        """Take what control knew when this worker started. Some sessions may have moved since."""
+        """Store the sessions that control knew when this worker started.
+
+        They are marked as stale, because some of them may have moved since.
+        """
         self.take(pool, entries)
         if (table := self._tables().get(pool)) is not None:
             table.mark_stale(int(self._wall_clock()))
@@ -228,21 +270,24 @@ class UsedSessionSender:
 
     def __init__(self, send: Callable[[frozenset[bytes]], object]) -> None:
         self.send = send
-        self._new: set[bytes] = set()
-        self._sent: set[bytes] = set()
-        self._since = 0.0  # when `_sent` was last cleared
+        self._unreported: set[bytes] = set()
+        self._reported: set[bytes] = set()
+        self._cleared_at = 0.0  # when `_reported` was last cleared
 
     def add(self, session: bytes) -> None:
         """Note that a request of the session with this id is served."""
-        if session not in self._sent and len(self._sent) + len(self._new) < SESSIONS_MAX:
-            self._new.add(session)
+        if (
+            session not in self._reported
+            and len(self._reported) + len(self._unreported) < SESSIONS_MAX
+        ):
+            self._unreported.add(session)
 
     def sweep(self, now: float) -> None:
         """Report the new sessions. `now` is in monotonic seconds."""
-        if now - self._since > REPORT_S:
-            self._sent.clear()
-            self._since = now
-        if self._new:
-            self.send(frozenset(self._new))
-            self._sent |= self._new
-            self._new.clear()
+        if now - self._cleared_at > REPORT_S:
+            self._reported.clear()
+            self._cleared_at = now
+        if self._unreported:
+            self.send(frozenset(self._unreported))
+            self._reported |= self._unreported
+            self._unreported.clear()

@@ -6,6 +6,8 @@ access log, it costs only a test of `target`.
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.streams.request_extras import RequestExtras
 from gslb.balancer.proxy.upstream import Upstream
@@ -14,11 +16,25 @@ from gslb.common.request_logs.access_lines import Details
 from gslb.model import Server
 
 CLIENT_CLOSED = 499  # the status of a request without a response, as nginx logs it
-_NOT_CANCELLED = "", CLIENT_CLOSED, False
+
+
+class _Cancellation(NamedTuple):
+    """How a request has ended without a complete response."""
+
+    reason: str
+    status: int
+    has_response_begun: bool
+
+
+_NOT_CANCELLED = _Cancellation("", CLIENT_CLOSED, has_response_begun=False)
 
 
 class StreamLogger:
-    """Logs the requests of one client connection.
+    """Writes the requests of one client connection to the access log.
+
+    The Stream sets `target` when a request begins. It calls `log_response` if a server answers
+    completely, `log_unserved` if gslb answers itself, and `log_closed` if the connection closes
+    first.
 
     Attributes:
         target: The target of the current request. It is empty if the request isn't logged, or was
@@ -35,7 +51,6 @@ class StreamLogger:
         self.target = b""
         self.client = peer_address
         self.tried: tuple[str, ...] = ()
-        # Why the response is incomplete, its status, and whether it has begun.
         self._cancellation = _NOT_CANCELLED
 
     def log_response(
@@ -73,6 +88,7 @@ class StreamLogger:
         self.target = b""
 
     def _details(self, extras: RequestExtras | None) -> Details:
+        """Return the id and the tries of a request that was retried or has an assigned id."""
         request = self._request
         request_id = extras.request_id if extras is not None else b""
         request_id = request_id or request.runtime.request_id(request.number)
@@ -85,9 +101,10 @@ class StreamLogger:
         """Remember how the request at `server` has ended, for `log_closed`."""
         self.tried = (server.id,)
         if upstream is not None and self._request.phase == STREAMING:
-            self._cancellation = reason, int(upstream.status_line[9:12]), True
+            status = int(upstream.status_line[9:12])
+            self._cancellation = _Cancellation(reason, status, has_response_begun=True)
         else:
-            self._cancellation = reason, CLIENT_CLOSED, False
+            self._cancellation = _Cancellation(reason, CLIENT_CLOSED, has_response_begun=False)
 
     def log_closed(self, request_id: bytes) -> None:
         """Log a request whose client connection was closed before the end of the response."""

@@ -13,7 +13,7 @@ from gslb.http.request_head import RequestHead
 
 
 class CheckRequest(UpstreamRequest):
-    """An UpstreamRequest that isn't counted."""
+    """The request of a health check, which is left out of the metrics."""
 
     __slots__ = ()
     is_check = True

@@ -16,7 +16,9 @@ from gslb.http.request import Request, cookie_lines
 
 
 class KnownSession:
-    """A Cookie line, and the server of its session.
+    """Remembers a Cookie line and the server to which its session belongs.
+
+    A Stream keeps one, and offers each request to `send` before it applies the rules.
 
     Args:
         entry: The route.
@@ -31,13 +33,13 @@ class KnownSession:
     """
 
     __slots__ = (
+        "_cookie_name",
         "_entry",
         "_line",
-        "_name",
         "_name_count",
         "_replacement",
         "_server_id",
-        "_until",
+        "_valid_until",
         "message",
         "number",
     )
@@ -47,9 +49,9 @@ class KnownSession:
     ) -> None:
         other_cookies = line_without(line, name)
         self._entry = entry
-        self._name = name
+        self._cookie_name = name
         self._server_id = server_id
-        self._until = until
+        self._valid_until = until
         self._line = b"\n%b\r\n" % line
         self._replacement = b"\n%b\r\n" % other_cookies if other_cookies else b"\n"
         self._name_count = line.count(name)
@@ -57,13 +59,17 @@ class KnownSession:
         self.number = 0
 
     def send(self, entry: RouteEntry, request: UpstreamRequest, now: int) -> bool:
-        """Send a request with the same Cookie line to the session's server. False for others."""
-        if entry is not self._entry or now >= self._until:
+        """Send a request to the session's server if it has the same Cookie line.
+
+        Returns:
+            Whether the request was sent. If not, the caller must apply the rules as usual.
+        """
+        if entry is not self._entry or now >= self._valid_until:
             return False
         message = request.message
         state = entry.pool.state
         end = message.index(b"\r\n\r\n") + 2  # nothing in the body may change
-        if message.count(self._name, 0, end) != self._name_count:
+        if message.count(self._cookie_name, 0, end) != self._name_count:
             return False
         start = message.find(self._line, 0, end)
         server = state.session_server(self._server_id)

@@ -14,7 +14,7 @@ from gslb.balancer.proxy.connector import refuse_admin
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.common.metrics import MIRRORED
-from gslb.common.telemetry import Counters
+from gslb.common.telemetry import Cells, Counters
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
 from gslb.http.request_head import CHUNKED
@@ -27,32 +27,39 @@ RESPONSE_BYTES_MAX = 1_048_576  # a longer response closes the connection
 READ_BYTES = 65_536
 TIMEOUT_S = 10.0  # time for the connection and the whole response
 
-# Each connection has one request. Its body is complete, so there is nothing to expect.
-_ONE_REQUEST = HeaderEdits(HeadEdits(set=(("Connection", "close"),), remove=("TE", "Expect")))
+# Each copy has its own connection. Its body is complete, so it needs no Expect header.
+_COPY_EDITS = HeaderEdits(HeadEdits(set=(("Connection", "close"),), remove=("TE", "Expect")))
 
 
 class Mirrors:
-    """The copies that one worker is sending."""
+    """Sends the mirrored requests of one worker, each in a background task.
+
+    Args:
+        loop: The worker's event loop.
+        context: Returns the TLS context for a server's TLS settings.
+    """
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, context: Callable[[ServerTls], ssl.SSLContext | None]
     ) -> None:
-        """`context` returns the TLS context for a server."""
         self._loop = loop
         self._context = context
         self._tasks: set[asyncio.Task[None]] = set()
+        # The metrics are looked up by `configure`.
+        self._cells: Cells
+        self._result_cells: dict[str, int] = {}
 
     def configure(self, counters: Counters) -> None:
         """Find the cells of its metrics, which change with the Plan."""
         self._cells = counters.cells
-        self._results = {
+        self._result_cells = {
             result: counters.index("gslb_http_mirrored_requests_total", result=result)
             for result in MIRRORED
         }
 
     def count(self, result: str) -> None:
         """Count the result of a copy: one of `metrics.MIRRORED`."""
-        self._cells[self._results[result]] += 1
+        self._cells[self._result_cells[result]] += 1
 
     def send(self, pool: ProxyPool, request: bytes, now: float) -> None:
         """Send a complete request to a server of `pool`, unless too many copies are in flight."""
@@ -70,6 +77,7 @@ class Mirrors:
         task.add_done_callback(self._tasks.discard)
 
     async def _send(self, pool: ProxyPool, server: Server, request: bytes) -> None:
+        """Send one copy on a new connection, and read and discard the response."""
         tls = pool.connections[server.id].tls
         transport = None
         first_data = b""
@@ -82,9 +90,9 @@ class Mirrors:
                 )
                 transport = writer.transport
                 refuse_admin(server.host, transport, pool.runtime.balancer.admins)
-                writer.write(_ONE_REQUEST.apply_to_message(request))
+                writer.write(_COPY_EDITS.apply_to_message(request))
                 first_data = await reader.read(READ_BYTES)
-                await _discard(reader, first_data)
+                await _discard_response(reader, first_data)
         except (OSError, TimeoutError, HttpError):
             pass  # counted below
         finally:
@@ -99,7 +107,7 @@ class Mirrors:
 
 
 class MirroredRequest:
-    """A request to mirror, until its body is complete."""
+    """Collects the parts of a request, and sends its copy when the body is complete."""
 
     __slots__ = ("_mirrors", "_pieces", "_pool", "_size")
 
@@ -129,7 +137,7 @@ class MirroredRequest:
         return self
 
 
-async def _discard(reader: asyncio.StreamReader, data: bytes) -> None:
+async def _discard_response(reader: asyncio.StreamReader, data: bytes) -> None:
     """Read the response that begins with `data`, so that the server can send all of it.
 
     Raises:

@@ -9,7 +9,9 @@ from gslb.http.forwarding import Peer
 
 
 class RequestExtras:
-    """The state of one request that isn't plain, or that rules inspect.
+    """The additional state of a request that isn't plain, or that rules inspect.
+
+    A Stream creates it on demand, so that plain requests allocate nothing.
 
     Attributes:
         peer: The client, if an edge or another region has forwarded its request.

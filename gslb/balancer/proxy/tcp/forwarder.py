@@ -32,22 +32,24 @@ from gslb.model.units import host_port
 SWEEP_INTERVAL_S = 0.25
 # An established connection is recorded like this response, and counted as a 2xx of its server.
 _STATUS_LINE = b"HTTP/1.1 200"
-_ANSWERED = 2
+_STATUS_2XX_CELL = 2
 _NO_ADDRESS = "", 0
 
 
 class Forwarder:
-    """All TCP listeners of one worker."""
+    """Runs the TCP listeners of one worker, and keeps track of their connections.
+
+    Create it in a running event loop. Call `swap` with each Plan, and `open` for each listening
+    socket. A periodic sweep closes idle connections and updates the metrics.
+
+    Args:
+        pools: Returns the worker's current pools, by name.
+        clients: The connections of all listeners of the worker.
+    """
 
     def __init__(
         self, pools: Callable[[], Mapping[str, ProxyPool]], clients: ClientConnections
     ) -> None:
-        """Need a running event loop.
-
-        Args:
-            pools: Returns the worker's current pools.
-            clients: The connections of all listeners of the worker.
-        """
         self.pools = pools
         self.clock = time.monotonic
         self.loop = asyncio.get_running_loop()
@@ -79,6 +81,7 @@ class Forwarder:
         return tcp_listener
 
     def count(self, name: str, amount: int, **labels: str) -> None:
+        """Add `amount` to the metric with this name and these labels."""
         if self._counters is not None:
             self._counters.cells[self._counters.index(name, **labels)] += amount
 
@@ -99,12 +102,12 @@ class Forwarder:
         for session in tuple(self.sessions):
             active[session.pool_name] = active.get(session.pool_name, 0) + 1
             session.sweep(now)
-        # Set, not added: a worker that died may have left its number.
+        # Overwrite the gauge instead of adding to it: a worker that died may have left its count.
         if self._counters is not None:
-            for name, number in active.items():
+            for name, count in active.items():
                 cell = self._counters.index("gslb_tcp_active_connections", pool=name)
-                self._counters.cells[cell] = number
-        self._counted = {name for name, number in active.items() if number}
+                self._counters.cells[cell] = count
+        self._counted = {name for name, count in active.items() if count}
 
     @property
     def active(self) -> int:
@@ -117,7 +120,10 @@ class Forwarder:
 
 
 class TcpListener:
-    """One listening socket, with or without the PROXY protocol."""
+    """Accepts connections on one socket, and starts a `TcpSession` for each.
+
+    If the listener uses the PROXY protocol, the header is read first.
+    """
 
     def __init__(
         self, forwarder: Forwarder, sock: socket.socket, listener: Listener, head_s: float
@@ -157,11 +163,15 @@ class TcpListener:
 
 
 class TcpSession:
-    """One client connection, from the choice of a server to its end."""
+    """Forwards one client connection to a server.
+
+    The session starts to connect as soon as it is created. When a server accepts, a `Relay` copies
+    the data in both directions. When both sides have closed, the session removes itself from its
+    forwarder.
+    """
 
     waits_since = None  # see ClientConnection; a silent connection may still be needed
     __slots__ = (
-        "_began",
         "_client",
         "_deadline",
         "_forwarder",
@@ -169,6 +179,7 @@ class TcpSession:
         "_relay",
         "_server",
         "_source",
+        "_started_at",
         "_task",
         "pool_name",
     )
@@ -181,16 +192,17 @@ class TcpSession:
         self._client = client
         self._source = source
         self.pool_name = pool.state.pool.name
-        self._began = forwarder.clock()
-        self._deadline = self._began + forwarder.timeouts.tunnel_s
+        self._started_at = forwarder.clock()
+        self._deadline = self._started_at + forwarder.timeouts.tunnel_s
         self._server: Server | None = None
         self._relay: Relay | None = None
         # A Task for each connection, until a server is connected. The relay needs none.
-        self._task: asyncio.Task[None] | None = forwarder.loop.create_task(self._begin())
+        self._task: asyncio.Task[None] | None = forwarder.loop.create_task(self._connect_to_pool())
 
     # Connecting to a server
 
-    async def _begin(self) -> None:
+    async def _connect_to_pool(self) -> None:
+        """Try the pool's servers until one accepts, or else close the client's connection."""
         tried: list[str] = []
         address = str(parse_address(self._source) or NOBODY).encode()
         key = None
@@ -209,15 +221,15 @@ class TcpSession:
             timeout_s = timeouts.connect_failover_s if has_other else timeouts.connect_limit_s
             sock, reason = await self._connect(server, timeout_s)
             if sock is not None:
-                self._connected(server, sock)
+                self._on_connected(server, sock)
                 return
             result = "connect_failed"
-            self._failed(server, reason)
+            self._on_connect_failed(server, reason)
             tried.append(server.id)
         self._forwarder.count("gslb_tcp_connections_total", 1, pool=self.pool_name, result=result)
         self._task = None
         self._client.close()
-        self._ended()
+        self._on_closed()
 
     async def _connect(self, server: Server, timeout_s: float) -> tuple[socket.socket | None, str]:
         """Connect to a server and send the PROXY header.
@@ -240,7 +252,7 @@ class TcpSession:
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 await forwarder.loop.sock_connect(sock, address)
                 refuse_admin(server.host, sock, forwarder.admins)
-                header = self._header()
+                header = self._proxy_header()
                 if header:
                     await forwarder.loop.sock_sendall(sock, header)
                 return sock, ""
@@ -259,36 +271,38 @@ class TcpSession:
             sock.close()
         return None, reason
 
-    def _header(self) -> bytes:
+    def _proxy_header(self) -> bytes:
         """Return the PROXY header for the server; b"" if it expects none."""
         version = self._pool.state.pool.proxy_protocol
         if not version:
             return b""
         try:
-            peer = _host_and_port(self._client.getpeername())
-            local = _host_and_port(self._client.getsockname())
+            peer_host, peer_port = _host_and_port(self._client.getpeername())
+            local_host, local_port = _host_and_port(self._client.getsockname())
         except OSError:
-            peer = _NO_ADDRESS
-            local = _NO_ADDRESS
+            peer_host, peer_port = _NO_ADDRESS
+            local_host, local_port = _NO_ADDRESS
         address = str(parse_address(self._source) or NOBODY)
-        port = peer[1] if peer[0] == self._source else 0
-        return encode(version, ConnectionAddresses(address, port, local[0], local[1]))
+        port = peer_port if peer_host == self._source else 0
+        return encode(version, ConnectionAddresses(address, port, local_host, local_port))
 
-    def _failed(self, server: Server, reason: str) -> None:
+    def _on_connect_failed(self, server: Server, reason: str) -> None:
+        """Record that `server` could not be reached."""
         pool = self._pool
         pool.ended(server)
         pool.failed("connect" if reason == "connect_failed" else reason)
         pool.lost(server.id)
         if pool.recorder is not None:
-            pool.recorder.ended(server, reason, self._began)
+            pool.recorder.ended(server, reason, self._started_at)
         self._server = None
 
-    def _connected(self, server: Server, sock: socket.socket) -> None:
+    def _on_connected(self, server: Server, sock: socket.socket) -> None:
+        """Record a successful connect, and start to relay data."""
         self._task = None
-        self._forwarder.connected(self.pool_name, self._forwarder.clock() - self._began)
+        self._forwarder.connected(self.pool_name, self._forwarder.clock() - self._started_at)
         if self._pool.recorder is not None:
-            self._pool.recorder.answered(server, _STATUS_LINE, self._began)
-        self._relay = Relay(self._forwarder.loop, self._client, sock, self._ended)
+            self._pool.recorder.answered(server, _STATUS_LINE, self._started_at)
+        self._relay = Relay(self._forwarder.loop, self._client, sock, self._on_closed)
 
     # Sweeping and closing
 
@@ -297,7 +311,7 @@ class TcpSession:
         relay = self._relay
         if relay is None:
             return
-        self._count(relay)
+        self._count_bytes(relay)
         if relay.active:
             relay.active = False
             self._deadline = now + self._forwarder.timeouts.tunnel_s
@@ -307,7 +321,8 @@ class TcpSession:
             )
             relay.abort()
 
-    def _count(self, relay: Relay) -> None:
+    def _count_bytes(self, relay: Relay) -> None:
+        """Add the bytes that were relayed since the last call to the metrics."""
         for name, direction in (("received", relay.received), ("sent", relay.sent)):
             if direction.bytes_moved:
                 self._forwarder.count(
@@ -322,9 +337,9 @@ class TcpSession:
         if self._task is not None:
             self._task.cancel()
         self._client.close()
-        self._ended()
+        self._on_closed()
 
-    def _ended(self) -> None:
+    def _on_closed(self) -> None:
         """Clean up after both sides have closed, or after no server could be connected."""
         forwarder = self._forwarder
         pool = self._pool
@@ -334,12 +349,14 @@ class TcpSession:
         forwarder.sessions.discard(self)
         forwarder.clients.remove(self)
         if self._relay is not None:
-            self._count(self._relay)
+            self._count_bytes(self._relay)
         if server is not None:
             pool.ended(server)
-            first = pool.servers[server.id]
-            pool.cells[first + _ANSWERED] += 1
-            pool.cells[first + TOOK_US] += int((forwarder.clock() - self._began) * MICROSECONDS)
+            first_cell = pool.servers[server.id]
+            pool.cells[first_cell + _STATUS_2XX_CELL] += 1
+            pool.cells[first_cell + TOOK_US] += int(
+                (forwarder.clock() - self._started_at) * MICROSECONDS
+            )
             self._server = None
 
 

@@ -23,20 +23,24 @@ BULK_AFTER = 8  # after this many full buffers in a row, a pipe is used
 PIPE_BYTES = 262_144
 # Pipes use only the first eighth of the descriptors, so that they take none from clients.
 PIPES_SHARE = 8
-_FLAGS = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
-_RESET = struct.pack("ii", 1, 0)  # struct linger: on, 0 s
+_SPLICE_FLAGS = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
+_LINGER_RESET = struct.pack("ii", 1, 0)  # struct linger: on, 0 s
 _F_SETPIPE_SZ = 1031  # not every build of Python has this constant of fcntl
 
 
 class RelayDirection:
-    """One direction of a relay: from a source to a sink."""
+    """Copies data in one direction, from a source socket to a sink socket.
+
+    It starts to read as soon as it is created. While the sink can't take more data, the source
+    isn't read.
+    """
 
     __slots__ = (
         "_full_reads",
         "_loop",
         "_pending",
         "_pipe",
-        "_piped",
+        "_piped_bytes",
         "_relay",
         "_sink",
         "_source",
@@ -51,15 +55,15 @@ class RelayDirection:
         self._loop = relay.loop
         self._pending = memoryview(b"")  # was read, but the sink has not taken it yet
         self._pipe: tuple[int, int] | None = None
-        self._piped = 0  # bytes in the pipe
+        self._piped_bytes = 0  # bytes in the pipe
         self._full_reads = 0  # reads in a row that filled the buffer
         self.ended = False  # the source has sent its EOF, and the sink has all data
         self.bytes_moved = 0  # since the session last counted them
-        self._loop.add_reader(source.fileno(), self._readable)
+        self._loop.add_reader(source.fileno(), self._on_readable)
 
     # From the source
 
-    def _readable(self) -> None:
+    def _on_readable(self) -> None:
         relay = self._relay
         relay.active = True
         try:
@@ -68,7 +72,7 @@ class RelayDirection:
                 return
             data = self._source.recv(READ_BYTES_MAX)
             if not data:
-                self._end()
+                self._forward_eof()
                 return
             self.bytes_moved += len(data)
             sent = self._send(data)
@@ -100,37 +104,44 @@ class RelayDirection:
         """
         with contextlib.suppress(OSError):
             pipe = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-            if pipe[1] > resource.getrlimit(resource.RLIMIT_NOFILE)[0] // PIPES_SHARE:
-                os.close(pipe[0])
-                os.close(pipe[1])
+            read_end, write_end = pipe
+            descriptors_max, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+            if write_end > descriptors_max // PIPES_SHARE:
+                os.close(read_end)
+                os.close(write_end)
                 return
             self._pipe = pipe
-            fcntl.fcntl(pipe[1], _F_SETPIPE_SZ, PIPE_BYTES)
+            fcntl.fcntl(write_end, _F_SETPIPE_SZ, PIPE_BYTES)
 
     def _splice(self, pipe: tuple[int, int]) -> None:
-        """Source → pipe → sink. The pipe is empty whenever the source is read."""
-        count = os.splice(self._source.fileno(), pipe[1], PIPE_BYTES, flags=_FLAGS)
+        """Move data from the source through the pipe to the sink.
+
+        The pipe is empty whenever the source is read.
+        """
+        count = os.splice(self._source.fileno(), pipe[1], PIPE_BYTES, flags=_SPLICE_FLAGS)
         if not count:
-            self._end()
+            self._forward_eof()
             return
         self.bytes_moved += count
-        self._piped += count
+        self._piped_bytes += count
         self._drain_pipe(pipe)
-        if self._piped:
+        if self._piped_bytes:
             self._wait_for_sink()
 
     def _drain_pipe(self, pipe: tuple[int, int]) -> None:
         with contextlib.suppress(BlockingIOError):
-            while self._piped:
-                self._piped -= os.splice(pipe[0], self._sink.fileno(), self._piped, flags=_FLAGS)
+            while self._piped_bytes:
+                self._piped_bytes -= os.splice(
+                    pipe[0], self._sink.fileno(), self._piped_bytes, flags=_SPLICE_FLAGS
+                )
 
     # To a sink that is full
 
     def _wait_for_sink(self) -> None:
         self._loop.remove_reader(self._source.fileno())
-        self._loop.add_writer(self._sink.fileno(), self._writable)
+        self._loop.add_writer(self._sink.fileno(), self._on_writable)
 
-    def _writable(self) -> None:
+    def _on_writable(self) -> None:
         self._relay.active = True
         try:
             if self._pending:
@@ -140,13 +151,13 @@ class RelayDirection:
         except OSError:
             self._relay.abort()
             return
-        if not self._pending and not self._piped:
+        if not self._pending and not self._piped_bytes:
             self._loop.remove_writer(self._sink.fileno())
-            self._loop.add_reader(self._source.fileno(), self._readable)
+            self._loop.add_reader(self._source.fileno(), self._on_readable)
 
     # Closing
 
-    def _end(self) -> None:
+    def _forward_eof(self) -> None:
         """Pass the source's EOF on. Nothing is pending, or the source would not be read."""
         self._loop.remove_reader(self._source.fileno())
         self.ended = True
@@ -165,7 +176,16 @@ class RelayDirection:
 
 
 class Relay:
-    """Owns two connected, non-blocking sockets. Calls `on_end` once, when both are closed."""
+    """Copies data between a client and a server until both have finished.
+
+    The relay takes over both sockets, and closes them at the end.
+
+    Args:
+        loop: The worker's event loop.
+        client: The connected, non-blocking socket of the client.
+        server: The connected, non-blocking socket of the server.
+        on_end: Called once, after both sockets are closed.
+    """
 
     __slots__ = ("_closed", "_on_end", "active", "client", "loop", "received", "sent", "server")
 
@@ -194,7 +214,7 @@ class Relay:
         """Close both sockets with a RST, so that neither side takes this for a normal end."""
         for sock in (self.client, self.server):
             with contextlib.suppress(OSError):
-                sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET)
         self._close()
 
     def _close(self) -> None:

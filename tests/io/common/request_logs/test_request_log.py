@@ -71,9 +71,9 @@ async def test_a_pipe_that_nobody_reads_costs_lines_and_no_time(opened, tmp_path
     for _ in range(100):
         for _ in range(256):
             log.add((b"x" * 100,))
-        log._format()
+        log._format_batch()
         await asyncio.sleep(0)
-    assert log._unqueued > 0
+    assert log._dropped_early > 0
     assert log._queued - log._done < 1_000_000
     written = b""
     # the reader comes back: all that is left is whole
@@ -84,7 +84,7 @@ async def test_a_pipe_that_nobody_reads_costs_lines_and_no_time(opened, tmp_path
     with suppress(BlockingIOError):
         written += os.read(reader, 1 << 20)
     assert set(written.splitlines()) == {b"x" * 100}
-    assert written.count(b"\n") + log._unqueued == 25_600
+    assert written.count(b"\n") + log._dropped_early == 25_600
     os.close(reader)
 
 
@@ -93,7 +93,7 @@ async def test_records_that_wait_are_bounded(opened, tmp_path):
     for _ in range(2 * most):
         log.add((b"x",))
     await until(lambda: log._written == most)
-    assert log._unqueued == most
+    assert log._dropped_early == most
 
 
 async def test_a_full_disk_is_reported_and_recovered_from(opened, tmp_path, caplog):
@@ -114,10 +114,10 @@ async def test_a_line_that_was_cut_by_a_full_disk_is_ended(tmp_path):
     """The next line starts on a line of its own."""
     file = tmp_path / "access.log"
     code = (
-        "import resource, signal, sys; from gslb.common.request_logs.request_log import _File\n"
+        "import resource, signal, sys; from gslb.common.request_logs.request_log import _LogFile\n"
         "signal.signal(signal.SIGXFSZ, signal.SIG_IGN)\n"
         "resource.setrlimit(resource.RLIMIT_FSIZE, (10, resource.RLIM_INFINITY))\n"
-        "log = _File(sys.argv[1]); print(log.append([b'first\\nsecond\\n', b'third\\n']), log.problem)\n"
+        "log = _LogFile(sys.argv[1]); print(log.append([b'first\\nsecond\\n', b'third\\n']), log.problem)\n"
         "resource.setrlimit(resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY,) * 2)\n"
         "print(log.append([b'fourth\\n']), log.problem)"
     )

@@ -58,7 +58,7 @@ def test_a_turn_too_long_to_compute_still_keeps_the_shares(monkeypatch):
     monkeypatch.setattr(smooth_round_robin, "SMOOTH_STEPS_MAX", 10)
     weights = (5, 3, 2, 7)
     picker = SmoothRoundRobinPicker(servers(*weights))
-    assert isinstance(picker._round, smooth_round_robin._Earliest)
+    assert isinstance(picker._round, smooth_round_robin._DeadlineOrder)
     order = picks(picker, 17 * 10)
     assert [order.count(f"s{i}") for i in range(4)] == [10 * weight for weight in weights]
 

@@ -20,10 +20,10 @@ def sampler(weights, now=1.0, servers=POOL) -> WeightedSampler:
 def test_the_table_holds_the_weights_exactly(weights):
     made = sampler(weights)
     parts = Counter()
-    for position, keep in enumerate(made._keep):
+    for position, keep in enumerate(made._thresholds):
         assert 0 <= keep <= made._total
         parts[position] += keep
-        parts[made._alias[position]] += made._total - keep
+        parts[made._aliases[position]] += made._total - keep
     assert [parts[i] for i in range(len(weights))] == [weight * len(weights) for weight in weights]
 
 

@@ -132,7 +132,7 @@ def test_unknown_servers_are_bounded(monkeypatch):
     for number in range(20):
         session = replace(begun(by), tag=number.to_bytes(8, "big"))
         assert by.find(with_cookie(by, session), state_of(), NOW) is SPILL
-        assert len(by._unknown) <= 3
+        assert len(by._unknown_tags) <= 3
 
 
 def test_failback():

@@ -44,8 +44,8 @@ def test_each_file_is_read_once_and_openssl_tries_one_certificate_of_each_kind(
     sources, monkeypatch
 ):
     loader._read_once.cache_clear()
-    monkeypatch.setattr(loader, "_usable", set())
-    files, tries = count(monkeypatch, loader, "_read"), count(monkeypatch, loader, "try_pair")
+    monkeypatch.setattr(loader, "_accepted_kinds", set())
+    files, tries = count(monkeypatch, loader, "_read_file"), count(monkeypatch, loader, "try_pair")
     for _ in range(3):
         assert [read_pair(one).facts.names for one in sources] == [
             (f"s{n}.example.com",) for n in range(MANY)
