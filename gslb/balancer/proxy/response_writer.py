@@ -22,9 +22,10 @@ from gslb.http.response_head import UNTIL_CLOSE, ResponseHead
 class ResponseWriter:
     """Writes the responses of one client connection.
 
-    A plain response is written unchanged by `plain`. For any other response of a server, `frame`
-    builds the head and chooses a framing that the client understands, `body` forwards each part of
-    the body, and `end_body` completes it. The remaining methods write gslb's own responses.
+    A plain response is written unchanged by `plain`. For any other final response of a server,
+    `frame` builds the head and chooses a framing that the client understands, `body` forwards each
+    part of the body, and `end_body` completes it. Methods such as `error` and `redirect` write
+    gslb's own responses.
     """
 
     __slots__ = ("_encoder", "_write", "closing", "minor", "runtime", "sent_bytes", "transport")
