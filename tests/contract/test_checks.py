@@ -24,31 +24,32 @@ REPLIES = st.builds(
 NEEDED = {"exec": {"command": ("/bin/true",)}}  # what has no default that could be meant
 
 
-def made(name):
+def make_check(name):
     return CHECKS.get(name)(**NEEDED.get(name, {}))
 
 
 def test_defaults_are_enough_and_equal_options_are_equal(name):
     """Equal options make equal checks: that is how probes are shared between pools."""
-    one, two = made(name), made(name)
-    assert one == two
-    assert hash(one) == hash(two)
-    assert one.name == name
+    first = make_check(name)
+    second = make_check(name)
+    assert first == second
+    assert hash(first) == hash(second)
+    assert first.name == name
 
 
 def test_what_is_asked_is_of_a_known_kind(name):
-    check = made(name)
-    asked = check.request()
-    assert asked is None or isinstance(asked, ProbeRequest | Exchange | Handshake | Command)
-    if isinstance(asked, ProbeRequest):
-        assert asked.path.startswith("/")
-    if isinstance(asked, Exchange):
+    check = make_check(name)
+    request = check.request()
+    assert request is None or isinstance(request, ProbeRequest | Exchange | Handshake | Command)
+    if isinstance(request, ProbeRequest):
+        assert request.path.startswith("/")
+    if isinstance(request, Exchange):
         assert check.is_complete(b"") in {True, False}
 
 
 @given(REPLIES)
-def test_judges_any_reply_purely(name, reply):
-    check = made(name)
+def test_evaluates_any_reply_without_side_effects(name, reply):
+    check = make_check(name)
     verdict = check.evaluate(reply)
     assert isinstance(verdict, Result)
     assert verdict.reason
@@ -56,7 +57,7 @@ def test_judges_any_reply_purely(name, reply):
     assert verdict == check.evaluate(reply)
 
 
-def test_a_typo_is_told_with_what_is_known(name):
+def test_a_typo_is_reported_with_the_known_names(name):
     with pytest.raises(UnknownName, match=f"did you mean '{name}'"):
         CHECKS.get(name + "x")
 
@@ -65,8 +66,8 @@ def test_documented_with_its_options(name):
     """`none` in the documents is the empty text, or list."""
     section = PAGE.read_text().split(f"### `{name}`\n")[1].split("\n#")[0]
     rows = re.findall(r"^\| `(\w+)` \| (\S+) \| .+ \|$", section, re.MULTILINE)
-    found = {option: default.strip("`") for option, default in rows}
+    documented = {option: default.strip("`") for option, default in rows}
     defaults = {field.name: field.default for field in fields(CHECKS.get(name))}
-    assert found == {
+    assert documented == {
         option: "none" if value in ("", ()) else str(value) for option, value in defaults.items()
     }

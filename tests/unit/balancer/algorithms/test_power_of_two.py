@@ -14,7 +14,8 @@ def servers(*weights: int) -> tuple[Server, ...]:
 
 def fill(algorithm, pool, count: int) -> Counter:
     """Requests under way by server, after so many that don't end."""
-    picker, running = algorithm.build(pool), Counter()
+    picker = algorithm.build(pool)
+    running = Counter()
     for _ in range(count):
         server = picker.pick(None, 1.0, ())
         picker.started(server)
@@ -49,7 +50,8 @@ def test_the_less_loaded_of_two():
 @pytest.mark.parametrize("algorithm", [PowerOfTwo(), PowerOfTwo(choices=8), PeakEwma()])
 def test_idle_servers_get_requests_by_weight(algorithm):
     pool = servers(3, 3, 1, 1, 1, 1, 1, 1)
-    picker, seen = algorithm.build(pool), Counter()
+    picker = algorithm.build(pool)
+    seen = Counter()
     for number in range(6000):
         server = picker.pick(None, number / 100, ())
         picker.started(server)
@@ -77,9 +79,9 @@ def test_looks_are_bounded_and_skip_is_passed_over():
     picker = PowerOfTwo().build(servers(*[1] * 50))
     assert picker.pick(None, 1.0, {f"s{i}" for i in range(50)}) is None
     skip = {f"s{i}" for i in range(25)}
-    found = [picker.pick(None, 1.0, skip) for _ in range(100)]
-    assert sum(server is not None for server in found) > 90
-    assert not skip & {server.id for server in found if server is not None}
+    picked = [picker.pick(None, 1.0, skip) for _ in range(100)]
+    assert sum(server is not None for server in picked) > 90
+    assert not skip & {server.id for server in picked if server is not None}
 
 
 def test_one_server_is_found_at_the_first_look():

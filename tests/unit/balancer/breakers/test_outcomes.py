@@ -38,8 +38,8 @@ def test_runs_continue_after_a_report():
 
 def test_its_own_count_suffices_once():
     tally = OutcomeTally("web", RULE)
-    said = [tally.failed(A, SERVER_ERROR, 0.0) for _ in range(5)]
-    assert said == ["", "", "3 failures in a row", "", ""]
+    results = [tally.failed(A, SERVER_ERROR, 0.0) for _ in range(5)]
+    assert results == ["", "", "3 failures in a row", "", ""]
     assert tally.take()[0].tripped == "3 failures in a row"
 
 
@@ -71,7 +71,8 @@ def test_only_results_of_the_epoch_that_is_now_count():
 
 @pytest.mark.parametrize("ok", [True, False, None])
 def test_a_probe_is_reported_with_its_lease(ok):
-    tally, probe = OutcomeTally("web", RULE), replace(A, epoch=3, lease=9)
+    tally = OutcomeTally("web", RULE)
+    probe = replace(A, epoch=3, lease=9)
     if ok is None:
         tally.probed(probe, ok=None)
     elif ok:

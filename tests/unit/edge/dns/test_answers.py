@@ -48,17 +48,18 @@ def test_a_chain_goes_on_in_another_zone_of_ours():
     assert ask(zones, "x.a.", CNAME).answer[0].type == CNAME
 
 
-def test_a_long_chain_is_cut_at_its_bound():
+def test_a_long_chain_is_cut_at_its_limit():
     records = [(f"c{number}.a", "CNAME", f"c{number + 1}.a.") for number in range(50)]
     assert len(ask(Zones([zone_of("a", *records)], []), "c0.a.").answer) == CHAIN_MAX + 1
 
 
 def test_a_chain_into_a_delegation_ends_with_a_referral():
     zones = Zones(
-        [zone_of("a", ("x.a", "CNAME", "host.sub.a."), ("sub.a", "NS", "ns.elsewhere."))], []
+        [zone_of("a", ("x.a", "CNAME", "host.sub.a."), ("sub.a", "NS", "ns.external_addresses."))],
+        [],
     )
     reply = ask(zones, "x.a.")
-    assert ([one.type for one in reply.answer], [one.type for one in reply.authority]) == (
+    assert ([rrset.type for rrset in reply.answer], [rrset.type for rrset in reply.authority]) == (
         [CNAME],
         [NS],
     )
@@ -95,7 +96,7 @@ ALIASES = (
     ("none.a", "ALIAS", "nowhere.b."),
     ("loop.a", "ALIAS", "loop.a."),
     ("cut.a", "ALIAS", "host.sub.a."),
-    ("sub.a", "NS", "ns.elsewhere."),
+    ("sub.a", "NS", "ns.external_addresses."),
 )
 
 
@@ -107,8 +108,8 @@ def aliases() -> Zones:
 
 
 def test_an_alias_has_the_addresses_of_its_target(aliases):
-    [found] = ask(aliases, "a.").answer
-    assert (found.owner, found.type, found.rdatas) == (
+    [rrset] = ask(aliases, "a.").answer
+    assert (rrset.owner, rrset.type, rrset.rdatas) == (
         encode_name("a."),
         A,
         (bytes((192, 0, 2, 1)),),
@@ -131,13 +132,13 @@ def test_an_alias_elsewhere_has_the_addresses_that_were_found_for_it(aliases):
         == ask(aliases, "loop.a.").rcode
         == SERVFAIL
     )
-    found = {
+    resolved = {
         "cdn.example.net": RegionAddresses(("192.0.2.7",), (), 30),
         "host.sub.a": RegionAddresses(("192.0.2.8",)),
     }
-    assert aliases.resolved(found) == {encode_name("out.a."), encode_name("cut.a.")}
-    assert aliases.resolved(dict(found)) == set()
-    assert [(one.ttl_s, one.rdatas) for one in ask(aliases, "out.a.").answer] == [
+    assert aliases.resolved(resolved) == {encode_name("out.a."), encode_name("cut.a.")}
+    assert aliases.resolved(dict(resolved)) == set()
+    assert [(rrset.ttl_s, rrset.rdatas) for rrset in ask(aliases, "out.a.").answer] == [
         (30, (bytes((192, 0, 2, 7)),))
     ]
     assert ask(aliases, "cut.a.").answer[0].ttl_s == 60
@@ -148,7 +149,7 @@ def test_an_alias_may_leave_our_zones_by_a_cname():
     zones = Zones(
         [zone_of("a", ("a", "ALIAS", "www.a."), ("www.a", "CNAME", "cdn.example.net."))], []
     )
-    assert zones.outside == {encode_name("a."): "cdn.example.net"}
+    assert zones.external_targets == {encode_name("a."): "cdn.example.net"}
     assert zones.resolved({"cdn.example.net": RegionAddresses(("192.0.2.7",))}) == {
         encode_name("a.")
     }
@@ -156,7 +157,7 @@ def test_an_alias_may_leave_our_zones_by_a_cname():
 
 
 def test_targets_elsewhere_are_looked_up(aliases):
-    assert set(aliases.outside.values()) == {"cdn.example.net", "host.sub.a"}
+    assert set(aliases.external_targets.values()) == {"cdn.example.net", "host.sub.a"}
 
 
 # Additional addresses
@@ -172,11 +173,13 @@ def test_the_hosts_of_records_bring_their_addresses():
         ("*.a", "AAAA", "::1"),
     ]
     zones = Zones([zone_of("a", *records)], [])
-    assert [(one.owner[:2], one.type) for one in ask(zones, "a.", MX).additional] == [(b"\1m", A)]
-    assert [(one.owner[:2], one.type) for one in ask(zones, "a.", HTTPS).additional] == [
+    assert [(rrset.owner[:2], rrset.type) for rrset in ask(zones, "a.", MX).additional] == [
+        (b"\1m", A)
+    ]
+    assert [(rrset.owner[:2], rrset.type) for rrset in ask(zones, "a.", HTTPS).additional] == [
         (b"\1a", A)
     ]
-    assert [(one.owner[:2], one.type) for one in ask(zones, "s.a.", SRV).additional] == [
+    assert [(rrset.owner[:2], rrset.type) for rrset in ask(zones, "s.a.", SRV).additional] == [
         (b"\1w", AAAA)
     ]
 
@@ -185,7 +188,7 @@ def test_a_name_that_a_dname_makes_too_long_is_yxdomain():
     target = ".".join(["x" * 60] * 3)
     zones = Zones([zone_of("a", ("d.a", "DNAME", f"{target}."))], [])
     assert ask(zones, f"{'y' * 60}.{'y' * 60}.d.a.").rcode == YXDOMAIN
-    assert [one.type for one in ask(zones, "y.d.a.", CNAME).answer] == [DNAME, CNAME]
+    assert [rrset.type for rrset in ask(zones, "y.d.a.", CNAME).answer] == [DNAME, CNAME]
 
 
 PARTS = [(0, 1, b"a" * 100), (0, 2, b"b" * 100), (1, 1, b"c" * 100), (2, 1, b"d" * 100)]
