@@ -412,8 +412,8 @@ GUARDS = [
     Guard(
         10,
         "gslb/http/chunked.py",
-        "while steps > 0 and at < end",
-        "while at < end",
+        "while steps > 0 and offset < end",
+        "while offset < end",
         "tests/unit/http/test_chunked.py -k little_work",
     ),
     Guard(

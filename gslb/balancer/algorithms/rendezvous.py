@@ -69,7 +69,7 @@ def winner(bucket: int, salts: list[tuple[int, float]]) -> int:
 Node = int | tuple[int, int, "Node", "Node"]
 
 
-class _Leaf(NamedTuple):
+class Leaf(NamedTuple):
     """A server from which the tree is built. Leaves are sorted by `id_hash`."""
 
     id_hash: int
@@ -77,7 +77,7 @@ class _Leaf(NamedTuple):
     weight: int
 
 
-def tree_of(leaves: list[_Leaf], depth: int = 0) -> tuple[Node, int]:
+def tree_of(leaves: list[Leaf], depth: int = 0) -> tuple[Node, int]:
     """Build the tree of a sorted list of servers. Return its root and its total weight."""
     if len(leaves) == 1:
         return leaves[0].position, leaves[0].weight
@@ -107,7 +107,7 @@ def find(node: Node, number: int) -> int:
     return node
 
 
-def _first_leaf_with_bit(leaves: list[_Leaf], bit: int) -> int:
+def _first_leaf_with_bit(leaves: list[Leaf], bit: int) -> int:
     """Return the index of the first leaf with `bit` set. Their higher bits must be equal."""
     low = 0
     high = len(leaves)
@@ -132,7 +132,7 @@ class RendezvousPicker(KeyedPicker):
             self._buckets = array("b", [-1]) * BUCKETS
         else:
             leaves = sorted(
-                _Leaf(id64(server.id), position, server.weight)
+                Leaf(id64(server.id), position, server.weight)
                 for position, server in enumerate(servers)
             )
             self._root, _ = tree_of(leaves)

@@ -5,7 +5,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.balancer.algorithms.rendezvous import EXACT_MAX, Rendezvous, find, id64, tree_of, winner
+from gslb.balancer.algorithms.rendezvous import (
+    EXACT_MAX,
+    Leaf,
+    Rendezvous,
+    find,
+    id64,
+    tree_of,
+    winner,
+)
 from gslb.model import Server
 
 
@@ -50,12 +58,12 @@ def test_beyond_the_exact_ones_a_change_moves_little():
 
 
 def test_ids_with_the_same_bits_share_a_fork():
-    leaves = [(5, 0, 1), (5, 1, 1), (5, 2, 2)]
+    leaves = [Leaf(5, 0, 1), Leaf(5, 1, 1), Leaf(5, 2, 2)]
     root, weight = tree_of(leaves)
     assert weight == 4
     assert {find(root, number * 2_654_435_761 % 2**32) for number in range(200)} == {0, 1, 2}
 
 
 def test_one_leaf_is_a_tree():
-    assert tree_of([(1, 7, 3)]) == (7, 3)
+    assert tree_of([Leaf(1, 7, 3)]) == (7, 3)
     assert find(7, 123) == 7
