@@ -155,7 +155,7 @@ def test_whatever_is_measured_the_limits_and_steps_hold(measured, minimum, maxim
             assert second - last >= 3.0
             count = decision.desired
             last = second
-    assert len(scaler._loads) <= min(SAMPLES_MAX, 12)
+    assert len(scaler._samples) <= min(SAMPLES_MAX, 12)
 
 
 def test_describe():

@@ -29,7 +29,7 @@ class Plans:
     def __init__(self):
         self.accepted = Accepted(OLD)
         self.plan = SimpleNamespace(generation=4)
-        self.reading = asyncio.Lock()
+        self.reload_lock = asyncio.Lock()
 
     async def read(self):
         return SimpleNamespace(reload=SimpleNamespace(canary=60.0), edges=("edge-1", "edge-2")), NEW
