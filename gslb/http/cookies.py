@@ -106,7 +106,7 @@ def _is_fresh(control: list[bytes], expires: bytes, now: int) -> bool:
     return b"public" in control
 
 
-def cookie_set(head: bytes, name: bytes) -> bytes | None:
+def cookie_set_by(head: bytes, name: bytes) -> bytes | None:
     """Return the value that a response sets for a cookie; None if it sets none or deletes it."""
     match = _set(name).search(head)
     if match is None:

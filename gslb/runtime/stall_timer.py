@@ -11,7 +11,7 @@ from collections.abc import Hashable
 from pathlib import Path
 
 # If more time passes between two checks, this process was itself stopped or starved.
-LOOKS_MAX_S = 0.5
+CHECK_INTERVAL_MAX_S = 0.5
 
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 # Indexes into the fields of /proc/PID/stat after the name: fields 3, 14 and 15 of proc_pid_stat(5).
@@ -46,7 +46,7 @@ class StallTimer:
             now: The current time.
             cpu_weight: How much a second counts in which the process was running.
         """
-        elapsed_s = min(now - self._checked_at, LOOKS_MAX_S)
+        elapsed_s = min(now - self._checked_at, CHECK_INTERVAL_MAX_S)
         self._checked_at = now
         if progress != self._progress:
             self._progress = progress

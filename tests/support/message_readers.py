@@ -11,7 +11,7 @@ from functools import partial
 from typing import NamedTuple
 
 from gslb.balancer.failed_requests import FailureTable
-from gslb.balancer.limits.load_shedding import rank_of
+from gslb.balancer.limits.load_shedding import priority_of
 from gslb.balancer.proxy.protocols import UpstreamProtocol, needs_alternative
 from gslb.balancer.routing.rewrite import HeaderEdits, RequestRewrite, TargetRewrite
 from gslb.balancer.selection.load_report import REPORT_BYTES_MAX, parse_report
@@ -31,7 +31,7 @@ from gslb.edge.dns.wire import (
     HEADER_BYTES,
     error_response,
     is_update,
-    only_opt,
+    options_of_bare_opt,
     parse_query,
     without_signature,
 )
@@ -51,7 +51,7 @@ from gslb.http import grpc
 from gslb.http.chunked import ChunkedBody, ChunkedEncoder
 from gslb.http.client_address import NOBODY, client_end, parse_networks
 from gslb.http.compression import Compression, coded_head, not_modified_head
-from gslb.http.cookies import cookie_set, with_cookie, without_cookie
+from gslb.http.cookies import cookie_set_by, with_cookie, without_cookie
 from gslb.http.forwarding import (
     Peer,
     is_form,
@@ -108,7 +108,7 @@ def read_request(data: bytes) -> None:
     if head is None:
         return
     request = Request(head.method, head.host.decode(), head.target, data, b"192.0.2.1")
-    rank_of(0, request.header(b"x-test"), trusted=False)
+    priority_of(0, request.header(b"x-test"), trusted=False)
     session_of(request, b"session", "pool", 60.0, (b"secret",), 1)
     for header in ("forwarded", "x-forwarded-for"):
         client_end(head.specials, NOBODY, TRUSTED, header)
@@ -137,7 +137,7 @@ def read_response(data: bytes) -> None:
     head = parse_response(data)
     if head is None:
         return
-    cookie_set(data, b"session")
+    cookie_set_by(data, b"session")
     with_cookie(data, b"Set-Cookie: a=b\r\n", 1)
     if head.status == 101:
         switch_head(data, head, b"websocket")
@@ -240,7 +240,7 @@ def read_query(data: bytes) -> None:
         return
     is_update(data)
     error_response(data, 1)
-    only_opt(data)
+    options_of_bare_opt(data)
     query = parse_query(data)
     parse_opt(query)
     if query.signature:

@@ -17,7 +17,7 @@ SMOOTHING = 0.5  # weight of a new measurement: one late timer doesn't mean over
 NORMAL_FACTOR = 2.0  # `normal` requests are refused above this many times the configured lag
 
 
-def rank_of(route: int, header: bytes | None, trusted: bool) -> int:
+def priority_of(route: int, header: bytes | None, trusted: bool) -> int:
     """Return a request's priority: the route's, or the header's if it is lower or trusted."""
     requested = _RANKS.get(header.strip().lower()) if header else None
     if requested is None:

@@ -22,7 +22,7 @@ from gslb.balancer.limits.concurrency import (
     ConcurrencyLimiter,
     GradientLimit,
 )
-from gslb.balancer.limits.load_shedding import CRITICAL, PRIORITIES, LoadShedder, rank_of
+from gslb.balancer.limits.load_shedding import CRITICAL, PRIORITIES, LoadShedder, priority_of
 from gslb.balancer.limits.quota import REQUESTS_MAX, QuotaGrant, QuotaRequest, QuotaSpender
 from gslb.balancer.limits.rate import LimitKey, LocalRateLimiter, meter_of
 from gslb.common.limit_log import LimitLog
@@ -202,7 +202,7 @@ class RouteLimits:
         shedder = self._shedder
         priority = self._priority
         if self._priority_header:
-            priority = rank_of(priority, request.header(self._priority_header), trusted)
+            priority = priority_of(priority, request.header(self._priority_header), trusted)
         if shedder.shedding is not None and has_token(request.head, self._limiter.probe_tokens):
             # Never shed a health check, or overload would take a healthy service down.
             priority = CRITICAL
@@ -237,7 +237,7 @@ class Limiter:
     Requests aren't checked here, but by the objects that `route_limits` and `pool_limits` return.
 
     The limiter also requests quotas from the control process, whose answers arrive at
-    `take_grants`. While the control process is unreachable, the worker counts by itself, with its
+    `receive_grants`. While the control process is unreachable, the worker counts by itself, with its
     share of each rate.
 
     Args:
@@ -429,7 +429,7 @@ class Limiter:
         if any(spender.wanted for spender in self._spenders.values()):
             self.flush_soon()
 
-    def take_grants(self, number: int, grants: Sequence[QuotaGrant]) -> None:
+    def receive_grants(self, number: int, grants: Sequence[QuotaGrant]) -> None:
         """Handle the control process's answer to a message with quota requests.
 
         An answer to PING shows that the control process is back, which ends local counting.

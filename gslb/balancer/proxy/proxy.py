@@ -523,7 +523,7 @@ class Proxy:
         ]
         if failover.draining and failover.session_share < 1.0 and failover.has_other:
             self._tunnel_drain.sweep(tunnels, failover.session_share, now)
-        self._tunnel_drain.sweep_last(tunnels, SWEEP_INTERVAL_S, now)
+        self._tunnel_drain.sweep_before_stop(tunnels, SWEEP_INTERVAL_S, now)
 
     def close(self) -> None:
         """Abort all connections, and stop the periodic work."""

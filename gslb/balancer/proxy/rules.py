@@ -32,7 +32,7 @@ from gslb.balancer.sessions.session import ID_BYTES, Session, session_unit
 from gslb.balancer.sessions.stickiness import MOVES, NONE, STAYS, CookieStickiness, StickTable
 from gslb.errors import HttpError
 from gslb.http.compression import Coder, Compression, coded_head, not_modified_head
-from gslb.http.cookies import cookie_set, set_cookie, with_cookie, without_cookie
+from gslb.http.cookies import cookie_set_by, set_cookie, with_cookie, without_cookie
 from gslb.http.request import Request
 from gslb.http.response_head import ResponseHead
 from gslb.model import Balancer, Route, Server
@@ -516,7 +516,7 @@ class Rules:
             )
             return _with_session(head, stickiness, session, wall_s, secure=secure)
         if isinstance(stickiness, StickTable) and stickiness.cookie is not None:
-            value = cookie_set(head, stickiness.learned)
+            value = cookie_set_by(head, stickiness.learned)
             changed = routed.session.session
             if value is not None:
                 stickiness.learn(value, server.id, wall_s)

@@ -16,7 +16,7 @@ from gslb.balancer.proxy.connector import Connector
 from gslb.balancer.proxy.limiter import Refusal
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.region_failover import Forward, RegionFailover, RegionRedirect
-from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, FAILURES, answered_as
+from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, FAILURES, failure_kind_of
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.rules import RoutedRequest, RouteEntry, Rules
@@ -186,7 +186,7 @@ class Stream:
             self._logger.log_response(status_line, seconds, server, self.extras)
         if self.extras is not None or self.request.retries is not None:
             is_paced = self.request.paced == self.request.number
-            self._release(None if is_paced else seconds, answered_as(status_line))
+            self._release(None if is_paced else seconds, failure_kind_of(status_line))
             self.extras = None
             self._logger.client = self._connection.peer.address
         self._connection.response_done()

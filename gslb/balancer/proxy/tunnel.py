@@ -118,7 +118,7 @@ class TunnelDrain:
         self._last_leaves_at = now + grace_s - min(ANSWER_S, grace_s / 4)
         self._first_leaves_at = self._last_leaves_at - grace_s / 4
 
-    def sweep_last(self, tunnels: Iterable[Tunnel], interval_s: float, now: float) -> None:
+    def sweep_before_stop(self, tunnels: Iterable[Tunnel], interval_s: float, now: float) -> None:
         """End the WebSockets that are due within `interval_s`.
 
         They are spread evenly over the time, because their clients reconnect immediately.

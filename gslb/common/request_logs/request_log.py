@@ -176,7 +176,7 @@ class RequestLog(Generic[Lines]):
         cells[dropped_cell] += dropped - published_dropped
         self._published = written, dropped
 
-    def count_into(self, counters: Counters) -> None:
+    def bind_metrics(self, counters: Counters) -> None:
         """Look up the cells of the log's metric in the counters of a new Plan."""
         written, dropped = (
             counters.index("gslb_log_lines_total", log=self.name, result=result)
@@ -314,5 +314,5 @@ def renewed(
             log.close()
         log = None if rule is None else RequestLog(name, rule, compile_lines(rule.format))
     if log is not None:
-        log.count_into(counters)
+        log.bind_metrics(counters)
     return log

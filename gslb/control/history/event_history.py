@@ -31,7 +31,7 @@ from gslb.control.history.models import (
 )
 from gslb.control.history.period import period
 from gslb.control.history.shared_history import SharedHistory
-from gslb.control.sync.store_sync import MEET_S
+from gslb.control.sync.store_sync import PEER_DISCOVERY_S
 from gslb.runtime.clock import boot_id
 from gslb.runtime.context import NodeContext
 from gslb.store.signatures import Signer
@@ -62,7 +62,7 @@ class EventHistory(SharedHistory[Entry]):
         boot = int.from_bytes(blake2b(boot_id().encode(), digest_size=6).digest())
         self._clock = EventClock(context.node, boot)
         # Until then, this host's clock may be wrong.
-        self._collect_from = time.monotonic() + (MEET_S if urls else 0.0)
+        self._collect_from = time.monotonic() + (PEER_DISCOVERY_S if urls else 0.0)
         self._last: Event | None = None  # the last event that has a timestamp
 
     def _collect(self) -> None:

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 
 from gslb.common.tasks import SerialExecutor, keep_running
 from gslb.control.history.row_table import R, RowTable
-from gslb.control.sync.store_sync import MEET_S
+from gslb.control.sync.store_sync import PEER_DISCOVERY_S
 from gslb.errors import DatabaseUnavailable, StateError, StoreUnavailable
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -253,7 +253,7 @@ class SharedHistory(Component, Generic[R]):
             self._retry_at, self._clock_trusted_at.get(redis.endpoint, math.inf)
         )
         page = await redis.read(node, self._cursors.get(redis.endpoint, 0) if can_store else None)
-        self._clock_trusted_at.setdefault(redis.endpoint, now + MEET_S)
+        self._clock_trusted_at.setdefault(redis.endpoint, now + PEER_DISCOVERY_S)
         await self._store_page(redis, page)
         unsent = await self._unsent_rows(page.position)
         if page.is_lost or (unsent and not page.position):

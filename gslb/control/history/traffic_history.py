@@ -18,7 +18,7 @@ from gslb.control.history.sum_history import HourSums, MinuteSums, SumHistory
 from gslb.control.history.sums import HOUR_S, MINUTE_S, Sums, added, region_traffic
 from gslb.control.history.traffic_counters import TrafficCounter
 from gslb.control.plans.component import Plans
-from gslb.control.sync.store_sync import MEET_S
+from gslb.control.sync.store_sync import PEER_DISCOVERY_S
 from gslb.model import RegionStatus, State
 from gslb.model.identifiers import service_key
 from gslb.model.problems import Problem
@@ -61,7 +61,7 @@ class TrafficHistory(Component):
 
     async def run(self) -> None:
         self._counter.take(time.monotonic())
-        await asyncio.sleep(MEET_S)  # until then, this host's clock may be wrong
+        await asyncio.sleep(PEER_DISCOVERY_S)  # until then, this host's clock may be wrong
         while True:
             at_s = int(self._context.unix_s()) // MINUTE_S * MINUTE_S
             await asyncio.sleep(at_s + MINUTE_S - self._context.unix_s() + TIMER_MARGIN_S)

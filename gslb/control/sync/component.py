@@ -18,7 +18,7 @@ from gslb.control.sync.problems import StoreProblems, duplicate_name
 from gslb.control.sync.store_sync import (
     DUPLICATE_S,
     INTERVAL_S,
-    MEET_S,
+    PEER_DISCOVERY_S,
     LocalNode,
     StoreSync,
     open_store,
@@ -57,7 +57,7 @@ class ReportSync(Component):
         self.farewell = True  # whether `stop` removes this node's report
         self._was_too_large = False  # the last report
         # Until then, the previous control process's estimate of the clock error is kept.
-        self._known_until = time.monotonic() + MEET_S
+        self._known_until = time.monotonic() + PEER_DISCOVERY_S
         config = plans.config
         self.signer = Signer(
             config.cluster, config.secrets.cluster, required=config.state.require_signatures

@@ -40,7 +40,7 @@ INTERVAL_S = 0.5
 # The store deletes a report that hasn't been renewed for this time.
 REPORT_TTL_S = 15.0
 # This long after its start, the control process has received the reports of the other nodes.
-MEET_S = 5.0
+PEER_DISCOVERY_S = 5.0
 # The timeout of a whole round. The store's own timeouts are shorter.
 EXCHANGE_MAX_S = 2.0
 # The time that a round may spend on reading the reports of one kind.

@@ -382,6 +382,6 @@ def header(flags: int, parts: Sequence[Piece], variant: int) -> bytes:
     return heads(flags, *counts(parts))[variant]
 
 
-def flags_of(response: Response, *, truncated: bool = False) -> int:
+def header_flags(response: Response, *, truncated: bool = False) -> int:
     """Return the header's AA and TC flags and the lower bits of the RCODE."""
     return (AA if response.authoritative else 0) | (TC if truncated else 0) | response.rcode & 15

@@ -25,9 +25,9 @@ class QueryCounters:
         self.connections = 0
         # How many packets of the current batch `settle` must not count as NOERROR.
         self._counted_in_batch = 0
-        self.count_into(counters)
+        self.bind_metrics(counters)
 
-    def count_into(self, counters: Counters) -> None:
+    def bind_metrics(self, counters: Counters) -> None:
         """Look up the cells in `counters`, and use them from now on. Called for each new Plan.
 
         The connection gauge is set at once, since a crashed worker may have left an old value.
@@ -55,7 +55,7 @@ class QueryCounters:
         self._connections_cell = index("gslb_dns_tcp_connections")
         self._cells[self._connections_cell] = self.connections
 
-    def slow_call(self) -> None:
+    def count_slow_path(self) -> None:
         """Count a packet that is parsed in full."""
         self._cells[self._slow_path_cell] += 1
 

@@ -185,7 +185,7 @@ def opt_record(options: bytes = b"", flags: int = 0, extended_rcode: int = 0) ->
     )
 
 
-def text_option(code: int, content: bytes) -> bytes:
+def encode_option(code: int, content: bytes) -> bytes:
     """Encode an option with this content."""
     return code.to_bytes(2, "big") + len(content).to_bytes(2, "big") + content
 

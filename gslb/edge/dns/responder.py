@@ -31,9 +31,9 @@ from collections.abc import Set as AbstractSet
 
 from gslb.common.telemetry import Counters
 from gslb.edge.dns import edns
-from gslb.edge.dns.answers import Response, fit, flags_of, header, pieces, resolve, variant_of
+from gslb.edge.dns.answers import Response, fit, header, header_flags, pieces, resolve, variant_of
 from gslb.edge.dns.counters import QueryCounters
-from gslb.edge.dns.edns import Cookies, Edns, opt_record, parse_opt, parse_options, text_option
+from gslb.edge.dns.edns import Cookies, Edns, encode_option, opt_record, parse_opt, parse_options
 from gslb.edge.dns.steered_answers import CachedAnswer, SteeredAnswers, SteeredName
 from gslb.edge.dns.wire import (
     AXFR,
@@ -55,7 +55,7 @@ from gslb.edge.dns.wire import (
     Query,
     error_response,
     is_update,
-    only_opt,
+    options_of_bare_opt,
     parse_query,
     question_end,
 )
@@ -78,7 +78,7 @@ _NET_24 = b"\0\x08\0\7\0\1\x18\0"
 _COOKIE_8 = b"\0\x0a\0\x08"
 _COOKIE_24 = b"\0\x0a\0\x18"
 _BYTE = tuple(bytes((number,)) for number in range(256))
-_KEEPALIVE = text_option(edns.KEEPALIVE, int(10 * edns.IDLE_TIMEOUT_S).to_bytes(2, "big"))
+_KEEPALIVE = encode_option(edns.KEEPALIVE, int(10 * edns.IDLE_TIMEOUT_S).to_bytes(2, "big"))
 _NO_BLOCK = (None, b"")
 # If its first record has one of these types, an answer may depend on other names.
 _DEPENDENT_TYPES = {
@@ -227,7 +227,7 @@ class Responder:
             self._load_plan(world.plan)
             self._counters = counters or self._counters
             self._cells = self._counters.cells
-            self.counters.count_into(self._counters)
+            self.counters.bind_metrics(self._counters)
         if same_plan and locator is self._steered_answers.locator:
             self._steered_answers.update(world)
         else:
@@ -249,9 +249,9 @@ class Responder:
         self.counters.settle(transport, received, self._shape_count + self._steered_answers.clients)
         self._cookies.refresh(self._unix_s())
 
-    def allow_unprepared(self, count: float) -> None:
-        """Allow this many uncached answers. After them, `respond` raises NotPreparedError."""
-        self._steered_answers.unprepared_left = count
+    def allow_cache_misses(self, count: float) -> None:
+        """Allow this many uncached answers. After them, `respond` raises CacheMissLimitError."""
+        self._steered_answers.cache_misses_left = count
 
     def over_tcp(self, wire: bytes) -> bytes:
         """Build an empty answer with TC, which makes the client retry over TCP."""
@@ -290,7 +290,7 @@ class Responder:
             The answer, None if the packet is dropped, or FOR_CONTROL if it has to be relayed.
 
         Raises:
-            NotPreparedError: The answer is not cached, and `allow_unprepared` allows no more.
+            CacheMissLimitError: The answer is not cached, and `allow_cache_misses` allows no more.
         """
         if now >= self._steered_answers.valid_until:
             self._expire(now)
@@ -352,7 +352,7 @@ class Responder:
             class_id, scope = shape.blocks.get(net[:2], _NO_BLOCK)
             answer = shape.ready.get(class_id)
             if answer is None:
-                answer, scope = self._steered_answers.by_net(shape.steered, net, now)
+                answer, scope = self._steered_answers.by_ipv4_subnet(shape.steered, net, now)
         self._cells[answer.cell] += 1
         head, question = answer.heads[shape.variant], wire[12 : end + 5]
         if not cookie:
@@ -398,7 +398,7 @@ class Responder:
     def _slow(self, wire: bytes, source: str, transport: str, now: float) -> bytes | None:
         """Parse any packet in full, and answer it."""
         counters = self.counters
-        counters.slow_call()
+        counters.count_slow_path()
         # A response (QR is set) is never answered: that could start an endless loop.
         if len(wire) < HEADER_BYTES or wire[2] & 0x80:
             counters.dropped("short" if len(wire) < HEADER_BYTES else "response")
@@ -456,7 +456,7 @@ class Responder:
         parts, truncated = fit(answer.parts, room)
         if truncated:
             counters.truncated()
-        head = header(flags_of(response, truncated=truncated), parts, variant)
+        head = header(header_flags(response, truncated=truncated), parts, variant)
         return wire[:2] + head + query.question + b"".join(part for _, _, part in parts) + opt
 
     def _is_unsigned_transfer(self, query: Query) -> bool:
@@ -475,7 +475,7 @@ class Responder:
         rcode = error.rcode
         opt = b""
         is_short = len(wire) <= QUERY_BYTES_MAX["tcp"]
-        options = only_opt(wire) if not wire[2] & OPCODE_MASK >> 8 else None
+        options = options_of_bare_opt(wire) if not wire[2] & OPCODE_MASK >> 8 else None
         with contextlib.suppress(WireError):
             if options is not None:  # a client that only wants a cookie (RFC 7873 §5.4)
                 opt = opt_record()
@@ -495,16 +495,16 @@ class Responder:
         if parsed.cookie:
             options += self._cookies.option(parsed.cookie, source)
         if parsed.nsid and self._node_id:
-            options += text_option(edns.NSID, self._node_id)
+            options += encode_option(edns.NSID, self._node_id)
         if parsed.keepalive and transport == "tcp":
             options += _KEEPALIVE
         if response.ede is not None:
-            options += text_option(edns.EDE, response.ede.to_bytes(2, "big"))
+            options += encode_option(edns.EDE, response.ede.to_bytes(2, "big"))
         return opt_record(options, parsed.flags)
 
     def _expire(self, now: float) -> None:
         """Drop the expired answers, and all steered ones, which the engine decides again."""
-        self._steered_answers.forget_answers()
+        self._steered_answers.clear_all_answers()
         self._steered_answers.valid_until = math.inf
         self._drop(lambda _, answer: answer.valid_until <= now)
 

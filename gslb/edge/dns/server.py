@@ -35,7 +35,7 @@ from gslb.edge.dns.connection_set import ConnectionSet
 from gslb.edge.dns.edns import IDLE_TIMEOUT_S
 from gslb.edge.dns.query_lines import QueryLines
 from gslb.edge.dns.responder import Responder
-from gslb.edge.dns.steered_answers import NotPreparedError
+from gslb.edge.dns.steered_answers import CacheMissLimitError
 from gslb.edge.dns.wire import is_update
 from gslb.http.client_address import NOBODY, client_of, parse_address
 from gslb.model import BuiltinLimit
@@ -48,7 +48,7 @@ QUEUE_BYTES_MAX = 1 << 18
 BURST_MAX = 4096
 CALM_S = 1.0  # after this time without a backlog, the next one is a new burst
 # Uncached answers in each batch of a flood, so that not all clients need TCP after a change.
-UNPREPARED_MAX = 4
+CACHE_MISSES_MAX = 4
 # How much of a UDP packet is read. With every option that we support, a query has 350 bytes at
 # most. For up to 479 bytes the memory comes from Python's own allocator, which saves 0.3 µs. Only a
 # dynamic update needs more.
@@ -203,7 +203,7 @@ class UdpServer:
         )
         received, packet_bytes = 0, FULL_READ_BYTES if reads_in_full else SHORT_READ_BYTES
         if self._flooded:
-            self._responder.allow_unprepared(UNPREPARED_MAX)
+            self._responder.allow_cache_misses(CACHE_MISSES_MAX)
         for _ in range(BATCH_MAX):
             try:
                 wire, peer = receive(packet_bytes)
@@ -218,7 +218,7 @@ class UdpServer:
             received += 1
             try:
                 answer = respond(wire, peer[0], "udp", now)
-            except NotPreparedError:
+            except CacheMissLimitError:
                 answer = self._responder.over_tcp(wire)
             if answer:
                 try:
@@ -232,7 +232,7 @@ class UdpServer:
         if received:
             self._responder.settle("udp", received)
         if self._flooded:
-            self._responder.allow_unprepared(math.inf)
+            self._responder.allow_cache_misses(math.inf)
         self._has_backlog = received == BATCH_MAX
         self._flooded = received == BATCH_MAX and self._is_flood(now)
         if self._flooded:

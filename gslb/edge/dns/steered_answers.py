@@ -32,7 +32,7 @@ from gslb.edge.dns.answers import (
     Piece,
     Response,
     counts,
-    flags_of,
+    header_flags,
     heads,
     pieces,
 )
@@ -104,7 +104,7 @@ def _encode_uncompressed(authority: Iterable[RRset]) -> list[Piece]:
     return parts
 
 
-class NotPreparedError(Exception):
+class CacheMissLimitError(Exception):
     """Raised during a flood, when too many queries had no cached answer.
 
     The UDP server then sends a truncated response, so that the client retries over TCP.
@@ -138,7 +138,7 @@ class CachedAnswer:
         hashed: bool = False,
     ) -> None:
         """`parts` are the encoded record sets of `response`."""
-        self.heads = heads(flags_of(response), *counts(parts))
+        self.heads = heads(header_flags(response), *counts(parts))
         self.parts = tuple(parts)
         self.tail = b"".join(wire for _, _, wire in parts)
         self.cell = cell
@@ -244,7 +244,7 @@ class SteeredAnswers:
     """Finds the answer for a client of a steered name, and caches it.
 
     The responder first calls `find` to get the `SteeredName` for a question. Then it calls
-    `by_source`, `by_net` or `by_client`, depending on the client subnet in the query. These methods
+    `by_source`, `by_ipv4_subnet` or `by_client`, depending on the client subnet in the query. These methods
     run the steering engine only if no answer is cached for the client's class.
 
     An instance is valid for one Plan and one Locator. Pass each new Status to `update`.
@@ -254,7 +254,7 @@ class SteeredAnswers:
         clients: The number of cached clients, which is limited to CLIENTS_MAX.
         valid_until: The earliest time at which any cached answer expires. The responder includes
             the answers of unsteered names in it, and drops expired answers at that time.
-        unprepared_left: How many more answers may be built that aren't cached. It is infinite
+        cache_misses_left: How many more answers may be built that aren't cached. It is infinite
             except during a flood.
     """
 
@@ -262,7 +262,7 @@ class SteeredAnswers:
         self.locator = locator
         self.clients = 0
         self.valid_until = math.inf
-        self.unprepared_left = math.inf
+        self.cache_misses_left = math.inf
         self._world = world
         self._counters = counters
         self._steered: dict[Hashable, SteeredName] = {}
@@ -279,11 +279,11 @@ class SteeredAnswers:
         """Count a cache miss, before the work of building its answer is done.
 
         Raises:
-            NotPreparedError: There is a flood, and no more cache misses are allowed.
+            CacheMissLimitError: There is a flood, and no more cache misses are allowed.
         """
-        if self.unprepared_left <= 0:
-            raise NotPreparedError
-        self.unprepared_left -= 1
+        if self.cache_misses_left <= 0:
+            raise CacheMissLimitError
+        self.cache_misses_left -= 1
 
     def update(self, world: World) -> None:
         """Switch to a new Status of the same Plan.
@@ -292,10 +292,10 @@ class SteeredAnswers:
         something has changed that affects steering.
         """
         if world.status.generation != self._world.status.generation:
-            self.forget_answers()
+            self.clear_all_answers()
         self._world = world
 
-    def forget_answers(self) -> None:
+    def clear_all_answers(self) -> None:
         """Drop all answers. The classes of clients stay cached."""
         for steered in self._steered.values():
             steered.clear_answers()
@@ -359,7 +359,9 @@ class SteeredAnswers:
             steered.keys[source] = key
         return answer
 
-    def by_net(self, steered: SteeredName, net: bytes, now: float) -> tuple[CachedAnswer, bytes]:
+    def by_ipv4_subnet(
+        self, steered: SteeredName, net: bytes, now: float
+    ) -> tuple[CachedAnswer, bytes]:
         """Return the answer for the most common kind of client subnet, an IPv4 /24.
 
         If the enclosing /16 lies within one class, it is cached for the responder's fast path. This
@@ -404,7 +406,7 @@ class SteeredAnswers:
             which the answer is valid.
 
         Raises:
-            NotPreparedError: The answer isn't cached, and a flood leaves no time to build it.
+            CacheMissLimitError: The answer isn't cached, and a flood leaves no time to build it.
         """
         service = steered.service
         class_id, views, scope = self.locator.find(service.name, address, family, source_length)

@@ -203,7 +203,7 @@ def error_response(wire: bytes, rcode: int, opt: bytes = b"") -> bytes:
     )
 
 
-def only_opt(wire: bytes) -> bytes | None:
+def options_of_bare_opt(wire: bytes) -> bytes | None:
     """Return the options of a message that has nothing but an OPT record, otherwise None."""
     start = HEADER_BYTES + 11
     if wire[4:15] != _ONLY_OPT:

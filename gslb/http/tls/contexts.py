@@ -203,7 +203,7 @@ def tls_reason(error: ssl.SSLError) -> str:
     return (error.reason or type(error).__name__).lower().replace("_", " ")
 
 
-def try_pair(material: CertifiedKey) -> None:
+def check_key_pair(material: CertifiedKey) -> None:
     """Check that OpenSSL accepts a certificate and its key. Raises TlsError."""
     load_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), material)
 

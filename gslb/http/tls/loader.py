@@ -14,7 +14,7 @@ from pathlib import Path
 from gslb.common.file_stamp import file_stamp
 from gslb.errors import TlsError
 from gslb.http.tls.certificates import check_authorities, facts, kind_of
-from gslb.http.tls.contexts import try_pair
+from gslb.http.tls.contexts import check_key_pair
 from gslb.http.tls.material import CertificateSource, CertifiedKey
 
 FILE_BYTES_MAX = 4 << 20
@@ -69,7 +69,7 @@ def _check_with_openssl(material: CertifiedKey) -> None:
     """
     kind = kind_of(material.certificate, material.key)
     if kind is None or kind not in _accepted_kinds:
-        try_pair(material)
+        check_key_pair(material)
         if kind is not None and len(_accepted_kinds) < KINDS_MAX:
             _accepted_kinds.add(kind)
 

@@ -76,7 +76,7 @@ class RegionPlane(DataPlane):
             # This must precede the first request: fences don't apply to clients without a location.
             self._update_locator(proxy, world.plan)
             for pool, entries in self._early_sessions.items():
-                proxy.sessions.take_first(pool, entries)
+                proxy.sessions.store_initial(pool, entries)
             self._early_sessions.clear()
             head_s = proxy.runtime.balancer.timeouts.head_s
             forwarder = self._forwarder = Forwarder(lambda: proxy.pools, self._listeners.clients)
@@ -130,7 +130,7 @@ class RegionPlane(DataPlane):
         elif isinstance(message, FoundSessions):
             proxy.lookups.take(message.pool, message.entries)
         elif isinstance(message, QuotaGrants):
-            proxy.limiter.take_grants(message.number, message.grants)
+            proxy.limiter.receive_grants(message.number, message.grants)
         elif isinstance(message, Lease):
             proxy.reporter.lease(message.pool, message.server, message.epoch, message.lease)
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.http.cookies import cookie_set, set_cookie, with_cookie, without_cookie
+from gslb.http.cookies import cookie_set_by, set_cookie, with_cookie, without_cookie
 from gslb.http.request import Request
 from gslb.http.request_head import parse_request
 from gslb.model import Sticky
@@ -68,10 +68,10 @@ def test_our_cookie_as_a_client_reads_it(secure):
 
 def test_what_a_server_sets():
     head = b"HTTP/1.1 200 OK\r\nset-cookie: other=1\r\nSet-Cookie: SID= abc ; Path=/\r\nSet-Cookie: SIDE=2\r\n\r\n"
-    assert cookie_set(head, b"SID") == b"abc"
-    assert cookie_set(head, b"SIDE") == b"2"
-    assert cookie_set(head, b"ID") is None
-    assert cookie_set(head.replace(b" abc ", b""), b"SID") is None
+    assert cookie_set_by(head, b"SID") == b"abc"
+    assert cookie_set_by(head, b"SIDE") == b"2"
+    assert cookie_set_by(head, b"ID") is None
+    assert cookie_set_by(head.replace(b" abc ", b""), b"SID") is None
 
 
 FUTURE = "Thu, 01 Jan 2037 00:00:00 GMT"

@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.balancer.breakers.outcomes import GATEWAY, SERVER_ERROR
-from gslb.balancer.proxy.reports.outcome_reporter import answered_as
+from gslb.balancer.proxy.reports.outcome_reporter import failure_kind_of
 from gslb.http import grpc
 from gslb.http.own_responses import ERRORS
 
@@ -35,7 +35,7 @@ def test_only_three_statuses_are_failures_of_a_server():
         number: b"HTTP/1.1 %d" % grpc.outcome([(b"grpc-status", b"%d" % number)])
         for number in range(17)
     }
-    failed = {number: kind for number, line in lines.items() if (kind := answered_as(line))}
+    failed = {number: kind for number, line in lines.items() if (kind := failure_kind_of(line))}
     assert failed == {2: SERVER_ERROR, 14: GATEWAY, 15: SERVER_ERROR}
     assert grpc.outcome([(b"a", b"14")]) == 0
 

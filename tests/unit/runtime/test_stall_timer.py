@@ -20,7 +20,9 @@ def test_a_process_that_waits_for_no_cpu_uses_all_the_time():
         assert timer.look(process.pid, 7, 0.5) == 0.25
         assert timer.look(process.pid, 7, 0.75) == 0.5
         assert timer.look(process.pid, 8, 1.0) == 0.0  # progress
-        assert timer.look(process.pid, 8, 9.0) == patience.LOOKS_MAX_S  # whoever looks was stopped
+        assert (
+            timer.look(process.pid, 8, 9.0) == patience.CHECK_INTERVAL_MAX_S
+        )  # whoever looks was stopped
 
 
 def test_a_process_that_wants_a_cpu_uses_only_what_it_got():

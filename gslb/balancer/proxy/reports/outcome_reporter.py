@@ -80,7 +80,7 @@ class _HeldLease(NamedTuple):
     start_by: float
 
 
-def answered_as(line: bytes) -> str:
+def failure_kind_of(line: bytes) -> str:
     """Return the kind of failure of a response with this status line; "" for a success."""
     if line[9] != _SERVER_ERROR_DIGIT or line[9:12] in _CLIENT_STATUSES:
         return ""
@@ -163,7 +163,7 @@ class OutcomeRecorder:
             observe(server.id, now - began, True, now)
         if not self._guarded:
             return
-        failure_kind = answered_as(line)
+        failure_kind = failure_kind_of(line)
         rule = self._state.pool.breaker
         if failure_kind and (rule is None or rule.statuses):
             self._record_failure(server, failure_kind)

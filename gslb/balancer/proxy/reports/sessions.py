@@ -255,7 +255,7 @@ class SessionSender:
             for key, server_id in entries:
                 table.remember(key, server_id, now_s)
 
-    def take_first(self, pool: str, entries: Sequence[tuple[bytes, str]]) -> None:
+    def store_initial(self, pool: str, entries: Sequence[tuple[bytes, str]]) -> None:
         """Store the sessions that control knew when this worker started.
 
         They are marked as stale, because some of them may have moved since.

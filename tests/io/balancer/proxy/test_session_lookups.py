@@ -404,7 +404,7 @@ async def test_a_new_worker_looks_up_whether_the_sessions_that_it_gets_have_move
     assert sum((await ask_for(there, "ann"))[2:]) == 1
     await recorded(redis, 1)
     new = await region("eu-west", {"us-east": there.port})
-    new.proxy.sessions.take_first(
+    new.proxy.sessions.store_initial(
         "web", [(hashed(b"ann"), "web-1"), (hashed(b"bob"), "web-2"), (b"x", "web-1")]
     )
     assert sum((await ask_for(new, "ann"))[2:]) == 2

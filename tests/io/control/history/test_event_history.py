@@ -31,8 +31,8 @@ pytestmark = pytest.mark.usefixtures("patient_redis")
 
 @pytest.fixture(autouse=True)
 def fast(monkeypatch):
-    monkeypatch.setattr(event_history, "MEET_S", 0.0)
-    monkeypatch.setattr(shared_history, "MEET_S", 0.0)
+    monkeypatch.setattr(event_history, "PEER_DISCOVERY_S", 0.0)
+    monkeypatch.setattr(shared_history, "PEER_DISCOVERY_S", 0.0)
     monkeypatch.setattr(shared_history, "UNREACHABLE_S", 0.5)
     monkeypatch.setattr(shared_history, "RESEND_STAGGER_S", 0.1)
     monkeypatch.setattr(shared_history, "POLL_S", 0.05)
@@ -158,7 +158,7 @@ async def test_they_come_back_in_a_large_cluster_and_if_redis_restarts_with_olde
 async def test_a_clock_that_is_wrong_until_others_report_dates_nothing_wrongly(
     tmp_path, monkeypatch
 ):
-    monkeypatch.setattr(shared_history, "MEET_S", 2.0)
+    monkeypatch.setattr(shared_history, "PEER_DISCOVERY_S", 2.0)
     with RedisServer() as server, Redis(port=server.port) as raw:
         first, second = (
             Node(tmp_path / "a", "edge-1", server.url),

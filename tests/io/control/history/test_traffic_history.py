@@ -25,7 +25,7 @@ NOW_S = int(time.time()) // HOUR_S * HOUR_S
 def fast(monkeypatch):
     monkeypatch.setattr(shared_history, "POLL_S", 0.01)
     monkeypatch.setattr(shared_history, "TICK_S", 0.02)
-    monkeypatch.setattr(shared_history, "MEET_S", 0.0)
+    monkeypatch.setattr(shared_history, "PEER_DISCOVERY_S", 0.0)
 
 
 def context(folder, node):

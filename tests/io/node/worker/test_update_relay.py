@@ -298,7 +298,7 @@ class AllForControl:
     def settle(self, *_):
         pass
 
-    def allow_unprepared(self, count):
+    def allow_cache_misses(self, count):
         pass
 
 

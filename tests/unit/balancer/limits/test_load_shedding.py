@@ -1,6 +1,6 @@
 import pytest
 
-from gslb.balancer.limits.load_shedding import BATCH, CRITICAL, NORMAL, LoadShedder, rank_of
+from gslb.balancer.limits.load_shedding import BATCH, CRITICAL, NORMAL, LoadShedder, priority_of
 from gslb.model import Shedding
 
 
@@ -18,7 +18,7 @@ from gslb.model import Shedding
     ],
 )
 def test_a_header_lowers_and_raises_only_from_who_is_trusted(route, header_value, trusted, rank):
-    assert rank_of(route, header_value, trusted) == rank
+    assert priority_of(route, header_value, trusted) == rank
 
 
 def late(overload: LoadShedder, seconds: float, times: int = 20) -> None:

@@ -31,5 +31,5 @@ def test_gauges_are_set_anew_in_the_row_of_a_worker_that_died(small):
     assert counters.read("gslb_dns_tcp_connections") == 0
     tally.connected(1)
     other = local_counters(small.plan)
-    tally.count_into(other)
+    tally.bind_metrics(other)
     assert other.read("gslb_dns_tcp_connections") == 1

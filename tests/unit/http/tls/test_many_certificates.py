@@ -49,7 +49,7 @@ def test_each_file_is_read_once_and_openssl_tries_one_certificate_of_each_kind(
     loader._read_once.cache_clear()
     monkeypatch.setattr(loader, "_accepted_kinds", set())
     files = count(monkeypatch, loader, "_read_file")
-    tries = count(monkeypatch, loader, "try_pair")
+    tries = count(monkeypatch, loader, "check_key_pair")
     for _ in range(3):
         assert [read_pair(source).facts.names for source in sources] == [
             (f"s{n}.example.com",) for n in range(MANY)
