@@ -103,9 +103,6 @@ def _run(options: NodeOptions, inherited: Inherited) -> int:
     start = Starter(options).choose(inherited)
     logs.install(options.log)
     context = open_node(options, start, inherited)
-    if start.is_fallback:
-        log.error("the new configuration is not applied yet: the node starts with its last one")
-        context.scoreboard.rows[0].header[HUPS] += 1  # control reloads, and logs the reason
     _check_geo_files(context)
     if inherited.dry_run:
         _compile(context)
@@ -213,7 +210,7 @@ def open_node(options: NodeOptions, start: StartConfig, inherited: Inherited) ->
     [admin_tcp] = open_group([split(settings.admin)], socket.SOCK_STREAM, 1, inherited, early=False)
 
     secret = start.config.secrets.dns_cookie
-    return NodeContext(
+    context = NodeContext(
         **{field.name: getattr(options, field.name) for field in fields(options)},
         config=start.config,
         workers=settings.workers,
@@ -230,6 +227,10 @@ def open_node(options: NodeOptions, start: StartConfig, inherited: Inherited) ->
         old_workers_s=settings.old_workers_s,
         accepted=start.accepted,
     )
+    if start.is_fallback:
+        log.error("the new configuration is not applied yet: the node starts with its last one")
+        context.scoreboard.rows[0].header[HUPS] += 1  # control reloads, and logs the reason
+    return context
 
 
 def _tls_terminators(listeners: Sequence[Listener]) -> dict[str, TlsTerminator]:

@@ -257,6 +257,13 @@ class Cluster:
             environment = node.environment | {"GSLB_CONFIG": str(node.config_directory)}
             return CliRunner().invoke(cli, arguments, env=environment, catch_exceptions=False)
 
+    def output(self, *arguments: str, on: str = "edge-1") -> str:
+        """Run a command of gslb that must succeed, and return its standard output."""
+        __tracebackhide__ = True
+        result = self.gslb(*arguments, on=on)
+        assert result.exit_code == 0, result.output
+        return result.stdout
+
     def api(self, path: str, *, on: str = "edge-1", **options: Any) -> Any:
         """Return the JSON of a node's admin API. See `client.request_json` for the arguments."""
         with self.on(on) as node:
@@ -281,6 +288,16 @@ class Cluster:
         """Return the status and the subject of each alert of a rule that was sent."""
         alerts = self.trace.notifications
         return [(alert.status, alert.subject) for alert in alerts if alert.rule == rule]
+
+    def alerts(self, on: str = "edge-1") -> dict[tuple[str, str], str]:
+        """Return the state of each alert at a node, such as "firing", by rule and subject."""
+        alerts = self.api("/alerts", on=on)["alerts"]
+        return {(alert["rule"], alert["subject"]): alert["state"] for alert in alerts}
+
+    def logged(self, name: str, text: str) -> list[str]:
+        """Return the lines with a text in the log of a node."""
+        host = self.topology.expand(name)[0]
+        return [line for line in self.trace.log if line.split()[1] == host and text in line]
 
     # Clients
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 import fakeredis
 from aiohttp import web
@@ -15,6 +17,7 @@ from gslb.admin.operators import fingerprint
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.control.plans.start_config import Starter
 from gslb.model.identifiers import NodeId
+from gslb.node.control import Control
 from gslb.node.start import open_node
 from gslb.node.supervisor.single_process import serve
 from gslb.runtime.context import CommandLineSettings, NodeContext, NodeOptions
@@ -23,6 +26,8 @@ from gslb.tools.demo.embedded_store import FakeRedisProtocol
 from tests.simulation.network import network
 from tests.simulation.processes import Host, Process, clock
 from tests.simulation.trace import Notification, Trace
+
+T = TypeVar("T")
 
 HTTP_PORT = 80
 REDIS_PORT = 6379
@@ -76,6 +81,8 @@ class Node(Program):
         self.cluster_key = CLUSTER_KEY
         self._context: NodeContext | None = None
         self._stop = asyncio.Event()
+        self._control: Control
+        self._variables: contextvars.Context
 
     @property
     def role(self) -> str:
@@ -98,7 +105,19 @@ class Node(Program):
         self._stop = asyncio.Event()
         with options.activate():
             self._context = open_node(options, Starter(options).choose(Inherited()), Inherited())
-        await serve(self._context, self._stop)
+        await serve(self._context, self._stop, self._on_ready)
+
+    def _on_ready(self, control: Control) -> None:
+        self._control = control
+        self._variables = contextvars.copy_context()
+
+    def call(self, function: Callable[[], T]) -> T:
+        """Call a function as a part of the running node."""
+        return self._variables.run(function)
+
+    def hang_up(self) -> None:
+        """Make the node reload, as SIGHUP does."""
+        self.call(self._control.on_sighup)
 
     async def stop(self) -> None:
         """Stop the node as SIGTERM does."""
@@ -180,7 +199,7 @@ class Receiver(Program):
     async def _receive(self, request: web.BaseRequest) -> web.Response:
         message = await request.json()
         for alert in message["alerts"]:
-            names = "status", "rule", "subject", "fingerprint", "level"
+            names = "status", "rule", "subject", "fingerprint", "level", "text"
             fields = {name: alert[name] for name in names}
             notification = Notification(clock.elapsed_s, message["node"], **fields)
             self._trace.notifications.append(notification)

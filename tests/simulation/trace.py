@@ -78,6 +78,7 @@ class Notification:
     subject: str
     fingerprint: str
     level: str = "page"
+    text: str = ""
 
 
 @dataclass(slots=True)

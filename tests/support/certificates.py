@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import time
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -90,7 +91,7 @@ class Authority:
     def _sign(
         self, subject, public, names=(), *, days: float = 3650, authority: bool = False
     ) -> x509.Certificate:
-        now = datetime.now(UTC)
+        now = datetime.fromtimestamp(time.time(), UTC)  # `datetime.now` ignores a simulated clock
         builder = (
             x509.CertificateBuilder()
             .subject_name(subject)
