@@ -81,13 +81,13 @@ class ReportType(Generic[T_co]):
             annotation: The type by which pydantic validates a value.
             default: The result for a value that is null or invalid. It must not be modified.
         """
-        self._annotation = annotation
+        self.annotation = annotation
         self._missing = Validated(default)
 
     @cached_property
     def _adapter(self) -> TypeAdapter[T_co]:
         # Built on first use, so that importing a feature stays cheap.
-        return TypeAdapter(self._annotation)
+        return TypeAdapter(self.annotation)
 
     def validate(self, value: object) -> Validated[T_co]:
         """Validate a value from `json.loads`. An invalid one counts as one dropped entry."""

@@ -1,0 +1,133 @@
+"""What receivers get while nodes restart, freeze or lose Redis in the middle of an incident."""
+
+import pytest
+
+KEEP_S = 3
+FIRING = ("firing", "dublin")
+RESOLVED = ("resolved", "dublin")
+EDGE_RESTART_S = 20  # an edge that has started considers its own problems ended after this time
+
+
+def start(new_cluster, rules, **size):
+    """Return a running cluster whose alerts of these rules are resolved quickly."""
+    cluster = new_cluster(servers_per_region=1, **size)
+    settings = {name: {"keep": f"{KEEP_S}s"} | rule for name, rule in rules.items()}
+    cluster.file("gslb.yaml").update("alerts", rules=settings)
+    cluster.file("gslb.yaml").update("probe", rise=2)
+    cluster.start()
+    cluster.wait_ready()
+    return cluster
+
+
+def wait_for(cluster, rule, *notifications):
+    cluster.until(lambda: cluster.notified(rule) == list(notifications), within_s=40)
+
+
+def kill_dublin(new_cluster, **size):
+    cluster = start(new_cluster, {"region_down": {}}, **size)
+    cluster.kill("dublin")
+    wait_for(cluster, "region_down", FIRING)
+    return cluster
+
+
+@pytest.mark.slow
+def test_a_restarted_node_does_not_resolve_a_new_incident_with_the_end_of_an_old_one(new_cluster):
+    cluster = start(new_cluster, {"region_down": {"for": "10s"}}, edge_count=2)
+    cluster.kill("dublin")
+    wait_for(cluster, "region_down", FIRING)
+    cluster.start("dublin")
+    wait_for(cluster, "region_down", FIRING, RESOLVED)
+    cluster.wait(2)
+    cluster.stop("edge-1")
+    cluster.kill("dublin")
+    wait_for(cluster, "region_down", FIRING, RESOLVED, FIRING)
+    cluster.start("edge-1")
+    cluster.wait(EDGE_RESTART_S)
+    assert cluster.notified("region_down") == [FIRING, RESOLVED, FIRING]
+
+
+def test_a_restarted_node_does_not_fire_an_alert_that_was_resolved_without_it(new_cluster):
+    cluster = kill_dublin(new_cluster, edge_count=2)
+    cluster.wait(2)
+    cluster.stop("edge-1")
+    cluster.start("dublin")
+    wait_for(cluster, "region_down", FIRING, RESOLVED)
+    cluster.start("edge-1")
+    cluster.wait(EDGE_RESTART_S)
+    assert cluster.notified("region_down") == [FIRING, RESOLVED]
+
+
+def test_a_dead_region_that_is_forced_up_is_not_resolved(new_cluster):
+    cluster = kill_dublin(new_cluster)
+    forced = cluster.gslb("force", "up", "dublin", "--for", "10s", "--break-glass")
+    assert forced.exit_code == 0, forced.output
+    cluster.wait(15)
+    assert cluster.notified("region_down") == [FIRING]
+
+
+def test_a_dead_region_is_not_resolved_while_no_edge_observes_it(new_cluster):
+    cluster = kill_dublin(new_cluster)
+    cluster.wait(2)
+    cluster.stop("edge-1")
+    cluster.wait(20)
+    assert cluster.notified("region_down") == [FIRING]
+    cluster.start("edge-1", "dublin")
+    wait_for(cluster, "region_down", FIRING, RESOLVED)
+
+
+def test_an_edge_that_starts_without_redis_resolves_no_problem_of_a_region(new_cluster):
+    cluster = start(new_cluster, {"servers_down": {"for": "1s"}, "region_down": {"enabled": False}})
+    cluster.kill("dublin-web-1")
+    firing = ("firing", "dublin/web")
+    wait_for(cluster, "servers_down", firing)
+    cluster.kill("redis", "edge-1")
+    cluster.start("edge-1")
+    cluster.wait(EDGE_RESTART_S)
+    assert cluster.notified("servers_down") == [firing]
+    cluster.start("redis", "dublin-web-1")
+    wait_for(cluster, "servers_down", firing, ("resolved", "dublin/web"))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["frozen", "without Redis"])
+def test_a_node_that_has_missed_the_return_of_a_problem_does_not_resolve_it(new_cluster, fault):
+    cluster = start(new_cluster, {"region_down": {"keep": "15s"}}, edge_count=2)
+    cluster.kill("dublin")
+    wait_for(cluster, "region_down", FIRING)
+    cluster.start("dublin")
+    cluster.until(lambda: not cluster.problems("virginia"), within_s=20)
+    cluster.wait(2)
+    if fault == "frozen":
+        cluster.freeze("edge-1")
+    else:
+        cluster.kill("redis")
+    cluster.kill("dublin")
+    cluster.wait(20)
+    cluster.thaw("edge-1")
+    cluster.wait(5)
+    assert cluster.notified("region_down") == [FIRING]
+
+
+@pytest.mark.slow
+def test_a_dead_edge_is_not_resolved_when_all_its_observers_have_restarted(new_cluster):
+    cluster = start(new_cluster, {"node_unreachable": {"for": "1s", "keep": "10s"}}, edge_count=2)
+    cluster.kill("edge-2")
+    wait_for(cluster, "node_unreachable", ("firing", "edge-2"))
+    for node in ("dublin", "virginia", "edge-1"):
+        cluster.stop(node)
+        cluster.start(node)
+    cluster.wait(30)
+    assert cluster.notified("node_unreachable") == [("firing", "edge-2")]
+
+
+@pytest.mark.slow
+def test_a_different_cookie_key_is_sent_a_minute_after_it_is_shown_as_a_page(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    file = cluster.file("gslb.yaml")
+    file.update("", secrets={"cookie": {"env": "COOKIE"}}, reload={"canary": "1s"})
+    for name, node in cluster.nodes.items():
+        node.environment["COOKIE"] = ("d" if name == "dublin-a" else "c") * 64
+    cluster.start()
+    [problem] = cluster.until(lambda: cluster.status().problems, within_s=20, poll_s=1)
+    assert (problem.rule, problem.level) == ("node_differs", "page")
+    cluster.until(lambda: cluster.notified("node_differs") == [("firing", "cookie")], within_s=65)
