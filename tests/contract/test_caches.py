@@ -17,7 +17,7 @@ from gslb.balancer.pool import PoolState
 from gslb.balancer.sessions.session import unseal
 from gslb.balancer.sessions.stickiness import ENTRIES_MAX, StickTable
 from gslb.edge.dns.answers import heads
-from gslb.edge.dns.steered_answers import _packed
+from gslb.edge.dns.steered_answers import _pack_address
 from gslb.http.client_address import ADDRESS_CHARS_MAX, client_key, parse_address
 from gslb.http.cookies import without_cookie
 from gslb.http.request import Request
@@ -38,16 +38,16 @@ CONFIGURED = {
     "gslb.http.cookies._set",
     "gslb.http.request._field",
     "gslb.steering.hashing.name64",
-    "gslb.steering.engine._of_family",
-    "gslb.steering.geo.named_networks._table",
+    "gslb.steering.engine._addresses_of_family",
+    "gslb.steering.geo.named_networks._build_table",
     "gslb.steering.geo.centroids._rows",
     "gslb.steering.geo.centroids.table",
     "gslb.common.request_logs.line_format._iso_second",
     "gslb.http.tls.loader._read_once",
-    "gslb.config.compile.fingerprints._fields",
+    "gslb.config.compile.fingerprints._compared_fields",
     "gslb.admin.static_files._files",
     "gslb.edge.dns.records.type_number",
-    "gslb.edge.dns.master_file._meaning",
+    "gslb.edge.dns.master_file._classify_token",
 }
 
 
@@ -85,7 +85,7 @@ BY_CLIENTS = {
         request(b"", ipv6(n)), b""
     ),
     "gslb.balancer.algorithms.ip_hash._octets_of_ipv6": lambda n: octets_of(ipv6(n)),
-    "gslb.edge.dns.steered_answers._packed": lambda n: _packed(ipv6(n).decode()),
+    "gslb.edge.dns.steered_answers._pack_address": lambda n: _pack_address(ipv6(n).decode()),
     "gslb.http.client_address.client_key": lambda n: client_key(ipv6(n)),
     "gslb.http.client_address._parse_address": addresses,
     "gslb.edge.dns.answers.heads": lambda n: heads(n, n, n, n),
@@ -98,14 +98,16 @@ def request(field, address=b"192.0.2.1"):
 
 def caches():
     """Every `lru_cache` of the modules that serve, by name."""
-    found = {}
+    caches = {}
     for module in pkgutil.walk_packages(gslb.__path__, "gslb."):
-        if module.name.endswith("__main__") or any(module.name.startswith(one) for one in SMALL):
+        if module.name.endswith("__main__") or any(
+            module.name.startswith(prefix) for prefix in SMALL
+        ):
             continue
         for name, value in vars(importlib.import_module(module.name)).items():
             if isinstance(value, functools._lru_cache_wrapper) and value.__module__ == module.name:
-                found[f"{module.name}.{name}"] = value
-    return found
+                caches[f"{module.name}.{name}"] = value
+    return caches
 
 
 def test_each_cache_has_a_worst_case_here():
@@ -128,22 +130,24 @@ def held_bytes(fill, count):
 def test_the_longest_values_fit(name):
     cache = caches()[name]
     cache.cache_clear()
-    most = cache.cache_parameters()["maxsize"]
-    assert held_bytes(BY_CLIENTS[name], SAMPLE) / SAMPLE * most < CACHE_BYTES_MAX
+    max_size = cache.cache_parameters()["maxsize"]
+    assert held_bytes(BY_CLIENTS[name], SAMPLE) / SAMPLE * max_size < CACHE_BYTES_MAX
     assert cache.cache_info().currsize == SAMPLE
     cache.cache_clear()
 
 
 def test_tables_of_sessions_and_limits_hold_no_long_keys():
     state = PoolState(Pool("web", (Server("a", "127.0.0.1", 1),), RoundRobin()), {})
-    table, key = StickTable(Sticky(by="header:X-User")), LimitKey("header:X-User", 64)
+    table = StickTable(Sticky(by="header:X-User"))
+    key = LimitKey("header:X-User", 64)
     rule = RateLimit("each", "header:X-User", 10, 1.0, 10)
-    local, shared = LocalRateLimiter(meter_of(rule)), QuotaSpender(rule, 2)
+    local = LocalRateLimiter(meter_of(rule))
+    shared = QuotaSpender(rule, 2)
     fills = (
         lambda n: table.find(request(b"X-User: " + long(n, 250) + b"\r\n"), state, 1),
         lambda n: local.admit(key.of(request(b"X-User: " + long(n, 2_000) + b"\r\n"), b""), 1.0),
         lambda n: shared.admit(key.of(request(b"X-User: " + long(n, 2_000) + b"\r\n"), b""), 1.0),
     )
-    for fill, most in zip(fills, (ENTRIES_MAX, KEYS_MAX, KEYS_MAX), strict=True):
-        assert held_bytes(fill, SAMPLE) / SAMPLE * most < CACHE_BYTES_MAX
+    for fill, max_size in zip(fills, (ENTRIES_MAX, KEYS_MAX, KEYS_MAX), strict=True):
+        assert held_bytes(fill, SAMPLE) / SAMPLE * max_size < CACHE_BYTES_MAX
     assert (table.size, len(local), len(shared)) == (SAMPLE, SAMPLE, SAMPLE)

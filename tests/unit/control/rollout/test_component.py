@@ -17,7 +17,8 @@ from gslb.runtime.shared_memory import HUPS, HUPS_ANSWERED
 from gslb.store.store import Report
 from tests.support.node_clock import clock_fields
 
-OLD, NEW = PackedTexts("old"), PackedTexts("new")
+OLD = PackedTexts("old")
+NEW = PackedTexts("new")
 
 
 class Plans:
@@ -26,11 +27,9 @@ class Plans:
     recent = SimpleNamespace(sample=dict)
 
     def __init__(self):
-        self.accepted, self.plan, self.reading = (
-            Accepted(OLD),
-            SimpleNamespace(generation=4),
-            asyncio.Lock(),
-        )
+        self.accepted = Accepted(OLD)
+        self.plan = SimpleNamespace(generation=4)
+        self.reading = asyncio.Lock()
 
     async def read(self):
         return SimpleNamespace(reload=SimpleNamespace(canary=60.0), edges=("edge-1", "edge-2")), NEW
@@ -75,9 +74,15 @@ def second(monkeypatch):
 
 
 def first_reports(second, texts, sequence, problem=""):
-    use = {"version": texts.version, "since_ms": int(time.time() * 1000), "problem": problem}
+    configuration = {
+        "version": texts.version,
+        "since_ms": int(time.time() * 1000),
+        "problem": problem,
+    }
     second.receive(
-        "view", [Report("view", "edge-1", 1, sequence, {"configuration": use})], time.monotonic()
+        "view",
+        [Report("view", "edge-1", 1, sequence, {"configuration": configuration})],
+        time.monotonic(),
     )
 
 

@@ -25,7 +25,8 @@ def test_the_work_is_shared_evenly_and_does_not_grow_with_the_observers():
 
 
 def test_an_observer_that_leaves_changes_only_its_own_checks():
-    before, after = chosen(EDGES), chosen({node: node for node in EDGES if node != "edge-7"})
+    before = chosen(EDGES)
+    after = chosen({node: node for node in EDGES if node != "edge-7"})
     for pair, nodes in before.items():
         assert set(after[pair]) >= {*nodes} - {"edge-7"}
         assert len(after[pair]) == OBSERVERS
@@ -41,7 +42,7 @@ def test_few_observers_make_all_checks():
 
 def test_a_region_has_one_voice_and_does_not_check_itself():
     observers = {"eu-1": "eu", "eu-2": "eu", "us-1": "us", "edge-1": "edge-1"}
-    found = choose("www", ["eu", "us", "ap"], observers)
-    assert set(found["eu"]) == {"us-1", "edge-1"}
-    assert len(found["ap"]) == 3
-    assert {"eu-1", "eu-2"} > {*found["us"]} - {"edge-1"}
+    chosen = choose("www", ["eu", "us", "ap"], observers)
+    assert set(chosen["eu"]) == {"us-1", "edge-1"}
+    assert len(chosen["ap"]) == 3
+    assert {"eu-1", "eu-2"} > {*chosen["us"]} - {"edge-1"}

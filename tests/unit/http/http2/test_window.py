@@ -23,7 +23,8 @@ def windows_at(round_trip_s: float) -> Windows:
 
 def transfer(windows: Windows, size_bytes: int, bytes_per_s: float) -> tuple[StreamWindow, int]:
     """In each round trip comes a window, or what the slowest part allows. Returns the number of round trips, too."""
-    window, trips = StreamWindow(0.0), 0
+    window = StreamWindow(0.0)
+    trips = 0
     while size_bytes > 0:
         frames = int(min(window.size_bytes, bytes_per_s * windows.round_trip_s)) // FRAME_BYTES
         for number in range(frames):
@@ -32,7 +33,8 @@ def transfer(windows: Windows, size_bytes: int, bytes_per_s: float) -> tuple[Str
                 FRAME_BYTES,
                 trips * windows.round_trip_s + number * FRAME_BYTES / bytes_per_s,
             )
-        size_bytes, trips = size_bytes - frames * FRAME_BYTES, trips + 1
+        size_bytes = size_bytes - frames * FRAME_BYTES
+        trips = trips + 1
     return window, trips
 
 
@@ -53,8 +55,8 @@ def test_a_window_that_limits_nothing_stays_small(round_trip_s, bytes_per_s):
 def test_the_windows_of_a_connection_are_limited_together_until_their_streams_end():
     windows = windows_at(0.15)
     grown = [transfer(windows, 10_000_000, 1e9)[0] for _ in range(30)]
-    assert max(one.size_bytes for one in grown) == STREAM_WINDOW_BYTES_MAX
-    assert sum(one.size_bytes - STREAM_WINDOW_BYTES for one in grown) == GROWTH_BYTES_MAX
+    assert max(window.size_bytes for window in grown) == STREAM_WINDOW_BYTES_MAX
+    assert sum(window.size_bytes - STREAM_WINDOW_BYTES for window in grown) == GROWTH_BYTES_MAX
     windows.release(grown[0])
     assert transfer(windows, 10_000_000, 1e9)[0].size_bytes == STREAM_WINDOW_BYTES_MAX
 

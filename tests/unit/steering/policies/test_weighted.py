@@ -33,10 +33,8 @@ def test_by_client_shares_follow_the_weights() -> None:
 
 
 def test_by_client_a_canary_moves_only_its_own_share() -> None:
-    before, after = (
-        Weighted(weights={"a": 99, "b": 0, "c": 0}),
-        Weighted(weights={"a": 99, "b": 1, "c": 0}),
-    )
+    before = Weighted(weights={"a": 99, "b": 0, "c": 0})
+    after = Weighted(weights={"a": 99, "b": 1, "c": 0})
     moved = [
         new
         for unit in range(CLIENTS)
@@ -57,18 +55,18 @@ def test_weight_nought_is_never_chosen_unless_alone() -> None:
 @pytest.mark.parametrize("by", ["client", "answer"])
 def test_nothing_is_hashed_or_turned_where_nothing_is_shared(by: str) -> None:
     for weights, expected in (({"a": 0, "b": 0, "c": 0}, "abc"), ({"a": 0, "b": 0}, "cab")):
-        sifted = run(Weighted(weights=weights, by=by))
-        assert text(sifted.candidates) == expected
-        assert not sifted.hashed and not sifted.alternatives
+        result = run(Weighted(weights=weights, by=by))
+        assert text(result.candidates) == expected
+        assert not result.hashed and not result.alternatives
 
 
 def test_by_answer_turns_in_smooth_order() -> None:
-    sifted = run(Weighted(weights={"a": 5}, by="answer"))
-    assert not sifted.hashed
+    result = run(Weighted(weights={"a": 5}, by="answer"))
+    assert not result.hashed
     # nginx's order for 5, 1, 1
-    assert "".join(text(order)[0] for order in sifted.alternatives) == "aabacaa"
-    assert text(sifted.candidates) == "abc"
-    assert all(sorted(text(order)) == ["a", "b", "c"] for order in sifted.alternatives)
+    assert "".join(text(order)[0] for order in result.alternatives) == "aabacaa"
+    assert text(result.candidates) == "abc"
+    assert all(sorted(text(order)) == ["a", "b", "c"] for order in result.alternatives)
 
 
 def test_by_answer_is_the_same_for_every_client() -> None:
@@ -87,7 +85,8 @@ def test_notes_say_the_weights() -> None:
 @given(st.lists(st.integers(0, 1_000_000), min_size=1, max_size=80).filter(any))
 def test_smooth_order_is_bounded_and_fair(weights: list[int]) -> None:
     turns = Counter(smooth_order(weights))
-    length, total = turns.total(), sum(weights)
+    length = turns.total()
+    total = sum(weights)
     assert length <= 64
     positive = [index for index, weight in enumerate(weights) if weight]
     assert set(turns) <= set(positive)

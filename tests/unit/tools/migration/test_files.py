@@ -1,4 +1,4 @@
-"""The files are read by the loader itself: what is written is what nodes get."""
+"""The generated configuration, read with the same loader that nodes use."""
 
 import pytest
 from ruamel.yaml import YAML
@@ -52,7 +52,7 @@ def test_values_are_read_as_they_were(value):
     assert read == (["a", {"NO": ["b"]}] if isinstance(value, list) else value)
 
 
-def test_the_loader_takes_the_files(tmp_path):
+def test_the_loader_accepts_the_generated_configuration(tmp_path):
     regions = {
         "eu": ImportedRegion(
             ("192.0.2.1", "2001:db8::1"), ALWAYS_UP, location=Location(53.3, -6.3, "IE")
@@ -82,12 +82,14 @@ def test_the_loader_takes_the_files(tmp_path):
     config = load(tmp_path, environment=None, geo_files=False)
     assert list(config.services) == list(services)
     assert config.services["www.example.com"].steering[0].weights == {"eu": 3}
-    assert [one.name for one in config.services["api.example.com"].by_location.countries["NO"]] == [
+    assert [
+        region.name for region in config.services["api.example.com"].by_location.countries["NO"]
+    ] == [
         "tiers",
         "nearest",
     ]
     assert config.regions["lb"].answer == "cname"
-    assert len({one.url for one in config.regions.values()}) == 3
+    assert len({region.url for region in config.regions.values()}) == 3
     assert "# - www.example.com: a note?services: {}\n" in (tmp_path / "gslb.yaml").read_text()
 
 
