@@ -21,6 +21,8 @@ AHEAD_MAX_MS = 100 * 366 * 86_400_000
 COUNT_MAX = 2**53 - 1
 # The latest time in an entry, in the year 2286. Python and JavaScript can both show it as a date.
 TIME_MAX_MS = 10**13
+TEXT_LIMITS_BYTES = (300, 150, 75, 40)  # are tried in turn, if the rows don't fit into a report
+TEXTS = ("reason", "author")  # the fields of an entry that are only shown to people
 
 Stamp = tuple[int, int, str]  # Unix time in milliseconds, a counter within it, and the node
 
@@ -207,12 +209,18 @@ class LwwMap(Generic[T]):
         """Return the entries as rows, the newest of each group first.
 
         With ``bytes_max``, return only as many as fit into that much JSON. The groups share this
-        space equally, so large entries of one group can't displace those of another.
+        space equally, so large entries of one group can't displace those of another. Long texts
+        are shortened first, because it matters more that an entry reaches the other nodes.
         """
         entries = self._ranked()
         rows = [asdict(entry) for entry in entries]  # type: ignore[call-overload]  # see LwwEntry
         if bytes_max is None:
             return rows
+        for text_max_bytes in TEXT_LIMITS_BYTES:
+            if len(json.dumps(rows[: self._capacity])) <= bytes_max:
+                break
+            for row in rows:
+                row.update({name: _cut(row[name], text_max_bytes) for name in TEXTS if name in row})
         group_bytes: Counter[Hashable] = Counter()
         candidates = []
         for entry, row in zip(entries, rows, strict=True):
@@ -228,3 +236,10 @@ class LwwMap(Generic[T]):
                 break
             fitting.append(row)
         return fitting
+
+
+def _cut(text: str, bytes_max: int) -> str:
+    """Shorten a text until it fits into so many bytes of JSON, in which a character takes up to 12."""
+    while (size := len(json.dumps(text))) > bytes_max:
+        text = text[: len(text) * bytes_max // size]
+    return text

@@ -36,6 +36,11 @@ def is_region_node(node: str) -> bool:
     return bool(node.partition("/")[2])
 
 
+def region_of_node(node: str) -> str:
+    """Return the region of a region's node, and "" for an edge."""
+    return NodeId.parse(node).name if is_region_node(node) else ""
+
+
 class ServerKey(NamedTuple):
     """A server within its region: `web/web-1`. `server` is "" if the text names only a pool."""
 

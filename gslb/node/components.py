@@ -279,7 +279,7 @@ class Components:
             sync.lost,
             out_of_service=lambda: self.overrides.taken_out() | self.presence.stopped(),
         )
-        self._alerts = AlertManager(context, plans, self._problems)
+        self._alerts = AlertManager(context, plans, self._problems, lambda: sync.is_shared)
 
         events = EventHistory(context, signer, plans.config.state.redis, context.events)
         self._cluster = ClusterMonitor(

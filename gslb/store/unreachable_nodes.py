@@ -8,8 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Set as AbstractSet
 
+from gslb.model.identifiers import NodeId
+
 # After this time, an unreachable node counts as removed, or as replaced under another name.
 LOST_S = 3600.0
+# Further unreachable nodes of a region count as stopped: a host with its key can invent any number.
+LOST_OF_REGION_MAX = 64
 
 
 class UnreachableNodes:
@@ -38,8 +42,12 @@ class UnreachableNodes:
             if report_kind == kind and node not in present:
                 del self._present[kind, node]
                 # A report that disappears sooner was removed by its node.
-                if now - received_at > self._ttl_s / 2:
+                if now - received_at > self._ttl_s / 2 and self._has_room(node):
                     self._unreachable[node] = received_at
+
+    def _has_room(self, node: str) -> bool:
+        prefix = f"{NodeId.parse(node).name}/"
+        return sum(other.startswith(prefix) for other in self._unreachable) < LOST_OF_REGION_MAX
 
     def present(self) -> set[str]:
         """Return the nodes that have a report in a store."""

@@ -269,8 +269,8 @@ GUARDS = [
     Guard(
         10,
         "gslb/control/alerts/rules.py",
-        "for key, problem in problems.items() if key in self._alerts}",
-        "for key, problem in list(problems.items())[:0]}",
+        "if len(self._alerts) < limit and (not site or counts[site] < site_limit):",
+        "if True:",
         "tests/unit/control/alerts/test_rules.py",
     ),
     Guard(

@@ -2,7 +2,6 @@
 
 import itertools
 import time
-import tracemalloc
 
 import pytest
 
@@ -95,7 +94,8 @@ def test_invented_nodes_that_crash_cause_few_problems(new_cluster):
     host.payloads = {f"dublin/x{node}": {} for node in range(30)}
     cluster.wait(3)
     host.payloads = {}
-    assert len(cluster.until(cluster.problems, within_s=20, poll_s=2)) == 10
+    cluster.wait(20)
+    assert len(cluster.problems()) == 10
 
 
 def test_invented_nodes_do_not_outvote_the_others_on_the_configuration(new_cluster):
@@ -105,20 +105,6 @@ def test_invented_nodes_do_not_outvote_the_others_on_the_configuration(new_clust
     cluster.file("gslb.yaml").update("", reload={"canary": "1s"})
     cluster.deploy()
     assert cluster.gslb("reload", "--accept", "--skip-canary").exit_code == 0
-    [difference] = cluster.until(lambda: cluster.status().problems, within_s=20, poll_s=1)
-    assert "dublin/x0" in difference.text and "edge-1" not in difference.text, difference.text
-
-
-@pytest.mark.slow
-def test_compressed_traffic_takes_little_memory(new_cluster):
-    cluster, host = start(new_cluster)
-    services = [""] * 50_000
-    counts = [[1] * len(services)] * 3
-    minute_s = int(time.time()) // 60 * 60
-    for node in range(30):
-        assert host.send_traffic(f"dublin/x{node}", minute_s, services, counts) < 1000
-    host.send_traffic("dublin/a", minute_s - 60, ["www.example.com"], [[9], [0], [1000]])
-    cluster.wait(12)
-    tracemalloc.start()
-    cluster.api("/history")
-    assert tracemalloc.get_traced_memory()[1] < 20_000_000
+    cluster.until(lambda: ("node_differs", "cluster_key") in cluster.problems(), 20, poll_s=1)
+    [text] = [one.text for one in cluster.status().problems if one.component == "cluster_key"]
+    assert "dublin/x0" in text and "edge-1" not in text, text

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from copy import deepcopy
@@ -50,7 +51,9 @@ from gslb.store.store import Report
 
 TICK_S = 1.0
 REMIND_S = 60.0  # Alertmanager forgets an alert after its `resolve_timeout`, 5 min
-STARTUP_TICKS = 5  # a node that has just started waits to learn what the others have sent
+# A node that has just started, or was frozen for this time, waits as long to learn what the others
+# see and have sent.
+CATCH_UP_S = 5.0
 # A resolved alert is kept for this time, and longer if a receiver hasn't been notified.
 ENDING_S = 3600.0
 SAVE_EVERY_TICKS = 60  # ticks between two saves of the alerts, which keep their ages
@@ -65,13 +68,27 @@ log = logging.getLogger("gslb.alerts")
 
 
 class AlertManager(Component):
-    """The alerts of the cluster, as one node evaluates them."""
+    """The alerts of the cluster, as one node evaluates them.
 
-    def __init__(self, context: NodeContext, plans: Plans, problems: ProblemList) -> None:
+    Args:
+        context: The node.
+        plans: Provides the rules and the receivers.
+        problems: The problems of the cluster.
+        has_store: Returns whether a shared store is up.
+    """
+
+    def __init__(
+        self,
+        context: NodeContext,
+        plans: Plans,
+        problems: ProblemList,
+        has_store: Callable[[], bool],
+    ) -> None:
+        self._has_store = has_store
         self._context = context
         self._plans = plans
         self._problems = problems
-        self._alerts = Alerts(plans.config.cluster)
+        self._alerts = Alerts(plans.config.cluster, context.node)
         self._silences = Silences(context.node)
         self._deduplicator = AlertDeduplicator(context.node, is_edge=context.role == "edge")
         # Resolved alerts of which some receivers may not have been notified, by fingerprint.
@@ -80,6 +97,8 @@ class AlertManager(Component):
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._ignored = 0  # problems without an alert, at the last tick
         self._ticks = 0
+        self._ticked_at = -math.inf
+        self._notifies_from = 0.0
         context.directory.restore("alerts", self._restore)
 
     def _restore(self, saved: JsonObject) -> None:
@@ -106,7 +125,8 @@ class AlertManager(Component):
         self._update_receivers()
         rules = alert_rules(self._plans.config)
         unix_s = self._context.unix_s()
-        events = self._alerts.update(self._problems.update(now), rules, now, unix_s)
+        problems = self._problems.update(now)
+        events = self._alerts.update(problems, rules, now, unix_s, self._silent_regions(now))
         if self._alerts.ignored and not self._ignored:
             log.error(
                 "the limit of alerts is reached: %d problems are ignored",
@@ -140,11 +160,21 @@ class AlertManager(Component):
                 or self._deduplicator.awaits_resolution(event)
             )
         }
-        if self._ticks >= STARTUP_TICKS or not self._plans.config.state.redis:
+        if now - self._ticked_at > CATCH_UP_S:
+            self._notifies_from = now + CATCH_UP_S
+        self._ticked_at = now
+        if now >= self._notifies_from or not self._plans.config.state.redis:
             self._notify(firing, rules, now, unix_s)
         self._ticks += 1
         if events or self._ticks % SAVE_EVERY_TICKS == 0:
             self._save()
+
+    def _silent_regions(self, now: float) -> set[str]:
+        """Return the regions whose problems this node can't know now. "" stands for the edges."""
+        config = self._plans.config
+        is_cut_off = bool(config.state.redis) and not self._has_store()
+        reporting = () if is_cut_off else self._problems.reporting_regions(now)
+        return {"", *config.regions}.difference(reporting)
 
     def end_times(self) -> Mapping[Key, float]:
         """Return when the problems of the ending alerts ended, in Unix time."""
@@ -159,7 +189,12 @@ class AlertManager(Component):
     ) -> None:
         """Queue for each receiver the notifications that are due, and that no other node sends."""
         now_ms = self._context.now_ms()
-        ended = [event for event in self._ended.values() if event.rule in rules]
+        # If its problem is back, another node may be firing the alert that is only pending here.
+        ended = [
+            event
+            for event in self._ended.values()
+            if event.rule in rules and (event.rule, event.subject) not in self._alerts
+        ]
         silenced = {
             rule
             for rule in {event.rule for event in (*firing, *ended)}

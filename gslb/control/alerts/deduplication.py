@@ -5,8 +5,8 @@ alert, the first node sends it: edges come first, then region nodes, each in the
 names. If the first node doesn't send it, the next one does STEP_S later, and so on.
 
 If reports don't arrive, every node sends eventually, because a duplicate alert is better than a
-lost one. For the same reason, an edge trusts only the reports of edges: a compromised host in a
-region can't suppress its alerts.
+lost one. For the same reason, an edge trusts only the reports of edges, and with `node_keys` a
+region node doesn't trust other regions: a compromised host in a region can't suppress their alerts.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from gslb.control.alerts.models import (
     SentNotification,
 )
 from gslb.control.problems.merge import LEVELS
+from gslb.model.identifiers import NodeId
 
 # Each node waits this much longer than the previous one: a notification and two rounds of reports.
 STEP_S = 3.0
@@ -34,6 +35,7 @@ WITHOUT_STORE_STEP_S = 600.0
 PEER_RETENTION_S = 3600.0
 RETRY_S = 600.0  # the time until this node resends a notification that has failed
 SENT_RETENTION_S = 3 * 86_400.0  # longer than `alerts.repeat`
+LATE_S = 10.0  # a notification may arrive this long after the end of its problem
 PEERS_MAX = 4096
 SENT_MAX = 2000
 RESOLVED: Final = "resolved"
@@ -90,13 +92,20 @@ class AlertDeduplicator:
             self._sent.pop(key, None)
             self._sent[key] = sent
             if len(self._sent) > SENT_MAX:
-                del self._sent[next(iter(self._sent))]
+                resolved = (key for key, sent in self._sent.items() if sent.state == RESOLVED)
+                del self._sent[next(resolved, next(iter(self._sent)))]
 
     # Sending
 
     def _rank(self, now: float, fresh_s: float = FRESH_S) -> int:
-        """Return the number of nodes that come before this one."""
-        return sum(peer < self._own_key and now - at <= fresh_s for peer, at in self._peers.items())
+        """Return the number of nodes that come before this one. Another region counts as one."""
+        own_site = NodeId.parse(self._own_key[1]).name
+        earlier = set()
+        for peer, at in self._peers.items():
+            if peer < self._own_key and now - at <= fresh_s:
+                site = NodeId.parse(peer[1]).name
+                earlier.add(peer if site == own_site else (peer[0], site))
+        return len(earlier)
 
     def _wait_s(self, event: AlertEvent, now: float) -> float:
         """Return how long this node waits for the nodes before it to send an alert."""
@@ -116,7 +125,8 @@ class AlertDeduplicator:
 
         Args:
             receiver: The name of the receiver.
-            events: The state of every alert that it should know.
+            events: The state of every alert that it should know. One that is marked as `repeated`
+                is sent only as a reminder.
             repeat_s: The interval of reminders for an alert that keeps firing.
             now: The time on the monotonic clock.
             unix_s: The same moment as Unix time.
@@ -200,7 +210,9 @@ def _needs_notification(
 ) -> bool:
     """Return whether a receiver must be sent `event`, given the `last` notification it got."""
     if last is None or last.state == RESOLVED:
-        return not event.ended_unix_s  # don't announce a problem that has already ended
-    if event.status == "resolved" or LEVELS.index(event.level) < LEVELS.index(last.state):
-        return True
-    return unix_s - last.at_s >= repeat_s
+        return event.status == "firing" and not event.repeated
+    if event.status == "resolved":
+        # If another node has announced it since it ended here, that is a new incident.
+        return last.own or last.at_s <= event.ended_unix_s + LATE_S
+    is_worse = LEVELS.index(event.level) < LEVELS.index(last.state)
+    return (is_worse and not event.repeated) or unix_s - last.at_s >= repeat_s

@@ -166,7 +166,7 @@ NOTIFICATIONS: ReportField[tuple[SentNotification, ...]] = declare_field(
     "notifications",
     Annotated[tuple[Row[SentNotification], ...], Entries(NOTIFICATIONS_MAX)],
     default=(),
-    from_any_region=True,
+    from_any_region=False,
 )
 SILENCES: ReportField[tuple[Silence, ...]] = declare_field(
     "silences",

@@ -15,15 +15,18 @@ A symptom stays pending as long as the problem that explains it holds. When the 
 fired, that problem fires instead, with the symptom's level. If the symptom outlives the problem, it
 fires after another `for_s`.
 
-Alerts that were firing when the node stopped are still firing when it starts.
+A problem is also missing if nobody can see it. An alert therefore ends only while this node hears
+from those that have reported its problem. Alerts that were firing when the node stopped are still
+firing when it starts.
 """
 
 from __future__ import annotations
 
 import hashlib
 import math
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Annotated
 
 from gslb.common.report_fields import Displayed, Entries, Quantity, ReportType
@@ -31,14 +34,23 @@ from gslb.common.text import one_line
 from gslb.control.alerts.models import AlertEvent, AlertState, AlertSummary, EventStatus
 from gslb.control.problems.merge import ClusterProblem, Key, worst_level
 from gslb.model.alerts import AlertLevel, AlertRule
+from gslb.model.identifiers import region_of_node
 from gslb.model.units import iso_time, rough_duration
 
 ALERTS_MAX = 1000  # alerts at the same time; further problems are ignored
 PAGES_MAX = 200  # the part of ALERTS_MAX that is reserved for pages
+# The same limits for the alerts that this node knows only from one other edge or region.
+SITE_ALERTS_MAX = 50
+SITE_PAGES_MAX = 10
+# The default `for` of a ticket may be many minutes. A problem that pages instead waits this long.
+PAGE_FOR_MAX_S = 60.0
+UNOBSERVED_MAX_S = 3600.0  # after this time, an alert is resolved although nobody can confirm it
+# By rule, the rule that reports the same fault of the same component once the first no longer does.
+SUCCESSORS = {"region_down": "forced_up", "node_unreachable": "node_missing"}
 STARTUP_GRACE_S = 10.0  # a node that starts receives the reports of the others within this time
 TEXT_MAX = 300
-# A problem whose start moves forward by more than this is a new one: a rolling deployment restarts
-# one server after another.
+# A problem that starts this much later than its pending alert is a new one: a rolling deployment
+# restarts one server after another.
 START_TOLERANCE_S = 2.0
 _HEADLINE_MAX = 160
 
@@ -55,6 +67,7 @@ class SavedAlert:
     text: Annotated[str, Displayed(TEXT_MAX)]
     level: AlertLevel
     age_s: Quantity
+    observers: tuple[str, ...] = ()
 
 
 _SAVED_ALERTS = ReportType[tuple[SavedAlert, ...]](
@@ -64,27 +77,63 @@ _SAVED_ALERTS = ReportType[tuple[SavedAlert, ...]](
 
 @dataclass(slots=True)
 class _Alert:
+    """The state of one alert. Its times are on the monotonic clock.
+
+    Attributes:
+        since: When this state began.
+        began: When the problem began.
+        seen_at: When a reachable node last reported the problem.
+        level: The worst level with which it has fired.
+        observers: The regions whose nodes reported the problem last; "" stands for the edges.
+        is_own: Whether this process was among them.
+        site: The edge or region against whose limit the alert counts; "" for none.
+        pending_unix_s: `since` of a pending alert, as Unix time.
+        paging_since: Since when the problem of a pending alert has the level of a page.
+        explained_at: When it was last a symptom of another problem.
+        explained_by: That other problem.
+    """
+
     state: AlertState
-    since: float  # when this state began
-    began: float  # when the problem began
-    text: str
-    level: AlertLevel = "ticket"  # the worst one with which it has fired
+    since: float
+    began: float
+    seen_at: float
+    text: str = ""
+    level: AlertLevel = "ticket"
+    observers: frozenset[str] = frozenset()
+    is_own: bool = False
+    site: str = ""
     clients: str = ""
     command: str = ""
-    explained_at: float = -math.inf  # when it was last a symptom of another problem
-    explained_by: Key = ("", "")  # that other problem
-    since_unix_s: float = math.inf  # the start that the problem reported last
+    pending_unix_s: float = 0.0
+    paging_since: float = math.inf
+    explained_at: float = -math.inf
+    explained_by: Key = ("", "")
+
+    def has_waited(self, rule: AlertRule, now: float, not_before: float = -math.inf) -> bool:
+        """Return whether a pending alert has waited long enough, counting from `not_before`."""
+        if rule.level != "page" and now - max(self.paging_since, not_before) >= PAGE_FOR_MAX_S:
+            return True
+        return now - max(self.since, not_before) >= rule.for_s
 
 
 class Alerts:
-    """The alerts of the cluster, as one node sees them. `now` is seconds on a monotonic clock."""
+    """The alerts of the cluster, as one node sees them. `now` is seconds on a monotonic clock.
 
-    def __init__(self, cluster: str) -> None:
+    Attributes:
+        ignored: The number of problems in the last update for which there was no room.
+    """
+
+    def __init__(self, cluster: str, node: str = "") -> None:
         self._cluster = cluster
+        self._node = node
         self._alerts: dict[Key, _Alert] = {}
         self._resolves_after = -math.inf
         self._updated_at = -math.inf
-        self.ignored = 0  # problems of the last update that exceeded ALERTS_MAX
+        self.ignored = 0
+
+    def __contains__(self, key: Key) -> bool:
+        """Return whether this rule and subject have an alert, even if it is only pending."""
+        return key in self._alerts
 
     def update(
         self,
@@ -92,6 +141,7 @@ class Alerts:
         rules: Mapping[str, AlertRule],
         now: float,
         unix_s: float = 0.0,
+        silent: Collection[str] = (),
     ) -> list[AlertEvent]:
         """Update the alerts, and return an event for each change.
 
@@ -100,41 +150,38 @@ class Alerts:
             rules: The rules by name.
             now: The time on the monotonic clock.
             unix_s: The same moment as Unix time.
+            silent: The regions from which this node gets no reports; "" stands for the edges.
         """
         self._updated_at = now
-        active = self._within_limit(
-            {problem.key: problem for problem in problems if problem.rule in rules}
-        )
         for key in [key for key in self._alerts if key[0] not in rules]:
             del self._alerts[key]
+        active = self._admit([one for one in problems if one.rule in rules], now, unix_s)
 
         # The problems with symptoms that would fire, and the worst level of those symptoms.
         urgent: dict[Key, AlertLevel] = {}
         for key, problem in active.items():
-            alert = self._track(key, problem, now, unix_s)
-            if problem.symptom_of in active:
-                alert.explained_at = now
-                alert.explained_by = problem.symptom_of
-                if (
-                    alert.state is AlertState.PENDING
-                    and now - alert.since >= rules[key[0]].for_s
-                    and not problem.stale
-                ):
-                    urgent[problem.symptom_of] = _worst(
-                        problem.level, urgent.get(problem.symptom_of)
-                    )
+            alert = self._track(problem, now, unix_s)
+            root = problem.symptom_of
+            if root is None or root not in active:
+                continue
+            alert.explained_at = now
+            alert.explained_by = root
+            is_due = alert.state is AlertState.PENDING and alert.has_waited(rules[key[0]], now)
+            # The name server of an edge that was stopped is silent on purpose.
+            is_expected = root[0] == "node_missing" and problem.level != "page"
+            if is_due and not problem.stale and not is_expected:
+                urgent[root] = _worst(problem.level, urgent.get(root))
 
         events = []
         for key, problem in active.items():
             alert = self._alerts[key]
             level = _worst(problem.level, urgent.get(key))
             if alert.state is AlertState.PENDING:
-                must_wait = (
-                    now - max(alert.since, alert.explained_at) < rules[key[0]].for_s
-                    or alert.explained_at == now
+                is_due = alert.explained_at != now and alert.has_waited(
+                    rules[key[0]], now, not_before=alert.explained_at
                 )
                 # A stale problem was reported only by unreachable nodes, and may have ended.
-                if problem.stale or (must_wait and key not in urgent):
+                if problem.stale or not (is_due or key in urgent):
                     continue
                 alert.state = AlertState.FIRING
                 alert.since = now
@@ -142,62 +189,80 @@ class Alerts:
                 continue
             alert.level = level
             events.append(self._event("firing", key, alert, now, unix_s))
-        return events + self._resolve(active, rules, now, unix_s)
+        return events + self._resolve(active, rules, silent, now, unix_s)
 
-    def _track(self, key: Key, problem: ClusterProblem, now: float, unix_s: float) -> _Alert:
-        """Create or update the alert of an active problem, and return it."""
-        if key not in self._alerts:
-            self._alerts[key] = _Alert(
-                AlertState.PENDING, now, now - max(0.0, unix_s - problem.since_unix_s), ""
-            )
-        alert = self._alerts[key]
+    def _admit(
+        self, problems: Collection[ClusterProblem], now: float, unix_s: float
+    ) -> dict[Key, ClusterProblem]:
+        """Add pending alerts as far as there is room, and return the problems that have alerts."""
+        counts = Counter(alert.site for alert in self._alerts.values())
+        for problem in problems:
+            if problem.key in self._alerts:
+                continue
+            sites = () if self._node in problem.nodes else sorted(problem.sites)
+            site = min(sites, key=lambda name: counts[name], default="")
+            is_page = problem.level == "page"
+            limit = ALERTS_MAX if is_page else ALERTS_MAX - PAGES_MAX
+            site_limit = SITE_ALERTS_MAX if is_page else SITE_ALERTS_MAX - SITE_PAGES_MAX
+            if len(self._alerts) < limit and (not site or counts[site] < site_limit):
+                counts[site] += 1
+                began = now - max(0.0, unix_s - problem.since_unix_s)
+                self._alerts[problem.key] = _Alert(
+                    AlertState.PENDING, now, began, now, site=site, pending_unix_s=unix_s
+                )
+        admitted = {problem.key: problem for problem in problems if problem.key in self._alerts}
+        self.ignored = len(problems) - len(admitted)
+        return admitted
+
+    def _track(self, problem: ClusterProblem, now: float, unix_s: float) -> _Alert:
+        """Update the alert of an active problem, and return it."""
+        alert = self._alerts[problem.key]
         alert.text = one_line(problem.text)[:TEXT_MAX]
         alert.clients = problem.clients
         alert.command = problem.command
+        alert.observers = frozenset(map(region_of_node, problem.nodes))
+        alert.is_own = self._node in problem.nodes
+        if not problem.stale:
+            alert.seen_at = now
         if alert.state is AlertState.PENDING:
             alert.level = problem.level
-            if problem.since_unix_s > alert.since_unix_s + START_TOLERANCE_S:
-                alert.since = now
-            alert.since_unix_s = problem.since_unix_s
-        elif alert.state is AlertState.ENDING:
+            is_page = problem.level == "page"
+            if problem.since_unix_s > alert.pending_unix_s + START_TOLERANCE_S:
+                alert.since = alert.paging_since = now
+                alert.pending_unix_s = unix_s
+            alert.paging_since = min(alert.paging_since, now) if is_page else math.inf
+        else:
             alert.state = AlertState.FIRING
-            alert.since = now
         return alert
 
     def _resolve(
-        self, active: Collection[Key], rules: Mapping[str, AlertRule], now: float, unix_s: float
+        self,
+        active: Collection[Key],
+        rules: Mapping[str, AlertRule],
+        silent: Collection[str],
+        now: float,
+        unix_s: float,
     ) -> list[AlertEvent]:
-        """Resolve the alerts whose problems have been gone for `keep_s`."""
+        """Resolve the alerts whose problems are known to have been gone for `keep_s`."""
         events = []
         for key in [key for key in self._alerts if key not in active]:
             alert = self._alerts[key]
+            rule, subject = key
             if alert.state is AlertState.PENDING:
                 del self._alerts[key]
                 continue
-            if now < self._resolves_after:
+            if (SUCCESSORS.get(rule), subject) in active:
+                alert.state = AlertState.FIRING
+                continue
+            if now < self._resolves_after or _is_unobserved(alert, silent, now):
                 continue
             if alert.state is AlertState.FIRING:
                 alert.state = AlertState.ENDING
                 alert.since = now
-            if now - alert.since >= rules[key[0]].keep_s:
+            if now - alert.since >= rules[rule].keep_s:
                 events.append(self._event("resolved", key, alert, now, unix_s))
                 del self._alerts[key]
         return events
-
-    def _within_limit(self, problems: Mapping[Key, ClusterProblem]) -> dict[Key, ClusterProblem]:
-        """Return the problems that fit within ALERTS_MAX.
-
-        Those of existing alerts come first, because these alerts would otherwise seem resolved.
-        """
-        admitted = {key: problem for key, problem in problems.items() if key in self._alerts}
-        count = len(self._alerts)
-        for key, problem in problems.items():
-            limit = ALERTS_MAX if problem.level == "page" else ALERTS_MAX - PAGES_MAX
-            if key not in admitted and count < limit:
-                admitted[key] = problem
-                count += 1
-        self.ignored = len(problems) - len(admitted)
-        return admitted
 
     def end_times(self, now: float, unix_s: float) -> dict[Key, float]:
         """Return when the problems of the ending alerts ended, in Unix time."""
@@ -208,9 +273,13 @@ class Alerts:
         }
 
     def firing(self, now: float, unix_s: float) -> list[AlertEvent]:
-        """Return an event for each firing alert, except for current symptoms of other problems."""
+        """Return an event for each firing alert, except for current symptoms of other problems.
+
+        If no reachable node reports its problem now, it is marked as `repeated`: it may remind a
+        receiver, but it is no news. Another node may have resolved it already.
+        """
         return [
-            self._event("firing", key, alert, now, unix_s)
+            replace(self._event("firing", key, alert, now, unix_s), repeated=alert.seen_at != now)
             for key, alert in self._alerts.items()
             if alert.state is not AlertState.PENDING and alert.explained_at != now
         ]
@@ -279,8 +348,8 @@ class Alerts:
     def dump(self, now: float) -> list[SavedAlert]:
         """Return the alerts that have fired, for `restore` after a restart."""
         return [
-            SavedAlert(rule, subject, alert.text, alert.level, age_s=now - alert.began)
-            for (rule, subject), alert in self._alerts.items()
+            SavedAlert(*key, alert.text, alert.level, now - alert.began, (*sorted(alert.observers),))
+            for key, alert in self._alerts.items()
             if alert.state is not AlertState.PENDING
         ]
 
@@ -292,8 +361,21 @@ class Alerts:
         self._resolves_after = now + STARTUP_GRACE_S
         for saved in _SAVED_ALERTS.parse(rows):
             self._alerts[saved.rule, saved.subject] = _Alert(
-                AlertState.FIRING, now, now - saved.age_s, saved.text, saved.level
+                AlertState.FIRING,
+                since=now,
+                began=now - saved.age_s,
+                seen_at=now - STARTUP_GRACE_S,
+                text=saved.text,
+                level=saved.level,
+                observers=frozenset(saved.observers),
             )
+
+
+def _is_unobserved(alert: _Alert, silent: Collection[str], now: float) -> bool:
+    """Return whether this node would not learn of it if the alert's problem continued."""
+    if alert.is_own or not alert.observers or now - alert.seen_at > UNOBSERVED_MAX_S:
+        return False
+    return all(observer in silent for observer in alert.observers)
 
 
 def _worst(level: AlertLevel, other: AlertLevel | None) -> AlertLevel:

@@ -4,14 +4,21 @@ from __future__ import annotations
 
 import json
 import sqlite3
+from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from gslb.control.history.row_table import CURSORS, RowTable
-from gslb.control.history.sums import Labels, SumRow, Sums, read
+from gslb.control.history.sums import Labels, SumRow, Sums, read, text_bytes
+from gslb.model.identifiers import region_of_node
 
-LABELS_READ_MAX = 1000  # labels that are cached in memory
+# A query limits what it reads from one region, or from the edges, because a few compressed bytes
+# can unpack to megabytes. The unit of this cost is the traffic of one service in one row.
+COSTED_ROWS = 10_000  # the limit is the cost of so many rows with all configured services
+SPARE_SERVICES = 30  # in each of these rows, for histograms and for pools without a service
+BYTES_PER_COST = 100  # of an uncompressed row
+LABEL_COST = 10  # of a service in a new set of labels
 
 _ADD = "INTO sums (node, at_s, labels, data) VALUES (?, ?, ?, ?)"
 _ADD_LABELS = (
@@ -22,7 +29,7 @@ _READ = (
     "SELECT node, at_s, labels, data FROM sums WHERE at_s >= ?1 AND at_s < ?2 AND "
     "CASE instr(node, '/') WHEN 0 THEN ?4 "
     "ELSE ?3 = '' OR substr(node, 1, length(?3) + 1) = ?3 || '/' END "
-    "ORDER BY at_s DESC LIMIT ?5"
+    "ORDER BY at_s DESC"
 )
 _READ_NODE = (
     "SELECT node, at_s, labels, data FROM sums WHERE node = ? AND at_s >= ? AND at_s < ? "
@@ -31,7 +38,11 @@ _READ_NODE = (
 
 
 class SumTable(RowTable[SumRow]):
-    """Stores the sums of one resolution."""
+    """Stores the sums of one resolution.
+
+    Attributes:
+        service_count: The number of configured services.
+    """
 
     table = "sums"
     columns = "node, at_s, labels, data"
@@ -58,7 +69,7 @@ WITHOUT ROWID;
         super().__init__(path)
         self.keep_s = keep_s
         self.bytes_max = bytes_max
-        self._labels: dict[str, Labels] = {}
+        self.service_count = 0
 
     def _insert(
         self, connection: sqlite3.Connection, rows: Sequence[SumRow], *, is_own: bool
@@ -93,39 +104,45 @@ WITHOUT ROWID;
         Args:
             from_s: The start of the range, in Unix time.
             to_s: Its end, exclusive.
-            limit: The maximum number of rows.
+            limit: The maximum number of rows from one region, and from all others together. The
+                edges count as one region. So no region can displace the rows of the others.
             region: The region whose nodes are included, or "" for all regions.
             edges: Whether edges are included, too.
         """
-        return self._sums(_READ, (from_s, to_s, region, edges, limit))
+        return self._sums(_READ, (from_s, to_s, region, edges), limit)
 
     def read_node(self, node: str, from_s: int, to_s: int) -> list[Sums]:
         """Return the sums of one node in a time range, oldest first."""
-        return self._sums(_READ_NODE, (node, from_s, to_s))
+        return self._sums(_READ_NODE, (node, from_s, to_s), self.rows_max)
 
-    def _sums(self, query: str, values: Sequence[Any]) -> list[Sums]:
-        with self._reading() as connection:
-            rows = connection.execute(query, values).fetchall()
+    def _sums(self, query: str, values: Sequence[Any], limit: int) -> list[Sums]:
+        cost_max = COSTED_ROWS * (self.service_count + SPARE_SERVICES)
+        costs = Counter[str]()  # by region, like `counts`
+        counts = Counter[str]()
+        labels: dict[str, Labels | None] = {}  # by digest; None if they haven't arrived yet
         parsed = []
-        try:
-            for node, at_s, digest, data in rows:
-                labels = self._find_labels(digest)
-                if labels is not None:
-                    parsed.append(read(node, at_s, labels, data))
-        except (ValueError, LookupError, TypeError) as error:
-            raise self._damaged(error) from error
+        with self._reading() as connection:
+            for node, at_s, digest, data in connection.execute(query, values):
+                region = region_of_node(node)
+                if counts[region] >= limit or costs[region] >= cost_max:
+                    continue
+                counts[region] += 1
+                if counts.total() - max(counts.values()) > limit:
+                    break
+                try:
+                    is_new = digest not in labels
+                    found = labels[digest] = labels.get(digest) or _labels(connection, digest)
+                    if found is None:
+                        continue
+                    costs[region] += len(found.services) * (LABEL_COST if is_new else 1)
+                    costs[region] += text_bytes(data) // BYTES_PER_COST
+                    if costs[region] < cost_max:
+                        parsed.append(read(node, at_s, found, data))
+                except (ValueError, LookupError, TypeError) as error:
+                    raise self._damaged(error) from error
         return [sums for sums in parsed if sums is not None]
 
-    def _find_labels(self, digest: str) -> Labels | None:
-        if digest not in self._labels:
-            with self._reading() as connection:
-                row = connection.execute(
-                    "SELECT names FROM labels WHERE digest = ?", (digest,)
-                ).fetchone()
-            if row is None:
-                return None  # the labels haven't arrived yet
-            if len(self._labels) >= LABELS_READ_MAX:
-                self._labels.clear()
-            services, columns = json.loads(row[0])
-            self._labels[digest] = Labels(tuple(services), tuple(columns))
-        return self._labels[digest]
+
+def _labels(connection: sqlite3.Connection, digest: str) -> Labels | None:
+    row = connection.execute("SELECT names FROM labels WHERE digest = ?", (digest,)).fetchone()
+    return None if row is None else Labels(*map(tuple, json.loads(row[0])))

@@ -248,6 +248,11 @@ def _is_numbered_histogram(row: Any) -> bool:
     return _is_column(row) and bool(row) and is_histogram(row[1:])
 
 
+def text_bytes(data: bytes) -> int:
+    """Return the uncompressed size of a row, which may be a thousand times its stored size."""
+    return len(_decompress(data))
+
+
 def read(node: str, at_s: int, labels: Labels, data: bytes) -> Sums | None:
     """Return the sums in a validated row, or None if the labels don't fit it."""
     body = json.loads(_decompress(data))

@@ -11,6 +11,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
+from fractions import Fraction
+
+from gslb.model.identifiers import NodeId
 
 NAMED_MAX = 5  # nodes that a text names
 # The time between the upgrades of two nodes, or until half of the nodes have the new version.
@@ -102,8 +105,9 @@ class NodeComparison:
         differences = []
         for entry, values in _values_by_entry(summaries).items():
             live_values = {node: value for node, value in values.items() if node not in silent}
-            majority, count = Counter(values.values()).most_common(1)[0]
-            has_majority = 2 * count > len(values)
+            votes = _votes(values)
+            majority = max(votes, key=lambda value: votes[value])
+            has_majority = 2 * votes[majority] > sum(votes.values())
             if has_majority:
                 differing = [node for node, value in live_values.items() if value != majority]
             else:
@@ -125,6 +129,15 @@ class NodeComparison:
         return differences
 
 
+def _votes(values: Mapping[str, str]) -> dict[str, Fraction]:
+    """Return the votes for each value. The nodes of a region share one: a host can invent nodes."""
+    sizes = Counter(NodeId.parse(node).name for node in values)
+    votes = dict.fromkeys(values.values(), Fraction())
+    for node, value in values.items():
+        votes[value] += Fraction(1, sizes[NodeId.parse(node).name])
+    return votes
+
+
 def _values_by_entry(summaries: Mapping[str, Mapping[str, str]]) -> dict[str, dict[str, str]]:
     """Return the values by entry and node, for the largest group of comparable nodes."""
     by_entry: dict[str, dict[str, dict[str, str]]] = {}
@@ -133,7 +146,7 @@ def _values_by_entry(summaries: Mapping[str, Mapping[str, str]]) -> dict[str, di
             group = _comparison_group(entry, summaries[node])
             by_entry.setdefault(entry, {}).setdefault(group, {})[node] = value
     return {
-        entry: max(groups.items(), key=lambda item: (len(item[1]), item[0]))[1]
+        entry: max(groups.items(), key=lambda item: (sum(_votes(item[1]).values()), item[0]))[1]
         for entry, groups in by_entry.items()
     }
 

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import NamedTuple
 
 from gslb.control.nodes.differences import Difference
-from gslb.model.identifiers import NodeId, is_region_node
+from gslb.model.identifiers import region_of_node
 from gslb.model.problems import Level, Problem
+
+LOST_SHOWN_MAX = 10  # lost nodes of one region that have a problem of their own
 
 
 class Absence(NamedTuple):
@@ -82,8 +85,13 @@ def lost_nodes(
         now: The time on the monotonic clock.
         unix_s: The same moment as Unix time.
     """
-    running_regions = [_region_of(node) for node in running]
+    running_regions = [region_of_node(node) for node in running]
+    shown = Counter[str]()
     for node, seen_at in last_seen.items():
+        region = region_of_node(node)
+        shown[region] += 1
+        if region and shown[region] > LOST_SHOWN_MAX:
+            continue
         clock = datetime.fromtimestamp(unix_s - (now - seen_at), UTC).strftime("%H:%M:%S")
         command = f"gslb history --subject {node}"
         if not has_store:
@@ -94,7 +102,6 @@ def lost_nodes(
             yield Problem("node_unreachable", node, text, command=command, since=seen_at)
             continue
 
-        region = _region_of(node)
         peers = running_regions.count(region)
         text = f"node {node} crashed or is unreachable; last seen at {clock} UTC"
         level: Level = ""
@@ -107,11 +114,6 @@ def lost_nodes(
         if not region:
             clients = "DNS answers take longer" if peers else "DNS queries get no answer"
         yield Problem("node_unreachable", node, text, level, clients, command, since=seen_at)
-
-
-def _region_of(node: str) -> str:
-    """Return the region of a region node, and "" for an edge."""
-    return NodeId.parse(node).name if is_region_node(node) else ""
 
 
 def node_differences(differences: Iterable[Difference]) -> Iterator[Problem]:

@@ -18,13 +18,13 @@ from gslb.control.problems.merge import (
     NodeProblems,
     from_rows,
     merge,
-    names_in,
+    site_of,
     to_rows,
 )
 from gslb.control.problems.reports import PROBLEMS, TEXT_MAX, ProblemRow
 from gslb.control.problems.symptoms import link_symptoms, without_symptoms
 from gslb.model.alerts import AlertLevel, AlertRule
-from gslb.model.identifiers import NodeId
+from gslb.model.identifiers import NodeId, region_of_node
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -141,11 +141,16 @@ class ProblemList(Component):
         out_of_service = frozenset(self._out_of_service())
         problems = {key: problem for key, problem in merged.items() if problem.rule in rules}
         for key, problem in problems.items():
-            if names_in(problem.component) & out_of_service:
+            if site_of(problem.component) in out_of_service:
                 problems[key] = replace(problem, level="ticket")
         problems = link_symptoms(problems, regions, may_inhibit)
         self.problems = without_symptoms(problems)[:SHOWN_MAX]
         return list(problems.values())
+
+    def reporting_regions(self, now: float) -> set[str]:
+        """Return the regions from which this node has recent reports. "" stands for the edges."""
+        recent = (one for one in self._received.values() if now - one.at <= REPORT_TIMEOUT_S)
+        return {region_of_node(self._context.node), *(received.region for received in recent)}
 
     def _problems_by_node(self, now: float, unix_s: float) -> dict[str, NodeProblems]:
         """Return the problems of each node, and forget nodes that have stopped or expired."""

@@ -2,22 +2,42 @@
 
 Each node reports its own problems, the worst first. A region node may report problems of its own
 region, and those that belong to no region. An edge may report any problem.
+
+A compromised host can invent any number of nodes of its region. Limits and majorities therefore
+count sites, which are edges and regions, and not nodes.
 """
 
 from __future__ import annotations
 
 import json
 import re
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Annotated
 
 from gslb.control.problems.reports import ROWS_MAX, ProblemRow
 from gslb.model.alerts import AlertLevel
+from gslb.model.identifiers import NodeId, is_region_node
 from gslb.model.keys import doc
 
 BYTES_MAX = 4096  # of the problems in one report
 NAMED_MAX = 3  # nodes that a text names
+REGION_PROBLEMS_MAX = 100  # from all nodes of one region together
+# Only edges detect these problems, because they concern steering.
+EDGE_RULES = frozenset(
+    {
+        "region_down",
+        "region_held",
+        "address_down",
+        "service_down",
+        "fence_down",
+        "no_leader",
+        "several_leaders",
+        "failback_pending",
+        "frontdoor_full",
+    }
+)
 OLDEST_S = 30 * 86_400.0
 LEVELS = ("page", "ticket")
 Key = tuple[str, str]  # a rule and a component
@@ -45,6 +65,15 @@ class ClusterProblem:
     def key(self) -> Key:
         return self.rule, self.component
 
+    @property
+    def sites(self) -> frozenset[str]:
+        """The edges and regions whose nodes report it."""
+        return frozenset(NodeId.parse(node).name for node in self.nodes)
+
+    @property
+    def is_from_edge(self) -> bool:
+        return not all(map(is_region_node, self.nodes))
+
 
 @dataclass(frozen=True, slots=True)
 class NodeProblems:
@@ -66,16 +95,22 @@ def worst_level(levels: Iterable[AlertLevel]) -> AlertLevel:
 
 
 def worst_first(problems: Iterable[ClusterProblem]) -> list[ClusterProblem]:
-    """Sort problems: first those that page, then those that affect clients, then by age."""
-    return sorted(
-        problems,
-        key=lambda problem: (
-            problem.level != "page",
-            not problem.clients,
-            problem.since_unix_s,
-            problem.key,
-        ),
-    )
+    """Sort problems: first those that page, then those that affect clients, then by age.
+
+    Within a level, sites take turns, so that the many problems of one don't hide those of another.
+    """
+
+    def severity(problem: ClusterProblem) -> tuple[bool, float, Key]:
+        return not problem.clients, problem.since_unix_s, problem.key
+
+    turns = Counter[object]()
+    ranked = []
+    for problem in sorted(problems, key=severity):
+        is_from_regions = problem.nodes and not problem.is_from_edge
+        group = problem.level, problem.sites if is_from_regions else site_of(problem.component)
+        turns[group] += 1
+        ranked.append(((problem.level != "page", turns[group]), problem))
+    return [problem for _, problem in sorted(ranked, key=lambda pair: pair[0])]
 
 
 # In reports
@@ -125,6 +160,14 @@ def names_in(component: str) -> frozenset[str]:
     return frozenset(_SEPARATORS.split(component)) - {""}
 
 
+def site_of(component: str) -> str:
+    """Return the edge or region of a component: `eu-west` for `eu-west/web` or `api@eu-west`.
+
+    For a component that belongs to neither, such as `cluster`, the result is its first word.
+    """
+    return _SEPARATORS.split(component.rpartition("@")[2].lstrip(" /"))[0]
+
+
 def merge(
     own_node: str, reports: Mapping[str, NodeProblems], regions: Collection[str]
 ) -> dict[Key, ClusterProblem]:
@@ -137,37 +180,57 @@ def merge(
     """
     all_regions = frozenset(regions)
     reporting_regions = {report.region for report in reports.values() if report.is_recent}
+    reporting_edges = {
+        node for node, report in reports.items() if report.is_recent and not report.region
+    }
     by_key: dict[Key, dict[str, ClusterProblem]] = {}
+    keys_by_region: dict[str, set[Key]] = {}
     for node in sorted(
-        reports, key=lambda name: (name != own_node, not reports[name].is_recent, name)
+        reports,
+        key=lambda name: (name != own_node, not reports[name].is_recent, is_region_node(name), name),
     ):
         report = reports[node]
         for problem in report.problems:
-            if node == own_node or _is_accepted(
-                node, report, problem.component, all_regions, reporting_regions
-            ):
-                by_key.setdefault(problem.key, {})[node] = problem
+            if node != own_node and not _is_current(node, report, problem, reporting_regions):
+                continue
+            if node != own_node and report.region:
+                keys = keys_by_region.setdefault(report.region, set())
+                has_room = problem.key in keys or len(keys) < REGION_PROBLEMS_MAX
+                others = all_regions - {report.region}
+                if not has_room or _concerns_others(node, problem, others, reporting_edges):
+                    continue
+                keys.add(problem.key)
+            by_key.setdefault(problem.key, {})[node] = problem
     return {key: _merged(by_node, reports) for key, by_node in by_key.items()}
 
 
-def _is_accepted(
-    node: str,
-    report: NodeProblems,
-    component: str,
-    regions: frozenset[str],
-    reporting_regions: Collection[str],
+def _is_current(
+    node: str, report: NodeProblems, problem: ClusterProblem, reporting_regions: Collection[str]
 ) -> bool:
-    """Whether another node's problem of this component is accepted.
+    """Return whether a problem in the last report of another node still counts.
 
     Once a node stops reporting, only its problems about itself count, because other nodes have
     newer data. If it was the last node of its region, or the last edge, all of them still count.
     """
-    is_about_itself = component == node or component.startswith(f"{node} ")
-    names = names_in(component.removeprefix(node) if is_about_itself else component)
-    other_regions = names & (regions - {report.region})
-    if report.region and other_regions:
-        return False
+    is_about_itself = f"{problem.component} ".startswith(f"{node} ")
     return report.is_recent or is_about_itself or report.region not in reporting_regions
+
+
+def _concerns_others(
+    node: str, problem: ClusterProblem, regions: frozenset[str], edges: Collection[str]
+) -> bool:
+    """Return whether a region node reports a problem that is for others to report.
+
+    Args:
+        node: The region node.
+        problem: Its problem.
+        regions: All regions except that of the node.
+        edges: The edges that report, and so can speak for themselves.
+    """
+    site = site_of(problem.component)
+    is_other_edge = site in edges and site != NodeId.parse(node).name
+    names = names_in(f"{problem.component} ".removeprefix(f"{node} "))
+    return problem.rule in EDGE_RULES or is_other_edge or bool(names & regions)
 
 
 def _merged(
@@ -175,12 +238,14 @@ def _merged(
 ) -> ClusterProblem:
     first = next(iter(by_node.values()))
     nodes = sorted(by_node)
-    start_times = sorted(problem.since_unix_s for problem in by_node.values())
+    # The edges' median, or else the earliest start: no single node can make a problem seem new,
+    # which would keep its alert pending.
+    start_times = sorted(by_node[node].since_unix_s for node in nodes if not reports[node].region)
+    start_times = start_times or [min(problem.since_unix_s for problem in by_node.values())]
     return replace(
         first,
         text=first.text.replace("{nodes}", describe_nodes(nodes)),
         level=worst_level(problem.level for problem in by_node.values()),
-        # The median, so that a node that has just started, or a compromised one, doesn't decide.
         since_unix_s=start_times[(len(start_times) - 1) // 2],
         nodes=tuple(nodes),
         stale=not any(reports[node].is_recent for node in nodes),

@@ -5,7 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 
-from gslb.control.problems.merge import ClusterProblem, Key, names_in, worst_first, worst_level
+from gslb.control.problems.merge import (
+    ClusterProblem,
+    Key,
+    names_in,
+    site_of,
+    worst_first,
+    worst_level,
+)
 
 ROOTS_MAX = 100  # problems that explain others
 # The symptoms of a region that is down, within this region.
@@ -44,11 +51,17 @@ def explains(problem: Key, symptom: Key, regions: Collection[str]) -> bool:
         return (
             symptom_rule in REGION_DOWN_SYMPTOMS
             and component in regions
-            and component in names_in(symptom_component)
+            and component == site_of(symptom_component)
         )
     if symptom_rule not in SYMPTOMS.get(rule, ()):
         return False
-    return names_in(symptom_component) <= names_in(component)
+    is_same_site = site_of(symptom_component) == site_of(component)
+    return is_same_site and names_in(symptom_component) <= names_in(component)
+
+
+def _is_credible(root: ClusterProblem, symptom: ClusterProblem) -> bool:
+    """Return whether a root cause may hide a symptom. One region can't hide what others report."""
+    return root.is_from_edge or len(root.sites) > 1 or symptom.sites <= root.sites
 
 
 def link_symptoms(
@@ -67,13 +80,18 @@ def link_symptoms(
         may_inhibit: Takes the rules of a root cause and of a symptom. Returns whether all receivers
             of the symptom's alerts also get those of the root cause.
     """
-    roots = [key for key in problems if key[0] in SYMPTOMS or key[0] == "region_down"]
+    by_severity = (problem.key for problem in worst_first(problems.values()))
+    roots = [key for key in by_severity if key[0] in SYMPTOMS or key[0] == "region_down"]
     roots.sort(key=lambda key: key[0] != "region_down")  # it explains the others
     linked = dict(problems)
     symptoms: dict[Key, list[Key]] = {}
     for key, problem in problems.items():
         for root in roots[:ROOTS_MAX]:
-            if explains(root, key, regions) and may_inhibit(root[0], problem.rule):
+            if (
+                explains(root, key, regions)
+                and _is_credible(problems[root], problem)
+                and may_inhibit(root[0], problem.rule)
+            ):
                 symptoms.setdefault(root, []).append(key)
                 linked[key] = replace(problem, symptom_of=root)
                 break

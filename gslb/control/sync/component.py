@@ -8,6 +8,7 @@ import math
 import time
 from base64 import b64decode
 from collections.abc import Callable, Iterator, Sequence
+from typing import Any
 
 from gslb.common.metrics import IGNORED
 from gslb.common.report_fields import DECLARED_FIELDS
@@ -17,6 +18,7 @@ from gslb.control.sync.models import StoreStatus
 from gslb.control.sync.problems import StoreProblems, duplicate_name
 from gslb.control.sync.store_sync import DUPLICATE_S, INTERVAL_S, MEET_S, StoreSync, open_store
 from gslb.control.sync.validation import ReportValidator
+from gslb.health.overrides import region_of
 from gslb.model import Plan
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
@@ -111,11 +113,13 @@ class ReportSync(Component):
 
     def _drop_optional_fields(self, payload: dict[str, object]) -> None:
         """Remove dynamic DNS records from a report that the store would refuse for its size."""
+        if any(name in payload for name in OPTIONAL_FIELDS):
+            _drop_old_overrides(payload)
         is_too_large = False
         for name in OPTIONAL_FIELDS:
             if name not in payload:
                 continue
-            if len(json.dumps(payload, separators=(",", ":"))) <= PAYLOAD_MAX_BYTES:
+            if _size(payload) <= PAYLOAD_MAX_BYTES:
                 break
             del payload[name]
             is_too_large = True
@@ -222,6 +226,28 @@ class ReportSync(Component):
             for reason in IGNORED:
                 count = endpoint.ignored.get(reason, 0)
                 put("gslb_store_ignored_total", count, reason=reason, **labels)
+
+
+def _size(value: object) -> int:
+    return len(json.dumps(value, separators=(",", ":")))
+
+
+def _drop_old_overrides(payload: dict[str, Any]) -> None:
+    """Make room in a report that is too large, at the cost of the region with the most overrides.
+
+    A compromised host can set any number for its region, and edges pass them on. Other nodes keep
+    those that they have received, and the region's own nodes still report all of them.
+    """
+    excess = _size(payload) - PAYLOAD_MAX_BYTES
+    rows = payload.get("overrides")
+    if excess <= 0 or not rows:
+        return
+    largest = region_of(rows[-1]["target"])  # see LwwMap.rows for their order
+    of_largest = [row for row in rows if region_of(row["target"]) == largest]
+    for row in reversed(of_largest[1:]):  # the oldest first, and never the newest
+        if excess > 0:
+            rows.remove(row)
+            excess -= _size(row)
 
 
 def _clock_problem(node: str, ahead_s: float, wrong_s: float) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from gslb.control.monitors.problems.observers import observers_differ
@@ -52,7 +52,7 @@ def silent_name_servers(
     for server, by_observer in by_server.items():
         reasons = {observer: view.reason for observer, view in by_observer.items() if view.reason}
         if _is_silent(by_observer):
-            component = _component(server, by_observer.values())
+            component = _component(server, by_observer)
             silent.setdefault(component, {})[server] = min(reasons.values())
         elif reasons:
             states = {
@@ -84,10 +84,19 @@ def _is_majority(votes: Sequence[bool]) -> bool:
     return 2 * sum(votes) > len(votes)
 
 
-def _component(server: NameServerAddress, views: Iterable[NameServerView]) -> str:
-    """Return the node behind a name server, or its host name if the address is anycast."""
-    nodes = {view.node for view in views}
-    return nodes.pop() if len(nodes) == 1 and "" not in nodes else server.host
+def _component(server: NameServerAddress, views: Mapping[str, NameServerView]) -> str:
+    """Return the node behind a name server, or its host name if the address is anycast.
+
+    A single region that contradicts two other observers is ignored. Otherwise it could rename the
+    problem again and again, and its alert would stay pending.
+    """
+    observers: dict[str, set[str]] = {}  # the edges and regions, by the node that they name
+    for observer, view in views.items():
+        observers.setdefault(view.node, set()).add(NodeId.parse(observer).name)
+    node = max(observers, key=lambda name: len(observers[name]))
+    others = {site for name, sites in observers.items() if name != node for site in sites}
+    is_agreed = not others or (len(others) == 1 and len(observers[node] - others) > 1)
+    return node if node and is_agreed else server.host
 
 
 def _silent_problem(

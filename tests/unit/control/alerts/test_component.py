@@ -55,7 +55,7 @@ class Node:
             UnreachableNodes(15.0),
             lambda: self.out_of_service,
         )
-        self.alerts = AlertManager(self.context, self.plans, self.problems)
+        self.alerts = AlertManager(self.context, self.plans, self.problems, lambda: True)
 
     def reload(self):
         self.plans.config = load(self.box.config, environment={})

@@ -75,7 +75,6 @@ def test_an_old_row_that_comes_again_takes_no_labels_away(table):
     table.add([row(-4000, labelled=True)], NOW_MS)  # from a Redis with older data
     table.close()
     table.open()
-    table._labels.clear()
     assert len(table.read(AT_S, AT_S + 600, 10)) == 2
 
 
