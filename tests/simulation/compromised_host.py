@@ -9,7 +9,7 @@ import json
 import random
 import time
 import zlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from gslb.cli.keys import generate_key_pair
@@ -29,6 +29,7 @@ from tests.simulation.cluster import Cluster, address
 from tests.simulation.forged_reports import Forger
 from tests.simulation.processes import Process, clock
 from tests.simulation.programs import CLUSTER_KEY, REDIS_PORT
+from tests.simulation.scenario import FAULTS, Action, Scenario, Step
 from tests.simulation.topology import STORE
 from tests.simulation.trace import FENCED, NEAREST
 
@@ -36,6 +37,7 @@ CLUSTER = "simulated"
 KEY_VARIABLE = "NODE_KEY"
 INTERVAL_S = 1.0
 MESSAGES_MAX = 5000
+RECONNECT_S = 15.0  # after a fault, all nodes read from Redis again within this time
 
 
 def use_node_keys(cluster: Cluster) -> None:
@@ -48,6 +50,27 @@ def use_node_keys(cluster: Cluster) -> None:
     for node in cluster.nodes.values():
         node.environment[KEY_VARIABLE] = pairs[node.node_id.name].private
         node.environment["CLUSTER_KEY"] = CLUSTER_KEY
+
+
+async def compromise(cluster: Cluster, scenario: Scenario, step: Step) -> None:
+    """Play the step COMPROMISE.
+
+    It outlasts all other faults. A node that misses the departure of the invented nodes would
+    rightly show them as unreachable for an hour.
+    """
+    until_s = clock.elapsed_s + step.for_s
+
+    def other_faults(steps: Sequence[Step]) -> list[Step]:
+        return [other for other in steps if other.action in FAULTS - {Action.COMPROMISE}]
+
+    def is_over() -> bool:
+        played = other_faults(cluster.trace.steps)
+        if len(played) < len(other_faults(scenario.steps)):
+            return False
+        return clock.elapsed_s >= max([until_s, *(fault.until_s + RECONNECT_S for fault in played)])
+
+    chance = random.Random(f"{scenario.seed} {step.at_s}")
+    await CompromisedHost(cluster, step.host).forge(int(step.amount), is_over, chance)
 
 
 class CompromisedHost:
@@ -129,26 +152,27 @@ class CompromisedHost:
 
     # Random attacks
 
-    async def forge(self, node_count: int, until_s: float, chance: random.Random) -> None:
-        """Send random reports, events and traffic until a virtual time, and then leave.
+    async def forge(self, node_count: int, is_over: Callable[[], bool], chance: random.Random) -> None:
+        """Send random reports, events and traffic until `is_over`, and then leave.
 
         With the shared key, a host may sign as any node and set any override, by design. It then
         plays a faulty node, which sends only the fields that nodes take from any region.
         """
         forger = self._forger(chance)
         nodes = [f"{self._region}/x{number}" for number in range(node_count)]
-        while clock.elapsed_s < until_s:
+        while not is_over():
+            round_s = chance.choice((3, 10, 35))  # the longest outlasts the `for` of most rules
             for node in nodes:
                 payload = forger.payload(only_from_any_region=not self._node_key)
                 if not self._node_key:
                     payload.pop("region", None)
-                self.payloads[node] = _expiring(payload, now_ms(until_s))
+                self.payloads[node] = _expiring(payload, now_ms() + 1000 * round_s)
             node = chance.choice(nodes)
             self.send_events(node, [forger.value(Entry) for _ in range(5)])
             services = [forger.value(str) for _ in range(3)]
             counts = [[forger.value(int) for _ in services] for _ in COUNTED]
             self.send_traffic(node, int(time.time()) // MINUTE_S * MINUTE_S, services, counts)
-            await asyncio.sleep(min(chance.choice((3, 10, 40)), until_s - clock.elapsed_s + 0.001))
+            await asyncio.sleep(round_s)
         await self.leave()
 
     def _forger(self, chance: random.Random) -> Forger:
@@ -170,13 +194,13 @@ class CompromisedHost:
         return Forger(chance, words, words_by_field, time.time())
 
 
-def now_ms(elapsed_s: float | None = None) -> int:
+def now_ms() -> int:
     """Return the time in forged reports. Unlike the time of day, no step changes it."""
-    return 10**12 + int(1000 * (clock.elapsed_s if elapsed_s is None else elapsed_s))
+    return 10**12 + int(1000 * clock.elapsed_s)
 
 
 def _expiring(payload: dict[str, Any], until_ms: int) -> dict[str, Any]:
-    """Let overrides and silences end with the attack. Otherwise an operator would remove them."""
+    """Let overrides and silences expire. Otherwise an operator would have to remove them."""
     for override in payload.get("overrides", ()):
         override["expires_ms"] = until_ms
     for silence in payload.get("silences", ()):

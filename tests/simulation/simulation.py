@@ -16,6 +16,7 @@ from pathlib import Path
 from gslb.admin.client import NodeRefused, NodeUnreachable
 from tests.simulation.clients import start_clients
 from tests.simulation.cluster import Cluster, address
+from tests.simulation.compromised_host import compromise, use_node_keys
 from tests.simulation.faults import PRIMARY_PATH, database_of, injected, set_primary
 from tests.simulation.operations import Activity, Operator
 from tests.simulation.processes import clock
@@ -108,8 +109,11 @@ class Simulation:
         while not self._try_to_begin(step):
             await asyncio.sleep(BUSY_POLL_S)
         began_s = clock.elapsed_s
-        with injected(self._cluster, step):
-            await asyncio.sleep(step.for_s)
+        if step.action is Action.COMPROMISE:
+            await compromise(self._cluster, self._scenario, step)
+        else:
+            with injected(self._cluster, step):
+                await asyncio.sleep(step.for_s)
         self._end(step, began_s, accepted=True)
 
     def _operate(self, step: Step) -> Activity[None]:
@@ -155,6 +159,8 @@ class Simulation:
             case Action.DEPLOY_SERVERS:
                 kinds = ("process", "state", "weight")
                 return set(itertools.product(kinds, topology.servers_of(step.host)))
+            case Action.COMPROMISE:  # the invariants allow for one compromised region
+                return {("attacker", "")}
             case Action.ISOLATE | Action.PARTITION | Action.BLOCK:
                 return set()
             case _:
@@ -235,6 +241,8 @@ def _configure(cluster: Cluster, features: tuple[Feature, ...]) -> None:
         for region in regions:
             set_primary(cluster, region, is_now=region == FIRST_LEADER)
     cluster.file("gslb.yaml").write(settings)
+    if Feature.NODE_KEYS in features:
+        use_node_keys(cluster)
     if Feature.STICKY in features:
         for region in regions:
             cluster.file(f"{region}.yaml").update("balancer/pools/web", sticky={"by": "cookie"})

@@ -121,6 +121,16 @@ def test_a_dead_edge_is_not_resolved_when_all_its_observers_have_restarted(new_c
 
 
 @pytest.mark.slow
+def test_the_reboot_of_an_edge_sends_nothing(new_cluster):
+    cluster = start(new_cluster, {}, edge_count=2)
+    cluster.wait(5)
+    cluster.stop("edge-1")
+    cluster.wait(40)
+    assert cluster.status("edge-2").problems[0].symptoms == (("name_server_unreachable", "edge-1"),)
+    assert cluster.trace.notifications == []
+
+
+@pytest.mark.slow
 def test_a_different_cookie_key_is_sent_a_minute_after_it_is_shown_as_a_page(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     file = cluster.file("gslb.yaml")

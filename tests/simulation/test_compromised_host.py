@@ -21,7 +21,7 @@ def start(new_cluster, rules=None, **size):
 
 
 def problem(rule, component, since_unix_s=0.0):
-    return [rule, component, "page", since_unix_s, "forged", "all requests fail", ""]
+    return [rule, component, "page", since_unix_s, "forged", ""]
 
 
 @pytest.mark.slow

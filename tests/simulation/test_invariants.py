@@ -10,6 +10,7 @@ from tests.simulation.topology import Topology
 from tests.simulation.trace import FENCED, NEAREST, Answer, Notification, Trace, Visit
 
 KILL_REGION = Step(Action.KILL, "dublin", at_s=20, for_s=30)
+COMPROMISE = Step(Action.COMPROMISE, "dublin", at_s=20, for_s=30)
 KILL_STORE = Step(Action.KILL, "redis", at_s=20, for_s=30)
 DRAIN = Step(Action.DRAIN, "dublin", at_s=20, for_s=30)
 USUAL = Answer(10.0, "edge-1", NEAREST, "berlin", "NOERROR", ("dublin",), ttl_s=10)
@@ -26,6 +27,19 @@ WRONG = {
     "healthy_regions_stay": (KILL_STORE, Trace(answers=[USUAL, MOVED])),
     "cluster_converges": (KILL_REGION, Trace(unsettled=["edge-1 sees dublin down"])),
     "resolved_follows_firing": (KILL_REGION, Trace(notifications=[RESOLVED])),
+    "nothing_is_resolved_while_its_fault_lasts": (
+        KILL_REGION,
+        Trace(notifications=[FIRING, replace(RESOLVED, at_s=45.0)]),
+    ),
+    "nothing_fires_again_without_a_fault": (
+        KILL_REGION,
+        Trace(notifications=[FIRING, RESOLVED, replace(FIRING, at_s=150.0)]),
+    ),
+    "dead_regions_are_notified": (KILL_REGION, Trace(answers=[USUAL, replace(MOVED, at_s=45.0)])),
+    "a_compromised_region_speaks_only_for_itself": (
+        COMPROMISE,
+        Trace(notifications=[replace(FIRING, rule="error_rate", subject="virginia/web")]),
+    ),
     "planned_work_is_unnoticed": (DRAIN, Trace(visits=[Visit(25.0, "berlin", "dublin", 503)])),
 }
 

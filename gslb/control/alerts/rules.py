@@ -102,7 +102,6 @@ class _Alert:
     observers: frozenset[str] = frozenset()
     is_own: bool = False
     site: str = ""
-    clients: str = ""
     command: str = ""
     pending_unix_s: float = 0.0
     paging_since: float = math.inf
@@ -218,7 +217,6 @@ class Alerts:
         """Update the alert of an active problem, and return it."""
         alert = self._alerts[problem.key]
         alert.text = one_line(problem.text)[:TEXT_MAX]
-        alert.clients = problem.clients
         alert.command = problem.command
         alert.observers = frozenset(map(region_of_node, problem.nodes))
         alert.is_own = self._node in problem.nodes
@@ -307,7 +305,6 @@ class Alerts:
             round(duration_s, 1),
             started_unix_s=round(unix_s - (now - alert.began), 1),
             ended_unix_s=ended_unix_s,
-            clients="" if is_resolved else alert.clients,
             command="" if is_resolved else alert.command,
         )
 
@@ -336,7 +333,6 @@ class Alerts:
                     text=text,
                     level=alert.level,
                     duration_s=round(now - alert.began, 1),
-                    clients=alert.clients,
                     command=alert.command,
                     fingerprint=self.fingerprint(rule, subject),
                 )

@@ -47,10 +47,10 @@ async def _serve(
         row.enter()
     await control.start()
     for slot, worker in enumerate(workers, 1):
-        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        control_end, worker_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         await worker.start()
-        control.publisher.join(slot, ours)
-        worker.connect(theirs)
+        control.publisher.join(slot, control_end)
+        worker.connect(worker_end)
     if on_ready is not None:
         on_ready(control)
     await stop.wait()
@@ -75,7 +75,7 @@ def run_embedded(context: NodeContext) -> int:
 
         def ready(control: Control) -> None:
             gc.enable()
-            loop.add_signal_handler(signal.SIGHUP, control.hang_up)
+            loop.add_signal_handler(signal.SIGHUP, control.on_sighup)
             signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP, signal.SIGUSR2})
 
         await serve(context, stop, ready)

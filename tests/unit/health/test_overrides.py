@@ -455,3 +455,15 @@ def test_large_overrides_of_one_region_leave_room_in_the_report_for_those_of_oth
         long = "\N{GRINNING FACE}" * 250  # 12 bytes each in JSON
         local.set(f"eu/web/web-{number}", "drain", reason=long, author=long, now_ms=NOW)
     assert targets <= {row["target"] for row in local.rows(16_384)}
+
+
+@pytest.mark.parametrize("reason", ["é" * 300, "🔥" * 300])
+def test_all_overrides_fit_into_a_report_however_long_their_reasons_are(reason):
+    overrides = Overrides("edge-1")
+    for number in range(OVERRIDES_MAX):
+        overrides.set(f"eu-west/web/web-{number}", "drain", reason=reason, author="ada", now_ms=1)
+        if not number:
+            assert overrides.rows(32_768)[0]["reason"] == reason, "there is room for all of it"
+    rows = overrides.rows(32_768)
+    assert len(rows) == OVERRIDES_MAX
+    assert all(row["reason"] and reason.startswith(row["reason"]) for row in rows)

@@ -20,10 +20,10 @@ def sampler(weights, now=1.0, servers=POOL) -> WeightedSampler:
 def test_the_table_holds_the_weights_exactly(weights):
     weighted = sampler(weights)
     parts = Counter()
-    for position, keep in enumerate(weighted._keep):
+    for position, keep in enumerate(weighted._thresholds):
         assert 0 <= keep <= weighted._total
         parts[position] += keep
-        parts[weighted._alias[position]] += weighted._total - keep
+        parts[weighted._aliases[position]] += weighted._total - keep
     assert [parts[i] for i in range(len(weights))] == [weight * len(weights) for weight in weights]
 
 
