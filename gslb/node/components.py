@@ -283,7 +283,7 @@ class Components:
             out_of_service=lambda: self.overrides.taken_out() | self.presence.stopped(),
             overrides=lambda: self.overrides.overrides.active(context.now_ms()),
         )
-        self._alerts = AlertManager(context, plans, self._problems)
+        self._alerts = AlertManager(context, plans, self._problems, lambda: sync.is_shared)
 
         events = EventHistory(context, signer, plans.config.state.redis, context.events)
         self._cluster = ClusterMonitor(

@@ -10,9 +10,13 @@ from gslb.common.json_documents import to_json
 from gslb.control.alerts.models import AlertEvent
 from gslb.control.alerts.rules import (
     ALERTS_MAX,
+    PAGE_FOR_MAX_S,
     PAGES_MAX,
+    SITE_ALERTS_MAX,
+    SITE_PAGES_MAX,
     STARTUP_GRACE_S,
     TEXT_MAX,
+    UNOBSERVED_MAX_S,
     Alerts,
     headline,
 )
@@ -288,3 +292,39 @@ def test_a_problem_has_ended_before_its_alert_is_resolved():
     for now, problems in ((0.0, [LOST]), (6.0, [LOST]), (7.0, [])):
         alerts.update(problems, RULES, now)
     assert alerts.end_times(10.0, 1010.0) == {LOST.key: 1007.0}
+
+
+@pytest.mark.parametrize(
+    ("rule_level", "fires_at"), [("ticket", 100 + PAGE_FOR_MAX_S), ("page", 600)]
+)
+def test_a_ticket_that_becomes_a_page_waits_only_a_minute_from_then(rule_level, fires_at):
+    alerts = Alerts("c")
+    rules = {"other": AlertRule(for_s=600.0, level=rule_level)}
+    levels = {second: "page" if second >= 100 else "ticket" for second in range(700)}
+    assert [
+        second
+        for second, level in levels.items()
+        if alerts.update([problem("other", "x", level=level)], rules, second)
+    ] == [fires_at]
+
+
+def test_an_alert_whose_observers_stay_silent_is_resolved_after_an_hour():
+    alerts = Alerts("c", "edge-1")
+    alerts.update([problem("other", "eu/web", nodes=("eu/a",))], RULES, 0.0)
+    for now in (1.0, UNOBSERVED_MAX_S, UNOBSERVED_MAX_S + 1):
+        assert alerts.update([], RULES, now, silent={"eu"}) == []
+    [event] = alerts.update([], RULES, UNOBSERVED_MAX_S + 31, silent={"eu"})
+    assert event.status == "resolved"
+
+
+@pytest.mark.parametrize("flooder", ["eu/a", "edge-2"])
+def test_one_site_has_a_limited_share_of_the_alerts(flooder):
+    alerts = Alerts("c", "edge-1")
+
+    def fires(name, *nodes, level="ticket"):
+        return bool(alerts.update([problem("other", name, level=level, nodes=nodes)], RULES, 0.0))
+
+    assert sum(fires(f"a{n}", flooder) for n in range(99)) == SITE_ALERTS_MAX - SITE_PAGES_MAX
+    assert sum(fires(f"b{n}", flooder, level="page") for n in range(99)) == SITE_PAGES_MAX
+    assert fires("shared", flooder, "us/a")
+    assert all(fires(f"own{n}", "edge-1", flooder) for n in range(99))

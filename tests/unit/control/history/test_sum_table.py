@@ -1,5 +1,8 @@
 """The sums on disk: once each, with the labels that came with another row, within bounds. Real SQLite."""
 
+from collections import Counter
+from dataclasses import replace
+
 import pytest
 
 from gslb.control.history.sum_table import SumTable
@@ -75,7 +78,6 @@ def test_an_old_row_that_comes_again_takes_no_labels_away(table):
     table.add([row(-4000, labelled=True)], NOW_MS)  # from a Redis with older data
     table.close()
     table.open()
-    table._labels.clear()
     assert len(table.read(AT_S, AT_S + 600, 10)) == 2
 
 
@@ -102,3 +104,39 @@ def test_a_clock_that_was_wrong_keeps_no_later_row_back(table):
     table.add([row(1)], NOW_MS)
     assert table.newest_key("eu-west/a") == row(1).key
     assert table.after("eu-west/a", row(10_000).key) == [row(1)]
+
+
+def rows_of(nodes, services, minutes):
+    labels = Labels(tuple(services), COUNTED)
+    counts = [[1] * len(services)] * len(COUNTED)
+    first = encode("minutes", Sums("", AT_S, labels, counts), Signer("test"), labelled=True)
+    return [
+        replace(first, node=node, at_s=AT_S + 60 * minute) for node in nodes for minute in minutes
+    ]
+
+
+def test_rows_that_unpack_to_megabytes_are_read_only_in_part(table):
+    forged = rows_of([f"eu-west/{number}" for number in range(100)], [""] * 10_000, [1])
+    assert len(forged[0].data) < 500
+    table.add([*forged, row(0, "us-east/a", labelled=True)], NOW_MS)
+    rows = table.read(AT_S, AT_S + 600, 10_000)
+    assert sum(len(one.labels.services) for one in rows) < 300_000
+    assert rows[-1].node == "us-east/a"
+
+
+def test_a_month_of_a_large_region_is_read_completely(tmp_path):
+    table = SumTable(tmp_path / "traffic.db", 86_400, 1 << 30)
+    table.open()
+    table.service_count = 300
+    services = [f"service-{number}" for number in range(300)]
+    rows = rows_of(["eu-west/a", "eu-west/b", "eu-west/c"], services, range(720))
+    table.add([rows[0], *(replace(one, labels=None) for one in rows[1:])], NOW_MS)
+    assert len(table.read(AT_S, AT_S + 86_400, 10_000)) == 3 * 720
+    table.close()
+
+
+def test_the_rows_of_one_region_do_not_displace_those_of_others(table):
+    forged = rows_of([f"eu-west/{number}" for number in range(50)], ["www"], [9])
+    table.add([*forged, *rows_of(["us-east/a"], ["www"], range(5))], NOW_MS)
+    regions = Counter(one.node.partition("/")[0] for one in table.read(AT_S, AT_S + 600, 10))
+    assert regions == {"eu-west": 10, "us-east": 5}

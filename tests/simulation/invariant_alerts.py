@@ -1,0 +1,144 @@
+"""What must be true of the alerts that the webhook receives, also with a compromised region."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from tests.simulation.scenario import FATAL, Action, Scenario, Step
+from tests.simulation.topology import STORE
+from tests.simulation.trace import NEAREST, Notification, Trace
+
+# The slowest detection is that of a dead node, whose last report expires after 15 s. Until then,
+# the previous incident of the same component may still be resolved.
+DETECTION_S = 20.0
+# A region's errors count for a minute, and the longest `for` that a run reaches is another minute.
+AFTERMATH_S = 90.0
+NOTIFICATION_S = 20.0  # a dead region is notified within this time, also by the last edge in turn
+TAKEN_OUT = frozenset({Action.DRAIN, Action.FORCE_DOWN, Action.DEPLOY_NODES})
+
+
+def resolved_follows_firing(_: Scenario, trace: Trace) -> Iterator[str]:
+    """A receiver never gets "resolved" for an alert that it hasn't heard of."""
+    fired = set()
+    for notification in trace.notifications:
+        if notification.status == "firing":
+            fired.add(notification.fingerprint)
+        elif notification.fingerprint not in fired:
+            yield f"never fired: {notification}"
+
+
+def nothing_is_resolved_while_its_fault_lasts(scenario: Scenario, trace: Trace) -> Iterator[str]:
+    """An alert about a dead region, node, server or store is not resolved before it is back."""
+    for notification in trace.notifications:
+        if notification.status != "resolved":
+            continue
+        for step in scenario.steps:
+            lasts = step.at_s + DETECTION_S < notification.at_s < step.until_s
+            if lasts and step.action in FATAL and _is_about(scenario, notification, step):
+                yield f"resolved during '{step}': {notification}"
+
+
+def _is_about(scenario: Scenario, notification: Notification, death: Step) -> bool:
+    topology = scenario.topology
+    hosts = topology.expand(death.host)
+    subject = notification.subject
+    match notification.rule:
+        case "region_down":
+            # An operator who takes a dead region out ends its incident: see docs/alerts.md. A host
+            # with the region's key may speak for it.
+            is_excused = any(
+                step.host == subject
+                and step.action in {*TAKEN_OUT, Action.COMPROMISE}
+                and step.at_s < notification.at_s
+                for step in scenario.steps
+            )
+            return hosts == topology.expand(subject) and not is_excused
+        case "node_unreachable" | "name_server_unreachable":
+            return subject.replace("/", "-") in hosts
+        case "servers_down":
+            return death.host in topology.servers_of(subject.partition("/")[0])
+        case "store_unreachable":
+            return death.host == STORE
+    return False
+
+
+def nothing_fires_again_without_a_fault(scenario: Scenario, trace: Trace) -> Iterator[str]:
+    """An alert that was resolved fires again only during a fault, or soon after it."""
+    resolved = set()
+    for notification in trace.notifications:
+        if notification.status == "resolved":
+            resolved.add(notification.fingerprint)
+            continue
+        recently = notification.at_s - AFTERMATH_S, notification.at_s
+        has_cause = any(
+            step.overlaps(*recently) and step.action is not Action.RESTART
+            for step in scenario.steps
+        )
+        if notification.fingerprint in resolved and not has_cause:
+            yield f"fired again: {notification}"
+
+
+def dead_regions_are_notified(scenario: Scenario, trace: Trace) -> Iterator[str]:
+    """If a healthy edge sends the clients of a dead region elsewhere, `region_down` is firing.
+
+    This holds whatever a compromised region reports. Only its vote counts, so with few observers
+    it may keep the dead region up.
+    """
+    topology = scenario.topology
+    for death in scenario.steps:
+        if death.action not in FATAL or death.host != "dublin":  # where Berlin's clients go
+            continue
+        if any(
+            step is not death
+            and step.at_s < death.until_s
+            and (step.action is not Action.COMPROMISE or step.host == death.host)
+            and (not step.hosts or any(map(_may_interfere, map(topology.region_of, step.hosts))))
+            for step in scenario.steps
+        ):
+            continue
+        for answer in trace.answers:
+            is_due = death.at_s + NOTIFICATION_S < answer.at_s < death.until_s
+            has_moved = (answer.service, answer.client) == (NEAREST, "berlin") and (
+                death.host not in answer.regions
+            )
+            if is_due and has_moved and not _is_firing(trace, death.host, answer.at_s):
+                yield f"no alert during '{death}': {answer}"
+
+
+def _may_interfere(region: str) -> bool:
+    """Return whether a step in this region, or at an edge or the store for "", may hide it."""
+    return region in {"", "dublin"}
+
+
+def _is_firing(trace: Trace, region: str, at_s: float) -> bool:
+    statuses = [
+        notification.status
+        for notification in trace.notifications
+        if (notification.rule, notification.subject) == ("region_down", region)
+        and notification.at_s <= at_s
+    ]
+    return statuses[-1:] == ["firing"]
+
+
+def a_compromised_region_speaks_only_for_itself(scenario: Scenario, trace: Trace) -> Iterator[str]:
+    """Until another step begins, it causes no alert about other regions or about edges."""
+    topology = scenario.topology
+    attacks = [step for step in scenario.steps if step.action is Action.COMPROMISE]
+    other_steps = [step for step in scenario.steps if step not in attacks]
+    until_s = min((step.at_s for step in other_steps), default=trace.duration_s)
+    others = {*topology.edges, *topology.regions} - {attack.host for attack in attacks}
+    for notification in trace.notifications if attacks else ():
+        site = re.split("[ /]", notification.subject.rpartition("@")[2])[0]
+        # The region has a vote about the others, and `quorum_split` says who casts it.
+        if notification.at_s < until_s and site in others and notification.rule != "quorum_split":
+            yield f"an alert about {site}: {notification}"
+
+
+INVARIANTS = (
+    resolved_follows_firing,
+    nothing_is_resolved_while_its_fault_lasts,
+    nothing_fires_again_without_a_fault,
+    dead_regions_are_notified,
+    a_compromised_region_speaks_only_for_itself,
+)
