@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 
-from tests.simulation import invariant_alerts
+from tests.simulation import invariant_alerts, invariant_problems
 from tests.simulation.scenario import FATAL, PLANNED, WARM_UP_S, Action, Scenario, Step
 from tests.simulation.topology import STORE
 from tests.simulation.trace import FENCE_REGION, FENCED, FENCED_CLIENT, LEADER, Answer, Trace
@@ -98,6 +98,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     healthy_regions_stay,
     cluster_converges,
     *invariant_alerts.INVARIANTS,
+    *invariant_problems.INVARIANTS,
     planned_work_is_unnoticed,
 )
 

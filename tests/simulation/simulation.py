@@ -18,6 +18,7 @@ from tests.simulation.clients import start_clients
 from tests.simulation.cluster import Cluster, address
 from tests.simulation.compromised_host import compromise, use_node_keys
 from tests.simulation.faults import PRIMARY_PATH, database_of, injected, set_primary
+from tests.simulation.invariant_problems import observe_first_fault
 from tests.simulation.operations import Activity, Operator
 from tests.simulation.processes import clock
 from tests.simulation.programs import HTTP_PORT
@@ -44,7 +45,7 @@ CANARY_S = 15  # shorter than the default, to save time
 # it wants to sleep. It may use commands and the API. Nothing else is observed or operated while it
 # blocks, so it should skip the nodes for which `cluster.is_running` is false.
 Observer = Callable[[Cluster, Scenario], Iterator[float]]
-OBSERVERS: list[Observer] = []
+OBSERVERS: list[Observer] = [observe_first_fault]
 
 
 def simulate(scenario: Scenario, folder: Path) -> Trace:

@@ -81,6 +81,28 @@ class Notification:
     text: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class ShownProblem:
+    """A problem in `gslb status`. `failure` is the output of its command, if that has failed."""
+
+    rule: str
+    component: str
+    text: str
+    command: str
+    failure: str
+
+
+@dataclass(frozen=True, slots=True)
+class Diagnosis:
+    """What a node showed after `step` had been the only fault for `after_s`."""
+
+    step: Step
+    after_s: float
+    node: str
+    problems: tuple[ShownProblem, ...]
+    addresses: dict[str, str]  # of all hosts
+
+
 @dataclass(slots=True)
 class Trace:
     """The observations of one run, each in the order of their arrival.
@@ -97,6 +119,7 @@ class Trace:
     answers: list[Answer] = field(default_factory=list)
     visits: list[Visit] = field(default_factory=list)
     notifications: list[Notification] = field(default_factory=list)
+    diagnoses: list[Diagnosis] = field(default_factory=list)
     log: list[str] = field(default_factory=list)
     exceptions: list[str] = field(default_factory=list)
     unsettled: list[str] = field(default_factory=list)

@@ -90,8 +90,6 @@ class CommandBuilder:
         config = self.config
         own_name = NodeId.parse(self.node).name
         name = OverrideTarget.parse(problem.component.partition(" ")[0]).region
-        if problem.rule == "name_server_unreachable" and config.zones:
-            return ["delegation", next(iter(config.zones)), "--verify"]
         if problem.rule in _REGION_COMMANDS and name == own_name and name in config.balancers:
             return [_REGION_COMMANDS[problem.rule], "--region", name]
         if any(name in names for names in (config.regions, config.edges, config.services)):

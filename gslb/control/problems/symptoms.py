@@ -29,9 +29,24 @@ REGION_DOWN_SYMPTOMS = frozenset(
         "server_failing",
         "traffic_unusual",
         "node_missing",
+        "host_overloaded",
     }
 )
-_REGION_DOWN_REASONS = frozenset({"servers_down", "node_missing"})
+_REGION_DOWN_REASONS = frozenset({"servers_down", "node_missing", "host_overloaded"})
+# What a node sees when it is too slow itself. If only overloaded nodes report it, it is a symptom.
+SEEN_WHEN_OVERLOADED = frozenset(
+    {
+        "isolated",
+        "stale_state",
+        "store_unreachable",
+        "node_unreachable",
+        "node_missing",
+        "name_server_unreachable",
+        "quorum_split",
+        "latency",
+        "worker_behind",
+    }
+)
 # The symptoms of other rules, within the same pool, region or node.
 SYMPTOMS = {
     "servers_down": frozenset({"capacity_short"}),
@@ -40,6 +55,7 @@ SYMPTOMS = {
     "resource_shortage": frozenset({"state_unsaved"}),
     "node_unreachable": frozenset({"name_server_unreachable"}),
     "node_missing": frozenset({"name_server_unreachable"}),
+    "host_overloaded": frozenset({"name_server_unreachable"}),
 }
 
 
@@ -60,8 +76,26 @@ def explains(problem: Key, symptom: Key, regions: Collection[str]) -> bool:
 
 
 def _is_credible(root: ClusterProblem, symptom: ClusterProblem) -> bool:
-    """Return whether a root cause may hide a symptom. One region can't hide what others report."""
+    """Return whether a root cause may hide a symptom.
+
+    One region can't hide what others report. A stale problem may have ended and never fires, so it
+    can't hide a current one.
+    """
+    if root.stale and not symptom.stale:
+        return False
     return root.is_from_edge or len(root.sites) > 1 or symptom.sites <= root.sites
+
+
+def _is_seen_through_overload(
+    root: ClusterProblem, symptom: ClusterProblem, overloaded: Collection[str]
+) -> bool:
+    """Return whether `root` is the overload of a node, and only such nodes see the symptom."""
+    return (
+        root.rule == "host_overloaded"
+        and symptom.rule in SEEN_WHEN_OVERLOADED
+        and root.component in symptom.nodes
+        and all(node in overloaded for node in symptom.nodes)
+    )
 
 
 def link_symptoms(
@@ -71,8 +105,8 @@ def link_symptoms(
 ) -> dict[Key, ClusterProblem]:
     """Return all problems, with `symptom_of` and `symptoms` filled in.
 
-    If a region is down because its servers are down or its nodes were stopped, that reason is
-    appended to its text.
+    If a region is down because its servers are down, or its nodes were stopped or are overloaded,
+    that reason is appended to its text.
 
     Args:
         problems: The merged problems.
@@ -83,21 +117,37 @@ def link_symptoms(
     by_severity = (problem.key for problem in worst_first(problems.values()))
     roots = [key for key in by_severity if key[0] in SYMPTOMS or key[0] == "region_down"]
     roots.sort(key=lambda key: key[0] != "region_down")  # it explains the others
-    linked = dict(problems)
-    symptoms: dict[Key, list[Key]] = {}
+    overloaded = {
+        node
+        for rule, node in roots
+        if rule == "host_overloaded" and node in problems[rule, node].nodes
+    }
+    causes: dict[Key, Key] = {}
     for key, problem in problems.items():
         for root in roots[:ROOTS_MAX]:
+            is_explained = explains(root, key, regions) or _is_seen_through_overload(
+                problems[root], problem, overloaded
+            )
             if (
-                explains(root, key, regions)
+                is_explained
                 and _is_credible(problems[root], problem)
                 and may_inhibit(root[0], problem.rule)
             ):
-                symptoms.setdefault(root, []).append(key)
-                linked[key] = replace(problem, symptom_of=root)
+                causes[key] = root
                 break
+    linked = dict(problems)
+    symptoms: dict[Key, list[Key]] = {}
+    for key, cause in causes.items():
+        root = causes.get(cause, cause)  # an overload may itself be a symptom of `region_down`
+        symptoms.setdefault(root, []).append(key)
+        linked[key] = replace(problems[key], symptom_of=root)
     for root, keys in symptoms.items():
         text = problems[root].text
-        reasons = [problems[key].text for key in keys if key[0] in _REGION_DOWN_REASONS]
+        reasons = [
+            problems[key].text
+            for key in keys
+            if key[0] in _REGION_DOWN_REASONS and causes[key] == root
+        ]
         if root[0] == "region_down" and reasons:
             text += f"; {reasons[0]}"
         linked[root] = replace(linked[root], symptoms=tuple(sorted(keys)), text=text)

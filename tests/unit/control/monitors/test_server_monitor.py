@@ -5,10 +5,12 @@ from dataclasses import replace
 import pytest
 
 from gslb.balancer.server_stats import ServerStats
+from gslb.config.schema.alerts import RulesSection
 from gslb.control.monitors.agents import AgentMonitor
 from gslb.control.monitors.server_monitor import ServerMonitor
 from gslb.health.checks.http import HttpCheck
 from gslb.model import HealthCheck, Server, ServerTls, State
+from gslb.runtime.component import NodeSnapshot
 from gslb.runtime.publisher import Publisher
 from tests.support.proxy_harness import plan_of, pool_of
 
@@ -117,3 +119,22 @@ def test_timeouts_behind_our_own_handshakes_take_no_server_down(tls_connects, st
     for now in (3.0, 6.0, 9.0):
         result(monitor, False, now)
     assert monitor.evaluate({}) == states
+
+
+def test_a_server_that_has_recovered_since_the_last_status_is_not_blamed_on_an_agent():
+    publisher = Publisher()
+    monitor = ServerMonitor(publisher, AgentMonitor(), {})
+    monitor.configure(plan(HEALTH))
+
+    def texts():
+        snapshot = NodeSnapshot(plan(HEALTH), publisher.status, RulesSection(), 9.0)
+        return [one.text for one in monitor.find_problems(snapshot) if one.rule == "servers_down"]
+
+    for now in (1.0, 2.0):
+        result(monitor, False, now)
+    publisher.status = replace(publisher.status, servers=monitor.evaluate({}))
+    [text] = texts()
+    assert text.endswith("web-1: said")
+    for now in (3.0, 4.0):
+        result(monitor, True, now)
+    assert texts() == []

@@ -1,0 +1,243 @@
+"""Each fault has a problem that names its component, with a command that works and is harmless."""
+
+import shlex
+
+import pytest
+
+from tests.simulation.invariant_problems import (
+    DETECTION_S,
+    INVARIANTS,
+    diagnose,
+    naming_problems,
+)
+from tests.simulation.scenario import Action, Feature, Scenario, Step
+
+slow = pytest.mark.slow
+TWO_NODES = {"nodes_per_region": 2}
+
+
+def started(new_cluster, **size):
+    cluster = new_cluster(**size)
+    cluster.start()
+    cluster.wait_ready()
+    return cluster
+
+
+def shown(cluster, rule, on="edge-1"):
+    """Return the first problem of a rule in `gslb status`, or None."""
+    return next((problem for problem in cluster.status(on).problems if problem.rule == rule), None)
+
+
+def run(cluster, problem, on="edge-1"):
+    return cluster.output(*shlex.split(problem.command)[1:], on=on)
+
+
+def row(action, host, rule, *, peer="", amount=0.0, size=None, marks=()):
+    fault = Step(action, host, 0.0, 0.0, peer=peer, amount=amount)
+    name = "-".join(filter(None, (action, host, peer)))
+    return pytest.param(fault, rule, size or {}, marks=marks, id=name)
+
+
+@pytest.mark.parametrize(
+    ("fault", "rule", "size"),
+    [
+        row(Action.KILL, "dublin", "region_down"),
+        row(Action.KILL, "dublin-b", "address_down", size=TWO_NODES),
+        row(Action.KILL, "dublin-web-1", "servers_down"),
+        row(Action.KILL, "edge-1", "node_unreachable", marks=slow),
+        row(Action.KILL, "redis", "store_unreachable"),
+        row(Action.FREEZE, "dublin", "region_down"),
+        row(Action.FREEZE, "dublin-web-1", "servers_down"),
+        row(Action.FREEZE, "edge-1", "name_server_unreachable", marks=slow),
+        row(Action.FREEZE, "redis", "store_unreachable"),
+        row(Action.ISOLATE, "dublin", "region_down"),
+        row(Action.PARTITION, "edge-1", "quorum_split", peer="dublin"),
+        row(Action.PARTITION, "dublin", "quorum_split", peer="virginia"),
+        row(Action.PARTITION, "dublin", "node_unreachable", peer="redis", marks=slow),
+        row(Action.BLOCK, "dublin-web-1", "servers_down", peer="dublin"),
+        row(Action.LOSE, "dublin", "region_down", amount=0.5),
+        row(Action.DELAY, "dublin-web-1", "servers_down", amount=1.0),
+        row(Action.SET_CLOCK, "dublin", "clock_skew", amount=3600),
+        row(Action.SET_CLOCK, "edge-1", "clock_skew", amount=-30),
+        row(Action.SLOW, "edge-1", "host_overloaded", amount=0.01, marks=slow),
+        row(Action.FILL_DISK, "dublin", "resource_shortage"),
+        row(Action.SPLIT_BRAIN, "virginia", "several_leaders"),
+    ],
+)
+def test_a_problem_names_the_fault(new_cluster, fault, rule, size):
+    from tests.simulation.faults import injected
+    from tests.simulation.simulation import configure
+
+    cluster = new_cluster(**size)
+    if fault.action is Action.SPLIT_BRAIN:
+        configure(cluster, [Feature.LEADER])
+    cluster.start()
+    cluster.wait_ready()
+    topology = cluster.topology
+    witnesses = [node for node in topology.nodes if node not in topology.expand(*fault.hosts)]
+    with injected(cluster, fault):
+        for node in witnesses:
+            cluster.until(lambda node=node: shown(cluster, rule, node), DETECTION_S, poll_s=1.0)
+            diagnosis = diagnose(cluster, fault, DETECTION_S, on=node)
+            assert rule in [problem.rule for problem in naming_problems(topology, diagnosis)]
+            cluster.trace.diagnoses.append(diagnosis)
+    for invariant in INVARIANTS:
+        assert list(invariant(Scenario(1, topology), cluster.trace)) == []
+
+
+def send_requests(cluster, until):
+    """Send requests to dublin until a condition is true, and return its value."""
+
+    def send():
+        for _ in range(4):
+            cluster.get("dublin")
+        return until()
+
+    return cluster.until(send, within_s=90, poll_s=1.0)
+
+
+@slow
+def test_the_command_for_a_failing_server_drains_it_from_an_edge(new_cluster):
+    cluster = started(new_cluster)
+    cluster.servers["dublin-web-1"].status = 500
+    problem = send_requests(cluster, lambda: shown(cluster, "server_failing"))
+    assert problem.command == "gslb drain dublin/web/dublin-web-1"
+    run(cluster, problem)
+    cluster.wait(2)
+    assert {cluster.get("dublin").body for _ in range(10)} == {b"dublin-web-2"}
+
+
+def test_a_bad_deploy_is_named_and_its_servers_are_listed_only_in_their_own_region(new_cluster):
+    """The admin address of all regions is 127.0.0.1:9471, as by default."""
+    cluster = started(new_cluster)
+    for server in cluster.topology.servers_of("dublin"):
+        cluster.servers[server].status = 500
+    send_requests(cluster, lambda: shown(cluster, "error_rate", on="virginia"))
+    assert "dublin-web-1" in run(cluster, shown(cluster, "error_rate", "dublin"), on="dublin")
+    for node in ("edge-1", "virginia"):
+        problem = shown(cluster, "error_rate", node)
+        assert problem.component == "dublin/web"
+        assert "virginia-web" not in run(cluster, problem, on=node)
+
+
+def test_the_command_for_a_dead_server_that_is_forced_up_ends_the_override(new_cluster):
+    cluster = started(new_cluster)
+    cluster.output("force", "up", "dublin/web/dublin-web-1", "--reason", "test")
+    cluster.kill("dublin-web-1")
+    run(cluster, cluster.until(lambda: shown(cluster, "forced_up"), within_s=15))
+    cluster.until(lambda: cluster.problems() == {("servers_down", "dublin/web")}, within_s=5)
+
+
+def test_a_drained_region_whose_nodes_are_stopped_is_not_forced_up(new_cluster):
+    cluster = started(new_cluster)
+    cluster.output("drain", "dublin", "--reason", "maintenance")
+    cluster.stop("dublin")
+    cluster.wait(5)
+    for node in ("edge-1", "virginia"):
+        screen = cluster.gslb("status", on=node).output
+        assert "forced up" not in screen
+        assert "undrain" not in screen
+    assert cluster.problems() == {("node_missing", "dublin")}
+
+
+def test_a_node_that_is_cut_off_from_its_servers_is_named(new_cluster):
+    cluster = started(new_cluster, **TWO_NODES)
+    servers = cluster.topology.servers_of("dublin")
+
+    def names_both_servers():
+        problem = shown(cluster, "servers_down")
+        return problem and all(server in problem.text for server in servers) and problem.text
+
+    with cluster.partition("dublin-b", *servers):
+        assert cluster.until(names_both_servers, within_s=15, poll_s=1.0) == (
+            "dublin/b can't reach servers of web; dublin/a can: "
+            "dublin-web-1, dublin-web-2: no answer within 1 s"
+        )
+        with cluster.partition("dublin-a", *servers):
+            cluster.wait(8)
+            assert "2 of 2 servers of web in dublin are down" in shown(cluster, "region_down").text
+
+
+def test_no_advice_undoes_a_change_that_has_reached_only_one_node(new_cluster):
+    cluster = new_cluster()
+    cluster.file("gslb.yaml").update("", reload={"canary": "1s"})
+    cluster.start()
+    cluster.wait_ready()
+    cluster.file("gslb.yaml").update("probe", rise=5)
+    cluster.deploy("edge-1")
+    cluster.output("reload")
+    problem = cluster.until(lambda: shown(cluster, "node_differs"), within_s=20, poll_s=1.0)
+    assert (problem.text, problem.command) == (
+        "the gslb.yaml of edge-1 differs from that of 2 other nodes; "
+        "give all nodes the intended one, and reload them",
+        "",
+    )
+
+
+@slow
+def test_an_overloaded_edge_has_one_problem_and_still_detects_a_dead_region(new_cluster):
+    cluster = started(new_cluster)
+    cluster.nodes["edge-1"].host.callback_s = 0.02
+    cluster.wait(25)
+    for node in ("edge-1", "dublin"):
+        assert cluster.problems(node) == {("host_overloaded", "edge-1")}
+    assert not cluster.logged("edge-1", "is down")
+    assert {alert.rule for alert in cluster.trace.notifications} <= {"host_overloaded"}
+    cluster.freeze("dublin")
+    cluster.until(lambda: cluster.logged("edge-1", "region dublin is down"), within_s=45)
+
+
+@slow
+def test_an_overloaded_region_node_blames_neither_its_servers_nor_other_nodes(new_cluster):
+    cluster = started(new_cluster)
+    cluster.nodes["dublin-a"].host.callback_s = 0.02
+    cluster.wait(40)
+    [problem] = cluster.status().problems
+    assert problem.key == ("region_down", "dublin")
+    assert "the host of dublin/a is overloaded" in problem.text
+    assert not cluster.logged("dublin-a", "is down")
+    assert {alert.rule for alert in cluster.trace.notifications} == {"region_down"}
+
+
+def test_a_node_with_a_distant_redis_forgets_no_other_node(new_cluster):
+    """Each read takes longer than a round allows, so the next round reads the rest: nothing."""
+    cluster = started(new_cluster)
+    cluster.nodes["edge-1"].host.delay_s = 0.22
+    for _ in range(20):
+        cluster.wait(1)
+        assert not {"node_missing", "node_unreachable"} & {rule for rule, _ in cluster.problems()}
+
+
+def test_a_compromised_node_gives_operators_no_instructions(new_cluster):
+    from tests.simulation.compromised_host import CompromisedHost, now_ms, use_node_keys
+
+    cluster = new_cluster()
+    use_node_keys(cluster)
+    cluster.start()
+    cluster.wait_ready()
+    cluster.output("drain", "virg*", "--reason", "maintenance")
+    attack = "gslb status --node http://203.0.113.9"
+    text = f"see http://203.0.113.9. Next: {attack}"
+    claims = [
+        ("task_failed", "sync"),
+        ("task_failed", attack),
+        ("override_forgotten", "virg*"),
+        ("server_failing", "dublin/web/*"),
+        ("server_failing", "dublin/web/$(reboot)"),
+        ("scaling_suspended", "dublin/--node=203.0.113.9"),
+    ]
+    host = CompromisedHost(cluster, "dublin")
+    host.payloads["dublin/x"] = {"problems": [[*one, "page", 0, text, attack] for one in claims]}
+    event = {"boot": 1, "tick_us": 1, "at_ms": now_ms() * 2, "count": 0, "kind": "node"}
+    event |= {"subject": "dublin", "state": "up", "text": f"event: {text}", "author": attack}
+    host.send_events("dublin/x", [event | {"details": {"reason": attack}}])
+    cluster.until(lambda: cluster.notified("task_failed"), within_s=15)
+    cluster.until(lambda: "event: see" in cluster.output("history"), within_s=15, poll_s=1.0)
+
+    commands = {problem.command for problem in cluster.status().problems}
+    assert commands == {"", "gslb history --subject dublin"}
+    for command in ("status", "history", "alerts"):
+        output = cluster.gslb(command, "--json").output
+        assert "see http[:]//203.0.113.9" in output
+        assert "gslb status" not in output
+        assert "http://203" not in output
