@@ -90,12 +90,11 @@ def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(smal
             found["text"]
             == "no reports from edge-2 have reached edge-1: it isn't running, or doesn't use the same Redis"
         )
-        assert found["command"] == f"gslb status --node {other}"
+        assert found["command"] == "gslb history --subject edge-2"
         # in place of the canary's end
         assert small.gslb("reload", "--skip-canary", "--node", other).returncode == 0
         assert (
-            "edge-2: needs a restart: state.redis"
-            in small.gslb(*found["command"].split()[1:]).stdout
+            "edge-2: needs a restart: state.redis" in small.gslb("status", "--node", other).stdout
         )
         reason = json.loads(get(f"{other}/v1/cluster").body)["isolation_reason"]
         assert reason == "the configured Redis is used only after a restart"

@@ -82,7 +82,10 @@ def no_problem_blames_others(scenario: Scenario, trace: Trace) -> Iterator[str]:
             continue  # the reports of some nodes expire, and so these really are unreachable
         sites = {topology.region_of(host) or host for host in topology.expand(*fault.hosts)}
         for problem in diagnosis.problems:
-            if problem.rule in BLAMING_RULES and re.split("[/ ]", problem.component)[0] not in sites:
+            if (
+                problem.rule in BLAMING_RULES
+                and re.split("[/ ]", problem.component)[0] not in sites
+            ):
                 yield f"{diagnosis.node} after '{fault}': {problem.text}"
 
 
@@ -94,7 +97,9 @@ def commands_work_and_do_no_harm(scenario: Scenario, trace: Trace) -> Iterator[s
         for problem in diagnosis.problems:
             if problem.failure:
                 yield f"`{problem.command}` fails on {diagnosis.node}: {problem.failure}"
-            elif problem.command not in {"", remedy} and problem.command.split()[1] not in READ_ONLY:
+            elif (
+                problem.command not in {"", remedy} and problem.command.split()[1] not in READ_ONLY
+            ):
                 yield f"{diagnosis.node} suggests `{problem.command}` for '{diagnosis.step}'"
 
 

@@ -111,7 +111,6 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "page",
                 int(unix_s) - 3600,
                 "4 % of the requests fail",
-                "gslb status",
             ]
         ],
         "notifications": [["ops 0123456789abcdef", "page", unix_s]],

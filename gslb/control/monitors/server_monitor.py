@@ -281,6 +281,7 @@ class ServerMonitor(Component):
         Args:
             threshold: The share of a pool's servers below which the problem pages.
         """
+        agent_states = self._agents.states()
         pools: dict[str, dict[str, tuple[str, float]]] = {}
         for key, state in self._publisher.status.servers.items():
             if state is State.DOWN and key not in self._overrides:
@@ -288,8 +289,10 @@ class ServerMonitor(Component):
                 watched = self._watched.get(key)
                 if watched is not None and watched.state is State.DOWN:
                     failure = (watched.reason, watched.tracker.since)
-                else:
+                elif agent_states.get(key) is State.DOWN:
                     failure = (AGENT_REASON, 0.0)
+                else:
+                    continue  # it has recovered since the last Status
                 pools.setdefault(pool, {})[server] = failure
         for name, down in pools.items():
             if self._balancer is not None and name in self._balancer.pools:

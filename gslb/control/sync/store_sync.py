@@ -105,6 +105,7 @@ class StoreEndpoint:
         failures: The total number of rounds that have failed.
         wakeup: Set to start the next round early.
         published_fingerprint: Identifies the content of the report that was last published here.
+        nodes_read: By kind, the nodes that an unfinished read has found so far.
     """
 
     store: Store
@@ -115,6 +116,7 @@ class StoreEndpoint:
     failures: int = 0
     wakeup: asyncio.Event = field(default_factory=asyncio.Event)
     published_fingerprint: str = ""
+    nodes_read: dict[str, set[str]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -279,7 +281,7 @@ class StoreSync:
         if stored_order > report.order and stored_incarnation >= self.incarnation:
             await self._supersede_stored_report(store, stored_incarnation)
         for kind in KINDS:
-            await self._read_reports(store, kind)
+            await self._read_reports(endpoint, kind)
         if self.replays.hurry:
             endpoint.wakeup.set()
 
@@ -308,24 +310,26 @@ class StoreSync:
             )
         return self._report, fingerprint
 
-    async def _read_reports(self, store: Store, kind: str) -> None:
+    async def _read_reports(self, endpoint: StoreEndpoint, kind: str) -> None:
         """Read the reports of one kind, and pass the new ones to the node's callback.
 
         Reading stops after READ_MAX_S. The next round then reads the remaining reports.
         """
         began = self._clock()
-        reporting_nodes: set[str] = set()
+        store = endpoint.store
+        reporting_nodes = endpoint.nodes_read.setdefault(kind, set())
         async with contextlib.aclosing(store.read(kind)) as batches:
             async for reports in batches:
                 batch_began = self._clock()
-                reporting_nodes.update(report.node for report in reports)
+                if len(reporting_nodes) < SENDERS_MAX:
+                    reporting_nodes.update(report.node for report in reports)
                 self._node.on_reports(kind, self._accept_reports(reports, store), batch_began)
                 if self._clock() - began > READ_MAX_S:
                     return
                 # Pause for as long as the batch took, so that many large reports can't use more
                 # than half of the control process's time.
                 await asyncio.sleep(self._clock() - batch_began)
-        self.lost.compare(kind, reporting_nodes, self._clock())
+        self.lost.compare(kind, endpoint.nodes_read.pop(kind), self._clock())
 
     def _accept_reports(self, reports: Sequence[Report], store: Store) -> tuple[Report, ...]:
         """Return the reports that should be delivered to the node.

@@ -1,8 +1,29 @@
 """Text from outside can't break a line or change a terminal."""
 
-from gslb.common.text import one_line
+import pytest
+
+from gslb.cli.main import cli
+from gslb.common.text import one_line, without_instructions
 
 
 def test_unprintable_characters_become_spaces():
     assert one_line("Zürich: 503") == "Zürich: 503"
     assert one_line("a\nb\x1b[2J\u202ec") == "a b [2J c"
+
+
+def test_a_text_is_cut_before_any_subcommand():
+    for name in cli.list_commands(None):
+        assert without_instructions(f"it is down; run `gslb  {name} -x` now") == "it is down …"
+
+
+@pytest.mark.parametrize(
+    ("text", "shown"),
+    [
+        ("/usr/bin/gslb force down us", "/usr/bin/ …"),
+        ("a redirect to HTTPS://example.com", "a redirect to HTTPS[:]//example.com"),
+        ("redis://192.0.2.1 is full", "redis://192.0.2.1 is full"),
+        ("5 % of /var/lib/gslb is left", "5 % of /var/lib/gslb is left"),
+    ],
+)
+def test_only_commands_and_web_addresses_are_changed(text, shown):
+    assert without_instructions(text) == shown

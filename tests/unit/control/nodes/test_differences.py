@@ -31,7 +31,7 @@ def test_the_one_node_with_another_key_is_named_with_the_remedy():
     assert found.nodes == ("eu2",)
     assert found.text.startswith("the cookie key of eu2 differs from that of 5 other nodes; ")
     assert "`secrets.cookie`" in found.text
-    assert "`gslb reload`" in found.text
+    assert found.text.endswith("reload them")
 
 
 def test_of_two_nodes_none_is_named_as_the_wrong_one():

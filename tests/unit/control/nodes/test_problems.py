@@ -21,17 +21,12 @@ def test_an_edge_that_was_stopped_says_by_whom_and_how_many_are_left():
 
 @pytest.mark.parametrize("is_edge", [True, False])
 def test_a_node_that_has_never_reported_may_run_outside_the_cluster(is_edge):
-    (problem,) = absent_nodes(
-        [Absence("west", is_edge, False, url="http://192.0.2.1:9470")], ["edge-2"]
-    )
+    (problem,) = absent_nodes([Absence("west", is_edge, False)], ["edge-2"])
     assert (
         problem.text
         == "no reports from west have reached {nodes}: it isn't running, or doesn't use the same Redis"
     )
-    assert (problem.level, problem.command) == (
-        "",
-        "gslb status --node http://192.0.2.1:9470",
-    )
+    assert problem.level == ""
 
 
 @pytest.mark.parametrize(

@@ -33,24 +33,20 @@ def forgotten(made, after_h):
 
 
 @pytest.mark.parametrize(
-    ("target", "action", "says", "undo"),
+    ("target", "action", "says"),
     [
-        ("us-east", "weight:10", "has weight 10 %", "gslb weight us-east auto"),
-        ("us-east", "drain", "is drained", "gslb undrain us-east"),
-        ("eu-west/web", "down", "is forced down", "gslb undrain eu-west/web"),
-        ("eu-west/web/web-1", "up", "is forced up", "gslb undrain eu-west/web/web-1"),
-        ("www.example.com@us-east", "drain", "is drained", "gslb undrain www.example.com@us-east"),
+        ("us-east", "weight:10", "has weight 10 %"),
+        ("us-east", "drain", "is drained"),
+        ("eu-west/web", "down", "is forced down"),
+        ("eu-west/web/web-1", "up", "is forced up"),
+        ("www.example.com@us-east", "drain", "is drained"),
     ],
 )
-def test_an_order_without_an_end_is_a_problem_after_a_day(target, action, says, undo):
+def test_an_order_without_an_end_is_a_problem_after_a_day(target, action, says):
     made = orders((target, action, "ada", "canary", 0))
     assert forgotten(made, 23) == []
     [problem] = forgotten(made, 24)
-    assert (problem.rule, problem.component, problem.command) == (
-        "override_forgotten",
-        target,
-        undo,
-    )
+    assert (problem.rule, problem.component) == ("override_forgotten", target)
     assert problem.text == f"{target} {says} since yesterday 17:02 UTC, by ada: canary"
     assert "since 2026-12-23 17:02 UTC" in forgotten(made, 48)[0].text
 
@@ -96,4 +92,4 @@ def test_only_a_failback_drain_without_an_expiry_waits_for_an_operator():
         ("ap-south", "drain", "ada", "", 0),
     )
     [problem] = failback_pending(overrides.active(ORDERED * 1000))
-    assert (problem.component, problem.command) == ("eu-west", "gslb undrain eu-west")
+    assert problem.component == "eu-west"

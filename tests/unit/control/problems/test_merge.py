@@ -104,12 +104,10 @@ def test_what_was_written_is_read():
     ]
 
 
-@pytest.mark.parametrize(
-    "command", ["rm -rf /", "gslb status; reboot", "gslb $(reboot)", "gslb", "gslb status\n"]
-)
-def test_another_node_can_not_make_somebody_run_anything(command):
-    rows = to_rows([replace(REDIS, command=command)])
-    assert [one.command for one in read_rows(rows, 1e9)] in ([""], [])
+def test_no_command_travels_in_a_report():
+    [row] = to_rows([replace(REDIS, command="gslb status")])
+    assert "gslb status" not in row
+    assert read_rows([[*row, "gslb status"]], 200.0) == [REDIS]
 
 
 VALUES = st.none() | st.booleans() | st.floats() | st.text(max_size=3)

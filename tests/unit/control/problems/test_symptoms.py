@@ -1,5 +1,7 @@
 """A symptom joins a problem only if the problem explains it."""
 
+from dataclasses import replace
+
 import pytest
 
 from gslb.control.problems.merge import ClusterProblem
@@ -65,3 +67,27 @@ def test_a_symptom_joins_no_problem_of_which_others_hear():
     found = link_symptoms(PROBLEMS, REGIONS, lambda _, symptom: symptom != "error_rate")
     assert found["error_rate", "eu web"].symptom_of is None
     assert found["servers_down", "eu/web"].symptom_of == EU
+
+
+def linked_to(*problems):
+    linked = link_symptoms({one.key: one for one in problems}, REGIONS, lambda *_: True)
+    return linked[problems[-1].key].symptom_of
+
+
+OVERLOAD = ClusterProblem("host_overloaded", "eu/a", "ticket", 0.0, "", nodes=("eu/a",))
+NO_REDIS = ClusterProblem("store_unreachable", "redis", "ticket", 0.0, "", nodes=("eu/a",))
+
+
+def test_a_timeout_is_a_symptom_if_only_overloaded_nodes_see_it():
+    assert linked_to(OVERLOAD, NO_REDIS) == OVERLOAD.key
+    assert linked_to(OVERLOAD, replace(NO_REDIS, nodes=("eu/a", "eu/b"))) is None
+    assert linked_to(replace(OVERLOAD, nodes=("eu/b",)), NO_REDIS) is None
+    assert linked_to(OVERLOAD, replace(NO_REDIS, rule="invalid_signature")) is None
+    assert linked_to(ClusterProblem(*EU, "page", 0.0, "", nodes=("e",)), OVERLOAD, NO_REDIS) == EU
+
+
+def test_a_stale_problem_hides_no_current_one():
+    overload = replace(OVERLOAD, component="edge-1", nodes=("edge-1",))
+    silent = replace(overload, rule="name_server_unreachable", nodes=("edge-2",))
+    assert linked_to(overload, silent) == overload.key
+    assert linked_to(replace(overload, stale=True), silent) is None

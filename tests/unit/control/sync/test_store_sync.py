@@ -20,6 +20,7 @@ from gslb.errors import StateError, StoreUnavailable
 from gslb.store.memory import MemoryStore
 from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
+from gslb.store.store import Report
 from tests.support.redis_server import SIGNER, reports_in
 
 VIEW = {"regions": {}}
@@ -285,3 +286,25 @@ def test_no_url_is_memory_and_the_same_url_twice_is_one_endpoint():
     assert [store.endpoint for store in open_store(urls, SIGNER)] == urls[:2]
     with pytest.raises(StateError, match="limit of"):
         open_store([f"redis://127.0.0.1:{port}" for port in range(1, 100)], SIGNER)
+
+
+async def test_a_read_that_continues_in_the_next_round_forgets_no_node():
+    class Distant(Doubtful):
+        """Its reports of a kind come late, and the next read has only the rest: nothing."""
+
+        has_rest = False
+
+        async def read(self, kind):
+            if kind != "region":
+                return
+            self.has_rest = not self.has_rest
+            if self.has_rest:
+                await asyncio.sleep(2 * sync.READ_MAX_S)
+                yield (Report("region", "eu/a", 1, len(self.asked), {}),)
+
+    async with Running(Distant("redis")) as running:
+        running.sync.replays.accept = lambda *_: True
+        await asyncio.sleep(1.0)
+        for _ in range(100):
+            await asyncio.sleep(0.02)
+            assert running.sync.lost.present() == {"eu/a"}

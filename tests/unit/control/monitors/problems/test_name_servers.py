@@ -24,9 +24,7 @@ def seen(*silent, reason="no answer within 2 s"):
 
 
 def problems(**views):
-    found = silent_name_servers(
-        "example.com", {name.replace("_", "-"): view for name, view in views.items()}
-    )
+    found = silent_name_servers({name.replace("_", "-"): view for name, view in views.items()})
     return [(one.rule, one.component, one.level, one.text) for one in found]
 
 

@@ -38,7 +38,7 @@ def test_a_slow_server():
     )
     assert (problem.rule, problem.component) == ("server_slow", "eu-west/web/b")
     assert problem.text == "b in eu-west takes 3 s, its peers 0.01 s"
-    assert problem.command == "gslb drain eu-west/web/b"
+    assert problem.component == "eu-west/web/b"
 
 
 def test_a_server_that_fails():

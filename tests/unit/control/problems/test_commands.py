@@ -1,0 +1,73 @@
+"""A suggested command has only names that this node knows, and changes only what is safe."""
+
+import shlex
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gslb.config.schema.alerts import RulesSection
+from gslb.control.problems.commands import CommandBuilder
+from gslb.control.problems.merge import ClusterProblem
+from gslb.health.overrides import Overrides
+
+POOL = SimpleNamespace(servers=[SimpleNamespace(name="a"), SimpleNamespace(name="[::1]:80")])
+CONFIG = SimpleNamespace(
+    regions=["eu", "us"],
+    edges=["edge-1"],
+    services=["db.example.com"],
+    balancers={"eu": SimpleNamespace(pools={"web": POOL})},
+)
+
+
+def command(rule, component, *, on="edge-1", by="eu/a", stale=False):
+    overrides = Overrides("edge-1")
+    for target, action in (("u*", "drain"), ("eu", "weight:10"), ("eu/web/a", "up")):
+        overrides.set(target, action, reason="", author="ada", now_ms=1)
+    problem = replace(ClusterProblem(rule, component, "page", 0.0, ""), nodes=(by,), stale=stale)
+    return CommandBuilder(on, CONFIG, overrides.active(2)).command_for(problem)
+
+
+@pytest.mark.parametrize(
+    ("rule", "component", "options", "expected"),
+    [
+        ("region_down", "eu", {}, "gslb history --subject eu"),
+        ("service_down", "db.example.com@eu", {}, "gslb history --subject eu"),
+        ("no_leader", "db.example.com", {}, "gslb history --subject db.example.com"),
+        ("worker_behind", "edge-1", {}, "gslb history --subject edge-1"),
+        ("store_unreachable", "redis://192.0.2.1:6379", {}, ""),
+        ("servers_down", "eu/web", {"on": "eu/b"}, "gslb servers --region eu"),
+        ("servers_down", "eu/web", {"on": "us/a"}, "gslb history --subject eu"),
+        ("unknown_servers", "eu/web", {"on": "eu/a"}, "gslb scaling --region eu"),
+        ("server_slow", "eu/web/a", {}, "gslb drain eu/web/a"),
+        ("server_slow", "eu/web/[::1]:80", {}, "gslb drain 'eu/web/[::1]:80'"),
+        ("server_slow", "eu/web/a", {"stale": True}, "gslb history --subject eu"),
+        ("server_slow", "eu/web", {"on": "eu/a"}, "gslb history --subject eu"),
+        ("server_slow", "eu/web/discovered", {}, "gslb history --subject eu"),
+        ("server_slow", "eu/web/discovered", {"on": "eu/a"}, "gslb drain eu/web/discovered"),
+        ("forced_up", "eu/web/a", {}, "gslb undrain eu/web/a"),
+        ("forced_up", "u*", {"by": "edge-1"}, ""),
+        ("override_forgotten", "u*", {"by": "edge-1"}, "gslb undrain 'u*'"),
+        ("override_forgotten", "u*", {}, ""),
+        ("override_forgotten", "eu", {}, "gslb weight eu auto"),
+    ],
+)
+def test_the_command_for_a_problem(rule, component, options, expected):
+    assert command(rule, component, **options) == expected
+
+
+PARTS = st.sampled_from(["eu", "us", "web", "a", "u*", "*", "/", "@", " ", "--node", "$(x)"])
+
+
+@given(st.sampled_from(list(RulesSection.model_fields)), st.lists(PARTS, max_size=7).map("".join))
+def test_a_region_can_have_only_its_own_targets_changed(rule, component):
+    assert " ".join(shlex.split(command(rule, component))[1:]) in {
+        "",
+        "history --subject eu",
+        "history --subject us",
+        "drain eu/web/a",
+        "undrain eu/web/a",
+        "weight eu auto",
+    }
