@@ -2,7 +2,8 @@
 
 The speed of a virtual machine changes by more than 3 % from one second to the next, so alternating runs can't show such
 a difference. Here both versions run at the same time on the same core, each with its own load. Two processes of the
-same code also differ by a percent or two, so both clusters are started several times. The median ratio counts.
+same code also differ by a percent or two, so both clusters are started several times, and take turns at being
+started first. The median ratio counts.
 
 Each version has half a core, so it gets half the connections of the row: the turns of its event loop then take as long
 as with a whole core.
@@ -26,7 +27,7 @@ from machine import Processes, free_port
 from table import Row
 
 RATIO_MAX = 1.03
-STARTS = 3
+STARTS = 4
 ROUNDS_PER_START = 3
 SECONDS = 1  # of one run
 
@@ -124,7 +125,7 @@ def rows(checkout: Path, folder: Path, only: str) -> Iterator[Row]:
             servers = peers.backends(processes)
             certificate, key = peers.certificate(processes, SERVICE)
             runs = {}
-            for side, program in programs.items():
+            for side, program in sorted(programs.items(), reverse=bool(start % 2)):
                 cluster = Cluster(processes, start_folder / side, servers, program)
                 runs[side] = loads(cluster, start_folder / side, certificate, key)
             for name in runs["ours"]:

@@ -86,15 +86,19 @@ class _SmoothOrder:
     def __iter__(self) -> Iterator[Server]:
         """Yield servers forever. Resuming a generator costs a third of a method call."""
         order = self._order
+        yield from self._finish_first_round()
         while True:
-            while self._position < len(order):
-                server = order[self._position]
-                self._position += 1
+            for position, server in enumerate(order, 1):
+                self._position = position
                 yield server
-            if len(order) < self._total:
+
+    def _finish_first_round(self) -> Iterator[Server]:
+        """Yield the servers from the starting position on, and compute the order meanwhile."""
+        while self._position < self._total:
+            if self._position == len(self._order):
                 self._step()
-            else:
-                self._position = 0
+            self._position += 1
+            yield self._order[self._position - 1]
 
     @property
     def phase(self) -> float:

@@ -40,7 +40,9 @@ from gslb.edge.dns.wire import is_update
 from gslb.http.client_address import NOBODY, client_of, parse_address
 from gslb.model import BuiltinLimit
 
-BATCH_MAX = 32  # packets for each wake-up, so that other sockets are served, too
+# Packets for each wake-up, so that other sockets are served, too. They take about 1 ms, or 4 ms if
+# no answer is cached.
+BATCH_MAX = 64
 # A longer receive queue is a backlog. This is 300 packets or more, which a worker answers in 20 ms
 # if no answer is cached.
 QUEUE_BYTES_MAX = 1 << 18
@@ -48,7 +50,7 @@ QUEUE_BYTES_MAX = 1 << 18
 BURST_MAX = 4096
 CALM_S = 1.0  # after this time without a backlog, the next one is a new burst
 # Uncached answers in each batch of a flood, so that not all clients need TCP after a change.
-CACHE_MISSES_MAX = 4
+CACHE_MISSES_MAX = 8
 # How much of a UDP packet is read. With every option that we support, a query has 350 bytes at
 # most. For up to 479 bytes the memory comes from Python's own allocator, which saves 0.3 µs. Only a
 # dynamic update needs more.
