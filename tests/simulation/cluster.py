@@ -32,7 +32,7 @@ from gslb.tools.demo.clients import HttpReply, NoAnswer, get, query_dns
 from tests.simulation import disks
 from tests.simulation.event_loop import InlineThread, hash_by_creation, start_loop
 from tests.simulation.network import network
-from tests.simulation.processes import Process, clock, current_process
+from tests.simulation.processes import Host, Process, clock, current_process
 from tests.simulation.programs import (
     HTTP_PORT,
     REDIS_PORT,
@@ -47,6 +47,7 @@ from tests.simulation.trace import CLIENT_SUBNETS, FENCE_REGION, FENCED, NEAREST
 from tests.support.config_file import ConfigFile
 
 T = TypeVar("T")
+P = TypeVar("P", bound=Program)
 
 CLIENTS = "clients"  # the host on which the test itself runs
 RECEIVER = "webhook"
@@ -169,6 +170,12 @@ class Cluster:
             self.log(f"start {name}")
             self.programs[name].start()
 
+    def add(self, name: str, program: Callable[[Host], P], host_address: str = "") -> P:
+        """Give a host a program in place of its own, or add such a host. It doesn't start yet."""
+        added = program(network.hosts.get(name) or network.add_host(name, host_address))
+        self.programs[name] = added
+        return added
+
     def wait_ready(self) -> None:
         """Wait until every edge hears all nodes, and sees all regions up."""
 
@@ -250,6 +257,13 @@ class Cluster:
             environment = node.environment | {"GSLB_CONFIG": str(node.config_directory)}
             return CliRunner().invoke(cli, arguments, env=environment, catch_exceptions=False)
 
+    def output(self, *arguments: str, on: str = "edge-1") -> str:
+        """Run a command of gslb that must succeed, and return its standard output."""
+        __tracebackhide__ = True
+        result = self.gslb(*arguments, on=on)
+        assert result.exit_code == 0, result.output
+        return result.stdout
+
     def api(self, path: str, *, on: str = "edge-1", **options: Any) -> Any:
         """Return the JSON of a node's admin API. See `client.request_json` for the arguments."""
         with self.on(on) as node:
@@ -259,6 +273,13 @@ class Cluster:
         """Return what `gslb status` shows on the host of a node."""
         return client.parse(ClusterResponse, self.api("/cluster", on=on), on)
 
+    def metric(self, series: str, on: str = "edge-1") -> float | None:
+        """Return the value of a series with its labels, or None if the node doesn't have it."""
+        with self.on(on) as node:
+            lines = get(f"{admin_url(node)}/metrics").body.decode().splitlines()
+        values = (line.rpartition(" ") for line in lines)
+        return next((float(value) for name, _, value in values if name == series), None)
+
     def problems(self, on: str = "edge-1") -> set[tuple[str, str]]:
         """Return the rule and the component of each problem in `gslb status`."""
         return {(problem.rule, problem.component) for problem in self.status(on).problems}
@@ -267,6 +288,16 @@ class Cluster:
         """Return the status and the subject of each alert of a rule that was sent."""
         alerts = self.trace.notifications
         return [(alert.status, alert.subject) for alert in alerts if alert.rule == rule]
+
+    def alerts(self, on: str = "edge-1") -> dict[tuple[str, str], str]:
+        """Return the state of each alert at a node, such as "firing", by rule and subject."""
+        alerts = self.api("/alerts", on=on)["alerts"]
+        return {(alert["rule"], alert["subject"]): alert["state"] for alert in alerts}
+
+    def logged(self, name: str, text: str) -> list[str]:
+        """Return the lines with a text in the log of a node."""
+        host = self.topology.expand(name)[0]
+        return [line for line in self.trace.log if line.split()[1] == host and text in line]
 
     # Clients
 
