@@ -265,8 +265,8 @@ async def test_in_a_flood_prepared_answers_are_sent_and_other_clients_come_over_
                     dns.message.from_wire(await loop.sock_recv(client, 4096)) for _ in range(200)
                 ]
         truncated = [answer.id for answer in answers if answer.flags & dns.flags.TC]
-        # it is seen after 32 packets; then 33, 34, 35 and 37 are the four of a batch
-        assert min(truncated) == 38
+        # It is detected after a batch of 64. The next batch has eight cache misses from 65 to 74.
+        assert min(truncated) == 75
         assert max(truncated) < 199  # the end of the flood is seen, too
         assert all(answer.answer or answer.id % 4 for answer in answers)
         assert edge.reached(BuiltinLimit.DNS_UDP_QUEUE)
