@@ -103,11 +103,9 @@ class CompromisedHost:
                 await self._learn_challenges(guard)
                 freshness = json_fields(guard.freshness(time.monotonic(), time.time(), now_ms()))
                 required = {"state": "", "region": self._region, FRESHNESS.name: freshness}
-                reports = [
-                    Report("region", node, 1, sequence, required | payload)
-                    for node, payload in self.payloads.items()
-                ]
-                await asyncio.gather(*(self._store.publish(one, REPORT_TTL_S) for one in reports))
+                for node, payload in list(self.payloads.items()):
+                    report = Report("region", node, 1, sequence, required | payload)
+                    await self._store.publish(report, REPORT_TTL_S)
                 while self._messages:
                     await self._add_message(*self._messages.pop(0))
             await asyncio.sleep(INTERVAL_S)
@@ -127,7 +125,8 @@ class CompromisedHost:
         """Remove the invented nodes, as if they had stopped."""
 
         async def remove() -> None:
-            await asyncio.gather(*(self._store.remove("region", node) for node in self.payloads))
+            for node in self.payloads:
+                await self._store.remove("region", node)
 
         self._task.cancel()
         await asyncio.sleep(INTERVAL_S)  # the last reports may still be on their way

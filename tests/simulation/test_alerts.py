@@ -80,6 +80,7 @@ def test_an_edge_that_starts_without_redis_resolves_no_problem_of_a_region(new_c
     cluster.kill("dublin-web-1")
     firing = ("firing", "dublin/web")
     wait_for(cluster, "servers_down", firing)
+    cluster.wait(2)  # all nodes learn that it was sent
     cluster.kill("redis", "edge-1")
     cluster.start("edge-1")
     cluster.wait(EDGE_RESTART_S)
