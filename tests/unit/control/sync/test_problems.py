@@ -38,14 +38,14 @@ def test_the_minority_has_the_wrong_key():
     )
     assert problem.component == "edge-2"
     assert problem.text.startswith(
-        "the cluster key of edge-2 differs from that of 4 other nodes: make `secrets.cluster`"
+        "the cluster key of edge-2 differs from that of 4 other nodes: give all nodes"
     )
     [problem] = wrong_keys(
         "edge-2", ["edge-1", "eu-west/a", "us-east/a", "us-east/b"], {"edge-1"}, WHERE
     )
     assert problem.component == "edge-2"
     assert problem.text.startswith(
-        "the cluster key of edge-2 differs from that of 4 other nodes: make `secrets.cluster`"
+        "the cluster key of edge-2 differs from that of 4 other nodes: give all nodes"
     )
     assert [one.component for one in wrong_keys("edge-1", [], {"edge-2"}, WHERE)] == [WHERE]
 
