@@ -221,7 +221,7 @@ async def test_others_soon_hear_what_else_is_known_of_a_new_problem(make, monkey
         now = half_seconds / 2
         node.found[:] = [Problem("error_rate", "eu web", f"{now} % fail")]
         node.problems.update(now)
-        ((*_, text, _),) = node.problems.report()["problems"]
+        ((*_, text),) = node.problems.report()["problems"]
         told.add(text)
         assert now - float(text.split()[0]) <= max(1.0, min(30.0, now / 2))
     assert len(told) < 20, "each change of a report wakes all nodes"
