@@ -27,6 +27,7 @@ def problem(rule, component, since_unix_s=0.0):
 @pytest.mark.slow
 def test_invented_problems_leave_room_for_a_real_one(new_cluster):
     cluster, host = start(new_cluster, {"servers_down": {"for": "1s"}})
+    cluster.wait(4)  # a node that has just started sends nothing
     numbers = itertools.count()
     for _ in range(4):  # the alerts of the earlier problems are still ending
         for node in range(8):
