@@ -1,9 +1,8 @@
-"""GET /v1/events: what has changed in a node, in control and in the supervisor."""
+"""The supervisor's events reach `GET /v1/events`, also those about control."""
 
 import json
 import os
 import signal
-import time
 
 import pytest
 
@@ -20,7 +19,7 @@ def box(sandbox):
         yield sandbox
 
 
-def test_overrides_states_and_dead_processes_are_events(box):
+def test_dead_processes_are_events(box):
     address = f"http://127.0.0.1:{box.ports['9470']}/v1/events"
 
     def event(kind, subject, state):
@@ -28,14 +27,6 @@ def test_overrides_states_and_dead_processes_are_events(box):
         return next(
             (one for one in found if (one["kind"], one["subject"], one["state"]) == wanted), None
         )
-
-    assert box.gslb("drain", "us-east", "--reason", "new disks", "--author", "ada").returncode == 0
-    until(lambda: event("region", "us-east", "draining"), 20, "the region drains")
-    override = event("override", "us-east", "drain")
-    assert "ada" in override["author"]
-    assert override["details"]["reason"] == "new disks"
-    assert abs(override["at"] - time.time()) < 60
-    assert box.gslb("undrain", "us-east").returncode == 0
 
     worker = next(one for one in box.status()["processes"] if one["role"] == "worker")
     os.kill(worker["pid"], signal.SIGKILL)

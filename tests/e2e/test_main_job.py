@@ -10,7 +10,7 @@ import pytest
 from gslb.admin import client
 from gslb.tools.demo.clients import get, query_dns
 from gslb.tools.demo.store import shared_store
-from tests.support.sandbox import running, until
+from tests.support.sandbox import running, settled_status, until
 from tests.support.small_sandbox import SmallSandbox, wait_for_nodes
 
 pytestmark = pytest.mark.e2e
@@ -78,9 +78,9 @@ def healthy(started):
     wait_for_nodes(4, *(edge.admin_url for edge in edges))
 
     def is_all_up(edge: Edge) -> bool:
-        return {
-            one["state"] for one in get(f"{edge.admin_url}/v1/status").json()["regions"].values()
-        } == {"up"}
+        return {one["state"] for one in settled_status(edge.admin_url)["regions"].values()} == {
+            "up"
+        }
 
     until(lambda: all(map(is_all_up, edges)), DEADLINE_S, "all regions are up")
     wait_for_clients(edges, "eu-west")

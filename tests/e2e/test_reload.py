@@ -1,4 +1,4 @@
-"""HUP and `gslb reload` reload every node; a broken configuration changes nothing and is told."""
+"""Reloads and the processes of a node. The other cases are in tests/simulation/test_reload.py."""
 
 import os
 import shutil
@@ -6,144 +6,75 @@ import signal
 
 import pytest
 
-from gslb.tools.demo.clients import get
-from tests.support.sample_edits import without_ap_south
 from tests.support.sandbox import running, until
 from tests.support.small_geo import small_geo
-from tests.support.small_sandbox import SmallSandbox
 
 pytestmark = [pytest.mark.e2e]
+STEERING = "services/www.example.com/steering"
+NEW_YORK = "128.112.0.0/24"
 
 
-def generations(box):
-    return [box.status(port)["plan_generation"] for port in ("9470", "9471", "9472")]
+def pids(box):
+    return {process["title"]: process["pid"] for process in box.status()["processes"]}
 
 
-def test_reload_broken_files_and_hup(small):
-    with running(small.cluster()) as cluster:
-        small.wait_ready()
-        before = generations(small)
+def wait_for_all_processes(box):
+    until(lambda: all(process["ready"] for process in box.status()["processes"]), 20, "the edge")
 
-        # broken: told with file and line, nothing changes
-        file = small.file("gslb.yaml")
-        file.set("services/www.example.com/steering", ["nearst"])
-        out = small.gslb("reload")
-        assert out.returncode == 2
-        assert "gslb.yaml:" in out.stderr and "nearst" in out.stderr and "nearest" in out.stderr
-        out = small.gslb("reload", "--node", small.admin)
-        assert out.returncode == 2 and "nearst" in out.stdout + out.stderr
-        leader = cluster.members["edge-1"].process
-        leader.send_signal(signal.SIGHUP)
-        until(
-            lambda: small.status()["reloads"]["refused"] >= 2,
-            10,
-            "HUP with broken files to be refused",
-        )
-        assert generations(small) == before
-        assert small.region_of() == "eu-west" and small.front_region() == "eu-west"
 
-        # mended and changed: every node takes it
-        file.add("reload", {"moves_max": "100%"})
-        file.set("services/www.example.com/steering", [{"failover": {"order": ["us-east"]}}])
-        out = small.gslb("reload")
-        assert out.returncode == 0, out.stdout + out.stderr
-        assert all(now > then for now, then in zip(generations(small), before, strict=True))
-        until(
-            lambda: small.region_of() == "us-east" and small.front_region() == "us-east",
-            5,
-            "the new chain",
-        )
+def test_a_new_control_continues_with_the_active_configuration_and_gets_signals(small):
+    file = small.file("gslb.yaml")
+    file.add("reload", {"moves_max": "100%"})
+    with running(small.cluster(), "edge-1") as cluster:
+        wait_for_all_processes(small)
+        assert small.region_of() == "eu-west"
+        file.set(STEERING, [{"failover": {"order": ["us-east"]}}])
+        assert small.gslb("reload").returncode == 0
+        assert small.region_of() == small.front_region() == "us-east"
 
-        # a new control continues with what was accepted, though the files are broken again
-        file.set("services/www.example.com/steering", [{"failoover": {"order": ["us-east"]}}])
-        before = generations(small)
-        control = next(
-            one["pid"] for one in small.status()["processes"] if one["role"] == "control"
-        )
-        os.kill(control, signal.SIGKILL)
-        until(
-            lambda: all(
-                one["pid"] != control and one["ready"] and one["plan_generation"] > before[0]
-                for one in small.status()["processes"]
-            ),
-            20,
-            "the Plan of a new control",
-        )
+        file.set(STEERING, ["nearst"])
+        old_generation = small.status()["plan_generation"]
+        old_control = pids(small)["control"]
+        os.kill(old_control, signal.SIGKILL)
+
+        def has_new_plan():
+            return all(
+                process["pid"] != old_control
+                and process["ready"]
+                and process["plan_generation"] > old_generation
+                for process in small.status()["processes"]
+            )
+
+        until(has_new_plan, 20, "the Plan of a new control")
         assert small.region_of() == "us-east"
+        assert small.gslb("reload", "--rollback", "--node", small.admin).returncode == 0
+        assert small.region_of() == "eu-west"
 
-        # HUP
-        file.set("services/www.example.com/steering", ["nearest"])
-        before = generations(small)
-        for name in ("edge-1", "eu-west"):
-            cluster.members[name].process.send_signal(signal.SIGHUP)
-        until(lambda: small.region_of() == "eu-west", 10, "the chain of before")
-        until(lambda: generations(small)[1] > before[1], 10, "HUP to reload a region")
+        file.set(STEERING, [{"failover": {"order": ["us-east", "eu-west"]}}])
+        cluster.members["edge-1"].process.send_signal(signal.SIGHUP)
+        until(lambda: small.region_of() == "us-east", 10, "the reload by SIGHUP")
 
 
-def test_a_geo_database_that_is_overwritten_in_place_changes_nothing(tmp_path):
-    sandbox = SmallSandbox(tmp_path, ap_south=True, tables=True)
-    own = sandbox.folder / "own.mmdb"
-    shutil.copy2(small_geo(), own)  # with its time, so that the cached tables fit
-    sandbox.constants["control.rollout.geo_updates.CHECK_INTERVAL_S"] = 0.3
-    sandbox.file("gslb.yaml").set("geo/database", own)
+@pytest.mark.slow
+def test_a_geoip_database_that_is_truncated_in_place_harms_no_process(small):
+    database = small.folder / "own.mmdb"
+    shutil.copy(small_geo(), database)
+    small.constants["control.rollout.geo_updates.CHECK_INTERVAL_S"] = 0.3
+    small.file("gslb.yaml").set("geo/database", database)
 
-    def steers():
-        return sandbox.region_of("133.11.0.0/24") == "ap-south" and sandbox.region_of() == "eu-west"
+    def answers_with_nearest_regions():
+        return (small.region_of(), small.region_of(NEW_YORK)) == ("eu-west", "us-east")
 
-    def processes():
-        return {one["title"]: one["pid"] for one in sandbox.status()["processes"]}
+    with running(small.cluster(), "edge-1"):
+        wait_for_all_processes(small)
+        until(answers_with_nearest_regions, 20, "the database")
+        old_pids = pids(small)
+        os.truncate(database, 100_000)  # this would kill every process that has mapped the file
+        until(lambda: "own.mmdb" in small.status()["geo_problem"], 15, "the damage to be reported")
+        assert answers_with_nearest_regions()
+        assert pids(small) == old_pids
 
-    with running(sandbox.cluster(), "edge-1"):
-        until(steers, 20, "the nearest regions")
-        before = processes()
-        os.truncate(own, 100_000)  # would kill every process that has mapped the file
-        until(
-            lambda: "own.mmdb" in sandbox.status()["geo_problem"],
-            15,
-            "the damaged file to be reported",
-        )
-        until(
-            lambda: "geo_database" in [one["rule"] for one in sandbox.status()["alerts"]],
-            5,
-            "an alert",
-        )
-        assert steers() and processes() == before
-        for pid in before.values():
+        for pid in old_pids.values():
             os.kill(pid, signal.SIGKILL)
-        until(lambda: not set(processes().values()) & set(before.values()), 20, "new processes")
-        until(steers, 10, "the nearest regions, by new processes")
-    with running(sandbox.cluster(), "edge-1"):
-        until(steers, 20, "the nearest regions after a restart")
-        until(
-            lambda: "own.mmdb" in sandbox.status()["geo_problem"],
-            15,
-            "the damaged file to be reported again",
-        )
-        own.write_bytes(small_geo().read_bytes())
-        until(lambda: sandbox.status()["geo_problem"] == "", 15, "the good file to be read")
-        assert steers()
-    cluster = sandbox.cluster()
-    own.unlink()
-    with running(cluster, "edge-1"):
-        until(steers, 20, "the nearest regions without the file, by the node's copy")
-        until(
-            lambda: "own.mmdb" in sandbox.status()["geo_problem"],
-            15,
-            "the missing file to be reported",
-        )
-    out = sandbox.gslb(
-        "edge", "--name", "edge-1", "--state-directory", str(sandbox.folder / "empty")
-    )
-    assert out.returncode == 2 and "geo.database: can't read" in out.stderr  # there is no copy
-
-
-def test_a_node_whose_region_left_the_files_goes_on_and_says_so(sandbox):
-    with running(sandbox.cluster(), "ap-south", "ap-south-backends"):
-        url = f"http://127.0.0.1:{sandbox.ports['8103']}/"
-        until(lambda: get(url, host="www.example.com").status == 200, 20, "ap-south")
-        without_ap_south(sandbox)
-        out = sandbox.gslb("reload", "--node", f"http://127.0.0.1:{sandbox.ports['9473']}")
-        assert out.returncode == 2
-        assert "not in the configuration" in out.stdout
-        assert get(url, host="www.example.com").status == 200
-        assert sandbox.status("9473")["reloads"] == {"ok": 0, "refused": 1}
+        until(lambda: set(pids(small).values()).isdisjoint(old_pids.values()), 20, "new processes")
+        until(answers_with_nearest_regions, 10, "the answers of the new processes")

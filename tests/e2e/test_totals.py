@@ -9,7 +9,7 @@ import pytest
 from gslb.tools.demo.clients import get
 from tests.support.background_load import Load
 from tests.support.node_processes import workers
-from tests.support.request_totals import Scrapes, assert_totals_begin_at_zero, by_server
+from tests.support.request_totals import Scrapes, by_server
 from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -93,17 +93,3 @@ def test_totals_never_fall_and_are_exact_while_processes_die_and_pools_come_and_
         )
         assert same == by_server(after) == web
         assert abs(after["summary"] - before["summary"] - load.done - len(others)) <= lost
-
-
-def test_totals_begin_at_zero_after_a_stop_and_a_start(small):
-    """After a restart in place, too: see test_restart.py."""
-    with running(small.cluster(), "eu-west-backends") as cluster:
-        until(
-            lambda: get(f"http://127.0.0.1:{small.ports['9003']}/").status == 200, 20, "the servers"
-        )
-        for _ in range(2):
-            cluster.start("eu-west")
-            until(lambda: workers(small, "9471"), 20, "the worker")
-            assert_totals_begin_at_zero(small)
-            cluster.members["eu-west"].process.terminate()
-            assert cluster.members["eu-west"].process.wait(20) == 0

@@ -2,9 +2,7 @@
 
 import itertools
 import secrets
-import socket
 import subprocess
-import time
 
 import dns.message
 import dns.query
@@ -86,100 +84,6 @@ def test_one_edge_and_its_restart(tmp_path):
         (saved / "in the way").mkdir(parents=True)
         assert "SERVFAIL" in nsupdate(box, f"update add {NAME} 60 TXT three")
         assert texts(port) == []
-
-
-@pytest.mark.needs("redis-server")
-@pytest.mark.parametrize("edge_with_redis", [False, True])
-def test_edges_that_do_not_share_a_redis_forward_it(tmp_path, edge_with_redis):
-    """They are the name servers of the zone, on one port."""
-    box = Sandbox(tmp_path)
-    take_updates(box)
-    port = box.dns[1]
-    box.add_edge("edge-2")
-    file = box.file("gslb.yaml")
-    file.set("edges/edge-2/dns/listen", [f"127.0.0.2:{port}"])
-    file.set("zones/example.com/nameservers", {"ns1": ["127.0.0.1"], "ns2": ["127.0.0.2"]})
-    box.constants |= PATIENT
-    edges = ("127.0.0.1", "127.0.0.2")
-    with (
-        RedisServer() as redis,
-        running(box.cluster(*[redis.url] * edge_with_redis), "edge-1"),
-        running(box.cluster(edges=("edge-2",)), "edge-2") as cluster,
-    ):
-        for host in edges:
-            until(lambda host=host: bool(texts(port, "example.com", host)), 20, "the edge answers")
-        assert nsupdate(box, f"update add {NAME} 60 TXT one") == ""
-        assert [texts(port, NAME, host) for host in edges] == [["one"], ["one"]]
-        assert nsupdate(box, f"update add {NAME} 60 TXT two", host="127.0.0.2") == ""
-        assert [texts(port, NAME, host) for host in edges] == [["one", "two"]] * 2
-        cluster.kill("edge-2")
-        assert nsupdate(box, f"update delete {NAME} TXT one") == ""
-        cluster.start("edge-2")
-        until(lambda: texts(port, NAME, "127.0.0.2") == ["two"], 40, "it gets the update later")
-
-
-def send(wire, port, source="127.0.0.1"):
-    """The RCODE and the TSIG error for an update that is signed already."""
-    with (
-        socket.create_connection(("127.0.0.1", port), 20, (source, 0)) as sock,
-        sock.makefile("rb") as stream,
-    ):
-        sock.sendall(len(wire).to_bytes(2, "big") + wire)
-        answer = dns.message.from_wire(
-            stream.read(int.from_bytes(stream.read(2), "big")), keyring=False
-        )
-        return answer.rcode(), answer.tsig_error
-
-
-def test_a_message_that_comes_again(tmp_path):
-    """The client gets the same answer again; from elsewhere, or after a later change, it is a replay."""
-    box = Sandbox(tmp_path)
-    take_updates(box)
-    box.constants |= PATIENT
-    port, key = box.dns[1], dns.tsig.Key("certbot", SECRET, "hmac-sha256")
-    update = dns.update.UpdateMessage("example.com", keyring={key.name: key})
-    update.absent("_acme-challenge")
-    update.add("_acme-challenge", 60, "TXT", "one")
-    with running(box.cluster(), "edge-1") as cluster:
-        until(lambda: bool(texts(port, "example.com")), 20, "the edge answers")
-        wire = update.to_wire()
-        assert [send(wire, port) for _ in range(2)] == [(0, 0), (0, 0)]
-        assert send(wire, port, "127.0.0.9") == (9, 18)
-        assert texts(port) == ["one"]
-        until(lambda: time.time() > update.tsig[0].time_signed + 1, 5, "the next second")
-        assert nsupdate(box, f"update delete {NAME}") == ""
-        cluster.kill("edge-1")
-        cluster.start("edge-1")
-        until(lambda: bool(texts(port, "example.com")), 20, "the edge has forgotten the message")
-        assert send(wire, port) == (9, 18)
-        assert texts(port) == []
-
-
-@pytest.mark.needs("redis-server")
-def test_edges_with_redis_serve_it_before_the_client_is_told(tmp_path):
-    box = Sandbox(tmp_path)
-    take_updates(box)
-    second = box.add_edge("edge-2")
-    box.ports["edge-2"], ports = second["admin"], (box.dns[1], second["dns"])
-    edges = ("edge-1", "edge-2")
-
-    def hear_each_other():
-        seen = [box.status(one)["regions"]["eu-west"]["evidence"] for one in ("edge-2", "9470")]
-        return all(
-            f"view of {edge}" in evidence for edge, evidence in zip(edges, seen, strict=True)
-        )
-
-    box.constants |= PATIENT
-    with RedisServer() as redis, running(box.cluster(redis.url, edges=edges), *edges) as cluster:
-        until(hear_each_other, 20, "the edges hear each other")
-        for number, port in enumerate(ports):
-            assert nsupdate(box, f"update add {NAME} 60 TXT {number}", port=port) == ""
-            assert [texts(one) for one in ports] == [["0", "1"][: number + 1]] * 2
-        cluster.kill("edge-2")
-        # nobody waits for the dead for long
-        assert nsupdate(box, f"update delete {NAME} TXT 0") == ""
-        cluster.start("edge-2")
-        until(lambda: texts(second["dns"]) == ["1"], 20, "it has heard of the change")
 
 
 @pytest.mark.needs("redis-server", "knsupdate")

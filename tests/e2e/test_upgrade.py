@@ -22,7 +22,7 @@ from tests.support.constants import NO_PREFIX_TABLES, constants_environment
 from tests.support.cpu_time import hurry
 from tests.support.redis_server import RedisServer
 from tests.support.sample_edits import one_worker, without_ap_south
-from tests.support.sandbox import FORK_SERVER, ROOT, running, until
+from tests.support.sandbox import FORK_SERVER, ROOT, running, settled_status, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("git", "redis-server")]
 LAST_RELEASE = "cef90695d7cedfa210b31dfdfe3db18b187d090b"
@@ -106,7 +106,7 @@ class MixedCluster:
         assert done.returncode == 0, done.stdout + done.stderr
 
     def status(self, node):
-        return get(f"http://127.0.0.1:{self.admin[node]}/v1/status").json()
+        return settled_status(f"http://127.0.0.1:{self.admin[node]}")
 
     def answers(self, subnet):
         """What each edge answers to a client in `subnet`."""

@@ -196,3 +196,22 @@ def test_children_die_with_their_parent(sandbox):
         pids = [p["pid"] for p in sandbox.status()["processes"]]
         cluster.members["edge-1"].process.kill()
         until(lambda: not any(alive(pid) for pid in pids), 5, "no child left")
+
+
+@pytest.mark.slow
+def test_the_status_shows_a_region_worker_that_has_not_applied_a_server_failure(small):
+    """`Sandbox.status` relies on this. No generation changes when a server goes down."""
+
+    def worker():
+        processes = small.status("9471")["processes"]
+        return next(process for process in processes if process["role"] == "worker")
+
+    with running(small.cluster(), "eu-west-backends", "eu-west") as cluster:
+        until(lambda: all(p["ready"] for p in small.status("9471")["processes"]), 20, "the node")
+        pid = worker()["pid"]
+        os.kill(cluster.members["eu-west"].process.pid, signal.SIGSTOP)  # it would replace it
+        os.kill(pid, signal.SIGSTOP)
+        cluster.kill("eu-west-backends")
+        until(lambda: worker()["behind"], 20, "the worker to be behind")
+        os.kill(pid, signal.SIGCONT)
+        assert not worker()["behind"]

@@ -5,10 +5,10 @@ import re
 import pytest
 
 from gslb.store.directory import StateDirectory
-from gslb.tools.demo.clients import get, query_dns
+from gslb.tools.demo.clients import query_dns
 from tests.support.dynamic_updates import PATIENT_UPDATES, nsupdate, take_updates, texts
 from tests.support.redis_server import RedisServer
-from tests.support.sandbox import free_port, running, until
+from tests.support.sandbox import free_port, running, settled_status, until
 from tests.support.small_sandbox import SmallSandbox
 from tests.support.wrong_clock import set_clock_of
 
@@ -62,7 +62,7 @@ class Edges:
         return [texts(port) for port in self.dns]
 
     def status(self):
-        return [get(f"{url}/v1/status").json() for url in self.admin]
+        return [settled_status(url) for url in self.admin]
 
     def set_clock(self, offset, seconds):
         """Sets the clock of edge-2. Returns when both edges have compared their clocks."""

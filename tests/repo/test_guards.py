@@ -174,7 +174,7 @@ GUARDS = [
         "gslb/control/plans/component.py",
         "self._publisher.keep(CONFIG, config)",
         "pass",
-        "tests/e2e/test_reload.py -k broken_files",
+        "tests/e2e/test_reload.py -k new_control",
     ),
     Guard(
         4,

@@ -169,6 +169,9 @@ class _ServerConnection(asyncio.Protocol):
         self._transport = transport
 
     def data_received(self, data: bytes) -> None:
+        if not data.isascii():  # such as a TLS handshake
+            self._transport.close()
+            return
         *heads, self._received = (self._received + data.decode()).split("\r\n\r\n")
         for head in heads:
             response = self._server.respond(head)

@@ -17,12 +17,11 @@ from pathlib import Path
 from typing import Any
 
 from gslb.config.load import load
-from gslb.tools.demo.clients import get
 from gslb.tools.demo.cluster import Cluster
 from tests.support.certificates import Authority
 from tests.support.network import end_group
 from tests.support.private_network import Addresses
-from tests.support.sandbox import ROOT, free_port, until
+from tests.support.sandbox import ROOT, free_port, settled_status, until
 
 SERVICE = "www.example.com"
 ALIAS = "direct.example.com"
@@ -209,7 +208,7 @@ class DefaultCluster:
 
     def _is_ready(self) -> bool:
         for name, admin in self._admin.items():
-            status = get(f"http://{admin}/v1/status").json()
+            status = settled_status(f"http://{admin}")
             workers = [process for process in status["processes"] if process["role"] == "worker"]
             if not workers or not all(worker["ready"] for worker in workers):
                 return False

@@ -2,6 +2,9 @@
 
 Ports are below the kernel's ephemeral range, with a range for each process of pytest. An abstract Unix socket, which
 is no file, reserves each port while the test process runs: with SO_REUSEPORT, two test runs could share it unnoticed.
+
+Workers apply a change a moment after their control process has reported it. `Sandbox.status` and
+`Sandbox.gslb` return only after that moment, so that a test can query a worker next.
 """
 
 from __future__ import annotations
@@ -26,6 +29,7 @@ from typing import Any
 import dns.exception
 
 from gslb.admin import unix_socket
+from gslb.config.compile.plan import edge_settings
 from gslb.config.load import load
 from gslb.tools.demo.clients import NoAnswer, get, query_dns
 from gslb.tools.demo.cluster import Cluster
@@ -39,6 +43,7 @@ ROOT = Path(__file__).resolve().parents[2]
 SAMPLE = ROOT / "regions"
 FORK_SERVER = ForkServer()
 POLL_FIRST_S, POLL_MAX_S, POLL_SLOW_MAX_S = 0.03, 0.3, 1.0
+WORKERS_FOLLOW_S = 20.0
 _PORTS_PER_WORKER = 2800
 # A node isn't up yet, or what is looked for isn't there yet.
 _NOT_YET = NoAnswer, OSError, KeyError, StopIteration, json.JSONDecodeError, dns.exception.Timeout
@@ -113,6 +118,37 @@ def _accepts(address: str) -> bool:
     return True
 
 
+def _is_running(pid: int) -> bool:
+    """Return whether a process has neither ended nor been stopped by a signal."""
+    try:
+        state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
+    except OSError:
+        return False
+    return state not in {"T", "Z"}
+
+
+def settled_status(admin_url: str) -> dict:
+    """Return `/v1/status` of a node, at a moment when its workers have applied all that it shows.
+
+    Workers that are starting, dead or frozen by the test are not waited for.
+
+    Raises:
+        NoAnswer: If the node doesn't respond.
+    """
+    deadline = time.monotonic() + WORKERS_FOLLOW_S * patience()
+    while True:
+        status = json.loads(get(f"{admin_url}/v1/status").body)
+        lagging = [
+            process["title"]
+            for process in status.get("processes", ())
+            if process["ready"] and process.get("behind") and _is_running(process["pid"])
+        ]
+        if not lagging:
+            return status
+        assert time.monotonic() < deadline, f"{lagging} at {admin_url} don't follow control"
+        time.sleep(POLL_FIRST_S)
+
+
 class Sandbox:
     """The sample `regions/` with its own ports, in `folder`. `file` changes its settings, also while it runs."""
 
@@ -124,6 +160,7 @@ class Sandbox:
         self.ports: dict[str, int] = {}
         # times that no file can set, for nodes that start later: constants.py
         self.constants: dict[str, float] = {}
+        self._clusters: list[Cluster] = []
         for source in sorted(files.glob("*.yaml")):
             text = source.read_text().replace("../data/gslb-geo.mmdb", str(small_geo()))
             text = re.sub(
@@ -185,7 +222,11 @@ class Sandbox:
     def cluster(self, *redis: str, edges: tuple[str, ...] = ("edge-1",)) -> Cluster:
         """The nodes and Redis servers, not started yet."""
         config = load(self.config, environment={})
-        return Cluster(config, self.config, self.folder / "run", redis, edges, launch=self._launch)
+        folder = self.folder / "run"
+        self._clusters.append(
+            Cluster(config, self.config, folder, redis, edges, launch=self._launch)
+        )
+        return self._clusters[-1]
 
     def _launch(self, command: list[str], *, env: dict[str, str], **options: Any) -> ForkedProcess:
         # the latter for a restart in place
@@ -201,10 +242,11 @@ class Sandbox:
         return process
 
     def gslb(self, *words: str, timeout_s: float = 60.0) -> subprocess.CompletedProcess[str]:
-        """Runs a gslb command as a user would, with `--config` added."""
-        return FORK_SERVER.run(
-            [sys.executable, "-m", "gslb", *words, "--config", str(self.config)], timeout_s
-        )
+        """Run a command as a user would, with `--config` added, and wait for the workers."""
+        command = [sys.executable, "-m", "gslb", *words, "--config", str(self.config)]
+        result = FORK_SERVER.run(command, timeout_s)
+        self.wait_for_workers()
+        return result
 
     # What clients see
 
@@ -228,8 +270,8 @@ class Sandbox:
         )
 
     def status(self, port: str = "9470") -> dict:
-        """`/v1/status` of the node with this sample admin port."""
-        return json.loads(get(f"http://127.0.0.1:{self.ports[port]}/v1/status").body)
+        """Return the `settled_status` of the node with this sample admin port."""
+        return settled_status(f"http://127.0.0.1:{self.ports[port]}")
 
     def own_socket(self, port: str = "9470") -> http.client.HTTPConnection:
         """A connection to the Unix socket of the node with this sample admin port: changes need it."""
@@ -251,17 +293,37 @@ class Sandbox:
             deadline_s,
             "the cluster is ready",
         )
-        self.wait_for_workers(deadline_s)
+        self._wait_until_workers_serve(deadline_s)
 
-    def wait_for_workers(self, deadline_s: float = 20.0) -> None:
-        """Waits until the edge's workers answer by the state that its control has now: they get it a moment later."""
-        generation = self.status()["status_generation"]
+    def _wait_until_workers_serve(self, deadline_s: float) -> None:
+        def are_ready() -> bool:
+            return all(process["ready"] for process in self.status()["processes"])
 
-        def follow() -> bool:
-            workers = [one for one in self.status()["processes"] if one["role"] == "worker"]
-            return all(one["ready"] and one["status_generation"] >= generation for one in workers)
+        until(are_ready, deadline_s, "the edge's workers")
+        self.wait_for_workers()
 
-        until(follow, deadline_s, "the workers follow")
+    def wait_for_workers(self) -> None:
+        """Wait until the workers of all running nodes have applied what their control knows now.
+
+        `status` and `gslb` do this by themselves. Call it after a test has learned of a change in
+        another way, such as from the log, the metrics or another endpoint.
+        """
+        for admin_url in self._running_nodes():
+            with contextlib.suppress(NoAnswer):  # the node or its control is starting
+                settled_status(admin_url)
+
+    def _running_nodes(self) -> Iterator[str]:
+        """Yield the admin URL of each node that has been started, and is not frozen."""
+        for cluster in self._clusters:
+            config = cluster.config
+            addresses = {name: balancer.admin for name, balancer in config.balancers.items()}
+            for name, member in cluster.members.items():
+                if member.process is None or not _is_running(member.process.pid):
+                    continue
+                if name in cluster.edges:
+                    yield f"http://{edge_settings(config, name).admin}"
+                elif name in addresses:
+                    yield f"http://{addresses[name]}"
 
 
 @contextlib.contextmanager

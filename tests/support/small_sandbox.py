@@ -25,10 +25,10 @@ PATIENT = {
 class SmallSandbox(Sandbox):
     """eu-west and us-east with one worker each, and no autoscaling. No probe, check or Redis times out.
 
-    An edge builds no tables of client subnets, unless `tables`: see NO_PREFIX_TABLES.
+    An edge builds no tables of client subnets: see NO_PREFIX_TABLES.
     """
 
-    def __init__(self, folder: Path, *, ap_south: bool = False, tables: bool = False) -> None:
+    def __init__(self, folder: Path, *, ap_south: bool = False) -> None:
         super().__init__(folder)
         if not ap_south:
             without_ap_south(self)
@@ -38,7 +38,7 @@ class SmallSandbox(Sandbox):
             file = self.file(f"{region}.yaml")
             file.set("balancer/workers", 1)
             file.set("balancer/pools/web/health/timeout", "5s")
-        self.constants |= PATIENT if tables else PATIENT | NO_PREFIX_TABLES
+        self.constants |= PATIENT | NO_PREFIX_TABLES
 
     def gslb_here(self, *words: str) -> Result:
         """Runs a long command in this process, where it is more patient, and a test can pace its clients."""
@@ -48,9 +48,11 @@ class SmallSandbox(Sandbox):
             patch("gslb.tools.drill.cluster.Cluster", forking),
             patch("gslb.admin.client.TIMEOUT_S", 30.0),
         ):
-            return CliRunner().invoke(
+            result = CliRunner().invoke(
                 cli, [*words, "--config", str(self.config)], catch_exceptions=False
             )
+        self.wait_for_workers()
+        return result
 
     def wait_ready(self, deadline_s: float = 20.0) -> None:
         """Waits until the edge sees every region up."""
@@ -60,7 +62,7 @@ class SmallSandbox(Sandbox):
             deadline_s,
             "all regions",
         )
-        self.wait_for_workers(deadline_s)
+        self._wait_until_workers_serve(deadline_s)
 
 
 def wait_for_nodes(count: int, *admin_urls: str) -> None:

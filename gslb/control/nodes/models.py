@@ -56,6 +56,7 @@ class ProcessStatus:
     ready: bool
     plan_generation: Annotated[int, doc("the generation of the configuration that it uses")]
     status_generation: Annotated[int, doc("the generation of the health state that it uses")]
+    behind: Annotated[bool, doc("whether it has yet to apply a change from control")] = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -45,6 +45,7 @@ from gslb.runtime.shared_memory import (
     REFUSED,
     STATUS_GENERATION,
     Row,
+    behind,
 )
 
 log = logging.getLogger("gslb.control")
@@ -133,9 +134,10 @@ class AdminView:
 
     def _processes(self) -> list[ProcessStatus]:
         processes = []
+        control_row = self._context.scoreboard.rows[0]
         for slot, row in enumerate(self._context.scoreboard.rows):
-            # The prober has no Plan or Status, so it shows the generations of the first row.
-            generation_row = self._context.scoreboard.rows[0] if row.serves == PROBER else row
+            # The prober has no Plan or Status, so it shows the generations of control.
+            generation_row = control_row if row.serves == PROBER else row
             processes.append(
                 ProcessStatus(
                     role=_role(row),
@@ -145,6 +147,7 @@ class AdminView:
                     ready=bool(row.header[READY]),
                     plan_generation=generation_row.header[PLAN_GENERATION],
                     status_generation=generation_row.header[STATUS_GENERATION],
+                    behind=behind(control_row, row) is not None,
                 )
             )
         return processes

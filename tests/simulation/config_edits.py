@@ -1,0 +1,57 @@
+"""Changes to the operator's configuration of a simulated cluster that several tests need."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Mapping
+from pathlib import Path
+
+from gslb.control.plans import prefix_table_builder
+from gslb.model import Plan
+from gslb.steering.geo.build_tables import build_tables
+from gslb.steering.geo.prefix_image import pack
+from gslb.tools.geoip.mmdb import MmdbHeader, serialize
+from tests.simulation.cluster import Cluster
+from tests.simulation.trace import NEAREST
+from tests.support.mmdb_tree import tree_of
+
+COORDINATES = {"DE": (52.5, 13.4), "IE": (53.3, -6.3), "US": (39.0, -77.5)}
+
+
+def remove_redis(cluster: Cluster) -> None:
+    cluster.file("gslb.yaml").set("state/redis", [])
+
+
+def set_steering(cluster: Cluster, *policies: object) -> None:
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", steering=policies)
+
+
+def send_all_clients_to(cluster: Cluster, region: str) -> None:
+    set_steering(cluster, {"failover": {"order": [region]}})
+
+
+def geo_database(countries: Mapping[str, str]) -> bytes:
+    """Return a GeoIP database with the country of each IPv4 network."""
+    networks = []
+    records = []
+    for text, country in countries.items():
+        network = ipaddress.IPv4Network(text)
+        networks.append((int(network.network_address), network.prefixlen, len(records)))
+        latitude, longitude = COORDINATES[country]
+        location = {"latitude": latitude, "longitude": longitude}
+        records.append({"country": {"iso_code": country}, "location": location})
+    return serialize(tree_of(networks, 32), records, MmdbHeader("City", "a test", 1), 4).content
+
+
+def use_geo_database(cluster: Cluster, path: Path, countries: Mapping[str, str]) -> None:
+    """Give all nodes a small GeoIP database, for which the edges also build prefix tables.
+
+    Without the tables, an edge doesn't record which networks query it.
+    """
+
+    async def build_in_this_process(plan: Plan) -> bytes:
+        return pack(build_tables(plan.geo, dict(plan.services), dict(plan.corrections), plan.asn))
+
+    prefix_table_builder.build = build_in_this_process
+    path.write_bytes(geo_database(countries))
+    cluster.file("gslb.yaml").add("geo", {"database": path})

@@ -1,0 +1,119 @@
+"""A node that differs from the others, or stays outside the cluster, is named with the reason."""
+
+import shlex
+
+import pytest
+
+from gslb.admin import client
+from tests.simulation.cluster import address
+from tests.simulation.config_edits import remove_redis
+from tests.simulation.programs import TOKEN
+
+pytestmark = pytest.mark.slow
+COMPARISON_S = 6  # nodes compare their reports every five seconds
+
+
+def start_with_cookie_key(new_cluster, canary):
+    """Nodes may differ for twice the time of `canary`."""
+    cluster = new_cluster(servers_per_region=1)
+    cluster.file("cookie.key").path.write_text("a" * 32)
+    file = cluster.file("gslb.yaml")
+    file.add("secrets", {"cookie": {"file": "cookie.key"}})
+    file.add("reload", {"canary": canary})
+    file.update("alerts", rules={"node_differs": {"for": "0s", "keep": "1s"}})
+    cluster.start()
+    cluster.wait_ready()
+    return cluster
+
+
+def node_problems(cluster):
+    return [cluster.api("/status", on=node)["node_problems"] for node in cluster.nodes]
+
+
+def test_a_node_with_another_cookie_key_is_named_until_it_has_the_right_one(new_cluster):
+    cluster = start_with_cookie_key(new_cluster, canary="0s")
+
+    def reload_dublin_with(key):
+        cluster.file("cookie.key").path.write_text(key)
+        cluster.deploy("dublin")
+        cluster.output("reload", on="dublin")
+
+    def notifications():
+        return [alert for alert in cluster.trace.notifications if alert.subject == "cookie"]
+
+    reload_dublin_with("b" * 32)
+    [alert] = cluster.until(notifications, within_s=15)
+    assert alert.text.startswith("the cookie key of dublin/a differs from that of 2 other nodes")
+    assert alert.text in " ".join(cluster.gslb("status").stdout.split())
+
+    reload_dublin_with("a" * 32)
+    cluster.until(lambda: len(notifications()) > 1, within_s=15)
+    assert [alert.status for alert in notifications()] == ["firing", "resolved"]
+    cluster.until(lambda: node_problems(cluster) == [[], [], []], within_s=COMPARISON_S, poll_s=1)
+
+
+def test_nodes_do_not_differ_during_a_rolling_reload(new_cluster):
+    cluster = start_with_cookie_key(new_cluster, canary="1h")
+    file = cluster.file("gslb.yaml")
+    file.update("zones/example.com", ttl="2h")
+    cluster.deploy()
+    cluster.output("reload", on="edge-1")
+    cluster.wait(COMPARISON_S)
+    assert node_problems(cluster) == [[], [], []]
+
+    file.set("reload/canary", "0s")
+    cluster.deploy()
+    for node in cluster.nodes:
+        cluster.output("reload", on=node)
+    cluster.wait(COMPARISON_S)
+    assert node_problems(cluster) == [[], [], []]
+
+
+def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(new_cluster):
+    cluster = new_cluster(edge_count=2)
+    file = cluster.file("gslb.yaml")
+    redis_urls = file.get("state/redis")
+    remove_redis(cluster)
+    file.add("reload", {"canary": "1h"})
+    file.update("edges/edge-2", admin={"listen": f"{address('edge-2')}:9470"})
+    first_url = "http://127.0.0.1:9470"
+    second_url = f"http://{address('edge-2')}:9470"
+    cluster.start("redis", "edge-1", "edge-2")
+    cluster.wait(1)
+
+    def restart(edge):
+        cluster.stop(edge)
+        cluster.start(edge)
+
+    def missing_edge():
+        return [
+            problem
+            for problem in cluster.status().problems
+            if (problem.rule, problem.component) == ("node_missing", "edge-2")
+        ]
+
+    file.set("state/redis", redis_urls)
+    cluster.deploy()
+    output = cluster.output("reload", "--node", first_url)
+    assert "  needs a restart: state.redis changed\n" in output
+    output = cluster.output("reload", on="edge-2")
+    assert "without Redis the result is unknown: this node waits until" in output
+    assert "  needs a restart after that: state.redis changed\n" in output
+
+    restart("edge-1")
+    restart("edge-2")  # it starts with the previous configuration, since the new one is pending
+    [problem] = cluster.until(missing_edge, within_s=15, poll_s=1)
+    assert problem.text == (
+        "no reports from edge-2 have reached edge-1: "
+        "it isn't running, or doesn't use the same Redis"
+    )
+    assert problem.command == f"gslb status --node {second_url}"
+
+    cluster.output("reload", "--skip-canary", on="edge-2")  # as at the end of the canary
+    cluster.nodes["edge-1"].environment["GSLB_ADMIN_TOKEN"] = TOKEN
+    status = cluster.gslb(*shlex.split(problem.command)[1:])
+    assert "edge-2: needs a restart: state.redis" in status.stdout
+    reason = client.request_json(second_url, "/cluster", token=TOKEN)["isolation_reason"]
+    assert reason == "the configured Redis is used only after a restart"
+    restart("edge-2")
+    cluster.until(lambda: not missing_edge(), within_s=3, poll_s=1)

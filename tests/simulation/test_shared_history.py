@@ -1,0 +1,126 @@
+"""Any node can show who drained a region, which clients moved, and how many requests there were."""
+
+import json
+import re
+import time
+
+import pytest
+
+from gslb.control.sync.store_sync import PEER_DISCOVERY_S
+from gslb.tools.demo.clients import query_dns
+from tests.simulation.cluster import DNS_PORT, address, admin_url
+from tests.simulation.config_edits import set_steering, use_geo_database
+from tests.simulation.network import network
+from tests.simulation.trace import NEAREST
+
+DRAIN = "drain", "dublin", "--reason", "new disks", "--author", "ada"
+
+
+@pytest.mark.slow
+def test_an_override_and_the_new_state_of_its_region_are_events(new_cluster):
+    cluster = new_cluster()
+    cluster.start()
+    cluster.wait(PEER_DISCOVERY_S)  # until then, a node distrusts its clock and stores no events
+    drained_at = time.time()
+    cluster.output(*DRAIN)
+    cluster.wait(1)
+    events = {
+        (event["kind"], event["subject"], event["state"]): event
+        for event in cluster.api("/events")["events"]
+    }
+    assert ("region", "dublin", "draining") in events
+    override = events["override", "dublin", "drain"]
+    assert "ada" in override["author"]
+    assert override["details"]["reason"] == "new disks"
+    assert override["at"] == pytest.approx(drained_at, abs=1)
+    cluster.output("undrain", "dublin")
+
+
+@pytest.mark.slow
+def test_a_drain_is_remembered_after_its_edge_has_died_and_redis_has_lost_it(new_cluster):
+    cluster = new_cluster(edge_count=2, servers_per_region=1)
+    network.hosts["edge-2"].clock_error_s = 3600
+    cluster.start()
+    cluster.wait(PEER_DISCOVERY_S)
+    assert ("clock_skew", "edge-2") in cluster.problems("edge-2")
+    cluster.output(*DRAIN, on="edge-2")
+    cluster.wait(2)
+    cluster.kill("edge-2", "redis")
+    cluster.start("redis")
+
+    for node in ("edge-1", "virginia"):
+        history = cluster.output("history", "--from", "10m", "--subject", "dublin", on=node)
+        line = r"^\d\d:\d\d:\d\d  edge-2 +override: drain dublin by \w+ for ada: new disks$"
+        assert re.search(line, history, re.MULTILINE), history
+        document = json.loads(cluster.output("history", "--json", "--subject", "dublin", on=node))
+        [override] = document["overrides"]
+        assert (override["action"], override["reason"]) == ("drain", "new disks")
+        assert override["to_unix_s"] is None
+        for event in document["events"]:
+            assert event["at"] == pytest.approx(time.time(), abs=30), "the wrong clock is corrected"
+
+    def status_screen():
+        return " ".join(cluster.gslb("status").stdout.split())
+
+    cluster.until(lambda: "missing: edge-2 (" in status_screen(), within_s=20, poll_s=2)
+    assert re.search(
+        r"drain dublin by \w+ for ada: new disks, since .*, without expiry; ", status_screen()
+    )
+    cluster.output("undrain", "dublin", on="virginia")
+    cluster.wait(2)
+    assert "override removed: dublin" in cluster.output("history"), "the new Redis carries it"
+
+
+@pytest.mark.slow
+def test_the_history_shows_where_the_clients_of_a_drained_region_went(new_cluster, tmp_path):
+    cluster = new_cluster(servers_per_region=1)
+    use_geo_database(cluster, tmp_path / "geo.mmdb", {"0.0.0.0/0": "US", "141.0.0.0/8": "DE"})
+    cluster.start()
+    cluster.wait_ready()
+    for number in range(40):
+        answer, _, _ = query_dns(
+            (address("edge-1"), DNS_PORT), NEAREST, "A", f"141.{number}.0.0/24"
+        )
+        assert answer == [address("dublin-a")]
+    cluster.until(lambda: cluster.api("/clients")["measured"], within_s=16, poll_s=1)
+    cluster.output(*DRAIN)
+    moved = "clients of dublin moved to virginia"
+    cluster.until(lambda: moved in cluster.output("history"), within_s=10, poll_s=1)
+
+
+@pytest.mark.slow
+def test_an_edge_has_the_requests_of_a_region_when_the_minute_is_over(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    for host in network.hosts.values():
+        host.clock_error_s = 50  # the first minute ends after ten seconds
+    cluster.start()
+    cluster.wait_ready()
+    for _ in range(20):
+        assert cluster.get("dublin").status == 200
+
+    def requests_in_dublin():
+        totals = cluster.api("/history", **{"from": "10m"})["traffic"]["totals"]
+        return sum(total["requests"] for total in totals if total["region"] == "dublin")
+
+    assert cluster.until(requests_in_dublin, within_s=15, poll_s=1) == 20
+
+
+def test_a_problem_ends_in_the_history_before_its_alert_is_resolved(new_cluster):
+    cluster = new_cluster()
+
+    def reload_with(policy):
+        set_steering(cluster, policy)
+        cluster.deploy()
+        return cluster.gslb("reload", "--node", admin_url(cluster.nodes["edge-1"])).exit_code
+
+    def ends_of_the_problem():
+        problems = json.loads(cluster.output("history", "--json"))["problems"]
+        return [problem["to_unix_s"] for problem in problems if problem["rule"] == "config_refused"]
+
+    cluster.start("edge-1")
+    cluster.wait(1)
+    assert reload_with("nearst") == 2
+    cluster.until(lambda: ends_of_the_problem() == [None], within_s=12, poll_s=1)
+    assert reload_with("nearest") == 0
+    cluster.until(lambda: ends_of_the_problem() not in ([None], []), within_s=10, poll_s=1)
+    assert cluster.alerts()["config_refused", "configuration"] == "ending"
