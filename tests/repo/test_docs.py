@@ -155,18 +155,9 @@ def test_a_wrong_command_would_be_noticed(line: str) -> None:
         understood(line.split())
 
 
-def test_each_problem_has_a_paragraph_and_the_commands_of_problems_exist() -> None:
+def test_each_problem_has_a_paragraph() -> None:
     explained = re.findall(r"^## (\w+)$", (ROOT / "docs/problems.md").read_text(), re.MULTILINE)
     assert sorted(explained) == sorted(RulesSection.model_fields)
-    finders = [
-        page.read_text()
-        for page in (ROOT / "gslb").rglob("*.py")
-        if re.search(r"\bProblem\(", page.read_text())
-    ]
-    lines = {line for text in finders for line in re.findall(r'"gslb ([^"]+)"', text)}
-    assert len(lines) > 5
-    for line in lines:
-        understood(re.sub(r"\{[^}]*\}", "x", line).split())
 
 
 def test_the_readme_opens_with_the_two_commands() -> None:

@@ -1,7 +1,5 @@
 """A node that differs from the others, or stays outside the cluster, is named with the reason."""
 
-import shlex
-
 import pytest
 
 from gslb.admin import client
@@ -107,11 +105,11 @@ def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(new_
         "no reports from edge-2 have reached edge-1: "
         "it isn't running, or doesn't use the same Redis"
     )
-    assert problem.command == f"gslb status --node {second_url}"
+    assert problem.command == "gslb history --subject edge-2"
 
     cluster.output("reload", "--skip-canary", on="edge-2")  # as at the end of the canary
     cluster.nodes["edge-1"].environment["GSLB_ADMIN_TOKEN"] = TOKEN
-    status = cluster.gslb(*shlex.split(problem.command)[1:])
+    status = cluster.gslb("status", "--node", second_url)
     assert "edge-2: needs a restart: state.redis" in status.stdout
     reason = client.request_json(second_url, "/cluster", token=TOKEN)["isolation_reason"]
     assert reason == "the configured Redis is used only after a restart"

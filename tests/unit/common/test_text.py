@@ -19,7 +19,7 @@ def test_a_text_is_cut_before_any_subcommand():
 @pytest.mark.parametrize(
     ("text", "shown"),
     [
-        ("/usr/bin/gslb force down us", "/usr/bin/ …"),
+        ("./gslb force down us", "./ …"),
         ("a redirect to HTTPS://example.com", "a redirect to HTTPS[:]//example.com"),
         ("redis://192.0.2.1 is full", "redis://192.0.2.1 is full"),
         ("5 % of /var/lib/gslb is left", "5 % of /var/lib/gslb is left"),

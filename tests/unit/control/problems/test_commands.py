@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gslb.cli.main import cli
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.problems.commands import CommandBuilder
 from gslb.control.problems.merge import ClusterProblem
@@ -56,6 +57,9 @@ def command(rule, component, *, on="edge-1", by="eu/a", stale=False):
 )
 def test_the_command_for_a_problem(rule, component, options, expected):
     assert command(rule, component, **options) == expected
+    if expected:
+        _, name, *arguments = shlex.split(expected)
+        cli.get_command(None, name).make_context(name, arguments)  # raises if it is invalid
 
 
 PARTS = st.sampled_from(["eu", "us", "web", "a", "u*", "*", "/", "@", " ", "--node", "$(x)"])
