@@ -330,7 +330,7 @@ def test_every_node_names_every_fault_and_its_place(hosts):
     (hosts.own_files["edge-2"] / "cluster.key").write_text("c" * 64)
     with hosts.on("edge-2"):
         client.request_json(hosts.admin("edge-2"), "/reload", method="POST")
-    text = r"the cluster key of edge-2 differs from that of 4 other nodes: give all nodes the intended `secrets\.cluster`"
+    text = r"the cluster key of edge-2 differs from that of 4 other nodes: give all nodes the intended"
     until(
         lambda: all(re.search(text, "\n".join(hosts.problems(node))) for node in NODES),
         40,

@@ -112,7 +112,7 @@ class NodeMonitor(Component):
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         yield from node_differences(self.differences)
-        yield from resource_shortages(self._context.node, self.shortages)
+        yield from resource_shortages(self.shortages)
 
     def describe(self) -> NodeMonitorStatus:
         texts = *(difference.text for difference in self.differences), *self.shortages.values()

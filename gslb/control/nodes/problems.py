@@ -115,7 +115,7 @@ def node_differences(differences: Iterable[Difference]) -> Iterator[Problem]:
         yield Problem("node_differs", difference.entry, difference.text, level)
 
 
-def resource_shortages(node: str, shortages: Mapping[str, str]) -> Iterator[Problem]:
+def resource_shortages(shortages: Mapping[str, str]) -> Iterator[Problem]:
     """Report the resources that run out on this node, given a text for each component."""
     for component, text in shortages.items():
         yield Problem("resource_shortage", component, text)
