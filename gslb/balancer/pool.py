@@ -24,7 +24,8 @@ from gslb.model import BreakerPhase, BreakerState, Pool, Server, SlowStart, Stat
 _NOT_READY = (State.DOWN, State.UNKNOWN)
 _IN_USE = (State.UP, State.UNKNOWN)
 
-SUSPECT_S = 1.0  # time between two tests of a server that could not be reached
+# A server that couldn't be reached is tested again at this interval.
+SUSPECT_S = 1.0
 
 
 class _Union:
@@ -76,17 +77,25 @@ class PoolState:
         self.pool = pool
         self._states: Mapping[str, State] = {}
         self._servers_by_id: Mapping[str, Server] = {}
-        self._suspended: Collection[str] = ()  # kept out only by a breaker or an ejection
+        # These servers are kept out of use only by a breaker or an ejection.
+        self._suspended: Collection[str] = ()
         self._breakers: Mapping[str, BreakerState] = {}
-        # The servers that this worker has taken out, until the given time or until control decides.
+        # This worker has taken these servers out, until the given time or until control decides.
         self._tripped: dict[str, float] = {}
+
         self._slow_starts = SlowStarts()
         self._has_slow_start = False  # whether a usable server is in slow start
+
         self._eligible = EligibleServers((), 0, 0, panic=False)
         self._active: dict[str, int] = {}
-        self._full_servers: dict[str, Server] = {}  # usable, at max_connections
-        self._suspects: dict[str, float] = {}  # when each is tested next; see `suspect`
-        self._free_servers: OrderedDict[str, Server] = OrderedDict()  # usable, not full
+
+        # Each usable server is either in `_full_servers`, if it has reached `max_connections`, or
+        # in `_free_servers`.
+        self._full_servers: dict[str, Server] = {}
+        # This maps each suspect to the time of its next test. See `suspect`.
+        self._suspects: dict[str, float] = {}
+        self._free_servers: OrderedDict[str, Server] = OrderedDict()
+
         self._picker: Picker = pool.algorithm.build(())
         self._apply(pool, of_pool(pool.name, servers or {}), {})
 
@@ -111,9 +120,12 @@ class PoolState:
         own_breakers = of_pool(pool.name, breakers or {})
         if pool is self.pool and states == self._states and own_breakers == self._breakers:
             return
+
+        # Once control has changed the breaker of a server, its decision replaces our own.
         for server_id in list(self._tripped):
             if own_breakers.get(server_id) != self._breakers.get(server_id):
-                del self._tripped[server_id]  # control has decided
+                del self._tripped[server_id]
+
         self._begin_slow_starts(pool, states, own_breakers, now)
         self._apply(pool, states, own_breakers)
 
@@ -125,11 +137,15 @@ class PoolState:
         now: float,
     ) -> None:
         """Begin a slow start for each server that recovers or joins."""
+        # Hashing algorithms have no slow start, because each of its steps would move keys.
         if getattr(pool.algorithm, "key", None) is not None:
-            return  # with hashing, each step would move keys
+            return
+
         if pool.slow_start is not None:
             for server_id in self._newly_available(pool, states, own_breakers):
                 self._slow_starts.start(server_id, pool.slow_start, now)
+
+        # A breaker has its own ramp, which starts when it closes again.
         if pool.breaker is not None and pool.breaker.ramp_s:
             for server_id, breaker in own_breakers.items():
                 old = self._breakers.get(server_id)
@@ -147,9 +163,11 @@ class PoolState:
         if pool is not self.pool and self.pool.servers:
             old_ids = {server.id for server in self.pool.servers}
             yield from (server.id for server in pool.servers if server.id not in old_ids)
+
         for server_id, old_state in self._states.items():
             if old_state in _NOT_READY and states.get(server_id) not in _NOT_READY:
                 yield server_id
+
         for server_id, old in self._breakers.items():
             is_closed = (
                 server_id not in own_breakers
@@ -166,28 +184,36 @@ class PoolState:
         usable = self._eligible.servers
         if own_breakers:
             usable = tuple(_with_epoch(server, own_breakers) for server in usable)
-        ready = usable  # for the algorithm; those in slow start are picked by `_pick_starting`
+
+        # The algorithm gets only the servers at full weight. `_pick_starting` picks those that are
+        # in slow start.
+        ready = usable
         if self._slow_starts or self._has_slow_start:
             ready, usable = self._slow_starts.divide(usable)
         self._has_slow_start = len(ready) < len(usable)
+
         is_new_algorithm = pool.algorithm != self.pool.algorithm
         if is_new_algorithm:
             self._picker = pool.algorithm.build(())
         if isinstance(self._picker, KeyedPicker):
             self._picker.configure(tuple(server for server in pool.servers if server.weight > 0))
         self._picker.update(ready)
+
+        # A new picker has to learn about the requests that are already running.
         if is_new_algorithm and self.inflight is not None and isinstance(self._picker, KeyedPicker):
             self._picker.share_inflight(self.inflight)
         if is_new_algorithm:
             for server in pool.servers:
                 for _ in range(self._active.get(server.id, 0)):
                     self._picker.started(server)
+
         self.pool = pool
         self._states = states
         self._breakers = own_breakers
         self._servers_by_id = {server.id: server for server in (*pool.servers, *usable)}
-        # The servers that only a breaker or an ejection keeps out. They keep their sessions, but
-        # the requests go to other servers for now.
+
+        # Find the servers that only a breaker or an ejection keeps out. They keep their sessions,
+        # but the requests go to other servers for now.
         suspended = set(self._tripped)
         suspended.update(
             name
@@ -197,9 +223,12 @@ class PoolState:
         if self._eligible.panic:
             suspended.clear()
         self._suspended = {name for name in suspended if states.get(name, State.UP) in _IN_USE}
+
         picker: Any = self._picker
         self.observe = picker.observe if getattr(pool.algorithm, "observes", False) else None
         self.report = picker.report if getattr(pool.algorithm, "reports", False) else None
+
+        # Forget the suspects that are no longer usable, and sort the servers into full and free.
         self._suspects = {
             server.id: self._suspects[server.id] for server in usable if server.id in self._suspects
         }
@@ -225,6 +254,7 @@ class PoolState:
         expired = [server for server, until in self._tripped.items() if now >= until]
         for server in expired:
             del self._tripped[server]
+
         if (self._slow_starts and self._slow_starts.step(now)) or expired:
             self._apply(self.pool, self._states, self._breakers)
         return expired
@@ -236,6 +266,7 @@ class PoolState:
             return None
         if self._states.get(server_id, State.UP) not in (State.UP, State.UNKNOWN):
             return None
+
         for server in self.pool.servers:
             if server.id == server_id and server.weight > 0:
                 return replace(server, epoch=epoch, lease=lease)
@@ -258,6 +289,8 @@ class PoolState:
         """
         if not self._free_servers:
             return None
+
+        # Ask the algorithm for a server that is neither tried, suspect nor full.
         if self._suspects:
             tried = self._with_suspects(tried)
         skip: Container[str] = tried
@@ -266,9 +299,14 @@ class PoolState:
         server = self._picker.pick(key, now, skip)
         if self._has_slow_start:
             server = self._pick_starting(server, skip)
+
+        # `_full_servers` reflects only this worker's requests. Together with those of the other
+        # workers, the server may be full nevertheless.
         if server is not None and server.max_connections and self._is_full(server):
             return self._pick_with_free_slot(server, key, now, tried)
-        if server is None:  # the picker gave up: take the remaining servers in turn
+
+        # If the algorithm has given up, take the remaining servers in turn.
+        if server is None:
             for server_id in self._free_servers:
                 if server_id not in tried:
                     self._free_servers.move_to_end(server_id)
@@ -286,6 +324,8 @@ class PoolState:
             return chosen
         if chosen is None:
             return server
+
+        # Compare the active requests per unit of weight, cross-multiplied to avoid divisions.
         running = self._active.get(server.id, 0)
         usual = self._active.get(chosen.id, 0) + 1
         return chosen if running * chosen.weight > 2 * usual * server.weight else server
@@ -300,6 +340,8 @@ class PoolState:
                 return server
             skip.add(server.id)
             server = self._picker.pick(key, now, skip)
+
+        # The algorithm keeps choosing full servers, so fall back to a linear search.
         for candidate in self._free_servers.values():
             if candidate.id not in skip and not self._is_full(candidate):
                 return candidate
@@ -369,6 +411,7 @@ class PoolState:
         server_id = server.id
         active = self._active.get(server_id, 0) + 1
         self._active[server_id] = active
+
         if server.max_connections:
             self._update_fullness(server_id, active)
             self._publish(server)
@@ -380,10 +423,12 @@ class PoolState:
         active = self._active.get(server_id, 0) - 1
         if active < 0:
             return
+
         if active:
             self._active[server_id] = active
         else:
             del self._active[server_id]
+
         if server_id in self._full_servers:
             self._update_fullness(server_id, active)
         if server.max_connections:
@@ -398,6 +443,7 @@ class PoolState:
         server = self._free_servers.get(server_id) or self._full_servers.get(server_id)
         if server is None:
             return
+
         full = 0 < server.max_connections <= active
         if full and server_id in self._free_servers:
             self._full_servers[server_id] = self._free_servers.pop(server_id)

@@ -22,18 +22,30 @@ from gslb.model import BuiltinLimit, Plan
 if TYPE_CHECKING:
     from prometheus_client import core
 
-# Cells per row, each 8 bytes once used. Further series count as their metric's "other".
+# A row has this many cells, which take 8 bytes each once they are used. Further series count as
+# their metric's "other".
 MAX_SERIES = 1_048_576
-MAX_OBSERVED = 65_536  # series of control's metrics; further ones are left out
+
+# The metrics of control may have this many series. Further ones are left out.
+MAX_OBSERVED = 65_536
+
 # The buckets for a server's response times. All of TIMES would be too many for 5,000 servers.
 SERVER_TIMES = TIMES[3::4]
-SERVER_CELLS = 11 + len(SERVER_TIMES) + 1  # cells of one server, see balancer/server_stats.py
-LEFT_MAX = 1000  # removed servers that keep their cells
+# Each server has this many cells. See balancer/server_stats.py for their layout.
+SERVER_CELLS = 11 + len(SERVER_TIMES) + 1
+
+# This many removed servers keep their cells.
+LEFT_MAX = 1000
+
 # The first cells absorb series without a slot, so that `index` always returns a valid cell.
 SCRATCH_CELLS = 256
-TIME_SUM = len(TIMES) + 1  # the cell of a histogram that holds the sum
+
+# This is the offset of the cell that holds the sum of a histogram.
+TIME_SUM = len(TIMES) + 1
 MICROSECONDS = 1_000_000
-LONG = 10  # the reference prints a longer list of label values only once
+
+# The reference prints a list of more label values than this only once.
+LONG = 10
 
 Cells = MutableSequence[int] | memoryview
 
@@ -72,9 +84,12 @@ class SeriesTable:
         """
         slots = dict(self.slots)
         worker_metrics = [metric for metric in METRICS.values() if metric.by == "worker"]
-        for metric in worker_metrics:  # first, so that "other" always has a slot
+
+        # Add the "other" series first, so that they get a slot even if the cells run out.
+        for metric in worker_metrics:
             if metric.labels:
                 self._add(slots, metric, (OTHER,) * len(metric.labels))
+
         for metric in worker_metrics:
             for values in metric.series(plan):
                 self._add(slots, metric, values)
@@ -100,23 +115,30 @@ class SeriesTable:
         for key, first_cell in self.servers.items():
             if key not in current:
                 self._removed[key] = _RemovedServer(first_cell, generation)
+
+        # Servers that stay or return keep their cells.
         assigned = {key: self.servers[key] for key in current if key in self.servers}
         assigned |= {
             key: self._removed.pop(key).first_cell for key in current if key in self._removed
         }
+
         reused = []
         added = [key for key in current if key not in assigned]
         for key in added:
             is_full = self._next_free_cell + SERVER_CELLS > MAX_SERIES
+
+            # If cells are scarce or too many servers were removed, consider the cells of the one
+            # that was removed first. They are safe to reuse once no worker's Plan has it.
             reusable = None
             if self._removed and (is_full or len(self._removed) > LEFT_MAX):
-                reusable = next(iter(self._removed))  # the one that was removed first
+                reusable = next(iter(self._removed))
             if reusable is not None and self._removed[reusable].generation <= oldest:
                 assigned[key] = self._removed.pop(reusable).first_cell
                 reused.append(assigned[key])
             elif not is_full:
                 assigned[key] = self._next_free_cell
                 self._next_free_cell += SERVER_CELLS
+
         self.servers = assigned
         return reused
 
@@ -160,6 +182,8 @@ class Counters:
                 f"{name} is a {metric.by}'s metric with the labels {metric.labels}, not "
                 f"{tuple(labels)}"
             )
+
+        # Fall back to the metric's "other" series, and then to the scratch cells at index 0.
         slot = self.slots.get(_series_key(name, (str(labels[label]) for label in metric.labels)))
         if slot is None:
             slot = self.slots.get(_series_key(name, (OTHER,) * len(metric.labels)), 0)
@@ -221,6 +245,7 @@ class Gauges:
                 f"{name} is a {metric.by}'s metric with the labels {metric.labels}, not "
                 f"{tuple(labels)}"
             )
+
         key = name, tuple(str(labels[label]) for label in metric.labels)
         if key in self.values or len(self.values) < MAX_OBSERVED:
             self.values[key] = float(value) + self._past_totals.get(key, 0.0)
@@ -270,11 +295,15 @@ class Collector:
             metric = METRICS[name]
             if not metric.exported:
                 continue
+
             cells = [float(cell) for cell in summed(rows, slot, metric.width)]
-            if any(cells) or OTHER not in values:  # an unused "other" would only confuse
+            # Leave out an unused "other" series, which would only be confusing.
+            if any(cells) or OTHER not in values:
                 by_metric.setdefault(name, []).append((tuple(values), cells))
+
         for (name, labels), value in self._gauges.values.items():
             by_metric.setdefault(name, []).append((labels, [value]))
+
         for name, series in by_metric.items():
             yield _metric_family(METRICS[name], series)
 
@@ -286,10 +315,12 @@ def _metric_family(metric: Metric, series: Iterable[tuple[Labels, list[float]]])
     if metric.kind == "histogram":
         histogram = core.HistogramMetricFamily(metric.name, metric.help, labels=metric.labels)
         for labels, (*counts, total_us) in series:
+            # Prometheus expects cumulative buckets, and gets only some of our finer ones.
             sums = list(itertools.accumulate(counts))
             buckets = [(str(bound), sums[TIMES.index(bound)]) for bound in metric.bounds]
             histogram.add_metric(labels, [*buckets, ("+Inf", sums[-1])], total_us / MICROSECONDS)
         return histogram
+
     kind = core.CounterMetricFamily if metric.kind == "counter" else core.GaugeMetricFamily
     family = kind(metric.name, metric.help, labels=metric.labels)
     for labels, (value,) in series:

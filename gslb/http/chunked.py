@@ -16,15 +16,24 @@ from gslb.errors import HttpError
 from gslb.http.compression import Coder
 from gslb.http.request_head import FIELD, TOKEN, names
 
-SIZE_LINE_BYTES_MAX = 1_024  # a chunk's size with its extensions
-TRAILER_BYTES_MAX = 65_536  # gRPC sends the details of an error there
+# This limits the line with a chunk's size, including its extensions.
+SIZE_LINE_BYTES_MAX = 1_024
+# Trailers may be large, because gRPC sends the details of an error in them.
+TRAILER_BYTES_MAX = 65_536
 TRAILER_FIELDS_MAX = 1_024
 SIZE_DIGITS_MAX = 15
-STEPS_MAX = 512  # per call, each for one large chunk or many small ones: about 1 ms
-PIECE_STEPS = 3  # the cost of each piece in steps, since it is written separately
+
+# One call of `feed` takes at most this many steps, or about 1 ms. A step handles one large chunk or
+# many small ones.
+STEPS_MAX = 512
+# Each piece of output costs this many steps, because it is written separately.
+PIECE_STEPS = 3
+
 SMALL_BYTES_MAX = 255
-# Limits a client's small chunks with extensions. Each costs 50 times as much as one without.
+# A client may send only this many small chunks with extensions, because each costs 50 times as much
+# as one without.
 SMALL_EXTENDED_MAX = 64
+
 _QUOTED = rb'"(?:[\t \x21\x23-\x5b\x5d-\x7e\x80-\xff]|\\[\t \x21-\x7e\x80-\xff])*"'
 _EXTENSIONS = (
     rb"(?:[ \t]*+;[ \t]*+" + TOKEN + rb"(?:[ \t]*+=[ \t]*+(?:" + TOKEN + rb"|" + _QUOTED + rb"))?)*"
@@ -71,6 +80,7 @@ _TRAILERS_END = re.compile(rb"\n\r?\n").search
 _TRAILERS = re.compile(
     rb"(?:" + FIELD + rb"){0," + str(TRAILER_FIELDS_MAX).encode() + rb"}\r\n"
 ).fullmatch
+
 # These fields are forbidden in trailers (RFC 9110 §6.5.1): a recipient that merges the trailers
 # into the head would trust them.
 _FRAMING = names(
@@ -124,6 +134,8 @@ def _skip_chunks(data: bytes, offset: int, steps: int) -> tuple[int, int]:
         chunk_end = line.end() + size
         if not size or not data.startswith(b"\r\n", chunk_end):
             break
+
+        # A small chunk is often followed by more, so skip the whole run with one match.
         steps -= 1
         small = _SMALL_CHUNKS(data, offset) if size <= SMALL_BYTES_MAX else None
         offset = chunk_end + 2 if small is None else small.end()
@@ -162,9 +174,14 @@ class ChunkedBody:
         self._blame = blame
         self._payload_only = payload_only
         self._state = _State.SIZE
-        self._extended_chunks = 0  # small chunks with extensions
-        self._chunk_remaining = 0  # bytes of the current chunk's payload still to come
-        self._pending = b""  # the start of a line or of the trailers, kept until it is whole
+
+        # This counts the small chunks with extensions.
+        self._extended_chunks = 0
+        # This many bytes of the current chunk's payload are still to come.
+        self._chunk_remaining = 0
+        # The start of a line or of the trailers is kept here until the rest arrives.
+        self._pending = b""
+
         self.done = False
         self.is_clean = True
         self.trailers = b""
@@ -181,16 +198,21 @@ class ChunkedBody:
         Raises:
             HttpError: The body is invalid.
         """
+        # Prepend what the previous call couldn't parse yet.
         pending_bytes = len(self._pending)
         if pending_bytes:
             data = self._pending + data
             self._pending = b""
+
         view = memoryview(data)
         pieces: list[bytes | memoryview] = []
         offset = 0
         end = len(data)
-        # The start of the bytes that are forwarded unchanged.
+
+        # The bytes from `forward_from` to `offset` are forwarded unchanged, as a single piece.
+        # Setting it to `end` forwards nothing, which is how the framing is dropped.
         forward_from = 0 if self._state is _State.PAYLOAD or not self._payload_only else end
+
         steps = STEPS_MAX
         while steps > 0 and offset < end and not (self.done or self._pending):
             steps -= 1
@@ -213,14 +235,18 @@ class ChunkedBody:
                 offset = self._end_with_trailers(data, offset, pending_bytes, pieces)
                 forward_from = offset
             else:
+                # A size line comes next. Chunks that need no changes are skipped in bulk.
                 if not self._payload_only:
                     offset, steps = _skip_chunks(data, offset, steps)
                 if offset < end:
                     piece_count = len(pieces)
                     offset, forward_from = self._begin_chunk(data, offset, forward_from, pieces)
                     steps -= PIECE_STEPS * (len(pieces) - piece_count)
+
         if forward_from < offset and self._state is not _State.TRAILERS:
             pieces.append(view[forward_from:offset])
+
+        # Bytes that were kept for the next call count as consumed in this call, and not again.
         return pieces, (end if self._pending else offset) - pending_bytes
 
     def _begin_chunk(
@@ -231,6 +257,7 @@ class ChunkedBody:
         Returns:
             The new `offset`, and the new start of the bytes that are forwarded unchanged.
         """
+        # Tolerate a sloppy size line from a server, but note that the body isn't clean.
         match = _SIZE_LINE(data, offset)
         if match is None and self._blame == "server":
             match = _LAX_SIZE_LINE(data, offset)
@@ -238,21 +265,27 @@ class ChunkedBody:
         if match is None or match.end() - offset > SIZE_LINE_BYTES_MAX:
             self._buffer_size_line(data[offset:])
             return offset, forward_from
+
         size = int(match[1], 16)
         payload_start = match.end()
         if self._payload_only:
             forward_from = payload_start
         elif match[2] or not size:
+            # Cut the extensions out of the line. Drop the line of the last chunk entirely, because
+            # `_end_with_trailers` writes it together with the trailers.
             self._count_extended(size)
             pieces.append(memoryview(data)[forward_from : match.start(2) if size else offset])
             if size:
                 pieces.append(b"\r\n")
             forward_from = payload_start
+
+        # Unless the whole chunk is here with its CRLF, let `feed` continue in the next state.
         chunk_end = payload_start + size
         if not size or not data.startswith(b"\r\n", chunk_end):
             self._chunk_remaining = size
             self._state = _State.PAYLOAD if size else _State.TRAILERS
             return payload_start, forward_from
+
         if self._payload_only:
             pieces.append(memoryview(data)[payload_start:chunk_end])
             forward_from = len(data)
@@ -277,6 +310,8 @@ class ChunkedBody:
             return offset, forward_from
         if self._blame == "client" or data[offset : offset + 1] != b"\n":
             raise self._error("a chunk does not end with CRLF")
+
+        # Replace the bare LF with a CRLF in the output.
         self._state = _State.SIZE
         self.is_clean = False
         if self._payload_only:
@@ -286,6 +321,7 @@ class ChunkedBody:
 
     def _buffer_size_line(self, rest: bytes) -> None:
         """Hold the start of a size line until the line is complete."""
+        # Fail right away if no further data could turn this into a valid line.
         if (
             b"\n" in rest
             or b"\r" in rest[:-1]
@@ -311,12 +347,14 @@ class ChunkedBody:
         if terminator is None:
             self._pending = trailers
             return end
+
         if _TRAILERS(trailers) is None:
             if self._blame == "client":
                 raise self._error("a trailer field is malformed")
-            # Clients can do without them (RFC 9110 §6.5.1).
+            # Drop a server's malformed trailers. Clients can do without them (RFC 9110 §6.5.1).
             trailers = b""
             self.is_clean = False
+
         self.done = True
         lines = (line for line in trailers.split(b"\r\n") if line)
         self.trailers = b"".join(

@@ -86,11 +86,13 @@ def is_plain(head: RequestHead) -> bool:
     """Return whether the head can be forwarded unchanged, plus `plain_suffix`. Most heads can."""
     if head.absolute or head.minor != 1 or head.close or head.options:
         return False
+
+    # Allow only the special fields that the proxy would send in the same form.
     for name, value, _, _ in head.specials:
         if name in (b"host", b"content-length"):
             continue
         if name == b"connection" and value.lower() == b"keep-alive":
-            continue  # we would send the same
+            continue
         if name == b"transfer-encoding" and value == b"chunked":
             continue
         return False
@@ -194,13 +196,17 @@ def _is_dropped(name: bytes, head: RequestHead, peer: Peer) -> bool:
         or b"_" in name
     ):
         return True
+
     if name == b"host":
         return head.absolute
     if name == b"expect":
         return not head.continues
     if name == b"trailer":
         return head.length != CHUNKED
-    return not peer.trusted and name != b"content-length"  # other x-forwarded-*
+
+    # Apart from Content-Length, only other X-Forwarded-* fields remain. They are kept if they come
+    # from a trusted proxy.
+    return not peer.trusted and name != b"content-length"
 
 
 def _forwarding_lines(
@@ -303,6 +309,7 @@ def with_content_length(message: bytes) -> bytes:
     view = memoryview(message)
     payloads = []
     offset = end + 2
+
     for _ in range(max(DECHUNKED_MAX, len(message) // CHUNK_BYTES_MIN)):
         start = message.index(b"\n", offset) + 1
         size = int(message[offset:start], 16)
@@ -311,7 +318,7 @@ def with_content_length(message: bytes) -> bytes:
         payloads.append(view[start : start + size])
         offset = start + size + 2
 
-    # The loop has reached its limit, or trailers follow the last chunk.
+    # Give up if the loop has reached its limit, or if trailers follow the last chunk.
     if size or start + 2 != len(message):
         return message
 
@@ -368,13 +375,14 @@ def response_head(
         close: Whether the connection closes after this response.
         date: The Date to add if the server has sent none.
     """
-    no_length = head.status < 200 or head.status == 204  # RFC 9110 §8.6: must not be there
+    # These responses must not have a Content-Length (RFC 9110 §8.6).
+    no_length = head.status < 200 or head.status == 204
     dropped = [
         field
         for field in head.specials
         if field.name in _HOP_BY_HOP
         or field.name == b"transfer-encoding"
-        # RFC 9112 §6.2: never both
+        # A message must not have both a length and chunks (RFC 9112 §6.2).
         or (field.name == b"content-length" and (no_length or length == CHUNKED))
         or (field.name == b"trailer" and length != CHUNKED)
     ]
@@ -388,7 +396,8 @@ def response_head(
 
     options = [b"close"] if close else []
     if head.status == 426:
-        # RFC 9110 §15.5.22: it must name the protocols that the server requires.
+        # Keep the Upgrade field, which names the protocols that the server requires
+        # (RFC 9110 §15.5.22).
         protocols = [field.value for field in head.specials if field.name == b"upgrade"]
         if protocols:
             options.append(b"Upgrade")

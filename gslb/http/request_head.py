@@ -14,30 +14,43 @@ from typing import NamedTuple, NoReturn
 
 from gslb.errors import HttpError
 
-HEAD_BYTES_MAX = 32_768  # by default; `buffers.head` raises it, and with it the next two
-TARGET_SHARE = 4  # a target may take 1/4 of the head, as with nginx's large_client_header_buffers
+# This is the default limit of a head. `buffers.head` raises it, and with it the limits on the
+# target and on the number of fields.
+HEAD_BYTES_MAX = 32_768
+# A target may take a quarter of the head, as with nginx's large_client_header_buffers.
+TARGET_SHARE = 4
 BYTES_PER_FIELD = 256
 TARGET_BYTES_MAX = HEAD_BYTES_MAX // TARGET_SHARE
 FIELDS_MAX = HEAD_BYTES_MAX // BYTES_PER_FIELD
-# The reasons of the errors for these limits.
+
+# These are the reasons of the errors that the limits above cause.
 TOO_LARGE = frozenset({"head_too_large", "target_too_long", "too_many_fields"})
+
 LINE_BYTES_BESIDE_TARGET = 64
 PLAIN_HEAD_BYTES_MAX = 8_192
-LENGTH_DIGITS_MAX = 15  # 10^15 bytes: beyond any body, far below where a server's integer overflows
-CHUNKED = -1  # the length of a chunked body
 
-# RFC 9110 §5.6.2 token, §5.5 field value. The quantifiers of character classes are possessive, so a
-# mismatch is found without backtracking. Those of groups are not: possessive groups match
-# incorrectly before Python 3.11.5 (CPython issue 106052), and Debian 12 has 3.11.2. What follows a
-# group here can't begin like the group, so backtracking fails at once.
+# 10^15 bytes is more than any body, and far below where a server's integer overflows.
+LENGTH_DIGITS_MAX = 15
+
+# This value stands for the length of a chunked body.
+CHUNKED = -1
+
+# These patterns match a token (RFC 9110 §5.6.2) and a field value (§5.5). The quantifiers of
+# character classes are possessive, so a mismatch is found without backtracking. Those of groups are
+# not: possessive groups match incorrectly before Python 3.11.5 (CPython issue 106052), and Debian
+# 12 has 3.11.2. What follows a group here can't begin like the group, so backtracking fails at
+# once.
 _TOKEN_CHARACTERS = rb"!#$%&'*+\-.^_`|~0-9A-Za-z"
 TOKEN = rb"[" + _TOKEN_CHARACTERS + rb"]++"
 _VALUE = rb":[^\x00-\x08\x0a-\x1f\x7f]*+\r\n"
 FIELD = rb"(?:" + TOKEN + _VALUE + rb")"
-# Visible ASCII without "#" (no fragments); "%" must begin a valid escape other than %00.
+
+# A strict target is visible ASCII without "#", so it has no fragment. Each "%" must begin a valid
+# escape other than %00.
 _STRICT_TARGET = rb"[\x21\x22\x24\x26-\x7e]*+(?:%(?!00)[0-9A-Fa-f]{2}[\x21\x22\x24\x26-\x7e]*+)*"
-# The same for the path only. Many clients send queries with a bare "%" or with raw UTF-8, and nginx
-# forwards those, too.
+
+# By default, only the path has to be strict. Many clients send queries with a bare "%" or with raw
+# UTF-8, and nginx forwards those, too.
 _PATH = _STRICT_TARGET.replace(rb"\x26-\x7e", rb"\x26-\x3e\x40-\x7e")
 _TARGET = _PATH + rb"(?:\?[^\x00-\x20#\x7f]*+)?"
 
@@ -97,16 +110,19 @@ REQUEST_SPECIAL = (
     )
     + rb"|x[-_]forwarded[-_][a-z0-9_-]*"
 )
+
 # NTLM and Kerberos (Negotiate, Nego2) authenticate the connection to the server, and not the
 # request.
 _CONNECTION_LOGIN = rb"uthorization:[ \t]*+(?:nego|ntlm)"
 is_connection_login = re.compile(rb"\n(?i:a" + _CONNECTION_LOGIN + rb")").search
+
 # Together, these match a field line whose name isn't special. The second needs a look-ahead.
 _ORDINARY, _ORDINARY_CAREFUL = ordinary_field(
     REQUEST_SPECIAL, b"cefhkptux", rb"(?!(?i:" + _CONNECTION_LOGIN + rb"))"
 )
 _HOST_VALUE = rb"[A-Za-z0-9._~-]{1,255}+(?::[0-9]{0,5}+)?"
-# The only Connection field that the proxy would send itself.
+
+# This is the only Connection field that the proxy would send itself.
 KEEP_ALIVE = rb"[Cc]onnection: ?[Kk]eep-[Aa]live\r\n"
 
 # Matches most requests in one pass: those that can be forwarded unchanged, with our own lines
@@ -116,7 +132,8 @@ KEEP_ALIVE = rb"[Cc]onnection: ?[Kk]eep-[Aa]live\r\n"
 _AFTER_METHOD = rb" (/" + _TARGET + rb") HTTP/1\.1"
 _PLAIN_LINE = rb"((?!TRACE |CONNECT )[A-Z][A-Z_-]{0,31}+)" + _AFTER_METHOD
 _HOST_LINE = rb"[Hh][Oo][Ss][Tt]: ?(" + _HOST_VALUE + rb")\r\n"
-PLAIN_LINE = re.compile(_PLAIN_LINE).fullmatch  # its first line alone, without its CRLF
+# This matches only the request line of a plain request, without its CRLF.
+PLAIN_LINE = re.compile(_PLAIN_LINE).fullmatch
 PLAIN_REQUEST = re.compile(
     _PLAIN_LINE + rb"\r\n"
     rb"(?:"
@@ -136,7 +153,7 @@ PLAIN_REQUEST = re.compile(
 ).match
 _REQUEST_LINE = re.compile(rb"(" + TOKEN + rb") (\S++) HTTP/(\d)\.(\d)").fullmatch
 _ANY_TARGET = re.compile(_TARGET).fullmatch
-# Also requires the query to be valid (RFC 3986 §3.4).
+# Unlike `_ANY_TARGET`, this also requires the query to be valid (RFC 3986 §3.4).
 is_strict_target = re.compile(_STRICT_TARGET).fullmatch
 _ABSOLUTE = re.compile(rb"(?i:(https?))://([^/?]*)(.*)").fullmatch
 HOST = re.compile(_HOST_VALUE + rb"|\[[0-9A-Fa-f:.]{2,45}\](?::[0-9]{0,5})?").fullmatch
@@ -148,8 +165,8 @@ EMPTY_LINES = re.compile(rb"(?:\r\n)+").match
 _TOKENS = re.compile(
     rb"[ \t]*+(?:" + TOKEN + rb"[ \t]*+)?(?:,[ \t]*+(?:" + TOKEN + rb"[ \t]*+)?)*"
 ).fullmatch
-# A control byte that isn't part of a CRLF. A pattern that begins with a character class is searched
-# much faster.
+# This finds a control byte that isn't part of a CRLF. It begins with a character class, because
+# such a pattern is searched much faster.
 _find_control_byte = re.compile(rb"[\x00-\x08\x0a-\x1f\x7f](?<!\r\n)(?!(?<=\r)(?:\n|\Z))").search
 
 ALLOWED_METHODS = b"GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS"
@@ -203,7 +220,8 @@ class RequestHead(NamedTuple):
     end: int
 
 
-# In a lower-cased head. The literal newline lets the search skip from line to line with memchr.
+# This pattern is applied to a head in lower case. Its literal newline lets the search skip from
+# line to line with memchr.
 _REQUEST_SPECIAL_LINE = re.compile(rb"\n(" + REQUEST_SPECIAL + rb"):[ \t]*+([^\r]*+)")
 
 
@@ -275,20 +293,25 @@ def parse_request(
         HttpError: The head is invalid. The connection must be closed after the error response (RFC
             9112 §2.2, §11.2).
     """
+    # Resume the search three bytes early, because the terminator may span two reads.
     end = data.find(b"\r\n\r\n", max(0, scanned - 3)) + 4
     if end < 4:
         _check_partial(data, head_bytes_max, scanned)
         return None
     if end > head_bytes_max:
         _raise_too_large(data, head_bytes_max)
+
     head = data[:end]
     line, _, rest = head.partition(b"\r\n")
     method, target, minor = _parse_request_line(line, head_bytes_max // TARGET_SHARE)
+
+    # Validate all field lines with one match, and look for the cause only if that fails.
     if _FIELD_LINES(rest, 0, len(rest) - 2) is None:
         _raise_field_error(rest)
     fields_max = head_bytes_max // BYTES_PER_FIELD
     if rest.count(b"\n") > fields_max + 1:
         raise bad_request("too_many_fields", f"more than {fields_max} header fields", 431)
+
     return _build_head(method, target, minor, request_specials(head), end, scheme)
 
 
@@ -327,6 +350,7 @@ def _parse_request_line(line: bytes, target_bytes_max: int) -> tuple[bytes, byte
         if line.count(b" ") > 2:
             raise bad_request("bad_target", "a space in the request target")
         raise bad_request("bad_request_line", "the request line is malformed")
+
     method, target, major, minor = match.groups()
     if major != b"1":
         raise bad_request("bad_version", "only HTTP/1.0 and HTTP/1.1 are supported", 505)
@@ -340,6 +364,7 @@ def _parse_request_line(line: bytes, target_bytes_max: int) -> tuple[bytes, byte
         raise bad_request(
             "bad_target", "the request target has a fragment or a byte that is not allowed"
         )
+
     return method, target, int(minor)
 
 
@@ -348,6 +373,7 @@ def _raise_field_error(rest: bytes) -> NoReturn:
     for line in rest[:-2].split(b"\r\n"):
         if _FIELD_LINE(line + b"\r\n"):
             continue
+
         if line[:1] in (b" ", b"\t"):
             raise bad_request("obs_fold", "a folded or indented field line")
         name, colon, _ = line.partition(b":")
@@ -362,6 +388,7 @@ def _build_head(
     method: bytes, target: bytes, minor: int, specials: tuple[Field, ...], end: int, scheme: bytes
 ) -> RequestHead:
     """Check the special fields, and build the RequestHead."""
+    # Collect the fields that may appear only once, and the options of all Connection fields.
     singletons: dict[bytes, bytes] = {}
     options: frozenset[bytes] = frozenset()
     trailers = False
@@ -381,13 +408,18 @@ def _build_head(
             trailers = trailers or b"trailers" in value.lower().replace(b" ", b"").split(b",")
         elif b"_" in name and name.replace(b"_", b"-") in _CRITICAL:
             raise bad_request("field_alias", "a framing field spelled with an underscore")
+
+    # The authority in an absolute target takes precedence over the Host field.
     host = _parse_host(singletons.get(b"host"), minor)
     absolute = target[:1] != b"/"
     if absolute:
         target, host = _split_absolute_target(method, target, host, scheme)
+
+    # An Upgrade field counts only in HTTP/1.1, and only if Connection names it.
     upgrade = b""
     if b"upgrade" in options and minor:
         upgrade = b",".join(field.value.lower() for field in specials if field.name == b"upgrade")
+
     return RequestHead(
         method=method,
         target=target,
@@ -422,14 +454,18 @@ def _split_absolute_target(
     """Split another form of target into origin-form and authority (RFC 9112 §3.2.2, §3.2.4)."""
     if target == b"*" and method == b"OPTIONS":
         return target, host
+
     match = _ABSOLUTE(target)
     if match is None or HOST(match[2]) is None:
         raise bad_request("bad_target", "the request target is neither a path nor an http URL")
-    # RFC 9110 §4.2.2: http and https name different resources
+
+    # The schemes http and https name different resources (RFC 9110 §4.2.2).
     if scheme and match[1].lower() != scheme:
         if scheme == b"https":
             raise bad_request("misdirected", "an http target on a connection with TLS", 421)
         raise bad_request("misdirected", "an https target on a connection without TLS", 421)
+
+    # An empty path stands for the whole server in OPTIONS, and for "/" otherwise.
     rest = match[3]
     if not rest and method == b"OPTIONS":
         return b"*", match[2].lower()
@@ -440,12 +476,15 @@ def _request_length(singletons: dict[bytes, bytes], minor: int) -> int:
     """Return the length of the body (RFC 9112 §6.3), which is 0 without framing fields."""
     coding = singletons.get(b"transfer-encoding")
     length = singletons.get(b"content-length")
+
+    # Reject ambiguous framing, which would allow request smuggling.
     if coding is not None:
         if length is not None:
             raise bad_request("length_and_coding", "both Content-Length and Transfer-Encoding")
         if minor == 0:
             raise bad_request("coding_in_1_0", "Transfer-Encoding with HTTP/1.0")
         if coding.lower() != b"chunked":
+            # A list that ends with chunked is valid HTTP, but isn't implemented here.
             ends_chunked = coding.lower().endswith(b"chunked") and _TOKENS(coding) is not None
             raise bad_request(
                 "unknown_coding",
@@ -453,6 +492,7 @@ def _request_length(singletons: dict[bytes, bytes], minor: int) -> int:
                 501 if ends_chunked else 400,
             )
         return CHUNKED
+
     if length is None:
         return 0
     parsed = parse_length(length)

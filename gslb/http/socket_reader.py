@@ -94,12 +94,12 @@ class SocketReader:
     when no bit is left.
     """
 
-    __slots__ = ("_go_on", "paused", "transport")
+    __slots__ = ("_resume_callback", "paused", "transport")
 
     def __init__(self, transport: asyncio.Transport) -> None:
         self.transport = transport
         self.paused = 0  # the reasons that apply now
-        self._go_on: Callable[[], None] | None = None  # see `end_turn`
+        self._resume_callback: Callable[[], None] | None = None  # see `end_turn`
 
     def attach(self, protocol: asyncio.Protocol) -> None:
         """Make `protocol` the receiver of the connection's data."""
@@ -149,24 +149,24 @@ class SocketReader:
             return os.read(sock.fileno(), UNREAD_BYTES_MAX)
         return b""
 
-    def end_turn(self, go_on: Callable[[], None] | None = None) -> None:
+    def end_turn(self, callback: Callable[[], None] | None = None) -> None:
         """Pause reading until the other connections have had their turn.
 
-        `go_on` is called before any new data is read, to handle what was left over.
+        `callback` is called before any new data is read, to handle what was left over.
         """
         # One task does both, however often this is called. Otherwise new data could overtake what
         # was left over.
-        self._go_on = go_on or self._go_on
+        self._resume_callback = callback or self._resume_callback
         if not self.paused & OTHERS_TURN:
             self.pause(OTHERS_TURN)
             get_scheduler().transfers.submit(self._next_turn)
 
     def _next_turn(self) -> None:
-        go_on = self._go_on
-        self._go_on = None
+        callback = self._resume_callback
+        self._resume_callback = None
         self.resume(OTHERS_TURN)
-        if go_on is not None:
-            go_on()
+        if callback is not None:
+            callback()
 
 
 class _TlsChunkReader(asyncio.BufferedProtocol):

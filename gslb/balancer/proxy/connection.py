@@ -64,11 +64,19 @@ from gslb.model import BuiltinLimit
 
 # An HTTP/2 client that has not taken this much of a response has closed its window.
 WINDOW_BYTES_MIN = 16_384
-FIELDS_BYTES_MAX = 1_024  # longer fields are not cached for the next request
+
+# Header fields that are longer than this in total aren't cached for the next request.
+FIELDS_BYTES_MAX = 1_024
 _VERSION_BYTES = len(" HTTP/1.1")
-FIRST_REQUEST_S = 4.0  # in a drain, a new connection gets this much longer than one that was used
-LEAVE_S = 1.0  # a request ends this long after its client has left
-CLIENT_LEFT = 8  # a reason to pause reading, like SLOW_SERVER and NOT_CONNECTED
+
+# In a drain, a connection that hasn't sent a request yet may stay idle this much longer.
+FIRST_REQUEST_S = 4.0
+
+# A request is ended this long after its client has left.
+LEAVE_S = 1.0
+
+# This is a reason to pause reading, like SLOW_SERVER and NOT_CONNECTED.
+CLIENT_LEFT = 8
 
 
 class Connection(HttpConnection):
@@ -87,9 +95,9 @@ class Connection(HttpConnection):
 
     __slots__ = (
         "_body_bytes",
+        "_cached_fields",
         "_chunks",
         "_deferred_at",
-        "_fields",
         "_host",
         "_is_forwarder",
         "_progress",
@@ -109,23 +117,37 @@ class Connection(HttpConnection):
     def __init__(self, shared: SharedComponents, scheme: bytes = b"http", source: str = "") -> None:
         super().__init__(shared.runtime, scheme, source)
         self._shared = shared
-        self._host: bytes | None = None  # the Host that `_suffix` was built for
+
+        # `_suffix` holds the forwarding fields that are appended to plain heads. It is valid as
+        # long as the Host field equals `_host`.
+        self._host: bytes | None = None
         self._suffix = b""
-        # The last plain head without a body, from the end of its request line.
-        self._fields = b""
-        self._chunks: ChunkedBody | None = None  # parses the current body, if that is chunked
-        self._is_forwarder = False  # the peer is an edge or another region
-        self.is_invalid = False  # the client has sent an invalid request
-        self._body_bytes = 0  # received for bodies that did not come with their head
-        self._progress: Progress | None = None  # while a request waits for the client
-        self._progress_of = 0  # the number of that request
+        # This caches the last plain head without a body, from the end of its request line on.
+        self._cached_fields = b""
+
+        # This parses the body of the current request, if that is chunked.
+        self._chunks: ChunkedBody | None = None
+        # This becomes true when the peer turns out to be an edge or another region.
+        self._is_forwarder = False
+        # This becomes true when the client sends an invalid request.
+        self.is_invalid = False
+
+        # These detect a stalled client. `_body_bytes` counts the bytes of bodies that arrived after
+        # their head. `_progress` is set while the request with the number `_progress_of` waits for
+        # the client.
+        self._body_bytes = 0
+        self._progress: Progress | None = None
+        self._progress_of = 0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         runtime = self.runtime
         self.peer = runtime.peer(self.address, self._scheme)
-        if self.peer.trusted:  # TLS may end at that proxy
+
+        # A trusted proxy may have terminated TLS, so accept absolute targets with any scheme.
+        if self.peer.trusted:
             self._target_scheme = b""
+
         self.writer = ResponseWriter(runtime, self.transport)
         self.writer.closing = runtime.draining
         self.stream = self._new_stream()
@@ -145,19 +167,25 @@ class Connection(HttpConnection):
         """
         runtime = self.runtime
         runtime.received += len(data)
+
+        # A new request can begin only in the phase IDLE, which is 0.
         if self.phase:
-            self._data_slow(data)
+            self._receive_slow_path(data)
             return
+
         if runtime.is_congested and not has_waited:
             self._defer(data)
             return
+
         request = self.request
-        fields = self._fields
+        fields = self._cached_fields
         end = len(data)
         number = runtime.number + 1
         runtime.number = number
         request.number = number
-        # Usually only the target differs from the last request, which was plain.
+
+        # Usually, only the request line differs from the previous request. If that one was plain,
+        # it is enough to validate this line.
         if (
             fields
             and data.endswith(fields)
@@ -165,40 +193,48 @@ class Connection(HttpConnection):
             and end <= PLAIN_HEAD_BYTES_MAX
         ):
             request.method, target = line.groups()
+            # Replace the empty line that ends the head with the forwarding fields. The last of them
+            # is the request id, which the request's number completes.
             request.message = b"%b%b%x\r\n\r\n" % (data[:-2], self._suffix, number)
         else:
             match = PLAIN_REQUEST(data)
             if match is None or (end := match.end()) > PLAIN_HEAD_BYTES_MAX:
                 self._parse(data)
                 return
+
             request.method, target, host, length = match.groups()
             if host != self._host:
                 self._set_host(host)
+
             if end == len(data) and length is None:
                 request.message = b"%b%b%x\r\n\r\n" % (data[:-2], self._suffix, number)
-                # Don't cache after a miss: if the fields differ each time, it only costs time.
+                # Don't cache after a miss. If the fields differ each time, caching only costs time.
                 if fields or end > FIELDS_BYTES_MAX:
-                    self._fields = b""
+                    self._cached_fields = b""
                 else:
-                    self._fields = data[match.end(2) + _VERSION_BYTES :]
+                    self._cached_fields = data[match.end(2) + _VERSION_BYTES :]
             else:
-                self._plain_body(data, end, int(length or 0))
+                self._build_message_with_body(data, end, int(length or 0))
                 if request.body_left:
                     self.phase = BUSY
                     self.stream.begin(target, data, end)
                     return
+
         self.phase = BUSY
         self.stream.dispatch(target, data, end)
 
     def response_done(self) -> None:
         """Start the next request after a complete response, or close the connection."""
         if self.writer.closing or self.request.body_left:
+            # If the client may still be sending, linger before closing. Unread data would cause a
+            # reset, which can destroy the response before the client has read it.
             has_body = bool(self.request.body_left)
             expects_body = has_body and self.writer.minor == 1 and not self.is_invalid
             self._end(linger=has_body or bool(self.socket.paused), expects_body=expects_body)
         elif self.write_paused or self._buffer:
             self._wait_for_next()
-        else:  # as in `_wait_for_next`, without a call
+        else:
+            # This is the common case of `_wait_for_next`, inlined to save a call.
             self.phase = IDLE
             self.deadline = self.runtime.keepalive_deadline
 
@@ -211,6 +247,7 @@ class Connection(HttpConnection):
         if not runtime.clients.admit(self, self.address, is_probe=is_probe):
             self._shed("too_many_connections", data)
             return
+
         self.phase = DEFERRED
         self._deferred_at = runtime.now
         self._buffer = data
@@ -219,26 +256,34 @@ class Connection(HttpConnection):
 
     def _start_deferred(self) -> None:
         """Start a request that `_defer` has queued, or refuse it if it has waited too long."""
+        # The connection may have closed while the request was in the queue.
         if self.phase != DEFERRED or self.transport.is_closing():
             return
+
         runtime = self.runtime
         data = self._buffer
         self._buffer = b""
         self.phase = IDLE
         if self.socket.paused:
             self.socket.resume(PIPELINED)
+
         if runtime.now - self._deferred_at > OVERLOADED_S:
             runtime.limit_log.reached(BuiltinLimit.WORKER_CPU)
             self._shed("overloaded", data)
             return
-        runtime.received -= len(data)  # it is counted again
+
+        # `data_received` will count these bytes a second time.
+        runtime.received -= len(data)
         self.data_received(data, has_waited=True)
 
     def queue_transfer(self) -> None:
         """Let other work run before more of the current bodies, or of the tunnel, is read."""
         request = self.request
+
+        # Never delay a health check.
         if request.is_check:
             return
+
         if self.phase == TUNNEL or (self.phase == BUSY and request.body_left):
             self.socket.end_turn()
         if request.upstream is not None:
@@ -254,11 +299,11 @@ class Connection(HttpConnection):
     def _set_host(self, host: bytes) -> None:
         """Build the suffix for a Host that differs from that of the last request."""
         self._host = host
-        self._fields = b""
+        self._cached_fields = b""
         self.request.host = host.decode("ascii").lower()
         self._suffix = plain_suffix(self.peer, host.lower(), self.runtime.id_prefix)
 
-    def _plain_body(self, data: bytes, end: int, length: int) -> None:
+    def _build_message_with_body(self, data: bytes, end: int, length: int) -> None:
         """Handle a plain head that has a body, or more data after it."""
         request = self.request
         body = data[end : end + length]
@@ -269,10 +314,12 @@ class Connection(HttpConnection):
             request.number,
             body,
         )
+
+        # Anything after the body is a pipelined request, which waits for this response.
         if end + length < len(data):
             self._buffer_rest(data[end + length :])
 
-    def _data_slow(self, data: bytes) -> None:
+    def _receive_slow_path(self, data: bytes) -> None:
         """Handle data outside the phase IDLE. A body waits until its server is connected."""
         request = self.request
         if (
@@ -280,11 +327,12 @@ class Connection(HttpConnection):
             and request.body_left
             and (request.upstream is not None or request.phase == COLLECTING)
         ):
-            self._body(data)
+            self._forward_body(data)
         else:
-            super()._data_slow(data)
+            super()._receive_slow_path(data)
 
     def _begin(self) -> None:
+        """Give the next request its number, and forget the method of the previous one."""
         runtime = self.runtime
         runtime.number += 1
         self.request.number = runtime.number
@@ -301,25 +349,40 @@ class Connection(HttpConnection):
         request.method = head.method
         writer.minor = head.minor
         writer.closing = writer.closing or head.close
+
+        # NTLM and Kerberos authenticate a connection rather than a request. From now on, this
+        # client's connections to servers must not be shared.
         if request.private is None and is_connection_login(data, 0, head.end):
             request.private = PrivateConnections()
+
+        # Take the part of the body that has arrived with the head.
         request.body_left = head.length
         self._chunks = ChunkedBody("client") if head.length == CHUNKED else None
         pieces, rest = self._split_body(data[head.end :])
+
+        # Build the message to forward. A plain head only needs the suffix, while any other head is
+        # rewritten, and invalidates the cache of the fast path.
         host = head.host or runtime.default_host
         if is_plain(head):
             self._set_host(host)
             message = b"%b%b%x\r\n\r\n" % (data[: head.end - 2], self._suffix, request.number)
         else:
             self._host = None
-            self._fields = b""
+            self._cached_fields = b""
             message = self.stream.special_head(data, head, host)
         request.message = b"".join((message, *pieces)) if pieces else message
+
         if rest:
             self._keep_rest(rest)
+
         self.phase = BUSY
+
+        # If a chunked body is already complete, its length is known and it needs no chunks.
         if head.length == CHUNKED and not request.body_left:
             remove_chunking(request)
+
+        # A proxy's connection carries the requests of many clients, so the limit on a client's
+        # connections is checked for each request.
         if (self._is_forwarder or self.peer.trusted) and not self._count_for_client():
             self.stream.shed("client_limited")
         elif request.body_left or head.upgrade:
@@ -349,24 +412,28 @@ class Connection(HttpConnection):
                 request.body_left = 0
                 self._chunks = None
             return pieces, data[used:]
+
         body = data[: request.body_left]
         request.body_left -= len(body)
         return [body] if body else [], data[len(body) :]
 
-    def _body(self, data: bytes) -> None:
+    def _forward_body(self, data: bytes) -> None:
         """Forward a part of the request body that has just arrived."""
         self._body_bytes += len(data)
         if len(data) > LARGE_READ_BYTES:
             self.runtime.turn.note_large_read()
+
         try:
             pieces, rest = self._split_body(data)
         except HttpError as error:
             self.stream.refuse(error)
             return
+
         if rest:
             self._keep_rest(rest)
         elif len(data) > LONG_READ_BYTES and self.request.body_left and self._is_body_expensive():
             self.socket.end_turn()
+
         self.stream.send_body(pieces)
 
     def _is_body_expensive(self) -> bool:
@@ -374,19 +441,23 @@ class Connection(HttpConnection):
         return self.request.body_left == CHUNKED or self.runtime.is_congested
 
     def _keep_rest(self, rest: bytes) -> None:
-        """Keep what follows the current request, or the part of its body for the next turn."""
+        """Buffer data that can't be handled now.
+
+        If the body is incomplete, `rest` is more of it, and is parsed in the next turn. Otherwise
+        it is a pipelined request.
+        """
         if self.request.body_left:
             self._buffer = rest
-            self.socket.end_turn(self._next_part)
+            self.socket.end_turn(self._process_buffered)
         else:
             self._buffer_rest(rest)
 
-    def _next_part(self) -> None:
+    def _process_buffered(self) -> None:
         """Process the data that was buffered while reading was paused."""
         data = self._buffer
         self._buffer = b""
         if data:
-            self._data_slow(data)
+            self._receive_slow_path(data)
 
     # For the Stream (StreamConnection)
 
@@ -408,8 +479,11 @@ class Connection(HttpConnection):
         if reason == SLOW_SERVER:
             self.socket.resume(reason)
             return
+
+        # Data that arrived before the server was connected was buffered like a pipelined request.
+        # Clear that reason as well, and forward the data.
         self.socket.resume(reason | PIPELINED)
-        self._next_part()
+        self._process_buffered()
 
     def waits_for_client(self) -> bool:
         """Whether the request is waiting for the client to send more of its body.
@@ -435,22 +509,28 @@ class Connection(HttpConnection):
             websocket: Whether the new protocol is WebSocket.
         """
         self.phase = TUNNEL
-        if self.write_paused:  # the client reads slowly; TunnelEnd.resume_writing ends this
+
+        # The client is already reading slowly. `TunnelEnd.resume_writing` ends this pause.
+        if self.write_paused:
             upstream.pause(SLOW_SINK)
+
         unit = self._shared.failover.tunnel_unit(session)
         self.tunnel = Tunnel(
             self, self.socket, upstream, early, websocket=websocket, session_unit=unit
         )
+
         client_end = self.tunnel.client_end
-        if self._buffer:  # the client did not wait for the response
+        # The client may have sent data in the new protocol without waiting for the response.
+        if self._buffer:
             data = self._buffer
             self._buffer = b""
             client_end.data_received(data)
+
         self.socket.resume(PIPELINED | SLOW_SERVER | NOT_CONNECTED | CLIENT_LEFT)
 
     def tunnel_ended(self, upstream: Upstream) -> None:
         """Clean up after both ends of the tunnel have closed."""
-        upstream.uncount()
+        upstream.stop_counting()
         self.request.upstream = None
         self.connection_lost(None)
 
@@ -465,7 +545,7 @@ class Connection(HttpConnection):
 
     @property
     def waits_since(self) -> float | None:
-        """Since when the connection waits for its client. A stalled request counts, too."""
+        """The time since which the connection waits for its client, also in a stalled request."""
         progress = self._progress
         if (
             progress is not None
@@ -473,6 +553,7 @@ class Connection(HttpConnection):
             and progress.stalls_at <= self.runtime.now
         ):
             return progress.stalls_at
+
         return super().waits_since
 
     def transit_bytes(self) -> int:
@@ -495,18 +576,24 @@ class Connection(HttpConnection):
             if nothing waits for the client.
         """
         request = self.request
+
+        # The request waits for the client if response data is unsent, or if more of the body is
+        # expected. The latter doesn't apply while we have paused reading, or to a gRPC stream,
+        # whose client may be silent.
         is_reading = self.write_paused or self.transport.get_write_buffer_size()
         is_sending = (
             self.phase == BUSY
             and request.body_left
             and not (self.socket.paused or self.stream.is_grpc_stream)
         )
+
         if (
             is_reading
             or is_sending
             or (self.phase == LINGERING and self.socket.undelivered_bytes())
         ):
             return self._observe(now).stalls_at
+
         self._progress = None
         return None
 
@@ -515,10 +602,13 @@ class Connection(HttpConnection):
         request = self.request
         has_response = self.phase != BUSY or request.phase == STREAMING
         delivered = self.writer.sent_bytes - self.socket.undelivered_bytes() if has_response else 0
+        # Unless the client has closed the window of this HTTP/2 stream, the response is waiting for
+        # the socket that all streams share. Progress on that socket then counts for it.
         if self.socket.is_stream and (delivered >= WINDOW_BYTES_MIN or self.socket.has_send_window):
-            # The response waits for the socket that all streams share.
             delivered -= unacknowledged_bytes(self.transport)
         position = self._body_bytes + delivered
+
+        # Start a new measurement for each request.
         if self._progress is None or self._progress_of != request.number:
             self._progress = Progress(
                 position, now, is_proxied=self._is_forwarder or self.peer.trusted
@@ -536,6 +626,7 @@ class Connection(HttpConnection):
         """
         if not (self.write_paused or (self.phase != BUSY and self.socket.undelivered_bytes())):
             return False
+
         now = self.runtime.now
         timeouts = self.runtime.balancer.timeouts
         timeout_s = timeouts.idle_s
@@ -543,9 +634,11 @@ class Connection(HttpConnection):
             # Another node reads in large steps for a slow client, and ends the request itself if
             # that client stalls.
             timeout_s = max(timeout_s, timeouts.tunnel_s)
+
         deadline = self._observe(now).moved_at + timeout_s
         if deadline <= now:
             return False
+
         self.deadline = deadline
         self.request.deadline = deadline
         return True
@@ -555,7 +648,10 @@ class Connection(HttpConnection):
     def pause_writing(self) -> None:
         """Stop reading the server's response, because the client reads slowly."""
         self.write_paused = True
+
+        # The client now sets the pace, so the request's duration says nothing about the server.
         self.request.paced = self.request.number
+
         if self.request.upstream is not None:
             self.request.upstream.pause(SLOW_SINK)
 
@@ -569,13 +665,19 @@ class Connection(HttpConnection):
             self.response_done()
 
     def eof_received(self) -> bool:
-        """Handle the client's half-close. With TLS, asyncio closes the connection."""
+        """Handle the client's half-close, and return whether the connection stays open.
+
+        With TLS, asyncio closes the connection in any case.
+        """
         if self.phase == DEFERRED and self._scheme != b"https":
             # The EOF is read again when the request has started.
             self.socket.pause(PIPELINED)
             return True
+
+        # Stay open only for a complete request that awaits its response.
         if self.phase != BUSY or self.request.body_left or self._scheme == b"https":
             return False
+
         self.leave()
         return True
 
@@ -601,6 +703,7 @@ class Connection(HttpConnection):
     def _close_after_response(self) -> None:
         """Make the current or the next response the last one, with `Connection: close`."""
         self.writer.closing = True
+        # The fast path forwards heads unchanged, so it couldn't add the field.
         self.request.inspects_response = True
 
     def expire(self) -> None:
@@ -608,17 +711,23 @@ class Connection(HttpConnection):
         phase = self.phase
         request = self.request
         runtime = self.runtime
-        if phase == DEFERRED:  # the client waits for us
+
+        # A deferred request is waiting for us, so the client isn't late.
+        if phase == DEFERRED:
             return
+
         if phase == PARTIAL:
             self.report_timeout(BuiltinLimit.HEAD_TIMEOUT)
         elif phase != TUNNEL and self._extend_for_slow_reader():
             return
+
         if phase in (IDLE, PARTIAL):
             super().expire()
         elif self.waits_for_client():
+            # The deadline may have been that of a try, which limits the server but not the client.
+            # The client gets the rest of the idle timeout.
             left_s = runtime.balancer.timeouts.idle_s - request.idle_s
-            if left_s > 0:  # it was the deadline of a try, which doesn't limit the client
+            if left_s > 0:
                 request.deadline = runtime.now + left_s
             else:
                 request.time_out_client(BuiltinLimit.IDLE_TIMEOUT)
@@ -644,13 +753,17 @@ class Connection(HttpConnection):
         If a response has already started, its head can't announce this any more, so the sweep
         calls this method again later.
         """
+        # `method` is empty until the first request arrives. Unless the worker stops, a new
+        # connection may send that request before it is told to go away.
         if self.request.method or self.runtime.draining:
             self.socket.go_away()
+
         if not self.writer.closing:
             awaits_head = self.phase == BUSY and self.request.phase != STREAMING
             if self.phase not in (IDLE, PARTIAL) and not awaits_head:
                 return
             self._close_after_response()
+
         if self.phase == IDLE and self.request.method:
             self.deadline = min(self.deadline, idle_deadline)
         elif self.phase == IDLE:
@@ -661,7 +774,8 @@ class Connection(HttpConnection):
         """Close the connection now. With `truncated`, the client can tell that the body is cut."""
         truncated = truncated or (self.phase == BUSY and self.request.phase == STREAMING)
         self.phase = CLOSED
-        # Without chunks, a normal close would look like the end of the body.
+
+        # HTTP/1.0 has no chunks, so a normal close would look like the end of the body.
         if truncated and not self.writer.minor:
             self.socket.reset()
         else:

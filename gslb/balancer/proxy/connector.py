@@ -38,13 +38,17 @@ from gslb.http.tls.material import TlsSecrets
 from gslb.model import Balancer, BuiltinLimit, Server, ServerTls
 from gslb.model.units import host_port
 
-RECHECK_S = 1.0  # how often a connect that takes too long looks for another server or region
+# A connect that takes too long checks this often whether its request can go elsewhere.
+RECHECK_S = 1.0
+
 # A timer that fires later than this was delayed by this worker. The server's answer may have been
 # delayed in the same way, so the server isn't blamed for that time.
 POLL_S = 0.005
-WARM_PAUSE_S = 1.0  # time between two tries to open spare connections to a server
 
-# Errors of this host, which say nothing about the server: no descriptors, ports or memory.
+# This is the time between two attempts to open spare connections to a server.
+WARM_PAUSE_S = 1.0
+
+# These errors mean that this host lacks descriptors, ports or memory. The server isn't to blame.
 _LOCAL_ERRNOS = frozenset(
     {errno.EMFILE, errno.ENFILE, errno.EADDRNOTAVAIL, errno.ENOBUFS, errno.ENOMEM}
 )
@@ -129,14 +133,17 @@ class Connector:
                 changed in the meantime, the connection is kept for the next request.
             opened: Called if the connection is kept.
         """
+        # Count the connection right away, so that `keep_warm` doesn't open another one meanwhile.
         connections.open += 1
         dial = _Dial(self._runtime, connections, request)
         self._runtime.scheduler.connects.submit(partial(self._start, dial, opened))
 
     def _start(self, dial: _Dial, opened: Callable[[], None]) -> None:
+        """Start the task for a connection attempt that has reached the front of the run queue."""
         if self._is_closed:
             dial.cancel()
             return
+
         task = self._runtime.loop.create_task(self._connect(dial, opened))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -146,9 +153,12 @@ class Connector:
         runtime = self._runtime
         connections = dial.connections
         request = dial.request
+
+        # The request may have moved on while the attempt was waiting in the run queue.
         if dial.is_abandoned:
             dial.cancel()
             return
+
         upstream, open_connection = self._create_upstream(dial)
         failure = None
         try:
@@ -160,8 +170,8 @@ class Connector:
             _discard_failed(upstream)
             raise
         else:
-            # A server may be far away. A new stream on an open connection takes no time, so it
-            # must not lower the estimate.
+            # Adapt the patience to this server, which may be far away. A new stream on an open
+            # HTTP/2 connection takes no time, so it must not lower the estimate.
             patience_min_s = (
                 connections.patience_s if connections.http2 else connections.rule.slow_s
             )
@@ -169,13 +179,17 @@ class Connector:
             dial.succeeded()
         finally:
             dial.leave_waiting()
+
         if failure is not None:
             _discard_failed(upstream)
         elif upstream.phase == CLOSED:
+            # The server has accepted the connection, and closed it right away.
             failure = _unreachable("connect_failed", "server")
         elif not dial.is_wanted:
-            connections.add_idle(upstream, runtime.idle_deadline)  # for the next request
+            # No request is waiting for this connection, so keep it for the next one.
+            connections.add_idle(upstream, runtime.idle_deadline)
             opened()
+
         if request is not None and dial.is_wanted:
             if failure is not None:
                 request.connect_failed(failure)
@@ -187,19 +201,24 @@ class Connector:
         connections = dial.connections
         limit_log = self._runtime.limit_log
         server = host_port(connections.host, connections.port)
+
         if isinstance(error, TimeoutError):
             if dial.is_wanted:
                 limit_log.reached(BuiltinLimit.CONNECT_TIMEOUT, server=server)
             return _unreachable("connect_timeout", "server")
+
         if isinstance(error, ssl.SSLError | _ClosedInHandshake):
             self._log_tls_failure(connections, error)
             reason = "tls_failed" if isinstance(error, ssl.SSLError) else "connect_failed"
             return _unreachable(reason, "server")
+
         if error.errno in (errno.EMFILE, errno.ENFILE):
             limit_log.reached(BuiltinLimit.OPEN_FILES, server=server)
+            # Free some descriptors for the next attempt.
             self._close_idle()
         elif error.errno == errno.EADDRNOTAVAIL:
             limit_log.reached(BuiltinLimit.LOCAL_PORTS, server=server)
+
         if error.errno in _LOCAL_ERRNOS:
             return _unreachable("server_busy", "us")
         return _unreachable("connect_failed", "server")
@@ -210,6 +229,7 @@ class Connector:
         if now < connections.tls_log_due:
             return
         connections.tls_log_due = now + FAULTS_APART_S
+
         if isinstance(error, ssl.SSLError):
             reason = tls_reason(error)
         else:
@@ -225,12 +245,14 @@ class Connector:
         runtime = self._runtime
         connections = dial.connections
         request = dial.request
-        # The jitter keeps connections from ending all at once.
+
+        # Shorten the lifetime by up to 10 % at random, so that connections don't all end at once.
         lifetime_s = connections.rule.lifetime_s * (1.0 - runtime.random() / 10)
         keep_until = runtime.idle_deadline + lifetime_s
-        # Few servers take WebSockets over HTTP/2.
+
+        # Upgrades use HTTP/1.1, because few servers accept WebSockets over HTTP/2.
         if connections.http2 and not (request is not None and request.wants_upgrade):
-            # Imported late, because few pools use HTTP/2.
+            # Import these modules late, because few pools use HTTP/2.
             from gslb.balancer.proxy.http2.connection import open_stream  # noqa: PLC0415 - see above
             from gslb.balancer.proxy.http2.upstream import Http2Upstream  # noqa: PLC0415 - see above
 
@@ -238,12 +260,16 @@ class Connector:
             stream.keep_until = keep_until
             connect = partial(self._open, connections, self._http2_contexts)
             return stream, partial(open_stream, stream, runtime, connect)
+
         upstream = ReportingUpstream(connections) if connections.reports else Upstream(connections)
+        # Never keep an HTTP/1.1 connection among the idle streams of an HTTP/2 server.
         upstream.keep_until = 0.0 if connections.http2 else keep_until
+
         header = b""
         if connections.proxy_protocol and not connections.addresses:
             addresses = request.addresses() if request is not None else ConnectionAddresses()
             header = encode(connections.proxy_protocol, addresses)
+
         return upstream, partial(
             self._open, connections, self._contexts, upstream, header, dial.is_surplus
         )
@@ -258,10 +284,12 @@ class Connector:
     ) -> None:
         """Connect `protocol` to the server. See _ServerHandshake for the last two arguments."""
         loop = self._runtime.loop
+
         handshake = None
         if connections.tls is not None:
             context = contexts.get(connections.tls)
-            if context is None:  # never fall back to plaintext
+            # Never fall back to plaintext if the context is missing.
+            if context is None:
                 raise ssl.SSLError("a reload has changed the TLS settings of this server")
             handshake = _ServerHandshake(
                 context,
@@ -270,6 +298,8 @@ class Connector:
                 header,
                 is_surplus,
             )
+
+        # With TLS, the handshake owns the connection first, and passes it on to `protocol`.
         initial_protocol: asyncio.BaseProtocol = handshake or protocol
         if connections.addresses:
             transport, _ = await loop.create_connection(
@@ -279,10 +309,12 @@ class Connector:
             transport, _ = await loop.create_connection(
                 lambda: initial_protocol, connections.host, connections.port
             )
+
         if handshake is None:
             if header:
                 transport.write(header)
             return
+
         try:
             error = await handshake.outcome
         except asyncio.CancelledError:
@@ -368,7 +400,10 @@ class _Dial:
         self.request = request
         self._attempt = request.attempt if request is not None else 0
         self._is_slow = False
-        self._own_delay_s = 0.0  # the part of the wait that this worker has caused itself
+
+        # This is the part of the wait that the worker has caused itself.
+        self._own_delay_s = 0.0
+
         # These are set by `wait_for`.
         self._started_at: float
         self._timeout: asyncio.Timeout
@@ -406,11 +441,13 @@ class _Dial:
 
     def waited_s(self) -> float:
         """Return how long the attempt has waited for the server."""
+        # The steps of a TLS handshake wait in our run queues, which isn't the server's fault.
         if self.connections.tls is not None:
             scheduler = self._runtime.scheduler
             self._own_delay_s = max(
                 self._own_delay_s, scheduler.connects.delay_s + scheduler.server_handshakes.delay_s
             )
+
         return self._runtime.clock() - self._started_at - self._own_delay_s
 
     def silent_s(self) -> float:
@@ -437,6 +474,8 @@ class _Dial:
         self._schedule_check(
             min(self.connections.patience_s, self._runtime.balancer.timeouts.connect_failover_s)
         )
+
+        # The timeout has no deadline of its own. `_check_timeouts` triggers it.
         try:
             async with asyncio.timeout(None) as self._timeout:
                 await opening
@@ -454,16 +493,22 @@ class _Dial:
         Args:
             due: When this call was scheduled to run.
         """
+        # If this timer is late, the worker was busy, and may have missed the server's answer as
+        # well. Discount that time, but only up to a limit, so that the attempt still ends.
         late_s = self._runtime.clock() - due
         if late_s > POLL_S and self._own_delay_s < RECHECK_S:
             self._own_delay_s += late_s
+
         silent_s = self.silent_s()
         timeouts = self._runtime.balancer.timeouts
         patience_s = self.connections.patience_s
         failover_s = timeouts.connect_failover_s
+
         if self._has_timed_out(silent_s):
             self._timeout.reschedule(self._runtime.loop.time())
             return
+
+        # Tell the request once that the server is slow, so that it can try another one.
         if (
             silent_s >= patience_s
             and not self._is_slow
@@ -472,6 +517,8 @@ class _Dial:
         ):
             self._is_slow = True
             self.request.connect_is_slow()
+
+        # Check again at the next threshold, or periodically once both have passed.
         remaining_s = [
             threshold_s - silent_s
             for threshold_s in (patience_s, failover_s)
@@ -480,11 +527,14 @@ class _Dial:
         self._schedule_check(max(POLL_S, min(remaining_s, default=RECHECK_S)))
 
     def _has_timed_out(self, silent_s: float) -> bool:
+        """Whether the attempt must be given up after `silent_s` without progress."""
         timeouts = self._runtime.balancer.timeouts
         if self.waited_s() >= timeouts.connect_limit_s:
             return True
         if silent_s < timeouts.connect_failover_s:
             return False
+
+        # Between the two timeouts, keep trying only for a request that has nowhere else to go.
         return self.request is None or not self.is_wanted or self.request.can_go_elsewhere()
 
 
@@ -529,6 +579,8 @@ class _ServerHandshake(TlsHandshake):
 
     def _enqueue(self, step: Task, data: bytes) -> None:
         scheduler = get_scheduler()
+        # The first step has no data from the server. Later steps have their own queue, so that they
+        # don't wait behind new connections.
         queue = scheduler.server_handshakes if data else scheduler.connects
         queue.submit(partial(self._run_unless_surplus, step))
 
@@ -565,11 +617,14 @@ class PrivateConnections:
     __slots__ = ("_by_pool",)
 
     def __init__(self) -> None:
-        self._by_pool: dict[str, tuple[str, Upstream]] = {}  # with the id of its server
+        # This maps the name of a pool to the id of a server and the connection to it.
+        self._by_pool: dict[str, tuple[str, Upstream]] = {}
 
     def add(self, pool: ProxyPool, server: Server, upstream: Upstream) -> None:
         """Make a connection private while it serves a request."""
         upstream.keep_until = PRIVATE
+
+        # A client has only one connection for each pool, so close the one that this replaces.
         previous = self._by_pool.get(pool.name)
         if previous is not None:
             _, previous_upstream = previous
@@ -631,6 +686,7 @@ def refuse_admin(
     else:
         peer = connected.get_extra_info("peername")
         source = connected.get_extra_info("sockname")
+
     if peer and source and is_reached(peer[:2], source[:2], admins):
         address = host_port(*peer[:2])
         if not is_repeat("admin address", host, address):
@@ -663,7 +719,9 @@ def _discard_failed(upstream: Upstream) -> None:
     """Give up a connection that could not be opened."""
     if upstream.established:
         upstream.abort()
-    upstream.uncount()  # after a cancelled connect, uvloop doesn't call `connection_lost`
+
+    # After a cancelled connect, uvloop doesn't call `connection_lost`, which would do this.
+    upstream.stop_counting()
 
 
 def _unreachable(reason: str, blame: str) -> HttpError:

@@ -90,6 +90,7 @@ class RateLimiter:
     def __init__(self, limit: RateLimit, workers: int) -> None:
         self.limit = limit
         self.key = LimitKey(limit.key, limit.prefix)
+
         self.spender: QuotaSpender | None = None
         self.counter: LocalRateLimiter | QuotaSpender
         if workers > 1 or limit.scope == "shared":
@@ -97,6 +98,7 @@ class RateLimiter:
             self.counter = self.spender
         else:
             self.counter = LocalRateLimiter(meter_of(limit))
+
         quota, window_s = self.counter.meter.quota_and_window
         self.policy = b'RateLimit-Policy: "%b";q=%d;w=%d\r\n' % (
             limit.name.encode(),
@@ -162,16 +164,20 @@ class RouteLimits:
         self._concurrency_limiters = tuple(
             limiter.concurrency[name] for name in names if name in limiter.concurrency
         )
+
         # Limits that count by route use this hash as their key. It is the same on every node.
         self._route_id = blake2b(repr(route).encode(), digest_size=8).hexdigest().encode()
+
         self._priority = PRIORITIES[route.priority]
         self._limiter = limiter
         self._shedder = limiter.shedder
+
         shedding = limiter.shedder.shedding
-        # The name of the header that sets a request's priority, or b"" if there is none.
+        # This is the name of the header that sets a request's priority, or b"" if there is none.
         self._priority_header = b""
         if shedding is not None and shedding.header:
             self._priority_header = shedding.header.lower().encode()
+
         # These are bound in advance to save attribute lookups while a request is checked.
         self._count_refusal = limiter.count_refusal
         self._flush_soon = limiter.flush_soon
@@ -206,15 +212,19 @@ class RouteLimits:
         if shedder.shedding is not None and has_token(request.head, self._limiter.probe_tokens):
             # Never shed a health check, or overload would take a healthy service down.
             priority = CRITICAL
+
         if priority != CRITICAL and self._check_overload and shedder.refuses(priority):
             return self._refuse(SHEDDING, Refusal(503, "overloaded", _RETRY_AFTER_FIELD))
+
         for rate_limiter in self._rate_limiters:
             key = rate_limiter.key.of(request, self._route_id)
             wait_s = rate_limiter.counter.admit(key, now)
+            # Ask the control process for more tokens if the quota is running low.
             if rate_limiter.spender is not None and rate_limiter.spender.wanted:
                 self._flush_soon()
             if wait_s:
                 return self._refuse(rate_limiter.limit.name, rate_limiter.refusal(key, wait_s, now))
+
         for index, limiter in enumerate(self._concurrency_limiters):
             exceeded = limiter.enter(shedder.shares[priority])
             if exceeded:
@@ -223,6 +233,7 @@ class RouteLimits:
                     earlier.leave(None)
                 refusal = Refusal(503, _CONCURRENCY_REASONS[exceeded], _RETRY_AFTER_FIELD)
                 return self._refuse(limiter.name, refusal)
+
         return self._concurrency_limiters
 
     def _refuse(self, name: str, refusal: Refusal) -> Refusal:
@@ -287,9 +298,8 @@ class Limiter:
 
         # Each metric is a cell of shared memory. `configure` looks up the indexes of these cells.
         self._cells: Cells
-        self._refusal_cells: dict[
-            tuple[str, str], int
-        ] = {}  # by the name of the limit and the reason
+        # The keys are the name of a limit and the reason for the refusal.
+        self._refusal_cells: dict[tuple[str, str], int] = {}
         self._adaptive_limit_cells: dict[str, int] = {}
         self._key_count_cells: dict[str, int] = {}
         self._lag_cell = 0
@@ -302,6 +312,7 @@ class Limiter:
         """Apply a new configuration. Limits that haven't changed keep their state."""
         old_limits = self._limits
         new_limits = balancer.limits
+
         old_rates = self.rates
         self.rates = {}
         for name, limit in new_limits.rates.items():
@@ -312,6 +323,7 @@ class Limiter:
         self._spenders = {
             name: rate.spender for name, rate in self.rates.items() if rate.spender is not None
         }
+
         if old_limits.shedding != new_limits.shedding:
             self.shedder = LoadShedder(new_limits.shedding)
         self._configure_concurrency(old_limits.concurrency, new_limits.concurrency, counters)
@@ -332,16 +344,19 @@ class Limiter:
         concurrency: dict[str, ConcurrencyLimiter] = {}
         for name, limit in new.items():
             cell = counters.index("gslb_limit_active_requests", limit=name)
+
             gradient = None
             if limit.adaptive is not None:
                 previous = self.concurrency.get(name)
                 if previous is not None and old.get(name) == limit:
                     gradient = previous.gradient
                 gradient = gradient or GradientLimit(limit.adaptive, self._workers, self._clock())
+
             if cell not in self._reset_cells:
                 self._reset_cells.add(cell)
                 # A worker that died may have left its count of running requests in this cell.
                 counters.cells[cell] = 0
+
             concurrency[name] = ConcurrencyLimiter(
                 name, limit.limit_max, gradient, counters.cells, cell, self._other_workers
             )
@@ -420,11 +435,13 @@ class Limiter:
             requests += spender.take_requests(REQUESTS_MAX - len(requests))
         if not requests:
             return
+
         self._last_message_number += 1
         if not self._request_quotas(self._last_message_number, tuple(requests)):
             self._count_locally()
             return
         self._unanswered[self._last_message_number] = self._clock()
+
         # A message has a maximum size, so some quota requests may be left for the next one.
         if any(spender.wanted for spender in self._spenders.values()):
             self.flush_soon()
@@ -443,6 +460,7 @@ class Limiter:
         if sent_at is not None and number == PING:
             for spender in self._spenders.values():
                 spender.use_shared()
+
         for grant in grants:
             if grant.limit in self._spenders:
                 self._spenders[grant.limit].granted(grant.key, grant.given, grant.delay_s, now)
@@ -457,8 +475,10 @@ class Limiter:
         """Fall back to local counting if an answer is overdue, and ping while it lasts."""
         if not self._spenders:
             return
+
         if any(now - sent_at > CONTROL_TIMEOUT_S for sent_at in self._unanswered.values()):
             self._count_locally()
+
         is_counting_locally = any(spender.local is not None for spender in self._spenders.values())
         if is_counting_locally and not self._unanswered and self._request_quotas(PING, ()):
             self._unanswered[PING] = now
@@ -473,6 +493,7 @@ class Limiter:
             late_s: How long work currently waits for the CPU in this worker.
         """
         self.shedder.measure(late_s)
+
         cells = self._cells
         for name, limiter in self.concurrency.items():
             if limiter.gradient is not None:
@@ -481,4 +502,5 @@ class Limiter:
         for name, rate_limiter in self.rates.items():
             cells[self._key_count_cells[name]] = len(rate_limiter.counter)
         cells[self._lag_cell] = int(self.shedder.lag_s * MICROSECONDS)
+
         self._check_control(now)

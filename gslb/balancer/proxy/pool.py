@@ -21,8 +21,12 @@ from gslb.common.metrics import CLASSES, LOAD_REPORTS, TIMES, UPSTREAM_ERRORS
 from gslb.common.telemetry import MICROSECONDS, TIME_SUM, Counters
 from gslb.model import Plan, Pool, Server, Status
 
-LOADS_MAX_S = 30.0  # a server's load report is published until it is this old
-FAULTS_APART_S = 60.0  # time between two log lines about invalid responses of one server
+# A server's load report is published until it is this old.
+LOADS_MAX_S = 30.0
+
+# Invalid responses of one server are logged at most once in this time.
+FAULTS_APART_S = 60.0
+
 # The first digit of a status code is handled as a byte, as it appears in the status line.
 _ZERO = ord("0")
 _FIVE = ord("5")
@@ -93,7 +97,8 @@ class ProxyPool:
         self.state = state
         self.inflight = inflight
         self.name = state.pool.name
-        self.started = state.started  # saves an attribute lookup on the hot path
+        # Bind the method in advance to save an attribute lookup on the hot path.
+        self.started = state.started
         self.connections: dict[str, ServerConnections] = {}
         self.key: RequestKey | None = None
         self.budget = RetryBudget(state.pool.retries.budget)
@@ -105,10 +110,14 @@ class ProxyPool:
         self.services = ServiceCells(counters)
         self.active = 0
         self.try_deadline = 0.0
-        # The servers whose cells may hold a load, which `publish_loads` has to overwrite.
+
+        # The cells of these servers may hold a load, which `publish_loads` has to overwrite.
         self._published_servers: set[str] = set()
-        self._slots_per_server: float = 0  # the mean `max_connections`; 0 if a server has none
-        self._fault_logged_at: dict[str, float] = {}  # by server id, when the last fault was logged
+        # This is the mean of `max_connections`, or 0 if any server has no such limit.
+        self._slots_per_server: float = 0
+        # This records when the last fault was logged, by server id.
+        self._fault_logged_at: dict[str, float] = {}
+
         self.bind_pick()
         self._bind_metrics(counters)
 
@@ -131,6 +140,7 @@ class ProxyPool:
             counters: The worker's metrics, as the new Plan lays them out.
             plan: The new Plan, which has the secrets and regions for sticky sessions.
         """
+        # Share the counts of active requests with the other workers where a limit needs them.
         cells = {
             server.id: counters.own("gslb_server_slots_in_use", pool=pool.name, server=server.id)
             for server in pool.servers
@@ -141,9 +151,12 @@ class ProxyPool:
         self.inflight.update({key: cell for key, cell in cells.items() if cell is not None})
         self.state.update(pool, status.servers, status.breakers, self.runtime.clock())
         self.state.share_inflight(self.inflight)
+
         # A server that has come back may have old numbers in its cells.
         self._published_servers |= connections.keys() - self.connections.keys()
         self.connections = connections
+
+        # Forget the servers that were removed.
         self.loads = {
             server_id: load for server_id, load in self.loads.items() if server_id in connections
         }
@@ -152,18 +165,23 @@ class ProxyPool:
             for server_id, logged_at in self._fault_logged_at.items()
             if server_id in connections
         }
+
         self.budget.share = pool.retries.budget
         limits = [server.max_connections for server in pool.servers if server.weight > 0]
         if limits and all(limits):
             self._slots_per_server = sum(limits) / len(limits)
         else:
             self._slots_per_server = 0
-        if pool.queue is None and not self.queue:  # requests that still wait are served first
+
+        # An empty queue is false. A queue that was removed from the configuration is kept while
+        # requests are still waiting in it.
+        if pool.queue is None and not self.queue:
             self.queue = None
         elif pool.queue is not None and self.queue is None:
             self.queue = RequestQueue(self.state, self.inflight, self.runtime)
         if self.queue is not None:
             self.queue.configure(counters)
+
         self.bind_pick()
         self._update_stickiness(pool, plan)
         self.report = self.state.report
@@ -200,6 +218,7 @@ class ProxyPool:
         recorder = self.recorder
         queue = self.queue
         pick = recorder.pick if recorder is not None and recorder.probes else self.state.pick
+
         if queue is None:
             self.pick = pick
             self.ended = self.state.ended
@@ -239,6 +258,7 @@ class ProxyPool:
         if rule is None or balancer is None:
             self.stickiness = None
             return
+
         settings = rule, plan.session_secret, balancer.region
         stickiness = self.stickiness
         own_cookie: CookieStickiness | None
@@ -255,6 +275,7 @@ class ProxyPool:
             stickiness.looks_up = plan.session_records
             stickiness.cookie = LearnedCookie(*settings) if stickiness.learned else None
             own_cookie = stickiness.cookie
+
         stickiness.forwards = rule.forward and bool(balancer.region_failover.sessions)
         self.stickiness = stickiness
         if own_cookie is not None:
@@ -282,6 +303,8 @@ class ProxyPool:
             for server_id, (load, received_at) in self.loads.items()
             if now - received_at < LOADS_MAX_S
         }
+
+        # Write the busy servers, and once more those that were busy last time, to clear them.
         busy = {server_id for server_id, count in running.items() if count}.union(loads)
         for server_id in busy | self._published_servers:
             write_load(
@@ -299,7 +322,8 @@ class ProxyPool:
         name = self.name
         index = counters.index
         self.cells = counters.cells
-        self.classes = {  # by the first digit of the status, as a byte: "2" is 50
+        # The keys are the first digit of the status as a byte, such as 50 for "2".
+        self.classes = {
             ord(code[0]): index("gslb_http_requests_total", pool=name, code=code)
             for code in CLASSES
         }
@@ -337,19 +361,27 @@ class ProxyPool:
         cells = self.cells
         first = self.seconds
         took_us = int(seconds * MICROSECONDS)
+
+        # Count the status class for the pool. Codes from 600 to 999 count as 5xx (RFC 9110 §15).
         try:
             cells[self.classes[digit]] += 1
-        except KeyError:  # 600 to 999 count as 5xx (RFC 9110 §15)
+        except KeyError:
             self.answered(_FIVE, seconds, host, server_id)
             return
+
+        # Count a success or a failure for the service.
         try:
             ok, failed = self.services.by_host[host]
         except KeyError:
             ok, failed = self.services.look_up(host)
         cells[failed if digit == _FIVE else ok] += 1
+
+        # Add the duration to the pool's histogram.
         bucket = bisect_left(TIMES, seconds)
         cells[first + bucket] += 1
         cells[first + TIME_SUM] += took_us
+
+        # Count the response for the server, whose histogram merges four buckets into one.
         first = self.servers[server_id]
         cells[first + digit - _ZERO] += 1
         cells[first + TOOK_US] += took_us
@@ -363,6 +395,7 @@ class ProxyPool:
             fault: Which rule of HTTP the response breaks, if any. It is logged.
         """
         self.cells[self.servers[server_id] + LOST] += 1
+
         now = self.runtime.clock()
         if fault and now - self._fault_logged_at.get(server_id, -FAULTS_APART_S) >= FAULTS_APART_S:
             self._fault_logged_at[server_id] = now

@@ -46,17 +46,24 @@ from gslb.http.socket_reader import closed_by_peer
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import Balancer, Connections, Plan, Pool, ServerTls, Status, World
 
-SWEEP_INTERVAL_S = 0.25  # timeouts are late by at most this
+# Deadlines are checked at this interval, so a timeout is late by at most this much.
+SWEEP_INTERVAL_S = 0.25
+
 # If the sweep is this late twice in a row, the turns of the event loop are too long.
 CONGESTED_LAG_S = 0.04
+
 # The run queues cost up to 15 % of the CPU time, so they stay in use only while work waits this
 # long in them. Without them, a turn would take half as long, and a health probe needs six turns.
 BACKLOG_S = 0.12
-CONGESTED_S = 1.0  # the worker stays congested for this long after the last sign of it
-# Replaces DRAIN_IDLE_S for the connections of another balancer, unless the node stops. If that
+
+# The worker stays congested for this long after the last sign of congestion.
+CONGESTED_S = 1.0
+
+# This replaces DRAIN_IDLE_S for the connections of another balancer, unless the node stops. If that
 # balancer is just sending a request when its connection closes, it counts this node as failed.
 BALANCER_IDLE_S = 10.0
-# How often the running requests and the loads of servers are written for control.
+
+# The running requests and the loads of servers are published for control at this interval.
 LOADS_INTERVAL_S = 1.0
 
 # The arguments of ServerConnections.
@@ -108,18 +115,24 @@ class Proxy:
         self._others = others
         runtime = Runtime(clock, wall_clock, wake, TurnWatch(self._queue_transfers), clients)
         self.runtime = runtime
+
         self.pools: dict[str, ProxyPool] = {}
-        self._region_pools: dict[str, ProxyPool] = {}  # with other regions as servers
+        # The servers of these pools are the other regions.
+        self._region_pools: dict[str, ProxyPool] = {}
         self._server_connections: dict[_ConnectionsKey, ServerConnections] = {}
+
         self._handover = False
         self._sweep_due = 0.0
         self._loads_due = 0.0
-        # The last sweep was late. A single late one may only have waited for another process.
+        # This records whether the previous sweep was late. See `_measure_load`.
         self._is_late = False
         self._congested_until = 0.0
         self._default_buffer_bytes = default_buffer_bytes
-        self._shedding = False  # the value of `_may_shed` that the rules were last told
-        self._active_cells: list[int] = []  # the gauges of connections, requests and tunnels
+        # This is the value of `_may_shed` that the rules were last told.
+        self._shedding = False
+        # These are the cells of the gauges for connections, requests and tunnels.
+        self._active_cells: list[int] = []
+
         self.guard = ResourceGuard(runtime, workers)
         self.limiter = Limiter(
             clock,
@@ -144,6 +157,7 @@ class Proxy:
         self._shared = SharedComponents(
             runtime, self._rules, self.failover, self.connector, self._mirrors, self.guard
         )
+
         clear_loads(self._cells, self._counters(plan).slots)
         self._world = World(plan, Status())
         self.swap(self._world)
@@ -166,7 +180,11 @@ class Proxy:
         balancer = world.plan.balancer
         status = world.status
         assert balancer is not None
+
+        # Note which pools have been sending their sessions to other regions until now.
         failed_over = {name for name in self._stick_tables() if not self._serves_locally(name)}
+
+        # A new Plan reconfigures everything, while a new Status only changes the servers' health.
         if world.plan is not self._world.plan or not self.pools:
             self._configure(world.plan, balancer, status)
         else:
@@ -174,14 +192,19 @@ class Proxy:
             for pool in self.pools.values():
                 pool.state.update(pool.state.pool, status.servers, status.breakers, now)
             self.reporter.update(status.breakers)
+
         self._rules.session_share = status.session_share
         self.failover.swap(world, self._region_pools, self._counters(world.plan))
         if self.failover.draining:
             self._close_after_response()
+
+        # When a pool serves requests again, its sessions may have moved to other regions in the
+        # meantime, so its stick table can't be trusted.
         for name, table in self._stick_tables().items():
             table.drains = self.failover.draining
             if name in failed_over and self._serves_locally(name):
                 table.mark_stale(self.runtime.wall_s)
+
         self._choose_inspection()
         self._world = world
         self._report_region()
@@ -220,6 +243,8 @@ class Proxy:
         self._mirrors.configure(counters)
         self.lookups.configure(counters)
         self.connector.configure(balancer)
+
+        # Update the pools, and collect the server connections that they still use.
         in_use: dict[_ConnectionsKey, ServerConnections] = {}
         for name in self.pools.keys() - balancer.pools.keys():
             self.pools[name].leave()
@@ -227,18 +252,24 @@ class Proxy:
             name: self._update_pool(pool, status, in_use, plan, self.pools)
             for name, pool in balancer.pools.items()
         }
+
         # The front door has no region, and doesn't count by service.
         services = ServiceCells(counters, plan if balancer.region else None)
         for pool in self.pools.values():
             pool.services = services
+
         self._region_pools = {
             name: self._update_pool(pool, Status(), in_use, plan, self._region_pools)
             for name, pool in balancer.region_failover.pools.items()
         }
+
+        # Close the connections that no pool uses any more.
         for address, connections in self._server_connections.items():
             if address not in in_use:
                 connections.retire()
         self._server_connections = in_use
+
+        # Connect the circuit breakers of routes and pools to the reporter.
         breakers = self.reporter.route_breakers(balancer.routes)
         pools = {**self.pools, **self._region_pools}
         for pool in pools.values():
@@ -247,6 +278,8 @@ class Proxy:
             name: pool.recorder for name, pool in pools.items() if pool.recorder is not None
         }
         self.reporter.configure(recorders, breakers, status.breakers)
+
+        # Compile the routes last, because they refer to the pools, limits and breakers.
         self.limiter.probe_tokens = plan.probe_tokens
         self.limiter.configure(balancer, counters)
         self._rules.configure(balancer, self.pools, breakers)
@@ -274,6 +307,7 @@ class Proxy:
                 connections[server.id].alternative = self._connections_for(
                     (*address, alternative), in_use
                 )
+
         counters = self._counters(plan)
         proxy_pool = previous.get(pool.name) or ProxyPool(
             self.runtime,
@@ -348,9 +382,13 @@ class Proxy:
         has_backlog = scheduler.requests.delay_s + scheduler.transfers.delay_s > BACKLOG_S
         was_late = self._is_late
         self._is_late = late_s > CONGESTED_LAG_S
+
+        # A single late sweep may only have waited for another process. It takes two in a row to
+        # start congestion, but one is enough to prolong it.
         if (self._is_late and (was_late or runtime.is_congested)) or has_backlog:
             self._congested_until = now + CONGESTED_S
         runtime.is_congested = now < self._congested_until or runtime.clients.has_overflow
+
         self.limiter.tick(now, max(late_s, scheduler.requests.delay_s))
 
     def _queue_transfers(self) -> None:
@@ -374,19 +412,25 @@ class Proxy:
     def _sweep(self) -> None:
         """Do the periodic work. One timer for the worker replaces one for each request."""
         runtime = self.runtime
+        # Schedule the next sweep first, so that an exception can't stop the sweeps.
         self._timer = runtime.loop.call_later(SWEEP_INTERVAL_S, self._sweep)
         self._tick()
         now = runtime.now
+
+        # Measure the load by how late this sweep is, and start or stop shedding accordingly.
         due = self._sweep_due
         self._sweep_due = now + SWEEP_INTERVAL_S
         self._measure_load(now - due if due else 0.0, now)
         self.guard.sweep(self.connections, now)
         if self._may_shed != self._shedding:
             self._choose_inspection()
+
         if runtime.draining or self.failover.draining:
             self._close_after_response()
             self._drain_sessions(now)
         self._tunnel_drain.close_late(now)
+
+        # Enforce the deadlines, and then give the slots that became free to waiting requests.
         pools = (*self.pools.values(), *self._region_pools.values())
         self._expire_overdue(pools, now)
         self._sweep_server_connections(now)
@@ -397,12 +441,14 @@ class Proxy:
             if pool.queue is not None:
                 pool.queue.remove_cancelled()
         self.serve_queues()
+
         if now >= self._loads_due:
             self._loads_due = now + LOADS_INTERVAL_S
             for pool in self.pools.values():
                 pool.publish_loads(now)
             if failures := runtime.failures.take():
                 self.report_failures(failures)
+
         self.connector.keep_warm(self.pools.values(), now)
         self.connector.test_suspects(pools, now)
         self.reporter.sweep(now)
@@ -421,12 +467,17 @@ class Proxy:
         """End connections and requests that are past their deadline, and count active ones."""
         requests = 0
         tunnels = 0
-        closing_idle = 0  # idle connections of a balancer: no client waits for their end
+        # Idle connections of another balancer that are about to close don't count as active,
+        # because no client waits for their end.
+        closing_idle = 0
         expirations: list[Callable[[], None]] = []
         paused: list[Connection] = []
         started_before = now - (self.runtime.balancer.timeouts.total_s or math.inf)
+
         for pool in pools:
             pool.active = 0
+
+        # Only collect the expirations here, because they may change the set of connections.
         for connection in self.connections:
             deadline = connection.deadline
             if connection.phase == BUSY:
@@ -446,11 +497,14 @@ class Proxy:
                 closing_idle += 1
             if deadline < now:
                 expirations.append(connection.expire)
+
         for expire in expirations:
             expire()
+
         counts = self.active - closing_idle, requests, tunnels
         for index, value in zip(self._active_cells, counts, strict=True):
             self._cells[index] = value
+
         self._end_abandoned(paused, now)
 
     def _end_abandoned(self, paused: Sequence[Connection], now: float) -> None:
@@ -465,10 +519,15 @@ class Proxy:
             for connection in paused
             if connection.phase == BUSY and not connection.socket.is_paused(CLIENT_LEFT)
         }
+
+        # Abort the connections whose client was already known to have left, once the delay that
+        # `Connection.leave` grants is over.
         for connection in paused:
             has_left = connection.phase == BUSY and connection.transport not in waiting
             if has_left and connection.deadline < now:
                 connection.abort()
+
+        # Ask the kernel which of the other clients have left since.
         for transport in closed_by_peer(waiting):
             waiting[transport].leave()
 
@@ -501,13 +560,17 @@ class Proxy:
         stopping = self.runtime.draining and not self._handover
         balancer_idle_s = DRAIN_IDLE_S if stopping else BALANCER_IDLE_S
         sessions_stay = not self.runtime.draining and self.failover.session_share > 0
+
         for connection in self.connections:
             request = connection.request
             if request.private is not None and not self.runtime.draining:
                 continue
+
+            # A connection without a method hasn't sent a request yet, so it may have a session.
             is_sticky = request.pool is not None and request.pool.stickiness
             if sessions_stay and (not request.method or is_sticky):
                 continue
+
             idle_s = balancer_idle_s if connection.peer.trusted else DRAIN_IDLE_S
             connection.drain(now + idle_s)
 
@@ -518,6 +581,7 @@ class Proxy:
         """
         failover = self.failover
         self.used_sessions.sweep(now)
+
         tunnels = [
             connection.tunnel for connection in self.connections if connection.phase == TUNNEL
         ]
@@ -533,8 +597,10 @@ class Proxy:
         self.reporter.close()
         self.connector.close()
         self._mirrors.close()
+
         for connection in tuple(self.connections):
-            with contextlib.suppress(RuntimeError):  # the loop may be closing already
+            # Aborting raises RuntimeError if the event loop is already closing.
+            with contextlib.suppress(RuntimeError):
                 connection.transport.abort()
         for connections in self._server_connections.values():
             connections.retire()

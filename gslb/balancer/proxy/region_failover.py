@@ -47,10 +47,13 @@ from gslb.steering.decision_cache import DecisionCache
 from gslb.steering.geo.locate import Locator
 
 _REFUSE = RegionFailoverRule("refuse")
+
 # A request isn't sent again after this many servers have received it without answering.
 LOSSES_MAX = 2
+
 _SAFE_METHODS = frozenset({b"GET", b"HEAD"})
-# Errors after which nothing was sent to a server.
+
+# After these errors, it is certain that no server has received the request.
 UNSENT = frozenset(
     {
         "no_healthy_server",
@@ -61,6 +64,7 @@ UNSENT = frozenset(
         "server_busy",
     }
 )
+
 # The values of the label `result` of `gslb_remote_session_requests_total`.
 FORWARDS = ("forwarded", "busy", "failed", "no_tls", "unknown_host")
 
@@ -115,10 +119,12 @@ class RegionFailover:
         balancer = world.plan.balancer
         previous = self._world
         assert balancer is not None
+
         self.pools = pools
         self.draining = world.status.draining and bool(balancer.region_failover.services)
         self.session_share = world.status.session_share
         self._world = world
+
         if previous is None or previous.plan is not world.plan:
             self._rule = balancer.region_failover
             self._secret = world.plan.session_secret
@@ -127,10 +133,13 @@ class RegionFailover:
             self.locate(Locator(None, self._rule.steered))
         else:
             self._decisions.update(world.status)
+
+        # Stop failing over to regions that aren't up. The pool for sessions is exempt, because a
+        # draining region still serves its sessions.
         states = self._unavailable_regions(world)
         now = self._runtime.clock()
         for name, pool in pools.items():
-            if name != self._rule.sessions:  # draining regions keep their sessions
+            if name != self._rule.sessions:
                 pool.state.update(pool.state.pool, states, {}, now)
 
     def _bind_metrics(self, counters: Counters) -> None:
@@ -196,6 +205,7 @@ class RegionFailover:
         for field in head.specials:
             if field.name != region_hop.FIELD:
                 continue
+
             client = region_hop.verify(
                 field.value,
                 head.method,
@@ -207,6 +217,7 @@ class RegionFailover:
             )
             if client is None:
                 return peer
+
             return replace(
                 peer,
                 address=client.address,
@@ -222,6 +233,7 @@ class RegionFailover:
     def applies(self, reason: str, request: UpstreamRequest) -> bool:
         """Whether a request that has failed may be sent to another region."""
         pool = request.pool
+        # A request whose pool consists of other regions has already left this one.
         return _may_leave_region(reason, request) and (
             pool is None or pool.state.pool.name not in self.pools
         )
@@ -257,9 +269,11 @@ class RegionFailover:
             hop: The client, if another node has forwarded the request (see `forwarded_client`).
             keeps_session: Only this request leaves; its sticky session stays here.
         """
+        # A request that came from another region is never forwarded again, which prevents loops.
         if hop is not None and not hop.from_edge:
             self._count("second_hop")
             return None
+
         service, named = self._find_service(host)
         client = self._identify_client(request, hop or peer)
         choice = None
@@ -270,7 +284,10 @@ class RegionFailover:
             self._count("no_region")
             return None
         pool, server, region = choice
-        # An edge forwards only the requests that a redirect would break.
+
+        # Don't redirect a request that came through an edge, because an edge forwards only the
+        # requests that a redirect would break. A redirect would also break gRPC calls and presigned
+        # URLs.
         may_redirect = named and hop is None and not grpc.is_call(request)
         if (
             self._rule.mode == "redirect"
@@ -282,6 +299,9 @@ class RegionFailover:
             url = self._rule.services[service].url_of(region)
             url = url.replace("*", self._world.plan.below(host_name(host)), 1)
             return _redirect(region, url, request)
+
+        # Forward the request. If its Host names this region, replace it with a name that the other
+        # region knows.
         self._count("proxied")
         public_name = "" if named else self._public_name(service, host)
         signed = self._sign(request, client._replace(keeps_session=keeps_session), public_name)
@@ -304,13 +324,20 @@ class RegionFailover:
         session = routed.session.away
         stickiness = routed.pool.stickiness
         hop = extras.peer
+
+        # A request that came from another region is served here. That region has decided whether
+        # the session moves with it.
         if (hop is not None and not hop.from_edge) or session is None or stickiness is None:
             return STAYS if hop is not None and hop.keeps_session else MOVES
+
+        # Don't forward a request for an unknown host, for which the other region may serve
+        # something else.
         service, named = self._find_service(host)
-        # For an unknown host, the other region may serve something else.
         is_known_host = named or bool(self._own_host(host))
         if not is_known_host:
             self._count("unknown_host")
+
+        # Find the region of the session, among those to which this client may be sent.
         client = self._identify_client(extras.original, hop or peer)
         states = self._region_states(service, session) if is_known_host else {}
         if states:
@@ -325,6 +352,7 @@ class RegionFailover:
         region = lives_in(session, states, stickiness.sticky.failback_s, self._runtime.wall_s)
         if region == self._runtime.balancer.region:
             return MOVES
+
         pool = self.pools[self._rule.sessions]
         server = pool.state.only(region)
         if region and server is None:
@@ -332,12 +360,17 @@ class RegionFailover:
             # A stale status means that this node is isolated, as with two regions and no store.
             # Then health checks will never mark the other region down.
             return MOVES if self._world is not None and self._world.status.stale else STAYS
+
+        # Forward the request, unless that would take a request with TLS over a plain connection.
         if server is not None and (client.scheme != b"https" or server.protocol == "https"):
             self._count("forwarded")
             name = "" if named else self._public_name(service, host)
             return Forward(pool, server, self._sign(extras.original, client, name))
         if server is not None:
             self._count("no_tls")
+
+        # The session can't be served in its region. It moves here, unless this region drains and
+        # another one can take it.
         if self.draining:
             return self.decide(host, extras.original, peer, hop) or MOVES
         return MOVES
@@ -355,9 +388,9 @@ class RegionFailover:
         return pool is not None and pool.state.pool.name == self._rule.sessions
 
     def serves_again(self, reason: str, pool: ProxyPool | None, *, repeatable: bool) -> bool:
-        """Whether a request that failed at its session's region is served here.
+        """Whether a request that has failed in the region of its session is served here instead.
 
-        It is if it was not sent, or if it is safe to repeat.
+        This requires that the request wasn't sent, or that it is safe to repeat.
         """
         if not self.is_session_pool(pool):
             return False
@@ -392,6 +425,7 @@ class RegionFailover:
         """Return the client's address and scheme, from the headers if `peer` is trusted."""
         if not peer.trusted:
             return region_hop.RegionHop(peer.address, peer.scheme)
+
         specials = request_specials(request[: request.index(b"\r\n\r\n") + 4])
         address, forwarded_scheme = self._runtime.client_end(peer, specials)
         has_tls = uses_tls(client_scheme(specials, peer, forwarded_scheme))
@@ -408,9 +442,13 @@ class RegionFailover:
         name = host_name(host)
         own_host = self._own_host(host)
         service = self._world.plan.service_of(name) if self._world is not None else ""
-        # A wildcard service may also match the name of this region.
+
+        # A wildcard service may also match the name of this region. In that case the region's name
+        # takes precedence, unless Host is exactly the name of the service.
         if service in self._rule.services and (not own_host or name == service):
             return service, True
+
+        # A host that belongs to no service at all is treated like this region's first one.
         default = "" if service else next(iter(self._rule.own.values()), "")
         return self._rule.own.get(own_host) or default, False
 
@@ -441,6 +479,9 @@ class RegionFailover:
         region = self._decisions.find(steered_as, client, self._runtime.clock())
         if region is None:
             return None
+
+        # If the client is restricted to some regions, use a pool with just those regions. If there
+        # is no such pool, use the one with only the chosen region.
         permitted = self._decisions.permitted(steered_as, client)
         if permitted is None:
             pool_name = rule.pool_of[service]
@@ -448,6 +489,7 @@ class RegionFailover:
             others = permitted.intersection(other.name for other in rule.services[service].regions)
             pool_name = rule.fenced_pools.get(others) or rule.fenced_pools[frozenset({region.name})]
         pool = self.pools[pool_name]
+
         for server in pool.state.usable_servers:
             if server.id == region.name:
                 return pool, server, region
@@ -468,6 +510,7 @@ def _may_leave_region(reason: str, request: UpstreamRequest) -> bool:
     is_unread = reason == "upstream_closed" and retries is not None and retries.unread
     if not is_unread and reason not in UNSENT:
         return False
+
     if retries is None or not retries.lost_at:
         return True
     return len(retries.lost_at) < LOSSES_MAX and retries.tried[-1] not in retries.lost_at

@@ -50,13 +50,15 @@ class RouteEntry:
         pool: The first pool of the route. It is None if the route answers by itself.
         limits: The limits of the route, and those of its pool if it has only one.
         pool_limits: If it has several pools, their limits by name.
-        inspects_response: Some rule reads or changes the heads of responses.
-        has_rules: Some rule reads or changes requests.
-        applies_rules: `has_rules`, or the worker is overloaded, or the region drains.
-        inspects_request: `applies_rules`, or targets are validated, or requests are logged.
-        only_logs: A plain request needs nothing but its line in the access log.
-        has_only_sessions: The only rule is a sticky session by our cookie (see KnownSession).
-        only_sessions: `has_only_sessions`, and there is no overload or drain.
+        inspects_response: Whether a rule reads or changes the heads of responses.
+        has_rules: Whether a rule reads or changes requests.
+        applies_rules: Whether requests pass through `Rules.apply`. They do if the route has rules,
+            if the worker is overloaded, or if the region drains.
+        inspects_request: Whether requests leave the fast path, either for `Rules.apply` or because
+            they are validated strictly or logged.
+        only_logs: Whether a plain request needs nothing but its line in the access log.
+        has_only_sessions: Whether the only rule is stickiness by our cookie (see KnownSession).
+        only_sessions: Like `has_only_sessions`, but false during an overload or a drain.
     """
 
     __slots__ = (
@@ -89,6 +91,8 @@ class RouteEntry:
         route_pools = [pools[name] for name in route.pools]
         self.pool = cast("ProxyPool", route_pools[0] if route_pools else None)
 
+        # The limits of a single pool are checked together with those of the route. With several
+        # pools, they can be checked only after one of the pools was chosen.
         only_pool_limits = route_pools[0].state.pool.limits if len(route_pools) == 1 else ()
         self.limits = limiter.route_limits(route, only_pool_limits)
         limits_by_pool = {
@@ -104,6 +108,8 @@ class RouteEntry:
             or self.compression is not None
             or any(map(_inspects_response, route_pools))
         )
+
+        # Distinguish the rules of the route itself from those by which its pools choose servers.
         has_own_rules = (
             self.inspects_response
             or not route_pools
@@ -119,7 +125,8 @@ class RouteEntry:
             and self.pool.key is None
             and isinstance(self.pool.stickiness, CookieStickiness)
         )
-        # `Rules.inspect_all` updates these.
+
+        # `Rules.inspect_all` updates these flags when an overload or a drain begins or ends.
         self.applies_rules = self.has_rules
         self.inspects_request = self.has_rules
         self.only_logs = False
@@ -151,7 +158,7 @@ class RoutedRequest:
         inspects_response: See RouteEntry.
         edits: The changes to the response head.
         coding: The content coding that the client accepts, if the route compresses.
-        compressible: The response is of a kind that is compressed.
+        compressible: Whether the response is of a kind that is compressed.
         lookup: The lookup of its session, if the request waits for one.
         concurrency: The concurrency limits that count the request.
         permit: The permit of the route's circuit breaker.
@@ -204,6 +211,8 @@ class RoutedRequest:
             limiter.leave(seconds)
         if self.permit is not None:
             self.permit(failed, now)
+
+        # Forget both, so that a second call has no effect.
         self.concurrency = ()
         self.permit = None
 
@@ -218,9 +227,12 @@ class RoutedRequest:
             length: The length of the body that follows.
             takes_chunks: The client understands chunked bodies.
         """
+        # The compressed length isn't known in advance, so compression requires chunks.
         if not takes_chunks:
             self.coding = ""
-        to_head = self.received.method == b"HEAD"  # it gets the headers of a GET
+
+        # A response to HEAD has no body, but it must get the same header fields as one to GET.
+        to_head = self.received.method == b"HEAD"
         content_length = parsed.length if to_head else length
         if (
             not content_length
@@ -228,6 +240,8 @@ class RoutedRequest:
             or not self.compression.applies(head, parsed, content_length)
         ):
             return None
+
+        # Note this even if the client accepts no coding, because `coded` still edits the head.
         self.compressible = True
         return self.compression.coder(self.coding) if self.coding and not to_head else None
 
@@ -287,6 +301,7 @@ class Rules:
         self.pools = pools
         self._strict_targets = balancer.strict_targets
         self._inspects_all = self._strict_targets or self._runtime.access_log is not None
+
         self._entries = [
             RouteEntry(route, pools, self._limiter, breaker)
             for route, breaker in zip(balancer.routes, breakers, strict=True)
@@ -330,14 +345,18 @@ class Rules:
             The request with its server, or why it gets none: the refusal of a limit, the route's
             own response, or a reason from `own_responses.ERRORS`.
         """
+        # `find` has matched only the host and the path. Check the other conditions, if any.
         route_entry = self.choose(request) if entry.route.conditional else entry
         if route_entry is None:
             return "no_route"
+
         routed = RoutedRequest(route_entry, request, forwarded)
         refused = self._admit(route_entry, request, routed, trusted, now)
         if refused is not None:
+            # The limits that admitted the request before the refusal must stop counting it.
             routed.release(None, None, now)
             return refused
+
         pool = routed.pool
         routed.key = pool.key.of(request) if pool.key is not None else None
         if pool.stickiness is not None:
@@ -353,14 +372,18 @@ class Rules:
         refusal = _apply_limits(entry.limits, request, routed, trusted, now)
         if refusal is not None:
             return refusal
+
         if entry.breaker is not None:
             routed.permit = entry.breaker.admit(now)
             if routed.permit is None:
                 return "route_open"
+
         if entry.actions is not None:
             refused = self._apply_actions(entry.actions, request, routed)
             if refused is not None:
                 return refused
+
+        # The limits of the pool come last, because a split among the actions chooses the pool.
         if entry.pool_limits:
             return _apply_limits(
                 entry.pool_limits[routed.pool.state.pool.name], request, routed, trusted, now
@@ -373,12 +396,14 @@ class Rules:
         """Apply the route's actions: its own response, rewrites, and a split among pools."""
         if actions.answer is not None:
             return actions.answer
+
         if actions.request is not None:
             try:
                 routed.request = actions.request.apply(routed.request, request.target)
             except HttpError as error:
                 return error.reason
         routed.edits = actions.response
+
         if actions.split is not None:
             routed.pool = self._choose_split_pool(actions.split, request)
         return None
@@ -402,30 +427,43 @@ class Rules:
         """
         pool = routed.pool
         stickiness = pool.stickiness
-        if stickiness is None:  # a reload has removed the rule while the request waited
+
+        # A reload may have removed the rule while the request was waiting.
+        if stickiness is None:
             routed.session = NONE
             routed.server = pool.pick(routed.key, now)
             return
+
+        # Our own cookie isn't meant for the server.
         own_cookie = stickiness.cookie if isinstance(stickiness, StickTable) else stickiness
         if own_cookie is not None:
             routed.request = without_cookie(routed.request, own_cookie.name)
+
         session = stickiness.find(routed.received, pool.state, self._runtime.wall_s, guest)
         if session.unknown:
-            if routed.lookup is not None:  # the answer is late; it may come for the next request
+            # The request has already waited, and the answer is late. Serve it here without moving
+            # the session, because the answer may arrive for the next request.
+            if routed.lookup is not None:
                 routed.lookup = None
                 guest = STAYS
             else:
+                # Start a lookup. If that isn't possible, the session moves here.
                 routed.lookup = self._lookups.look_up(pool.name, session.unknown)
                 guest = MOVES
             if routed.lookup is None:
                 session = stickiness.find(routed.received, pool.state, self._runtime.wall_s, guest)
+
         routed.session = session
         if session.away is not None or session.unknown:
             return
+
+        # If the session's server is full, its successor takes this one request.
         server = session.server
         if server is None and session.spill:
             server = self.successor(routed)
         routed.server = server or pool.pick(routed.key, now)
+
+        # Pass on a new or changed session, by a cookie or by a message to the other workers.
         if isinstance(stickiness, CookieStickiness):
             routed.inspects_response = routed.inspects_response or session.sets_cookie
         elif stickiness.has_unsent:
@@ -470,11 +508,15 @@ class Rules:
         route_entry = self.choose(request) if entry.route.conditional else entry
         if route_entry is None:
             return True
+
         for name in route_entry.route.pools:
             session = self._session_in(self.pools[name], request)
+            # None means that the session may live elsewhere, and b"" that the pool has none.
             if session is None:
                 return False
             if session:
+                # Each session has a fixed number between 0 and 1. As the share shrinks during the
+                # drain, the sessions leave in the order of these numbers.
                 stays = session_unit(session) < self.session_share
                 if stays:
                     self._used_sessions.add(session)
@@ -508,13 +550,18 @@ class Rules:
             head = routed.coded(head)
         if routed.edits is not None:
             head = routed.edits.apply(head)
+
         stickiness = routed.pool.stickiness
         wall_s = self._runtime.wall_s
+
         if isinstance(stickiness, CookieStickiness) and routed.session.sets_cookie:
             session = routed.session.session or stickiness.begin(
                 server, wall_s, os.urandom(ID_BYTES)
             )
             return _with_session(head, stickiness, session, wall_s, secure=secure)
+
+        # If the server sets its session cookie, learn it and add our own cookie for it. Otherwise
+        # send our cookie only if the session has changed.
         if isinstance(stickiness, StickTable) and stickiness.cookie is not None:
             value = cookie_set_by(head, stickiness.learned)
             changed = routed.session.session
@@ -525,6 +572,7 @@ class Rules:
                 changed = stickiness.cookie.begin_for(value, server, wall_s)
             if changed is not None:
                 return _with_session(head, stickiness.cookie, changed, wall_s, secure=secure)
+
         return head
 
 

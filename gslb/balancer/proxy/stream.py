@@ -61,8 +61,10 @@ from gslb.http.request_head import (
 from gslb.http.response_head import ResponseHead
 from gslb.model import BuiltinLimit, Server
 
-# These reasons are a failure for the route's breaker, too.
+# These errors also count as failures for the route's circuit breaker.
 _NO_SERVER = frozenset({"no_healthy_server", "servers_full"})
+
+# These errors mean that a built-in limit of the pool was reached.
 _POOL_LIMITS = {
     "servers_full": BuiltinLimit.SERVER_SLOTS,
     "queue_full": BuiltinLimit.QUEUE_SIZE,
@@ -150,6 +152,8 @@ class Stream:
             specials: The special fields of the head. A plain head has none.
         """
         request = self.request
+
+        # The proxy answers requests for the region's self-report by itself.
         if target == WELL_KNOWN:
             self._begin_own_response()
             self._writer.self_report(
@@ -157,6 +161,8 @@ class Stream:
             )
             self._connection.response_done()
             return
+
+        # Find the route by the host and the path, without the query.
         path = target.decode("latin-1")
         if "?" in path:
             path = path[: path.index("?")]
@@ -165,14 +171,19 @@ class Stream:
             self._begin_log(target, specials)
             self.fail("no_route")
             return
+
         request.inspects_response = entry.inspects_response or self._writer.closing
         now = self._runtime.clock()
         request.started = now
+
+        # Most routes have no rules, and skip this block. If the access log is the only reason to
+        # look at a plain request, noting its target is enough.
         if entry.inspects_request or request.private:
             if entry.only_logs and not (self.extras or request.private):
                 self._logger.target = target
             elif self._inspect(entry, target, data, end, specials):
                 return
+
         pool = entry.pool
         server = pool.pick(None, now)
         if server is None:
@@ -184,11 +195,15 @@ class Stream:
         """Finish a request whose response is complete, after `seconds`."""
         if self._logger.target:
             self._logger.log_response(status_line, seconds, server, self.extras)
+
+        # Most requests have neither extras nor retries, and so have nothing to release.
         if self.extras is not None or self.request.retries is not None:
+            # If the client has set the pace, the duration must not affect adaptive limits.
             is_paced = self.request.paced == self.request.number
             self._release(None if is_paced else seconds, failure_kind_of(status_line))
             self.extras = None
             self._logger.client = self._connection.peer.address
+
         self._connection.response_done()
 
     # The client and its request
@@ -234,15 +249,21 @@ class Stream:
         extras = self._make_extras()
         peer = self._connection.peer
         self.request.host = host.decode("ascii")
+
+        # An edge or another region names the original client in a signed field.
         extras.peer = self._shared.failover.forwarded_client(head, host, peer)
         id_source = peer if peer.trusted else extras.peer or peer
         extras.request_id = trusted_request_id(head, id_source) or b""
         extras.upgrade = upgrades(head, self._runtime.upgrades) if head.upgrade else b""
+
         if extras.peer is not None:
-            if extras.peer is not peer:  # the signature is valid
+            # `forwarded_client` returns the peer itself if the signature is invalid.
+            if extras.peer is not peer:
                 self._connection.mark_forwarder()
             peer = extras.peer
             recognise_check(self.request, self._writer, head)
+
+        # Believe the forwarding fields only if they come from a trusted proxy.
         if peer.trusted:
             client, forwarded_scheme = self._runtime.client_end(peer, head.specials)
         else:
@@ -250,6 +271,7 @@ class Stream:
             forwarded_scheme = b""
         extras.client = client
         extras.scheme = client_scheme(head.specials, peer, forwarded_scheme)
+
         return request_head(
             data, head, peer, host, self._request_id, extras.upgrade, client, extras.scheme
         )
@@ -274,12 +296,19 @@ class Stream:
         head = data[:end]
         received = Request(request.method, request.host, target, head, self._address(specials))
         pool = self._rules.find_pool(received)
+
+        # A request that goes to no server, or that is complete and asks for no allowed upgrade,
+        # can't occupy a server for long. It needs no special treatment.
         if pool is None or not (request.body_left or extras.upgrade):
-            self.dispatch(target, data, end, specials)  # it occupies no server, or not for long
+            self.dispatch(target, data, end, specials)
             return
+
         self._begin_log(target, specials)
         request.pool = pool
         request.started = self._runtime.clock()
+
+        # Let an UnfinishedRequest decide when to dispatch. An upgrade needs a slot first, and a
+        # body is buffered so that a slow client doesn't occupy a server.
         dispatch = partial(self.dispatch, target, head, end, specials)
         extras.unfinished = UnfinishedRequest(
             request, pool, self._connection, self._guard, dispatch, self.shed
@@ -294,19 +323,23 @@ class Stream:
         request = self.request
         extras = self.extras or NO_EXTRAS
         unfinished = extras.unfinished
+
         if request.phase == COLLECTING:
             assert unfinished is not None
             unfinished.collect(pieces)
             return
+
         request.send_body(pieces)
         if unfinished is not None:
             # The request can't be sent again any more, so its buffered body is not needed.
             if unfinished.upload is not None and unfinished.upload.size_bytes:
                 unfinished.upload.release()
                 extras.original = extras.original[: extras.original.find(b"\r\n\r\n") + 4]
+
             # From now on the server, not the client, decides how long the request takes.
             if not request.body_left:
                 unfinished.release_slot()
+
         if extras.mirrored is not None:
             extras.mirrored = extras.mirrored.add(pieces, not request.body_left, request.started)
 
@@ -344,12 +377,17 @@ class Stream:
                 bad_request("bad_target", "the query has a byte or an escape that is not allowed")
             )
             return True
+
         request = self.request
         if not (entry.applies_rules or request.private):
             return False
+
+        # If a plain request belongs to the same sticky session as the previous one, reuse the
+        # earlier decision instead of applying the rules again.
         session = None if self.extras or request.private else self._known_session
         if session is not None and session.send(entry, request, self._runtime.wall_s):
             return True
+
         address = self._address(specials)
         self._apply_rules(entry, Request(request.method, request.host, target, data[:end], address))
         return True
@@ -359,15 +397,22 @@ class Stream:
         request = self.request
         extras = self._make_extras()
         now = request.started
+
+        # While the region drains, a request goes to another region unless something keeps it here.
+        # If no other region can take it, it is served here after all.
         if (
             self._shared.failover.draining
             and self._leaves_region(entry, received)
             and self._fail_over(request.message)
         ):
             return
+
         if self._guard.restricts_clients and self._shed_restricted(self._rules.find_pool(received)):
             return
+
+        # Keep the message as it was before the rules, because another region applies its own.
         extras.original = request.message
+
         # An edge or a region passes on the fields of its client, even if its own address is among
         # the trusted proxies.
         is_trusted = self._connection.peer.trusted and extras.peer is None
@@ -375,16 +420,23 @@ class Stream:
         if not isinstance(routed, RoutedRequest):
             self._answer_by_rule(routed, received)
             return
+
         extras.routed = routed
+
+        # A client that has logged in on a connection stays with the server of that connection.
         if request.private is not None:
             routed.server = request.private.server_for(routed.pool, routed.server)
         if routed.server is None and not self._handle_no_server(routed, extras):
             return
+
         request.message = routed.request
         request.key = routed.key
         request.inspects_response = (
             routed.inspects_response or self._writer.closing or request.private is not None
         )
+
+        # Copy a sample of the requests to the mirror pool. Upgrades and logins depend on their
+        # connection, so they are never mirrored.
         actions = routed.actions
         needs_connection = extras.upgrade or request.private
         if (
@@ -395,12 +447,17 @@ class Stream:
         ):
             mirrored = MirroredRequest(self._shared.mirrors, self._rules.pools[actions.mirror_pool])
             extras.mirrored = mirrored.add((request.message,), not request.body_left, now)
+
+        # Without a server, the request is now waiting in the queue or for a session lookup.
         if routed.server is None:
             return
+
         if request.private is not None:
             request.try_next(routed.pool, routed.server)
             return
         request.try_server(routed.pool, routed.server)
+
+        # Remember the session, so that the connection's next request can skip the rules.
         if entry.only_sessions:
             if self._known_session:
                 # This was a cache miss. If the cookies differ each time, caching saves nothing.
@@ -414,6 +471,7 @@ class Stream:
         limit = self._guard.refusing_limit(client_key(address), pool)
         if limit is None:
             return False
+
         self._runtime.limit_log.reached(limit, client=address.decode())
         self.shed("client_limited")
         return True
@@ -445,18 +503,25 @@ class Stream:
             Whether the request goes on in this region.
         """
         request = self.request
+
+        # Wait for the lookup of an unknown session. If that yields no server, this method is called
+        # again.
         if routed.session.unknown:
             self._rules.wait(routed, request, lambda: self._handle_no_server(routed, extras))
             return True
+
         if routed.session.away is not None:
             decision = self._shared.failover.decide_by_session(
                 routed, request.host, extras, self._connection.peer
             )
+            # A string means that the request is served here, and says what becomes of its session.
             if not isinstance(decision, str):
-                routed.release(None, None, request.started)  # nothing here is busy with it
+                # The request leaves, so it no longer counts against this region's limits.
+                routed.release(None, None, request.started)
                 self._send_to_region(decision)
                 return False
             self._rules.pick_by_session(routed, request.started, decision)
+
         return routed.server is not None or request.enqueue(routed.pool)
 
     def _answer_by_rule(self, answer: Refusal | FixedResponse | str, received: Request) -> None:
@@ -477,23 +542,33 @@ class Stream:
         """Write a final response head. `length` is that of the body, CHUNKED or UNTIL_CLOSE."""
         request = self.request
         writer = self._writer
+
         if head.status > 400:
             request.error_received(data, head)
+
+        # Reserve the connection for this client before it can return to the shared pool.
         if request.private is not None and request.pool and request.server and request.upstream:
             request.private.add(request.pool, request.server, request.upstream)
+
+        # The server has answered before the end of the request. The rest of the body won't be read,
+        # so the client's connection can't be reused.
         if request.body_left:
-            # The server answers before the end of the request, whose rest is not read.
             writer.closing = True
+
+        # Find the rules that apply to this response. None apply if it comes from another region,
+        # which has already applied its own.
         routed = None
         if self.extras is not None and request.inspects_response:
             routed = self.extras.routed
         if routed is not None and routed.pool is not request.pool:
-            routed = None  # the response of another region, which has applied its own rules
+            routed = None
+
         coder = None
         if routed is not None:
             coder = routed.choose_coder(
                 data[: head.end], head, length, takes_chunks=bool(writer.minor)
             )
+
         client_head = writer.frame(data, head, length, coder, to_head=request.method == b"HEAD")
         if routed is not None and request.server is not None:
             client_head = self._rules.edit_response_head(
@@ -509,6 +584,9 @@ class Stream:
         """
         extras = self.extras or NO_EXTRAS
         self._writer.respond(switch_head(data, head, extras.upgrade))
+
+        # In a drain, a tunnel leaves together with its session. Without a session, the request id
+        # determines when it leaves.
         session = self._rules.session_of(extras.routed) or self._request_id
         self._connection.switch_protocol(
             upstream, data[head.end :], session, websocket=head.upgrade == b"websocket"
@@ -521,18 +599,24 @@ class Stream:
         self._restore_extras()
         request = self.request
         pool = request.pool
+
+        # Count the error for the pool, even if another region ends up serving the request.
         label = None if request.is_check else ERROR_LABELS.get(reason)
         if pool is not None and label is not None:
             pool.failed(label)
         if pool is not None and reason in _POOL_LIMITS:
             client = self._connection.client_address().decode()
             self._runtime.limit_log.reached(_POOL_LIMITS[reason], pool=pool.name, client=client)
+
+        # Another region can take the request only while all of it is still in memory.
         if self._shared.failover.pools and request.message and self._try_elsewhere(reason, pool):
             return
+
         if reason == "no_healthy_server":
-            # If another region has answered this, our own reason for the failover counts.
+            # If this answer came from another region, report why the request left this one.
             reason = (self.extras or NO_EXTRAS).reason or reason
         status, detail = self._shared.failover.error(reason, request, self.extras)
+
         self._release(
             None, FAILURES.get(request.blamed(reason), GATEWAY if reason in _NO_SERVER else None)
         )
@@ -540,6 +624,7 @@ class Stream:
             request.count_unserved(reason)
         elif not request.is_check:
             self._runtime.count_refused(status)
+
         self._send_error(status, reason, detail)
 
     def successor(self, tried: Collection[str]) -> Server | None:
@@ -550,7 +635,9 @@ class Stream:
         """
         self._restore_extras()
         routed = (self.extras or NO_EXTRAS).routed
-        if routed is None or routed.pool is not self.request.pool:  # it was sent to another region
+
+        # The pools differ if the request was sent to another region.
+        if routed is None or routed.pool is not self.request.pool:
             return None
         return self._rules.successor(routed, tried)
 
@@ -558,8 +645,12 @@ class Stream:
         """Whether another region could take the request if no server here accepts a connection."""
         failover = self._shared.failover
         request = self.request
-        if failover.is_session_pool(request.pool):  # it would be served here
+
+        # If the region of its session is unreachable, the request can still be served here.
+        if failover.is_session_pool(request.pool):
             return True
+
+        # A request that came from another region is never forwarded a second time.
         hop = (self.extras or NO_EXTRAS).peer
         is_second_hop = hop is not None and not hop.from_edge
         return (
@@ -578,18 +669,23 @@ class Stream:
         failover = self._shared.failover
         extras = self.extras or NO_EXTRAS
         routed = extras.routed
+
         if failover.applies(reason, request):
             self._make_extras().reason = reason
             # The session moves only if its server is down.
             stays = reason != "no_healthy_server" or (routed is not None and routed.session.spill)
             return self._fail_over(extras.original or request.message, keeps_session=stays)
+
         if routed is None or not failover.serves_again(reason, pool, repeatable=request.repeatable):
             return False
+
+        # The region of the session has failed. Serve this request here, but don't move the session.
         request.end_retries()
         self._rules.pick_by_session(routed, self._runtime.clock(), STAYS)
         request.message = routed.request
         request.key = routed.key
         request.inspects_response = True
+
         if routed.server is None:
             request.enqueue(routed.pool)
         else:
@@ -608,14 +704,19 @@ class Stream:
         """
         failover = self._shared.failover
         hop = (self.extras or NO_EXTRAS).peer
+
+        # In a drain, close the connection after this response, so that the client reconnects
+        # elsewhere. A connection with a login stays open, because the login would be lost.
         if failover.draining and self.request.private is None:
             self._writer.closing = True
             self._connection.socket.go_away()
+
         decision = failover.decide(
             self.request.host, message, self._connection.peer, hop, keeps_session=keeps_session
         )
         if decision is None:
             return False
+
         self._send_to_region(decision)
         return True
 
@@ -623,11 +724,13 @@ class Stream:
         """Carry out the decision to forward the request or to redirect the client."""
         request = self.request
         request.end_retries()
+
         if isinstance(decision, Forward):
             request.message = decision.request
             request.key = None
             request.inspects_response = True
-            # Not `try_server`: the body may be paused since a failed connect.
+            # Unlike `try_server`, this resumes reading the body, which a failed connect may have
+            # paused.
             request.try_next(decision.pool, decision.server)
         else:
             self._respond(
@@ -651,14 +754,20 @@ class Stream:
         """
         if not self._logger.target:
             self._begin_log(head[:TARGET_BYTES_MAX].partition(b"\r")[0] or b"-")
+
         is_streaming = self.request.phase == STREAMING
         self.request.cancel()
+
+        # Once a response has begun, an error response can't be sent any more.
         if is_streaming:
             self._connection.abort()
             return
+
         self._runtime.count_refused(error.status)
         self._connection.is_invalid = True
-        self.request.body_left = CHUNKED  # whatever else comes is discarded
+
+        # Pretend that a body of unknown length follows, so that further data is discarded.
+        self.request.body_left = CHUNKED
         self._send_error(error.status, error.reason, str(error))
 
     def _send_error(
@@ -684,13 +793,17 @@ class Stream:
         """Release everything that the request holds, and return its id."""
         request = self.request
         request_id = self._request_id
+
         self._release(None, None)
         self.extras = None
         request.pool = None
         request.key = None
         request.phase = IDLE
-        if request.body_left:  # the rest of the body is not read
+
+        # The rest of the body won't be read, so the connection can't be reused.
+        if request.body_left:
             self._writer.closing = True
+
         return request_id
 
     # Releasing
@@ -710,9 +823,12 @@ class Stream:
     def _release(self, seconds: float | None, failed: str | None) -> None:
         """End retries, and release memory and limits. See `RoutedRequest.release`."""
         request = self.request
+
+        # Save the servers that were tried for the access log, before the retries are discarded.
         if request.retries is not None and self._logger.target:
             self._logger.tried = request.retries.tried
         request.end_retries()
+
         extras = self.extras
         if extras is None:
             return
@@ -727,6 +843,7 @@ class Stream:
             self._logger.log_closed(self._request_id)
         if self.request.private is not None:
             self.request.private.close()
+
         # Break the reference cycles, so that nothing waits for the garbage collector.
         self.extras = None
         del self.request, self._logger

@@ -22,7 +22,9 @@ from gslb.http.scheduler import LARGE_READ_BYTES
 from gslb.http.socket_reader import LONG_READ_BYTES, SLOW_SINK, SocketReader
 from gslb.http.websocket import CLOSE, frame_end, frames_end
 
-ANSWER_S = 5.0  # the connections of a leaving tunnel are closed within this time
+# The connections of a tunnel that was asked to leave are closed within this time.
+ANSWER_S = 5.0
+
 # After a restart in place, WebSockets leave within this time. An old worker may stay for hours.
 WEBSOCKETS_LEAVE_S = 60.0
 
@@ -66,10 +68,13 @@ class Tunnel:
         self.session_unit = session_unit
         self.is_leaving = False  # `leave` was called
         self._open_ends = 2  # the ends that haven't closed yet
+
         server_end = WebSocketEnd(self, upstream) if websocket else TunnelEnd(self, upstream)
         self.client_end = ClientEnd(self, reader)
         self.client_end.other = server_end
         server_end.other = self.client_end
+
+        # Take over both transports, and forward what the server has sent already.
         client.deadline = client.runtime.tunnel_deadline
         reader.attach(self.client_end)
         upstream.attach(server_end)
@@ -107,8 +112,9 @@ class TunnelDrain:
     """
 
     def __init__(self) -> None:
-        self._leaving: deque[tuple[float, Tunnel]] = deque()  # with the time when they are closed
-        # When the first and the last WebSocket leave, before the worker stops.
+        # These tunnels were asked to leave. Each is stored with the time when it is aborted.
+        self._leaving: deque[tuple[float, Tunnel]] = deque()
+        # Before the worker stops, the WebSockets leave between these two times.
         self._first_leaves_at = math.inf
         self._last_leaves_at = math.inf
 
@@ -127,6 +133,8 @@ class TunnelDrain:
             staying = [
                 tunnel for tunnel in tunnels if tunnel.is_websocket and not tunnel.is_leaving
             ]
+
+            # Close the share of them that corresponds to this interval's share of the time left.
             left_s = max(interval_s, self._last_leaves_at - now)
             due_count = math.ceil(len(staying) * interval_s / left_s)
             for tunnel in staying[:due_count]:
@@ -141,6 +149,7 @@ class TunnelDrain:
             now: The current time, in monotonic seconds.
         """
         for tunnel in tunnels:
+            # A tunnel other than a WebSocket stays until the share has dropped to zero.
             if (
                 tunnel.session_unit >= session_share
                 and not tunnel.is_leaving
@@ -170,17 +179,20 @@ class TunnelEnd(asyncio.Protocol):
         self.tunnel = tunnel
         self.reader = reader
         self.transport = reader.transport
-        self.ended = False  # it will send no more
+        # This becomes true when the peer has closed its sending side.
+        self.ended = False
 
     def data_received(self, data: bytes) -> None:
         """Forward data from the server. ClientEnd has the other direction."""
         client = self.tunnel.client
         client.deadline = client.runtime.tunnel_deadline
         client.runtime.sent += len(data)
+
         if len(data) > LARGE_READ_BYTES:
             client.runtime.turn.note_large_read()
         if client.runtime.is_congested:
             self.reader.end_turn()
+
         self.other.transport.write(data)
 
     def pause_writing(self) -> None:
@@ -191,11 +203,15 @@ class TunnelEnd(asyncio.Protocol):
         self.other.reader.resume(SLOW_SINK)
 
     def eof_received(self) -> bool:
-        """Pass a half-close on. TLS can't half-close, so there the tunnel ends."""
+        """Pass a half-close on to the other end, and return whether this end stays open.
+
+        TLS doesn't support half-closing, so a tunnel with TLS ends instead.
+        """
         self.ended = True
         other = self.other
         if other.ended or other.transport.is_closing() or not other.transport.can_write_eof():
             return False
+
         other.transport.write_eof()
         return self.transport.can_write_eof()
 
@@ -214,10 +230,12 @@ class ClientEnd(TunnelEnd):
         runtime = client.runtime
         client.deadline = runtime.tunnel_deadline
         runtime.received += len(data)
+
         if len(data) > LARGE_READ_BYTES:
             runtime.turn.note_large_read()
         if runtime.is_congested:
             self.reader.end_turn()
+
         self.other.transport.write(data)
 
 
@@ -228,10 +246,12 @@ class WebSocketEnd(TunnelEnd):
 
     def __init__(self, tunnel: Tunnel, reader: SocketReader) -> None:
         super().__init__(tunnel, reader)
-        self._frame_remaining = 0  # bytes until the next frame begins
-        self._partial_header = (
-            b""  # the start of an incomplete frame header; `_frame_remaining` is 1 then
-        )
+
+        # This is the number of bytes until the next frame begins.
+        self._frame_remaining = 0
+        # This is the start of an incomplete frame header. While there is one, `_frame_remaining` is
+        # 1, which keeps `data_received` off its fast path.
+        self._partial_header = b""
 
     def data_received(self, data: bytes) -> None:
         client = self.tunnel.client
@@ -239,11 +259,14 @@ class WebSocketEnd(TunnelEnd):
         client.deadline = runtime.tunnel_deadline
         size = len(data)
         runtime.sent += size
-        # Most often, it is one short frame.
+
+        # Usually, the data is exactly one short frame, which needs no tracking. Such a frame has a
+        # header of two bytes, and the second one is the length of its payload.
         if self._frame_remaining or not 1 < size < 128 or data[1] + 2 != size:
             self._track_frames(data)
             if size > LARGE_READ_BYTES:
                 runtime.turn.note_large_read()
+
         if runtime.is_congested:
             self.reader.end_turn()
         self.other.transport.write(data)
@@ -255,11 +278,14 @@ class WebSocketEnd(TunnelEnd):
             data = self._partial_header + data
             offset = 0
             self._partial_header = b""
+
         size = len(data)
         if size > LONG_READ_BYTES:
             self.reader.end_turn()
+
         while offset < size:
             end = frames_end(data, offset)
+            # The data ends within a header, so the length of this frame isn't known yet.
             if not end:
                 self._partial_header = data[offset:]
                 self._frame_remaining = 1
@@ -299,6 +325,7 @@ class LeavingEnd(TunnelEnd):
             self._send_close_frame(b"")
 
     def data_received(self, data: bytes) -> None:
+        # Complete the header of the current frame to learn where the frame ends.
         if self._partial_header:
             head = self._partial_header + data
             end = frame_end(head, 0)
@@ -308,6 +335,8 @@ class LeavingEnd(TunnelEnd):
                 return
             self._bytes_left = end - len(self._partial_header)
             self._partial_header = b""
+
+        # Forward the rest of the current frame. Anything after it is discarded.
         if self._bytes_left > len(data):
             self._bytes_left -= len(data)
             self._send(data)

@@ -1,4 +1,6 @@
-"""Connections to servers. `Upstream` is one; `ServerConnections` holds all those to one server.
+"""Connections to servers.
+
+`Upstream` is a connection to a server. `ServerConnections` pools them.
 
 `Upstream.data_received` is one half of the hot path, and `Connection.data_received` is the other.
 """
@@ -34,17 +36,27 @@ from gslb.model import Connections, ServerTls
 
 INTERIM_RESPONSES_MAX = 16
 HANDSHAKES_KEPT = 32
+
 # After a server has closed an idle connection just when it was used, requests that can't be
 # repeated use new connections for this long.
 UNSAFE_S = 10.0
-HEAD_KEPT_BYTES_MAX = 4_096  # longer response heads are not cached for the next response
+
+# Response heads that are longer than this aren't cached for the next response.
+CACHED_HEAD_BYTES_MAX = 4_096
 STATUS_END = len("HTTP/1.1 200")
+
 # Reading from one side is paused when this much waits to be written to the other. One read of
 # uvloop has up to 256 KiB.
 WRITE_BUFFER_HIGH_BYTES = 262_144
-CODED_BYTES_MAX = 16_384  # compressed at once: gzip needs 1 to 2 ms for them
-# A value of `keep_until`: the connection is kept for one client. See PrivateConnections.
+
+# At most this much of a body is compressed in one turn. It takes gzip 1 to 2 ms.
+COMPRESS_BYTES_MAX = 16_384
+
+# This value of `Upstream.keep_until` marks a connection that belongs to one client (see
+# PrivateConnections). It is earlier than any deadline, so the lifetime check in `add_idle` keeps
+# such a connection out of the shared pool without an extra test for each request.
 PRIVATE = -math.inf
+
 _REPORT_LINE = re.compile(rb"\r\n(?i:" + FIELD + rb"):([^\r\n]*)(?=\r\n)")
 
 # Phases of a connection: IDLE -> WAITING -> (HEAD ->) (BODY ->) IDLE, and from each to CLOSED.
@@ -91,7 +103,10 @@ class ConnectionWaiter(Protocol):
 
 
 class ServerConnections:
-    """The connections of one worker to one server. They last while a Plan has this server.
+    """Pools the connections of one worker to one server.
+
+    A request takes a connection from `idle`, and the connection returns with `add_idle` after the
+    response. The pool survives reloads as long as the Plan has this server.
 
     Args:
         host: The server's name or address.
@@ -99,7 +114,7 @@ class ServerConnections:
         tls: The TLS settings; None without TLS.
         proxy_protocol: The version of the PROXY protocol, if any. A connection then belongs to one
             client, so it serves one request and is not kept.
-        reports: Responses may have load reports (see ReportingUpstream).
+        reports: Whether responses may have load reports (see ReportingUpstream).
         rule: The pool's settings for connections.
         addresses: See `Server.addresses`.
         protocol: The version of HTTP. With HTTP/2, each Upstream is a stream.
@@ -112,7 +127,7 @@ class ServerConnections:
         open: The number of connections: idle, busy and connecting.
         waiting: The requests that wait for a new connection, with their `attempt`.
         alternative: The connections to the same server by another protocol. See `choose`.
-        http2_missing_until: With HTTP2_OPTIONAL, the server lacks HTTP/2. It is tried again then.
+        http2_missing_until: When to try HTTP/2 again, if it is optional and the server lacks it.
         streams_max: How many streams the server takes on one connection; 0 if that is unknown.
         handshakes: When the last TLS handshakes began and ended.
         patience_s: How long a request waits for a connection before it tries another server.
@@ -198,13 +213,18 @@ class ServerConnections:
         return self
 
     def retire(self) -> None:
-        """Close idle connections now and busy ones after their response: the server is removed."""
+        """Close idle connections now, and busy ones after their response.
+
+        The proxy calls this when the server is removed from the configuration.
+        """
         self.retired = True
         for upstream in (*self.idle, *self.private):
             upstream.abort()
 
     def add_idle(self, upstream: Upstream, until: float) -> None:
-        """Keep an idle connection until then, or close it if there are enough."""
+        """Keep an idle connection for reuse until the time `until`, or close it."""
+        # Don't share the connection if the server was removed, if enough connections are idle, or
+        # if its lifetime is over. The last condition is also true for each private connection.
         if self.retired or len(self.idle) >= self.idle_max or until > upstream.keep_until:
             if upstream.keep_until == PRIVATE and not self.retired:
                 self._keep_private(upstream)
@@ -213,19 +233,26 @@ class ServerConnections:
         else:
             upstream.idle_until = until
             self.idle.append(upstream)
-            # Not at once: its last request is still being finished, and the turn may be long.
+
+            # Defer the handover, because the previous request is still finishing, and this turn of
+            # the event loop may be long already.
             if self.waiting:
                 get_scheduler().transfers.submit(self._serve_waiting)
 
     def _serve_waiting(self) -> None:
-        """Give an idle connection to a request that is still connecting.
+        """Give an idle connection to the first request that is still connecting and can use it.
 
-        So a burst of requests needs far fewer handshakes.
+        Thanks to this, a burst of requests needs far fewer handshakes.
         """
         while self.waiting and self.idle:
             request, attempt = self.waiting.popitem(last=False)
+
+            # Skip a request that has stopped waiting since it was added.
             if request.attempt == attempt:
                 request.use_idle_connection(self)
+
+                # The request changes its attempt if it takes the connection. One handover is
+                # enough, because each connection that becomes idle schedules its own call.
                 if request.attempt != attempt:
                     return
 
@@ -238,14 +265,17 @@ class ServerConnections:
     def remove(self, upstream: Upstream) -> None:
         """Remove a connection from the idle ones."""
         self.private.pop(upstream, None)
-        # There may be thousands. Most often it is the first or the last.
+
+        # The list may be long. Check the last item first to avoid a scan. Otherwise, the connection
+        # is usually the first item, where the scan ends at once.
         if self.idle and self.idle[-1] is upstream:
             self.idle.pop()
         elif upstream in self.idle:
             self.idle.remove(upstream)
 
     def sweep(self, now: float) -> None:
-        """Close connections that were idle for too long. Those are the first ones."""
+        """Close the connections that have been idle for too long."""
+        # The list starts with the oldest connection, and `abort` removes it from the list.
         while self.idle and self.idle[0].idle_until < now:
             self.idle[0].abort()
 
@@ -256,22 +286,36 @@ class Upstream(SocketReader, asyncio.Protocol):
     A request calls `begin`, and then writes itself to the connection. The upstream parses the
     response, and passes it to the request and its writer. After a complete response, it returns to
     the idle connections of its server if it can be reused.
+
+    Attributes:
+        buffer: An incomplete response head, or the part of a body that is left for the next turn.
+        cached_head: The last plain response head, which the next response often repeats.
+        cached_body_length: The length of the body that `cached_head` announces.
+        body_left: The rest of the response body: a number of bytes, CHUNKED or UNTIL_CLOSE.
+        status_line: The start of the response's status line, such as `HTTP/1.1 200`.
+        fresh: Whether the connection has yet to complete its first response.
+        response_begun: Whether the full parser has received data for the current request.
+        got_eof: Whether the server has closed its side properly. With TLS, that takes a
+            close_notify alert.
+        idle_until: When the connection is closed if it stays idle.
+        keep_until: The end of the connection's lifetime, or PRIVATE. The connection isn't reused
+            once its idle deadline would be later than this.
     """
 
     __slots__ = (
         "_is_counted",
         "body_left",
         "buffer",
+        "cached_body_length",
+        "cached_head",
         "chunks",
         "connections",
         "established",
         "fresh",
         "got_eof",
-        "head",
         "idle_until",
         "interim_count",
         "keep_until",
-        "length",
         "phase",
         "request",
         "response_begun",
@@ -280,27 +324,31 @@ class Upstream(SocketReader, asyncio.Protocol):
         "write",
     )
 
-    def __init__(self, connections: ServerConnections) -> None:  # the transport comes later
+    def __init__(self, connections: ServerConnections) -> None:
+        # Don't call SocketReader.__init__, because there is no transport until `connection_made`.
         self.connections = connections
         self.phase = IDLE
         self.established = False
-        self._is_counted = True  # `Connector.connect` has added it to `connections.open`
+
+        # `Connector.connect` has already added this connection to `connections.open`.
+        self._is_counted = True
+
         self.request: ResponseReceiver | None = None
-        self.buffer = b""  # an incomplete response head, or a part of the body for the next turn
-        self.head = b""  # the last plain head
-        self.length = 0  # the length of its body
+        self.buffer = b""
+        self.cached_head = b""
+        self.cached_body_length = 0
         self.chunks: ChunkedBody | None = None
-        self.body_left = 0  # the rest of the response body: bytes, CHUNKED or UNTIL_CLOSE
+        self.body_left = 0
         self.reusable = True
-        self.status_line = b""  # the start of the response's status line: "HTTP/1.1 200"
-        self.fresh = True  # it has not served a request yet
-        self.response_begun = False  # data came since the request was sent
+        self.status_line = b""
+        self.fresh = True
+        self.response_begun = False
         self.paused = 0
         self.interim_count = 0
-        self._go_on = None  # see SocketReader
-        self.got_eof = False  # the server has closed its side properly, with TLS by close_notify
+        self._resume_callback = None  # see SocketReader
+        self.got_eof = False
         self.idle_until = 0.0
-        self.keep_until = math.inf  # on the clock of `ServerConnections.add_idle`
+        self.keep_until = math.inf
 
     # The connection
 
@@ -308,28 +356,41 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.established = True
         self.transport = cast("asyncio.Transport", transport)
         self.transport.set_write_buffer_limits(high=WRITE_BUFFER_HIGH_BYTES)
-        self.write = self.transport.write  # saves an attribute look-up for each request
+
+        # Bind the method in advance to save an attribute lookup for each request.
+        self.write = self.transport.write
+
+        # With TLS, read through SocketReader, which decrypts large amounts of data in parts.
         if self.connections.tls is not None:
             self.attach(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Handle a close by the server (`exc` is None), a reset, or our own `abort`."""
+        # A server may answer and close the connection while the request is still being sent. The
+        # write then fails before the response was read, so fetch the response from the socket.
         if exc is not None and self.phase in (WAITING, HEAD) and (late := self.unread()):
             self.data_received(late)
+
+        # A part of the body may be waiting for the next turn. Forward it now, because it may
+        # complete the response. If it does, the closed connection must not return to the pool.
         self.reusable = False
         while self.phase == BODY and self.buffer:
-            self._next_part()
+            self._forward_buffered()
+
         phase = self.phase
         request = self.request
-        self.uncount()
+        self.stop_counting()
         self.phase = CLOSED
         self.request = None
+
         if phase == IDLE:
             self.connections.remove(self)
         elif request is None:
-            pass  # after `abort`
+            # `abort` has detached the request, which must not be notified.
+            pass
         elif phase == BODY:
-            complete = self.got_eof or self.connections.tls is None  # RFC 8446 §6.1
+            # With TLS, only close_notify proves that the data wasn't truncated (RFC 8446 §6.1).
+            complete = self.got_eof or self.connections.tls is None
             if self.body_left == UNTIL_CLOSE and exc is None and complete:
                 request.writer.end_body()
                 request.response_done(self.status_line)
@@ -337,13 +398,16 @@ class Upstream(SocketReader, asyncio.Protocol):
                 end = "within the response" if complete else "without the close_notify of TLS"
                 request.response_truncated(f"the connection was closed {end}")
         else:
+            # If a reused connection ends without any response, the server has probably closed it as
+            # idle just when the request was sent. This may happen again, so requests that can't be
+            # repeated avoid idle connections for a while.
             stale = not self.fresh and not self.response_begun
             if stale:
                 self.connections.unsafe_until = request.runtime.now + UNSAFE_S
             request.upstream_lost(stale, unread=isinstance(exc, ConnectionResetError))
 
-    def uncount(self) -> None:
-        """Stop counting this connection among its server's open ones. May be called again."""
+    def stop_counting(self) -> None:
+        """Stop counting this connection among its server's open ones. This method is idempotent."""
         if self._is_counted:
             self._is_counted = False
             self.connections.open -= 1
@@ -378,8 +442,14 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.phase = WAITING
 
     def data_received(self, data: bytes) -> None:
-        """Give a plain response to the client's writer, usually with its whole body at once."""
+        """Give a plain response to the client's writer, usually with its whole body at once.
+
+        A response is plain if it matches `PLAIN_RESPONSE`, so that it can be forwarded unchanged.
+        """
         request = self.request
+
+        # The fast path handles only the start of a response. It also requires that the request was
+        # sent completely, that the response may have a body, and that no rule needs its head.
         if (
             self.phase != WAITING
             or request is None
@@ -387,34 +457,43 @@ class Upstream(SocketReader, asyncio.Protocol):
             or request.method == b"HEAD"
             or request.inspects_response
         ):
-            self._data_slow(data)
+            self._receive_slow_path(data)
             return
-        # Often the head is the same as the last one, which was plain.
-        if self.head and data.startswith(self.head):
-            end = len(self.head)
-            length = self.length
+
+        # Servers often repeat the previous head. In that case, it needn't be validated again.
+        if self.cached_head and data.startswith(self.cached_head):
+            end = len(self.cached_head)
+            length = self.cached_body_length
         else:
             match = PLAIN_RESPONSE(data, 0, RESPONSE_HEAD_BYTES_MAX)
             if match is None:
-                self._data_slow(data)
+                self._receive_slow_path(data)
                 return
+
             end = match.end()
             size = match[2]
             length = CHUNKED if size is None else int(size)
-            # Don't cache after a miss: if the heads differ each time, it only costs time.
-            if self.head or end > HEAD_KEPT_BYTES_MAX:
-                self.head = b""
+
+            # Don't cache after a miss. If the heads differ each time, caching only costs time.
+            if self.cached_head or end > CACHED_HEAD_BYTES_MAX:
+                self.cached_head = b""
             else:
-                self.head = data[:end]
-            self.length = length
-        if len(data) - end != length:  # the body is chunked or incomplete
+                self.cached_head = data[:end]
+            self.cached_body_length = length
+
+        # Unless exactly the whole body came with the head, write the head alone and stream the
+        # body. This includes all chunked bodies, because CHUNKED is negative.
+        if len(data) - end != length:
             self.status_line = data[:STATUS_END]
             request.writer.plain(data[:end], end)
             self._start_body(request, length, data[end:])
             return
+
         if length > LARGE_READ_BYTES:
             request.runtime.turn.note_large_read()
         request.writer.plain(data, end)
+
+        # The response is complete. Return the connection to the pool, and finish the request.
         self.phase = IDLE
         self.request = None
         self.fresh = False
@@ -425,37 +504,45 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     # Responses that are not plain
 
-    def _data_slow(self, data: bytes) -> None:
+    def _receive_slow_path(self, data: bytes) -> None:
         """Handle all data but the start of a plain response."""
         request = self.request
         if self.phase == BODY and request is not None:
-            self._body(request, data)
+            self._forward_body(request, data)
         elif self.phase in (WAITING, HEAD) and request is not None:
             self.response_begun = True
             try:
-                self._head(request, self.buffer + data, len(self.buffer))
+                self._parse_heads(request, self.buffer + data, len(self.buffer))
             except HttpError as error:
                 self.abort()
                 request.upstream_failed(error)
-        else:  # no request: these bytes must not become the response to the next one
+        else:
+            # No request expects this data. It must not become the response to the next request.
             self.abort()
 
-    def _head(self, request: ResponseReceiver, data: bytes, scanned: int) -> None:
-        """Parse response heads, first interim ones, until the final one is complete."""
+    def _parse_heads(self, request: ResponseReceiver, data: bytes, scanned: int) -> None:
+        """Parse and forward any interim response heads, and then the final one.
+
+        The first `scanned` bytes of `data` have already been searched for the end of a head.
+        """
         while True:
             head = parse_response(data, scanned)
             if head is None:
                 self.buffer = data
                 self.phase = HEAD
                 return
+
             self.buffer = b""
             data = head.data
+
             if head.status >= 200:
-                self._final(request, data, head)
+                self._forward_head(request, data, head)
                 return
             if head.status == 101:
                 request.protocol_switched(self, data, head)
                 return
+
+            # Forward the interim response. Another head may follow it in the same data.
             self.interim_count += 1
             if self.interim_count > INTERIM_RESPONSES_MAX:
                 raise bad_response("too many interim responses")
@@ -464,13 +551,15 @@ class Upstream(SocketReader, asyncio.Protocol):
             scanned = 0
             self.phase = HEAD
 
-    def _final(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
+    def _forward_head(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
         """Forward a final head, unless the request is retried because of it."""
         if head.status > 400 and request.retries_status(head.status):
             return
+
         length = head.body_length(request.method == b"HEAD")
         self.reusable = not head.close and length != UNTIL_CLOSE
         self.status_line = data[:STATUS_END]
+
         request.response_head(data, head, length)
         self._start_body(request, length, data[head.end :])
 
@@ -482,20 +571,28 @@ class Upstream(SocketReader, asyncio.Protocol):
             self.chunks = ChunkedBody("server", request.writer.frames_body)
         else:
             self.chunks = None
-        request.response_started()
-        if body or length == 0:
-            self._body(request, body)
 
-    def _body(self, request: ResponseReceiver, data: bytes) -> None:
+        request.response_started()
+
+        # An empty body is already complete, and no further data will arrive to finish it.
+        if body or length == 0:
+            self._forward_body(request, body)
+
+    def _forward_body(self, request: ResponseReceiver, data: bytes) -> None:
         """Forward a part of the body without copying it."""
         request.deadline = request.runtime.idle_deadline
         rest = b""
         received = len(data)
         if received > LARGE_READ_BYTES:
             request.runtime.turn.note_large_read()
-        if received > CODED_BYTES_MAX and request.writer.compresses:
-            rest = data[CODED_BYTES_MAX:]
-            data = data[:CODED_BYTES_MAX]
+
+        # Compression is slow, so compress only a part now and leave the rest for the next turn.
+        if received > COMPRESS_BYTES_MAX and request.writer.compresses:
+            rest = data[COMPRESS_BYTES_MAX:]
+            data = data[:COMPRESS_BYTES_MAX]
+
+        # Find out how many bytes belong to the body, and whether they complete it. If the body ends
+        # with the connection, all bytes belong to it, and `connection_lost` completes it.
         pieces: Sequence[bytes | memoryview] = (data,)
         done = False
         used = len(data)
@@ -513,30 +610,41 @@ class Upstream(SocketReader, asyncio.Protocol):
                 pieces = (data[:used],)
             self.body_left -= used
             done = not self.body_left
+
         if used:
             request.writer.body(pieces)
+
+        # Finish the response, or let other connections run before more of it is handled. They get a
+        # turn if data is left over, if the worker is congested, or after a long read of chunks,
+        # which are expensive to parse.
         if done:
-            self._body_done(request, extra=used < received)
+            self._finish_response(request, extra=used < received)
         elif (
             used < received
             or request.runtime.is_congested
             or (self.chunks is not None and received > LONG_READ_BYTES)
         ):
             self.buffer = data[used:] + rest
-            self.end_turn(self._next_part)
+            self.end_turn(self._forward_buffered)
 
-    def _next_part(self) -> None:
+    def _forward_buffered(self) -> None:
+        """Forward the part of the body that was left over from the previous turn."""
         data = self.buffer
         self.buffer = b""
         if data and self.phase == BODY and self.request is not None:
-            self._body(self.request, data)
+            self._forward_body(self.request, data)
 
-    def _body_done(self, request: ResponseReceiver, extra: bool) -> None:
-        """End a complete response. After `extra` bytes, the connection can't be reused."""
+    def _finish_response(self, request: ResponseReceiver, extra: bool) -> None:
+        """Finish a complete response. `extra` is true if the server has sent more data after it."""
         request.writer.end_body()
+
+        # Reuse the connection only if both sides certainly agree on where the next message begins.
+        # That isn't the case after surplus data, an unfinished request, or malformed chunks.
         reusable = self.reusable and not (
             extra or request.body_left or (self.chunks and not self.chunks.is_clean)
         )
+
+        # Reset the state for the next request.
         self.phase = IDLE
         self.request = None
         self.chunks = None
@@ -547,6 +655,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.interim_count = 0
         if self.paused:
             self.resume(self.paused)
+
         if reusable:
             self.connections.add_idle(self, request.runtime.idle_deadline)
         else:
@@ -569,15 +678,19 @@ class ReportingUpstream(Upstream):
             and self.connections.reports
             and _REPORT_LINE.search(data) is not None
         ):
-            self._data_slow(data)
+            self._receive_slow_path(data)
         else:
             super().data_received(data)
 
-    def _final(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
+    def _forward_head(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
         """Remove load reports from the head, since they are not for the client."""
         if self.connections.reports and (reports := _REPORT_LINE.findall(data, 0, head.end)):
-            request.take_load_report(reports[0])  # the first of several counts
+            # If there are several reports, only the first one counts.
+            request.take_load_report(reports[0])
+
             data = _REPORT_LINE.sub(b"", data[: head.end]) + data[head.end :]
-            # The head was complete before, so `parse_response` never returns None.
+            # Parse the head again, because its offsets have changed. It was complete before, so
+            # `parse_response` never returns None.
             head = replace(parse_response(data) or head, close=head.close)
-        super()._final(request, data, head)
+
+        super()._forward_head(request, data, head)

@@ -24,8 +24,11 @@ from gslb.http.response_head import ResponseHead, is_connection_challenge
 from gslb.model import BuiltinLimit, Server
 
 IDEMPOTENT = frozenset({b"GET", b"HEAD", b"OPTIONS", b"PUT", b"DELETE"})  # RFC 9110 §9.2.2
+
 # A server that closes the connection after the client has paused for this long has not failed.
 LATE_BODY_S = 1.0
+
+# The metrics take the first digit of a status as a byte.
 _INFORMATIONAL = ord("1")
 _SERVER_ERROR = ord("5")
 
@@ -138,7 +141,8 @@ class UpstreamRequest:
         self._connector = connector
         self.runtime = writer.runtime
         self.writer = writer
-        # These go straight to the Stream, which saves a call.
+
+        # Bind these directly to the Stream's methods, which saves a call.
         self.fail = stream.fail
         self.response_head = stream.response_head
 
@@ -147,7 +151,8 @@ class UpstreamRequest:
         self.host = ""
         self.message = b""
         self.body_left = 0
-        self._body_at = 0.0  # when the last part of the body came, if that was after the head
+        # This is when the latest part of the body arrived, unless it came with the head.
+        self._body_at = 0.0
         self.key: bytes | None = None
         self.inspects_response = False
 
@@ -170,15 +175,22 @@ class UpstreamRequest:
         pool.started(server)
         self.pool = pool
         self.server = server
+
         connections = pool.connections[server.id]
         if connections.alternative is not None:
             connections = connections.choose(self.message, self.runtime.now)
+
+        # The server may close an idle connection at any moment. A request that can't be repeated
+        # takes one only after checking that it is still open.
         idle = connections.idle
         if idle and (self.method in IDEMPOTENT or has_safe_idle(connections, self.started)):
             self.send(idle.pop())
         else:
             self.connect(pool, connections)
-            if not connections.http2:  # a new HTTP/2 stream takes no time
+
+            # While connecting, accept any connection that becomes idle first. HTTP/2 doesn't need
+            # this, because a new stream takes no time.
+            if not connections.http2:
                 connections.waiting[self] = self.attempt
 
     def send(self, upstream: Upstream) -> None:
@@ -198,13 +210,20 @@ class UpstreamRequest:
         pool = self.pool
         server = self.server
         seconds = self.runtime.clock() - self.started
-        if pool is not None and server is not None:  # always true; for the type checker
+
+        # Both are always set here. The test is for the type checker.
+        if pool is not None and server is not None:
             pool.ended(server)
+            # Byte 9 of the status line is the first digit of the status.
             pool.answered(status_line[9], seconds, self.host, server.id)
-            if pool.recorder is not None:  # few pools have one
+
+            # Few pools have a recorder. It gets no start time if the client has set the pace,
+            # because the duration then says nothing about the server.
+            if pool.recorder is not None:
                 pool.recorder.answered(
                     server, status_line, 0.0 if self.paced == self.number else self._tried_at
                 )
+
         self.server = None
         self.upstream = None
         self.phase = IDLE
@@ -220,6 +239,7 @@ class UpstreamRequest:
         if reason:
             self.fail(reason)
             return False
+
         self.phase = QUEUED
         self.deadline = self.runtime.clock() + wait_s
         if self.retries is not None:
@@ -241,6 +261,7 @@ class UpstreamRequest:
         """
         upstream = self.private.take(pool, server) if self.private is not None else None
         if upstream is None:
+            # This is called only for its side effect of discarding closed connections.
             has_safe_idle(pool.connections[server.id], self.runtime.clock())
             self.try_server(pool, server)
         else:
@@ -248,6 +269,7 @@ class UpstreamRequest:
             self.pool = pool
             self.server = server
             self.send(upstream)
+
         self._end_wait()
 
     def _end_wait(self) -> None:
@@ -259,11 +281,14 @@ class UpstreamRequest:
 
     def connect(self, pool: ProxyPool, connections: ServerConnections) -> None:
         """Open a new connection. Until then the body is not read."""
-        self.pause(self.runtime.first_byte_deadline)  # the Connector has a shorter timeout
+        # This deadline is only a backstop, because the Connector has a shorter timeout.
+        self.pause(self.runtime.first_byte_deadline)
         self._connecting = connections
+
         pool.cells[pool.connects] += 1
         if connections.tls is not None and self.server is not None:
             pool.cells[pool.servers[self.server.id] + TLS_CONNECTS] += 1
+
         self._connector.connect(connections, self)
 
     def pause(self, deadline: float) -> None:
@@ -291,6 +316,7 @@ class UpstreamRequest:
     def use_idle_connection(self, connections: ServerConnections) -> None:
         """Take a connection that has become idle before the request's own one is open."""
         if self.method in IDEMPOTENT or has_safe_idle(connections, self.runtime.clock()):
+            # With a new attempt, the pending connect no longer reports to this request.
             self.attempt += 1
             self.connected(connections.idle.pop())
 
@@ -314,13 +340,17 @@ class UpstreamRequest:
 
     def send_body(self, pieces: Sequence[bytes | memoryview]) -> None:
         """Forward a part of the request's body. `body_left` is what is still to come."""
+        # This part of the body isn't kept, so the request can't be sent again.
         self.message = b""
         self._body_at = self.runtime.now
         self.paced = self.number
+
+        # The wait for the response's first byte starts when the body is complete.
         if self.body_left or self.phase == STREAMING:
             self.deadline = self.runtime.idle_deadline
         else:
             self.deadline = self.runtime.first_byte_deadline
+
         if pieces and self.upstream is not None:
             self.upstream.transport.writelines(pieces)
 
@@ -375,9 +405,11 @@ class UpstreamRequest:
         """Forward and count a 101 response. Raises HttpError if the client did not ask for it."""
         self._stream.protocol_switched(upstream, data, head)
         self.response_started()
+
         pool = self.pool
         server = self.server
-        if pool is not None and server is not None:  # always true; for the type checker
+        # Both are always set here. The test is for the type checker.
+        if pool is not None and server is not None:
             pool.answered(_INFORMATIONAL, self.runtime.clock() - self.started, self.host, server.id)
             if pool.recorder is not None:
                 pool.recorder.answered(server, data, self._tried_at)
@@ -398,6 +430,7 @@ class UpstreamRequest:
 
     @property
     def _tried_at(self) -> float:
+        """When the current try started, in monotonic seconds."""
         return self.retries.tried_at if self.retries is not None else self.started
 
     def upstream_lost(self, stale: bool, unread: bool) -> None:
@@ -411,8 +444,14 @@ class UpstreamRequest:
         """
         upstream = self.upstream
         self.upstream = None
+
         retries = self.make_retries()
+
+        # Take a reset as a sign of an unread request only if the request is small, because many
+        # servers close the connection when a request is too large.
         retries.unread = unread and self.repeatable and len(self.message) <= SMALL_BYTES_MAX
+
+        # The server has probably just closed an idle connection, so try it again.
         if stale and self.repeatable and self.pool and upstream:
             if not retries.unread:
                 retries.add_loss()
@@ -421,8 +460,10 @@ class UpstreamRequest:
                 self.count_failure("upstream_closed")
             self.connect(self.pool, upstream.connections)
         elif self._downstream.waits_for_client() and self.idle_s > LATE_BODY_S:
+            # The server has given up waiting for the client's body, which isn't its fault.
             self.time_out_client(None)
         else:
+            # A request that the server hasn't read is retried like one that was never sent.
             self._retry_or_fail("connect" if retries.unread else "reset", "upstream_closed")
 
     def upstream_refused(self, connections: ServerConnections) -> None:
@@ -434,6 +475,7 @@ class UpstreamRequest:
         """Retry or fail a request that got no connection, so that nothing was sent."""
         if self._fall_back_to_http1():
             return
+
         if error.blame == "server" and self.pool and self.server:
             self.pool.state.suspect(self.server.id, self.runtime.clock())
         self._retry_or_fail("connect", error.reason)
@@ -448,9 +490,12 @@ class UpstreamRequest:
             or self.runtime.now >= self._connecting.http2_missing_until
         ):
             return False
+
         connections = pool.connections.get(server.id)
-        if connections is None:  # a reload has removed the server
+        # A reload may have removed the server in the meantime.
+        if connections is None:
             return False
+
         self.connect(pool, connections)
         return True
 
@@ -468,11 +513,15 @@ class UpstreamRequest:
         """
         if self.pool is None or status not in self.pool.state.pool.retries.statuses:
             return False
-        if status == MISDIRECTED:  # only other regions answer with it
+
+        # Only another region answers with this status. It means that the region has no server for
+        # the request.
+        if status == MISDIRECTED:
             self._drop_upstream()
             self.release_server()
             self.fail("no_healthy_server")
             return True
+
         if not self.make_retries().retry("status", "refused_status"):
             return False
         self._drop_upstream()
@@ -489,9 +538,11 @@ class UpstreamRequest:
         server = self.server
         upstream = self.upstream
         self.upstream = None
+
         if self.pool is not None:
             self.pool.failed("truncated")
         self.release_server("truncated", fault)
+
         self._stream.cancelled("truncated", server, upstream)
         self._downstream.abort(truncated=True)
 
@@ -508,6 +559,7 @@ class UpstreamRequest:
         self.paced = self.number
 
     def _retry_or_fail(self, kind: str, reason: str) -> None:
+        """Schedule another try, or fail the request if the retry policy allows none."""
         if not self.make_retries().retry(kind, reason):
             self.fail(reason)
 
@@ -533,8 +585,13 @@ class UpstreamRequest:
         """Handle a deadline that has passed. The proxy's sweep calls it."""
         if self.phase == STREAMING:
             self._downstream.report_timeout(BuiltinLimit.IDLE_TIMEOUT)
+
+            # A body without a length may be an event stream that has no events to send, so its
+            # silence doesn't count against the server.
             if self.upstream is not None and self.upstream.body_left < 0:
-                self.mark_paced()  # perhaps an event stream without an event
+                self.mark_paced()
+
+            # Blame the server only if it isn't waiting for the client to read or to send.
             is_server_stalled = not self._downstream.write_paused and not self.body_left
             self.cancel("idle_timeout" if is_server_stalled else "")
             self._downstream.abort(truncated=True)
@@ -544,10 +601,13 @@ class UpstreamRequest:
                 self.pool.queue.count("timeout")
             self.fail("queue_timeout")
         else:
-            if self.body_left and self.phase == WAITING:  # the server doesn't read the body
+            # If the body is unfinished, the server has stopped reading it. Otherwise the response
+            # is late, which is reported unless the pool has its own timeout for each try.
+            if self.body_left and self.phase == WAITING:
                 self._downstream.report_timeout(BuiltinLimit.IDLE_TIMEOUT)
             elif self.pool is None or not self.pool.state.pool.retries.per_try_s:
                 self._downstream.report_timeout(BuiltinLimit.FIRST_BYTE_TIMEOUT)
+
             self.attempt += 1
             self._drop_upstream()
             self._retry_or_fail("timeout", "first_byte_timeout")
@@ -562,6 +622,7 @@ class UpstreamRequest:
         if is_client_late or self._downstream.waits_for_client():
             self.time_out_client(BuiltinLimit.TOTAL_TIMEOUT)
             return
+
         self._downstream.report_timeout(BuiltinLimit.TOTAL_TIMEOUT)
         is_streaming = self.phase == STREAMING
         self.cancel("" if is_streaming else "total_timeout")
@@ -580,6 +641,7 @@ class UpstreamRequest:
         self._stream.cancelled(reason, server, upstream)
 
     def _drop_upstream(self) -> None:
+        """Close the connection to the server, if the request has one."""
         if self.upstream is not None:
             self.upstream.abort()
             self.upstream = None
@@ -605,6 +667,7 @@ class UpstreamRequest:
         pool = self.pool
         server = self.server
         reason = self.blamed(reason)
+
         if server is not None and pool is not None:
             pool.ended(server)
             if reason and not self.is_check:

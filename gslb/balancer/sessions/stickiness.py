@@ -33,18 +33,25 @@ from gslb.balancer.sessions.session import (
 from gslb.http.request import Request
 from gslb.model import Server, Sticky
 
-# Keys in a pool's table, in each worker. The least recently used one is evicted.
+# A pool's table holds this many keys in each worker, and evicts the least recently used one.
 ENTRIES_MAX = 100_000
-# New entries that wait to be sent to the other workers. The oldest one is dropped.
+
+# This many new entries may wait to be sent to the other workers. The oldest one is dropped.
 UNSENT_MAX = 10_000
-# Keys of a pool that were looked up, and have no server here. The oldest one is evicted.
+
+# If the lookup of a key finds no server here, the answer is cached for ANSWER_S seconds. A pool
+# keeps ANSWERS_MAX answers, and evicts the oldest one.
 ANSWERS_MAX = 10_000
-ANSWER_S = 60  # they are not looked up again for this time
-KEY_BYTES_MAX = 256  # requests with longer keys have no session
+ANSWER_S = 60
+
+# A request with a longer key has no session.
+KEY_BYTES_MAX = 256
 HASH_BYTES = 16
-# For this long after its first session, an unknown server may be one that only other nodes know.
+
+# For this long after its first session, an unknown server may be one that only other nodes know. At
+# most UNKNOWN_MAX such servers are remembered.
 UNKNOWN_S = 600
-UNKNOWN_MAX = 1000  # unknown servers that are remembered
+UNKNOWN_MAX = 1000
 
 
 class SessionLookup(NamedTuple):
@@ -72,9 +79,10 @@ class SessionLookup(NamedTuple):
         return self.session is not None or (self.server is None and not self.spill)
 
 
-# What happens to a session of another region when its request is served here.
+# These values say what happens to a session of another region when its request is served here.
 MOVES = "moves"
 STAYS = "stays"
+
 NONE = SessionLookup()
 SPILL = SessionLookup(spill=True)
 
@@ -98,15 +106,24 @@ class CookieStickiness:
         self.region = region
         self.name = sticky.name.encode()
         self._pool = ""
-        self._ids_by_tag: dict[bytes, str] = {}  # tag -> server id
-        self._old_secrets: tuple[bytes, ...] = ()  # accepted, too
-        self._old_tags: dict[bytes, bytes] = {}  # tag by an old secret -> tag
+
+        # A cookie names its server by a tag, which is derived from the secret. The tags of old
+        # secrets are still accepted, and `_old_tags` maps them to the current ones.
+        self._ids_by_tag: dict[bytes, str] = {}
+        self._old_secrets: tuple[bytes, ...] = ()
+        self._old_tags: dict[bytes, bytes] = {}
         self._servers: tuple[Server, ...] = ()
-        self._regions: Mapping[str, str] = {}  # current or former name -> current name
-        self._cookie_names: Mapping[str, str] = {}  # of renamed regions: current -> former name
-        # When the tag of each unknown server was first seen; 0 if the server was removed.
+
+        # `_regions` maps the current and former names of regions to their current names.
+        # `_cookie_names` maps the current name of a renamed region back to its former one.
+        self._regions: Mapping[str, str] = {}
+        self._cookie_names: Mapping[str, str] = {}
+
+        # This records when the tag of each unknown server was first seen, or 0 if it was removed.
         self._unknown_tags: dict[bytes, int] = {}
-        self.forwards = False  # requests are forwarded to the region where their session lives
+
+        # The pool sets this if requests are forwarded to the region where their session lives.
+        self.forwards = False
 
     def update(
         self,
@@ -125,14 +142,19 @@ class CookieStickiness:
         """
         self._regions = {**regions, self.region: self.region} if regions else {}
         self._cookie_names = {name: old for old, name in self._regions.items() if old != name}
+
         if servers is not self._servers or pool != self._pool or old_secrets != self._old_secrets:
             self._pool = pool
             self._servers = servers
             self._old_secrets = old_secrets
+
             tags = {server.id: tag(self.secret, pool, server.id) for server in servers}
             old_ids = self._ids_by_tag
             self._ids_by_tag = {server_tag: server_id for server_id, server_tag in tags.items()}
+
+            # Mark removed servers, so that `is_new` doesn't mistake them for new ones.
             self._unknown_tags |= dict.fromkeys(old_ids.keys() - self._ids_by_tag.keys(), 0)
+
             self._old_tags = {
                 tag(old_secret, pool, server_id): server_tag
                 for old_secret in old_secrets
@@ -153,7 +175,9 @@ class CookieStickiness:
             return NONE
         if not guest and self.is_away(session, now):
             return SessionLookup(away=session)
+
         lookup = self._place_session(session, state, now)
+        # The session stays in its region, so don't send a cookie that would move it here.
         if guest == STAYS and lookup.server is not None:
             return lookup._replace(session=None)
         return lookup
@@ -168,17 +192,25 @@ class CookieStickiness:
 
     def _place_session(self, session: Session, state: PoolState, now: int) -> SessionLookup:
         """Choose the server in this region for a valid session, which may move it."""
+        # A session that has moved returns to its original server when failback is due.
         home = self._server_by_tag(session.home_tag, state) if session.home == self.region else None
         if home is not None and returns(session, self.sticky, now):
             return self._result_for(home, moved(session, self.region, session.home_tag, now), state)
+
+        # Usually, the session stays on its current server.
         server = self._server_by_tag(session.tag, state) if session.region == self.region else None
         if server is not None:
             return self._result_for(server, renewed(session, self.sticky, now), state)
-        # The session was sent back to the region where it began.
+
+        # The session was sent back to the region where it began, so it gets its original server.
         if home is not None and session.region != self.region:
             return self._result_for(home, moved(session, self.region, session.home_tag, now), state)
+
+        # Don't move a session whose server this node may not have heard of yet.
         if self.is_new(session, now):
             return SPILL
+
+        # Move the session. With rendezvous hashing, all workers choose the same new server.
         server = rendezvous(session.id, state.candidates())
         if server is None:
             return NONE
@@ -192,6 +224,7 @@ class CookieStickiness:
         """
         if session.region != self.region or session.tag in self._ids_by_tag:
             return False
+
         if len(self._unknown_tags) >= UNKNOWN_MAX:
             self._unknown_tags.clear()
         return now - self._unknown_tags.setdefault(session.tag, now) < UNKNOWN_S
@@ -213,11 +246,16 @@ class CookieStickiness:
         session = session_of(request, self.name, self._pool, self.sticky.ttl_s, secrets, now)
         if session is None:
             return None
+
+        # Translate the names of regions that were renamed since the cookie was issued.
         if self._regions and (session.region != self.region or session.home):
             # An unknown region with one of our servers is this region, before it was renamed.
             if session.region not in self._regions and session.tag in self._ids_by_tag:
-                session = replace(session, region=self.region, issued=0)  # the cookie is renewed
+                # Resetting `issued` causes the cookie to be renewed.
+                session = replace(session, region=self.region, issued=0)
             session = renamed(session, self._regions)
+
+        # Translate the tags that were derived from an old secret.
         tags = self._old_tags
         if session.tag not in tags and session.home_tag not in tags:
             return session
@@ -271,9 +309,12 @@ class LearnedCookie(CookieStickiness):
         session = self.read(request, now)
         if session is None:
             return None
+
         current_id = _learned_id(key, self.secret)
         if session.id == current_id:
             return session
+
+        # The id may have been derived from a secret that has been replaced since.
         if any(session.id == _learned_id(key, secret) for secret in self._old_secrets):
             return replace(session, id=current_id)
         return None
@@ -322,21 +363,28 @@ class StickTable:
         self.sticky = sticky
         self.cookie = cookie
         kind, _, name = sticky.by.partition(":")
-        # The name of the cookie that the servers set.
+        # This is the name of the cookie that the servers set, or b"" if none is learned.
         self.learned = name.encode() if kind == "learned" else b""
         self.key: RequestKey = (
             RequestKey("cookie", self.learned) if self.learned else parse_key(sticky.by)
         )
+
         # Maps the hash of a key to the id of its server and the time at which the entry expires.
         # The most recently used entry is last.
         self._table: OrderedDict[bytes, tuple[str, int]] = OrderedDict()
+
         # Maps the hash of a key that was looked up, and has no server here, to its region or ""
         # and the time at which that answer expires.
         self._lookup_answers: OrderedDict[bytes, tuple[str, int]] = OrderedDict()
         self._unsent: deque[tuple[bytes, str]] = deque(maxlen=UNSENT_MAX)
-        self.looks_up = False  # there are records of sessions, in which keys can be looked up
-        self.forwards = False  # as in CookieStickiness
-        self.drains = False  # the region drains, so an unknown session begins in another one
+
+        # The proxy sets these flags. `looks_up` means that there are session records in which keys
+        # can be looked up, and `forwards` is as in CookieStickiness. While the region `drains`, an
+        # unknown session begins in another region.
+        self.looks_up = False
+        self.forwards = False
+        self.drains = False
+
         # Sessions that weren't renewed since this time may have moved to another region.
         self._stale_before = 0
 
@@ -351,10 +399,16 @@ class StickTable:
         key = self.key.of(request)
         if key is None or len(key) > KEY_BYTES_MAX:
             return NONE
+
         key_hash = hashed(key)
+        # An entry holds the id of a server and the time at which it expires.
         entry = self._table.get(key_hash)
+
+        # Our own cookie may show that the session lives in another region. Otherwise it stands in
+        # for an entry that is missing or has expired.
         cookie = self.cookie
         session = cookie.read_for(key, request, now) if cookie is not None else None
+
         if (
             cookie is not None
             and session is not None
@@ -364,6 +418,9 @@ class StickTable:
             return SessionLookup(away=session)
         if cookie is not None and session is not None and (entry is None or entry[1] < now):
             entry = cookie.server_of(session), now
+
+        # If neither our cookie nor a recent entry knows the session, it has to be looked up. A
+        # cached answer may then send the request to another region.
         if (
             self.looks_up
             and not guest
@@ -375,20 +432,27 @@ class StickTable:
                 return SessionLookup(unknown=key_hash)
             if (region or self.drains) and self.forwards:
                 return SessionLookup(away=Session(key_hash, region, b"", now))
+
+        # Use the remembered server, or choose one if there is none or it is down.
         server = state.session_server(entry[0]) if entry is not None and entry[1] >= now else None
         if server is None:
+            # An unknown learned key gets a session only when a server sets the cookie. A session on
+            # a server that this node may not know yet isn't moved.
             if self.learned and (entry is None or self._on_new_server(session, now)):
                 return NONE if entry is None else SPILL
             server = rendezvous(key, state.candidates())
             if server is None:
                 return NONE
+
         if guest != STAYS:
             self._record_use(key_hash, server.id, now)
         if state.full(server.id):
             return SPILL
+
+        # Send our own cookie if the client lacks it, as after an upgrade, or if it has changed.
         if self.cookie is None or guest == STAYS:
             return SessionLookup(server)
-        if session is None:  # the client has no cookie of ours, as after an upgrade
+        if session is None:
             return SessionLookup(server, self.cookie.begin_for(key, server, now))
         return SessionLookup(server, self.cookie.changed(session, server, now))
 
@@ -401,13 +465,16 @@ class StickTable:
         key = self.key.of(request)
         if key is None or len(key) > KEY_BYTES_MAX:
             return b""
+
         key_hash = hashed(key)
         session_id = key_hash
         server_id = self.server_of(key_hash, now, self._stale_before)
+
         session = None
         if self.cookie is not None:
             session = self.cookie.read_for(key, request, now)
             session_id = _learned_id(key, self.cookie.secret)
+
         if session is not None and self.cookie is not None:
             if self.cookie.is_away(session, now):
                 return None
@@ -416,10 +483,13 @@ class StickTable:
             elif not server_id:
                 server_id = self.cookie.server_of(session)
         elif server_id is None and self.forwards:
+            # Trust a cached answer. Without one, the session may be elsewhere if it can be looked
+            # up.
             region, until = self._lookup_answers.get(key_hash, ("", 0))
             may_be_away = region != "" if until >= now else self.looks_up
             if may_be_away:
                 return None
+
         return session_id if state.session_server(server_id or "") is not None else b""
 
     def successor(
@@ -466,6 +536,7 @@ class StickTable:
         """
         if self.server_of(key, now, self._stale_before) is not None:
             return
+
         if server_id:
             self._record_use(key, server_id, now)
         else:

@@ -23,16 +23,32 @@ from gslb.common.tasks import keep_thread
 from gslb.common.telemetry import Cells, Counters
 from gslb.model import RequestLogRule
 
-BATCH_RECORDS = 256  # records that are formatted together, in a fraction of a millisecond
-WAITING_MAX = 8_192  # records that are not formatted yet; each may have a target of 8 KiB
-# Bytes to write at once. Each write wakes the thread, which blocks the loop for a moment.
+# This many records are formatted together, which takes a fraction of a millisecond.
+BATCH_RECORDS = 256
+
+# At most this many records wait to be formatted. Each may have a target of 8 KiB.
+WAITING_MAX = 8_192
+
+# This many bytes are written at once. Each write wakes the thread, which briefly blocks the loop.
 WRITE_BYTES = 256 << 10
-FLUSH_S = 0.25  # a line is written after at most about twice this time
-BUSY_S = 0.01  # the time between two batches while records arrive
-MOVED_S = 0.25  # how often to check whether the file was moved away
-PENDING_BYTES_MAX = 8 << 20  # formatted, but not written
-CLOSE_S = 1.0  # the longest wait for the last lines
+
+# A line is written after at most about twice this time.
+FLUSH_S = 0.25
+
+# While records keep arriving, a batch is formatted at this interval.
+BUSY_S = 0.01
+
+# The writer checks at this interval whether the file was moved away.
+MOVED_S = 0.25
+
+# Records are dropped while more than this is formatted but not yet written.
+PENDING_BYTES_MAX = 8 << 20
+
+# Closing the log waits at most this long for the last lines.
+CLOSE_S = 1.0
+
 FILE_MODE = 0o640
+
 # A write of up to this size to a pipe is never interleaved with those of other processes.
 PIPE_BYTES = select.PIPE_BUF
 _STDOUT = 1
@@ -83,17 +99,22 @@ class RequestLog(Generic[Lines]):
         self.name = name
         self.rule = rule
         self.lines = lines
+
         # The shared memory, and the indexes of the counters for written and dropped lines.
         self._cells: tuple[Cells, int, int] | None = None
-        self._record_values: list[
-            Any
-        ] = []  # the values of all records: a list for each would cost more
+
+        # The values of all records share one list, because a list for each would cost more.
+        self._record_values: list[Any] = []
         self.add = self._record_values.extend
-        self._texts: list[bytes] = []  # formatted, but not yet passed to the thread
+
+        # These lines are formatted, but haven't been passed to the thread yet.
+        self._texts: list[bytes] = []
         self._text_bytes = 0
         self._text_lines = 0
         self.share = rule.sample
-        self._queued = 0  # bytes that the loop has passed to the thread
+
+        # Each of these counters is written either by the loop or by the thread, never by both.
+        self._queued = 0
         self._done = 0  # bytes that the thread has processed
         self._written = 0  # lines that the thread wrote
         self._dropped = 0  # lines that the thread dropped
@@ -101,6 +122,7 @@ class RequestLog(Generic[Lines]):
         self._published = 0, 0  # written and dropped lines that are counted in the metric
         self._problem = ""  # why the last write failed; the thread sets it
         self._logged_problem = ""  # the problem that was last logged
+
         self._batches: SimpleQueue[_Batch | None] = SimpleQueue()
         self._file = _LogFile(rule.file)
         self._thread = keep_thread(f"the {name} log", self._write_batches)
@@ -116,6 +138,7 @@ class RequestLog(Generic[Lines]):
         values = self._record_values[:size]
         del self._record_values[:size]
         records = len(values) // self.lines.width
+
         if self._queued - self._done > PENDING_BYTES_MAX:
             self._dropped_early += records
         elif records:
@@ -123,7 +146,8 @@ class RequestLog(Generic[Lines]):
             self._texts.append(text)
             self._text_bytes += len(text)
             self._text_lines += records
-            if self._text_bytes >= WRITE_BYTES:  # so it takes at most 1024 texts (IOV_MAX)
+            # Handing over at this size also keeps a write within 1024 texts (IOV_MAX).
+            if self._text_bytes >= WRITE_BYTES:
                 self._hand_over()
 
     def _hand_over(self) -> None:
@@ -139,9 +163,11 @@ class RequestLog(Generic[Lines]):
     def _tick(self) -> None:
         """Format a single batch, so that requests don't wait long. Run again sooner if busy."""
         waiting = len(self._record_values) // self.lines.width
-        if waiting > WAITING_MAX:  # requests arrive faster than they can be formatted
+        # If requests arrive faster than they can be formatted, drop the newest records.
+        if waiting > WAITING_MAX:
             del self._record_values[WAITING_MAX * self.lines.width :]
             self._dropped_early += waiting - WAITING_MAX
+
         if waiting > BATCH_RECORDS:
             delay_s = 0.0
         elif waiting:
@@ -149,10 +175,13 @@ class RequestLog(Generic[Lines]):
         else:
             delay_s = FLUSH_S
         self._timer = self._loop.call_later(delay_s, self._tick)
+
         self._format_batch()
         if self._loop.time() >= self._write_at:
             self._hand_over()
         self._publish_counts()
+
+        # Log only when writing begins to fail, fails for another reason, or recovers.
         if self._problem != self._logged_problem:
             self._logged_problem = self._problem
             if self._logged_problem:
@@ -170,6 +199,7 @@ class RequestLog(Generic[Lines]):
         dropped = self._dropped + self._dropped_early
         if self._cells is None or (written, dropped) == self._published:
             return
+
         cells, written_cell, dropped_cell = self._cells
         published_written, published_dropped = self._published
         cells[written_cell] += written - published_written
@@ -211,6 +241,7 @@ class RequestLog(Generic[Lines]):
         """Write batches until `close` sends None."""
         while (batch := self._batches.get()) is not None:
             texts, size, lines = batch
+            # If `append` raises an exception, the whole batch counts as lost.
             lost = lines
             try:
                 lost = self._file.append(texts)
@@ -243,11 +274,19 @@ class _LogFile:
         data = b""
         try:
             descriptor = self._open()
+
+            # An earlier error has cut a line short. End it, so that the next line stays intact.
             if self._has_partial_line:
                 os.write(descriptor, b"\n")
                 self._has_partial_line = False
-            if self._is_regular:  # joining the texts would cost more than writing them
+
+            # Write to a regular file without joining the texts, which would cost more than the
+            # write.
+            if self._is_regular:
                 written_bytes = os.writev(descriptor, texts)
+
+            # Write anything else, or what is left, in whole lines of up to PIPE_BYTES, so that the
+            # lines of several workers aren't interleaved.
             if written_bytes < sum(map(len, texts)):
                 data = b"".join(texts)
             while written_bytes < len(data):
@@ -256,8 +295,10 @@ class _LogFile:
                     written_bytes += os.write(
                         descriptor, data[written_bytes : end or written_bytes + PIPE_BYTES]
                     )
-                except BlockingIOError:  # somebody has made it non-blocking
-                    poller = select.poll()  # select.select takes no descriptor above 1023
+                except BlockingIOError:
+                    # Somebody has made the descriptor non-blocking. Wait with poll, because select
+                    # takes no descriptor above 1023.
+                    poller = select.poll()
                     poller.register(descriptor, select.POLLOUT)
                     poller.poll()
         except OSError as error:
@@ -267,6 +308,7 @@ class _LogFile:
                 written_bytes > 0 and data[written_bytes - 1] != ord("\n")
             )
             return data.count(b"\n", written_bytes)
+
         self.problem = ""
         return 0
 
@@ -275,12 +317,15 @@ class _LogFile:
         now = time.monotonic()
         if self._descriptor is not None and (not self._path or now < self._checks_at):
             return self._descriptor
+
+        # The file was moved if its path is gone, or now leads to another inode.
         self._checks_at = now + MOVED_S
         try:
             status = Path(self._path).stat()
             is_moved = (status.st_dev, status.st_ino) != self._identity
         except FileNotFoundError:
             is_moved = True
+
         if self._descriptor is None or is_moved:
             self.close()
             flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC

@@ -20,8 +20,11 @@ from gslb.http.http2.window import StreamWindow, Windows
 from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import UNTIL_CLOSE
 
-QUEUED_BYTES_MAX = 65_536  # if the peer has not read more than this, the protocol is paused
-# Delivered at once, like one read from a socket. The protocol can pause before the rest.
+# The protocol's writing is paused when more than this is queued for the peer.
+QUEUED_BYTES_MAX = 65_536
+
+# At most this much is delivered at once, like one read from a socket. The protocol can pause before
+# it gets the rest.
 DELIVERED_BYTES_MAX = 262_144
 
 
@@ -80,20 +83,24 @@ class StreamTransport(asyncio.Transport, ABC):
         self._paused = False
         self._write_paused = False
 
-        # The incoming message. The protocol doesn't have the first three yet.
+        # These describe the incoming message. The first three hold data that the protocol doesn't
+        # have yet.
         self._head = b""
         self._payload = bytearray()
         self._last_chunk = b""
-        self._expected = 0  # the rest of its body: bytes, CHUNKED, or UNTIL_CLOSE without framing
+        # This is the rest of the body: a number of bytes, CHUNKED, or UNTIL_CLOSE without framing.
+        self._expected = 0
         self._unacknowledged = 0
-        self._window: StreamWindow | None = None  # only if its body comes in parts
-        self._is_ended = False  # all of it has been received
-        self._is_read = False  # the protocol has all of it
+        # Only a body that arrives in parts gets a window of its own.
+        self._window: StreamWindow | None = None
+        self._is_ended = False  # completely received
+        self._is_read = False  # completely delivered
 
-        # The outgoing message.
-        self._left = 0  # the rest of its body, like `_expected`; 0 if a head comes next
+        # These describe the outgoing message. `_left` is the rest of its body, like `_expected`. It
+        # is 0 if a head comes next.
+        self._left = 0
         self._body: ChunkedBody | None = None
-        self._is_sent = False  # the codec has all of it
+        self._is_sent = False  # completely passed to the codec
 
         connection.transports.add(self)
         protocol.connection_made(self)
@@ -111,12 +118,14 @@ class StreamTransport(asyncio.Transport, ABC):
     def receive(self, data: bytes, *, end: bool) -> None:
         """Take a part of the body. `deliver` gives the protocol the parts of one turn together."""
         self._unacknowledged += len(data)
+
         if self._expected >= 0:
-            # nghttp2 checks this, too.
+            # The body must have the announced length. nghttp2 checks this, too.
             if len(data) > self._expected or (end and len(data) != self._expected):
                 self._lose(PROTOCOL_ERROR)
                 return
             self._expected -= len(data)
+
         if not self._closing:
             self._payload += data
         self._is_ended = end
@@ -132,14 +141,20 @@ class StreamTransport(asyncio.Transport, ABC):
         """Give the protocol what was received, as HTTP/1.1, unless it is paused."""
         if self._paused and not self._closing:
             return
+
+        # Leave any excess for a later turn, and open the window only for what is delivered now.
         later_bytes = 0
         if len(self._payload) > DELIVERED_BYTES_MAX and not self._closing:
             later_bytes = len(self._payload) - DELIVERED_BYTES_MAX
         if self._unacknowledged > later_bytes:
             self._open_window(self._unacknowledged - later_bytes)
-        # A message with a length would look complete, though its stream may still be reset.
+
+        # Hold back the last bytes of a message with a length until its stream has ended. The
+        # message would look complete, although the stream may still be reset.
         if self._closing or self._is_read or not (self._expected or self._is_ended or later_bytes):
             return
+
+        # Assemble the head and the payload, in a chunk if the message is chunked.
         data = self._head
         self._head = b""
         if self._payload:
@@ -149,15 +164,18 @@ class StreamTransport(asyncio.Transport, ABC):
             else:
                 data = b"".join((data, part))
             del self._payload[:DELIVERED_BYTES_MAX]
+
         if later_bytes:
             self.connection.ready[self] = None
         elif self._is_ended:
             if self._expected == CHUNKED:
                 data = data + (self._last_chunk or b"0\r\n\r\n")
                 self._last_chunk = b""
-            if self._window is not None:  # few requests have one: this saves the others a call
+            # Few requests have a window. Testing for it here saves the others a call.
+            if self._window is not None:
                 self._release_window()
             self._end_reading()
+
         if data:
             self._protocol.data_received(data)
 
@@ -171,6 +189,7 @@ class StreamTransport(asyncio.Transport, ABC):
         self._acknowledge(delivered_bytes)
         if self._is_ended or self._closing:
             return
+
         now = connection.loop.time()
         if self._window is None:
             self._window = StreamWindow(now)
@@ -208,6 +227,7 @@ class StreamTransport(asyncio.Transport, ABC):
         """Send a message, or a part of it. A head must be written as a whole."""
         if self._closing or not data:
             return
+
         self.connection.flush_soon()
         if not self._left:
             data = self._write_head(data)
@@ -225,12 +245,15 @@ class StreamTransport(asyncio.Transport, ABC):
             self._end_writing()
 
     def _write_body(self, data: bytes) -> None:
+        """Remove the HTTP/1.1 framing from a part of the body, and send it."""
         body = self._body
         done = False
         trailers = b""
+
         if body is not None:
             payload: list[bytes | memoryview] = []
-            while data and not body.done:  # each `feed` does a limited amount of work
+            # Each call of `feed` does only a limited amount of work.
+            while data and not body.done:
                 pieces, used = body.feed(data)
                 payload += pieces
                 data = data[used:]
@@ -240,8 +263,11 @@ class StreamTransport(asyncio.Transport, ABC):
         elif self._left != UNTIL_CLOSE:
             self._left -= len(data)
             done = not self._left
+
         if self.stream:
             self._send_body(data, trailers, end=done)
+
+        # Finish the message, or apply backpressure until `check_queue` finds room again.
         if done:
             self._end_writing()
         elif not self._write_paused and self.get_write_buffer_size() > QUEUED_BYTES_MAX:
@@ -276,11 +302,13 @@ class StreamTransport(asyncio.Transport, ABC):
     def _leave_stream(self, error: int = CANCEL) -> None:
         """Forget the current stream, and reset it if it is still open."""
         connection = self.connection
+
         # Data that nobody will read must not narrow the connection's window forever.
         if self._unacknowledged:
             self._acknowledge(self._unacknowledged)
             connection.flush_soon()
         self._release_window()
+
         if connection.streams.pop(self.stream, None) is not None:
             self._reset(error)
         connection.watched.discard(self)
@@ -304,11 +332,13 @@ class StreamTransport(asyncio.Transport, ABC):
             return
         self._is_lost = True
         self._closing = True
+
         self._leave_stream(error)
         self._head = b""
         self._payload = bytearray()
         self._last_chunk = b""
         self.connection.remove(self)
+
         if soon:
             self.connection.loop.call_soon(self._notify_lost, exc)
         else:
@@ -316,7 +346,8 @@ class StreamTransport(asyncio.Transport, ABC):
 
     def _notify_lost(self, exc: Exception | None) -> None:
         protocol = self._protocol
-        del self._protocol  # a reference cycle
+        # Break the reference cycle with the protocol.
+        del self._protocol
         protocol.connection_lost(exc)
 
     def connection_lost(self, exc: Exception | None) -> None:

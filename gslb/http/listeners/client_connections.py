@@ -24,21 +24,33 @@ from gslb.http.client_address import (
 )
 from gslb.model import Address
 
-CAPACITY_DEFAULT = 65_536  # until the worker has measured what it has room for
+# This capacity applies until the worker has measured what it has room for.
+CAPACITY_DEFAULT = 65_536
+
+# The overflow area holds at most this many connections, and about an eighth of the capacity.
 OVERFLOW_MAX = 1_024
-OVERFLOW_SHARE = 8  # the overflow area is at most an eighth of the capacity
-PROBES_MAX = 32  # connections of health probes beyond the capacity
+OVERFLOW_SHARE = 8
+
+# Health probes may have this many connections beyond the capacity.
+PROBES_MAX = 32
+
 FORWARDERS_MAX = 4_096
+
 # A client over its share can't displace other clients' connections that are younger than this, as
 # they may be in a handshake.
 NEW_S = 2.0
-IDLE_SEARCH_MAX = 64  # connections of one client that are searched for an idle one
+
+# At most this many connections of one client are searched for an idle one.
+IDLE_SEARCH_MAX = 64
+
 # A ranking takes a pass over all connections, so it is reused for a number of evictions and for a
 # time that both grow with the number of connections. With 10,000, that is 625 evictions or 0.2 s.
 CONNECTIONS_PER_EVICTION = 16
 RANKING_S_PER_CONNECTION = 20e-6
 
-PROXY = b""  # instead of a client: the connection carries the requests of many clients
+# This stands in for the client of a connection that carries the requests of many clients.
+PROXY = b""
+
 # The addresses of a proxy on this host. 0.0.0.0 is a peer without an address.
 THIS_HOST = frozenset({ip_address("127.0.0.1"), ip_address("::1"), NOBODY})
 
@@ -86,11 +98,14 @@ class ClientConnections:
         self.trusted: Sequence[Network] = ()
         self.probe_tokens: Sequence[bytes] = ()
         self._on_limit = on_limit
+
         self._clients: dict[ClientConnection, bytes] = {}
         self._of_client: dict[bytes, OrderedDict[ClientConnection, None]] = {}
         self._overflow: OrderedDict[ClientConnection, None] = OrderedDict()
-        self._attributed: set[ClientConnection] = set()  # from proxies, but counted for a client
+        # These connections come from proxies, but are currently counted for a client.
+        self._attributed: set[ClientConnection] = set()
         self._forwarders: set[Address] = set()  # edges and other regions
+
         self._ranking: deque[ClientConnection] = deque()  # in the order of eviction
         self._ranking_evictions_left = 0
         self._ranking_expires_at = 0.0
@@ -141,12 +156,17 @@ class ClientConnections:
         if scope is None:
             self._insert(connection, client)
             return None
+
+        # There is no room, so try to displace a connection that is idle or stalled.
         evicted = self._evict(scope, client, now)
         if evicted is not None:
             self._on_limit(scope, address, False)
             self._insert(connection, client)
             self._ranking.append(connection)
             return evicted
+
+        # Nothing can be displaced. If the limit is the worker's, let the connection wait in the
+        # overflow area, because it may be a health probe.
         self._on_limit(scope, address, True)
         if scope == "client" or not may_overflow:
             return connection
@@ -160,10 +180,12 @@ class ClientConnections:
         """Whether a connection may be served. If so, it leaves the overflow area."""
         if connection not in self._overflow:
             return True
+
         client = self.client_of(address)
         has_reserve = is_probe and len(self._clients) < self.capacity + PROBES_MAX
         if self._lacks_room(client) and not has_reserve:
             return False
+
         del self._overflow[connection]
         self._insert(connection, client)
         return True
@@ -175,14 +197,19 @@ class ClientConnections:
         another connection.
         """
         client = client_key(address)
+        # There is nothing to do if the connection is counted for this client, or isn't counted.
         if self._clients.get(connection, client) == client:
             return True
+
+        # The connection exists already, so only refuse a client that holds other connections, and
+        # only if none of those can be released.
         self.remove(connection)
         scope = self._lacks_room(client) if client in self._of_client else None
         if scope is not None and not self._forget_finished_request(client):
             self._insert(connection, PROXY)
             self._on_limit(scope, parse_address(address.decode()) or NOBODY, True)
             return False
+
         self._insert(connection, client)
         self._attributed.add(connection)
         return True
@@ -255,15 +282,20 @@ class ClientConnections:
         if self._ranking_evictions_left <= 0 or now > self._ranking_expires_at:
             self._rank(now)
         self._ranking_evictions_left -= 1
+
         is_over_share = exceeds_share(
             len(self._of_client.get(client, ())), max(1, self.capacity - len(self._clients))
         )
+
         while self._ranking:
             connection = self._ranking.popleft()
+            # Skip a connection that has closed or has become busy since the ranking was made.
             holder = self._clients.get(connection)
             since = None if holder is None else connection.waits_since
             if since is None:
                 continue
+
+            # A client over its share must not displace the new connections of other clients.
             if is_over_share and holder != client and now - since < NEW_S:
                 continue
             return connection
@@ -276,6 +308,7 @@ class ClientConnections:
             since = connection.waits_since
             if since is not None:
                 candidates.append(Evictable(connection, client, since))
+
         self._ranking = deque(candidate.work for candidate in eviction_order(candidates))
         self._ranking_evictions_left = len(self._clients) // CONNECTIONS_PER_EVICTION
         self._ranking_expires_at = now + len(self._clients) * RANKING_S_PER_CONNECTION

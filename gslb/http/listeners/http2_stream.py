@@ -15,7 +15,9 @@ from gslb.http.listeners.http_server import HttpConnection
 from gslb.http.request_head import CHUNKED, bad_request, is_connection_login, parse_length
 from gslb.http.response_head import UNTIL_CLOSE
 
-KNOWN_BYTES_MAX = 4_096  # a longer head is not kept for the next request
+# A head that is longer than this isn't cached for the next request.
+KNOWN_BYTES_MAX = 4_096
+
 _SPECIAL = frozenset(
     {b"cookie", b"host", b"content-length", b"content-type", b"authorization", region_hop.FIELD}
 )
@@ -70,18 +72,22 @@ class RequestStream(StreamTransport):
         self._is_grpc = False
         self._is_last = False
         self._is_tunnel = False
-        self._held_head: Fields = ()  # of a response that may have no body
+        # This holds back the head of a response that may turn out to have no body.
+        self._held_head: Fields = ()
+
+        # Usually, only the target differs from the previous request, so reuse its translation. The
+        # target must not contain a line feed (byte 10), which would break the head.
         connection = self.connection
         at, before, after, start, rest = connection.known_request
-        # The hot path: only the target differs from the last request.
         if end and headers[at + 1 :] == after and headers[:at] == before:
             name, target = headers[at]
-            if name == b":path" and 10 not in target:  # no line break
+            if name == b":path" and 10 not in target:
                 self._head = start + target + rest
                 self._to_head = start == b"HEAD "
                 self._expected = 0
                 connection.ready[self] = None
                 return
+
         self._translate(headers)
 
     def _translate(self, headers: Fields) -> None:
@@ -90,19 +96,22 @@ class RequestStream(StreamTransport):
         lines: list[bytes] = []
         cookies: list[bytes] = []
         for name, value in headers:
-            if name[0] == 58:  # a colon
+            if name[0] == 58:  # ":" begins a pseudo-header
                 fields[name] = value
             elif name not in _SPECIAL:
                 lines.append(b"%b: %b\r\n" % (name, value))
-            elif name == b"cookie":  # RFC 9113 §8.2.3
+            elif name == b"cookie":
                 cookies.append(value)
             elif name == b"host":
                 fields.setdefault(b":authority", value)
             else:
                 fields[name] = value
                 lines.append(b"%b: %b\r\n" % (name, value))
+
+        # HTTP/2 may split the Cookie field, which HTTP/1.1 needs in one line (RFC 9113 §8.2.3).
         if cookies:
             lines.append(b"cookie: %b\r\n" % b"; ".join(cookies))
+
         method = fields[b":method"]
         target = fields.get(b":path", b"")
         host = fields.get(b":authority", b"")
@@ -111,6 +120,7 @@ class RequestStream(StreamTransport):
         if not self._is_ended or method == b"CONNECT":
             method = self._expect_body(fields, lines, method)
             target = target or host
+
         self._head = write_head(
             b"%b %b HTTP/1.1" % (method, target), [b"Host: %b\r\n" % host, *lines]
         )
@@ -128,6 +138,7 @@ class RequestStream(StreamTransport):
             )
         else:
             self.connection.ready[self] = None
+            # Cache the translation of a request without a body for the fast path in `begin`.
             if self._is_ended and not self._is_tunnel and len(self._head) <= KNOWN_BYTES_MAX:
                 at = headers.index((b":path", target))
                 rest = self._head[len(method) + 1 + len(target) :]
@@ -146,18 +157,23 @@ class RequestStream(StreamTransport):
             self._expected = UNTIL_CLOSE
             self._is_last = True
             self._is_tunnel = True
-            if b":protocol" not in fields:  # it is refused, as over HTTP/1.1
+
+            # Pass an ordinary CONNECT on unchanged. It is then refused, as over HTTP/1.1.
+            if b":protocol" not in fields:
                 return method
+
+            # Translate an extended CONNECT (RFC 8441) to an HTTP/1.1 upgrade request.
             key = base64.b64encode(os.urandom(16))
-            # RFC 8441
             lines += (b"connection: upgrade\r\n", b"upgrade: %b\r\n" % fields[b":protocol"])
             lines.append(b"sec-websocket-key: %b\r\n" % key)
             return b"GET"
+
         # Another node needs our errors as HTTP errors, to try the next region. It translates them
         # for its client.
         self._is_grpc = (
             grpc.is_type(fields.get(b"content-type", b"")) and region_hop.FIELD not in fields
         )
+
         if b"content-length" in fields:
             self._expected = parse_length(fields[b"content-length"]) or 0
         else:
@@ -168,6 +184,7 @@ class RequestStream(StreamTransport):
     def deliver(self) -> None:
         if not self.stream:
             return
+
         if self._is_tunnel:
             self._deliver_tunnel()
         elif (
@@ -178,7 +195,8 @@ class RequestStream(StreamTransport):
             or not self._is_ended
         ):
             super().deliver()
-        else:  # the hot path: a request without a body
+        else:
+            # This is the fast path for a complete request without a body.
             head = self._head
             self._head = b""
             self._is_read = True
@@ -187,12 +205,15 @@ class RequestStream(StreamTransport):
 
     def _deliver_tunnel(self) -> None:
         """Hold back data until the protocol switch, as it would look like another request."""
+        # Until the server has switched protocols, deliver only the head.
         if self._left != UNTIL_CLOSE and not self._closing:
             head = self._head
             self._head = b""
             if head:
                 self._protocol.data_received(head)
             return
+
+        # Present the end of the client's stream to the protocol as a half-close, once.
         was_read = self._is_read
         super().deliver()
         if (
@@ -209,6 +230,9 @@ class RequestStream(StreamTransport):
         """Write a response. The hot path is a whole one with a length, to a complete request."""
         connection = self.connection
         stream = self.stream
+
+        # The fast path requires that the request is complete and that no response has begun.
+        # Responses to HEAD and to gRPC calls need special treatment.
         if (
             stream
             and self._is_read
@@ -221,6 +245,7 @@ class RequestStream(StreamTransport):
                 connection.flush_soon()
                 self._is_sent = True
                 return
+
         super().write(data)
 
     def _write_head(self, data: bytes) -> bytes:
@@ -228,6 +253,8 @@ class RequestStream(StreamTransport):
         stream = self.stream
         if not stream or self._is_sent:
             return b""
+
+        # Send any interim responses that precede the final one.
         head = connection.known_head(data)
         while head.status < 200 and head.status != 101:
             connection.codec.send_interim(stream, head.fields)
@@ -235,9 +262,11 @@ class RequestStream(StreamTransport):
             if not data:
                 return b""
             head = connection.known_head(data)
+
         fields = head.fields
         length = 0 if self._to_head or head.status in (204, 304) else head.length
-        if head.status == 101:  # of a WebSocket
+        if head.status == 101:
+            # HTTP/2 accepts a WebSocket with the status 200, and has no key to confirm (RFC 8441).
             fields = [
                 (b":status", b"200"),
                 *(field for field in fields[1:] if field[0] != b"sec-websocket-accept"),
@@ -249,9 +278,12 @@ class RequestStream(StreamTransport):
             and head.status != 200
             and (error := grpc.error_fields(head.status, fields))
         ):
+            # Translate an HTTP error to a gRPC status, which the client understands.
             fields = error
             length = 0
             self._is_last = True
+
+        # Hold back a head with a gRPC status until it is known whether a body follows.
         if self._is_grpc and length == CHUNKED and grpc.outcome(fields):
             self._held_head = fields
         else:
@@ -274,6 +306,7 @@ class RequestStream(StreamTransport):
             self.connection.codec.send_head(self.stream, head, end=is_all)
             if is_all:
                 return
+
         super()._send_body(data, trailers, end=end)
 
     def _end_writing(self) -> None:
@@ -285,7 +318,8 @@ class RequestStream(StreamTransport):
         if not self._is_sent:
             super().check_queue()
         elif not self._is_ended and self.connection.codec.is_flushed(self.stream):
-            self._lose(NO_ERROR)  # the rest of the request isn't wanted (RFC 9113 §8.1)
+            # The response has been sent, so the rest of the request isn't wanted (RFC 9113 §8.1).
+            self._lose(NO_ERROR)
 
     # The end
 
@@ -293,6 +327,9 @@ class RequestStream(StreamTransport):
         if self._closing or self._is_last or not (self._is_sent and self._is_read):
             self._lose()
             return
+
+        # The exchange has ended cleanly, so this transport and its protocol can serve another
+        # stream.
         self.stream = 0
         self.connection.free.append(self)
         if self._write_paused:
@@ -305,6 +342,7 @@ class RequestStream(StreamTransport):
             self.connection.codec.send_data(self.stream, b"", end=True)
             self.connection.flush_soon()
             self._end_writing()
+
         if self.stream and self._is_sent:
             self._closing = True
         else:

@@ -37,8 +37,10 @@ from gslb.http.request_head import (
 from gslb.http.socket_reader import LONG_READ_BYTES
 from gslb.model import BuiltinLimit
 
-HEAD_S = 60.0  # a whole head must arrive within this time
-# The longest wait for the next request, and for a client that doesn't read a response.
+# A whole request head must arrive within this time.
+HEAD_S = 60.0
+
+# This limits the wait for the next request, and for a client that doesn't read a response.
 KEEPALIVE_S = 75.0
 
 # The phases of a connection, and their transitions:
@@ -53,7 +55,8 @@ KEEPALIVE_S = 75.0
 # Any phase can also lead to LINGERING or CLOSED.
 IDLE, PARTIAL, BUSY, FLUSHING, TUNNEL, LINGERING, CLOSED, DEFERRED = range(8)
 
-PIPELINED = 1  # a reason to pause reading: see SocketReader
+# This reason to pause reading means that data is buffered for later. See SocketReader.
+PIPELINED = 1
 
 
 class HttpServer:
@@ -77,15 +80,22 @@ class HttpServer:
     ) -> None:
         self.loop = asyncio.get_running_loop()
         self.clock = clock
-        self.wall_clock = wall_clock  # for session cookies, region hops and the access log
-        self.random = random.random  # jitter and samples: not cryptography
-        self.number = 0  # the number of the last request; with the prefix it is the request's id
+        # Session cookies, region hops and the access log need the wall clock.
+        self.wall_clock = wall_clock
+        # This is used for jitter and sampling, and isn't suitable for cryptography.
+        self.random = random.random
+
+        # A request's id consists of the prefix and its number. This is the last number in use.
+        self.number = 0
         self.id_prefix = os.urandom(6).hex().encode() + b"-"
+
         self.connections: set[HttpConnection] = set()  # the connections of this server
         self.clients = clients if clients is not None else ClientConnections()
         self.limit_log = limit_log or LimitLog(clock=clock)
         self.access_log: RequestLog[AccessLines] | None = None
-        self.draining = False  # connections close after their next response
+        # While the server is draining, connections close after their next response.
+        self.draining = False
+
         self.head_s = HEAD_S
         self.keepalive_s = KEEPALIVE_S
         self.idle_s = KEEPALIVE_S
@@ -118,6 +128,7 @@ class HttpServer:
         self.wall_s = int(wall_s)
         self.epoch_s = wall_s - now  # the Unix time at which `clock` was 0
         self.date = formatdate(usegmt=True).encode()
+
         self.head_deadline = now + self.head_s
         self.idle_deadline = now + self.idle_s
         self.keepalive_deadline = now + self.keepalive_s
@@ -153,19 +164,25 @@ class HttpConnection(asyncio.Protocol, ABC):
         "transport",
         "write_paused",
     )
-    write_buffer_bytes = 65_536  # beyond this, the client counts as reading slowly
+
+    # A client counts as reading slowly when more than this waits to be written to it.
+    write_buffer_bytes = 65_536
 
     def __init__(self, runtime: HttpServer, scheme: bytes = b"http", source: str = "") -> None:
         self.runtime = runtime
         self._scheme = scheme
         self._source = source
-        self._target_scheme = scheme  # the scheme that an absolute target must have; b"" if any may
+        # An absolute target must have this scheme. If it is b"", any scheme is accepted.
+        self._target_scheme = scheme
         self.phase = IDLE
-        # Creates the protocol for a client that speaks HTTP/2.
+        # If this is set, it creates the protocol for a client that speaks HTTP/2 without TLS.
         self.h2c: Callable[[], asyncio.Protocol] | None = None
         self.write_paused = False
-        self._buffer = b""  # an incomplete head, or what came after the current request
-        self._scanned = 0  # bytes of an incomplete head that were searched for its end
+
+        # The buffer holds an incomplete head, or the data that followed the current request. Its
+        # first `_scanned` bytes have already been searched for the end of the head.
+        self._buffer = b""
+        self._scanned = 0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
@@ -174,6 +191,7 @@ class HttpConnection(asyncio.Protocol, ABC):
         self._first_deadline = self.runtime.head_deadline
         self.deadline = self._first_deadline
         self.address = parse_address(self._source or peer_address(transport)) or NOBODY
+
         self.runtime.add(self)
         if self.runtime.draining:
             self.socket.go_away()
@@ -185,6 +203,9 @@ class HttpConnection(asyncio.Protocol, ABC):
             return self.runtime.now
         if self.phase not in (IDLE, PARTIAL) or self.transport.get_write_buffer_size():
             return None
+
+        # The start of the wait isn't stored, so derive it from the deadline. The keep-alive timeout
+        # applies between requests, and the head timeout otherwise.
         waits_for_next = self.phase == IDLE and self.deadline != self._first_deadline
         return self.deadline - (self.runtime.keepalive_s if waits_for_next else self.runtime.head_s)
 
@@ -205,11 +226,11 @@ class HttpConnection(asyncio.Protocol, ABC):
 
     def data_received(self, data: bytes) -> None:
         if self.phase:
-            self._data_slow(data)
+            self._receive_slow_path(data)
         else:
             self._parse(data)
 
-    def _data_slow(self, data: bytes) -> None:
+    def _receive_slow_path(self, data: bytes) -> None:
         """Handle data in any phase but IDLE."""
         phase = self.phase
         if phase == PARTIAL:
@@ -233,11 +254,14 @@ class HttpConnection(asyncio.Protocol, ABC):
         runtime = self.runtime
         if len(data) > LONG_READ_BYTES:
             self.socket.end_turn()
+
+        # Ignore empty lines before a request. They don't extend the deadline.
         if empty := EMPTY_LINES(data):
             data = data[empty.end() :]
             scanned = 0
             if not data:
-                return  # as if nothing had come; the deadline stays, too
+                return
+
         self._begin()
         try:
             head = parse_request(data, runtime.head_bytes_max, scanned, self._target_scheme)
@@ -245,16 +269,21 @@ class HttpConnection(asyncio.Protocol, ABC):
                 self._accept(data, head)
                 return
         except HttpError as error:
+            # The connection preface of HTTP/2 looks like an invalid HTTP/1 request.
             if self.h2c is not None and data.startswith(b"PRI * HTTP/2.0\r\n"):
                 self._switch(self.h2c(), data)
                 return
+
             if error.reason in TOO_LARGE:
                 runtime.limit_log.reached(
                     BuiltinLimit.REQUEST_HEAD, client=str(self.address), reason=error.reason
                 )
             self._refuse(error, data)
             return
-        if scanned <= 1 < len(data):  # the head begins; one byte may be half of an empty line
+
+        # The head is incomplete. Start its timeout only once, when its second byte arrives, because
+        # a single byte may be half of an empty line.
+        if scanned <= 1 < len(data):
             self.deadline = runtime.head_deadline
         self._buffer = data
         self._scanned = len(data)
@@ -279,8 +308,8 @@ class HttpConnection(asyncio.Protocol, ABC):
             self.deadline = self.runtime.idle_deadline
         elif self._buffer:
             self.phase = FLUSHING
-            # Not at once: other connections need their turn, and many pipelined requests would
-            # recurse deeply.
+            # Defer the next request, because other connections need their turn, and because many
+            # pipelined requests would recurse deeply.
             self.runtime.loop.call_soon(self._next_request)
         else:
             self.phase = IDLE
@@ -290,10 +319,13 @@ class HttpConnection(asyncio.Protocol, ABC):
         """Start the next pipelined request."""
         if self.phase != FLUSHING or self.write_paused:
             return
+
         data = self._buffer
         self._buffer = b""
         self.phase = IDLE
         self._parse(data)
+
+        # Keep reading paused while further requests are buffered, unless a head needs more data.
         if self._buffer and self.phase != PARTIAL:
             return
         self.socket.resume(PIPELINED)
@@ -301,7 +333,7 @@ class HttpConnection(asyncio.Protocol, ABC):
     # Slow and disconnected clients
 
     def pause_writing(self) -> None:
-        """The client reads slowly: its next request waits."""
+        """Hold back the next request, because the client reads slowly."""
         self.write_paused = True
         if self.phase == IDLE:
             self._wait_for_next()
@@ -340,6 +372,7 @@ class HttpConnection(asyncio.Protocol, ABC):
         self.phase = LINGERING
         self._buffer = b""
         self._linger_ends = math.inf if expects_body else runtime.now + LINGER_TOTAL_S
+
         if linger and not self.socket.is_stream:
             self.deadline = runtime.idle_deadline if expects_body else runtime.clock() + LINGER_S
             self.socket.linger(expects_body=expects_body)

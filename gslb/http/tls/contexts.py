@@ -27,14 +27,19 @@ from gslb.errors import TlsError
 from gslb.http.tls.material import CertifiedKey, TlsSecrets
 from gslb.model import ListenTls, ServerTls
 
-CONTEXTS_MAX = 1_000  # contexts of one listener in one worker
+# A listener keeps at most this many contexts in each worker.
+CONTEXTS_MAX = 1_000
+
 _VERSIONS = {"1.2": ssl.TLSVersion.TLSv1_2, "1.3": ssl.TLSVersion.TLSv1_3}
 HTTP = "http/1.1"
 HTTP2 = "h2"
+
 # The attribute of a connection that holds its SNI name. Python keeps that only for clients.
 _SNI_ATTRIBUTE = "gslb_server_name"
-# OpenSSL's X509_V_ERR_…: self-signed, or its issuer is missing
+
+# These X509_V_ERR codes of OpenSSL mean that a certificate is self-signed or its issuer is missing.
 _UNKNOWN_AUTHORITY = {18, 19, 20, 21}
+
 T = TypeVar("T")
 
 log = logging.getLogger("gslb.worker")
@@ -55,9 +60,11 @@ class TlsTerminator:
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.context.options |= ssl.OP_NO_RENEGOTIATION
         self.context.sni_callback = self._select_certificate
+
         self._names: SniTable[CertifiedKey] = SniTable(())
         self._context_of: Callable[[CertifiedKey], ssl.SSLContext | None] = lambda _: None
-        self._inputs: object = None  # what `update` last applied, to skip a call without changes
+        # `update` remembers what it last applied, so that it can skip a call without changes.
+        self._inputs: object = None
 
     def update(self, tls: ListenTls, keys: TlsSecrets, *, http2: bool = False) -> None:
         """Use these settings from the next handshake on.
@@ -75,6 +82,7 @@ class TlsTerminator:
         )
         if inputs == self._inputs:
             return
+
         available = [keys.pairs[pair] for pair in tls.pairs if pair in keys.pairs]
         self._configure(self.context, tls, keys, http2)
         self._names = SniTable((material.facts.names, material) for material in available)
@@ -90,6 +98,7 @@ class TlsTerminator:
         selected = self._context_of(material) if material is not None else None
         if selected is None:
             return ssl.ALERT_DESCRIPTION_INTERNAL_ERROR
+
         connection.context = selected
         setattr(connection, _SNI_ATTRIBUTE, name)
         return None
@@ -115,7 +124,8 @@ class TlsTerminator:
         try:
             self._configure(context, tls, keys, http2)
             load_pair(context, material)
-        except TlsError as error:  # control has checked it
+        except TlsError as error:
+            # This is unexpected, because the control process has checked the certificate.
             log.error(
                 "the certificate %s %s", material.facts.label, error, extra={"remedy": error.remedy}
             )
@@ -154,6 +164,7 @@ def client_context(tls: ServerTls, keys: TlsSecrets, alpn: str = HTTP) -> ssl.SS
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_alpn_protocols([alpn])
+
     if not tls.verify:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
@@ -161,6 +172,7 @@ def client_context(tls: ServerTls, keys: TlsSecrets, alpn: str = HTTP) -> ssl.SS
         _load_authorities(context, keys.authorities.get(tls.ca))
     else:
         context.load_default_certs()
+
     if tls.pair is not None:
         material = keys.pairs.get(tls.pair)
         if material is None:
@@ -168,6 +180,7 @@ def client_context(tls: ServerTls, keys: TlsSecrets, alpn: str = HTTP) -> ssl.SS
                 f"{tls.pair.certificate} could not be read", "see the log of the control process"
             )
         load_pair(context, material)
+
     return context
 
 
@@ -198,7 +211,7 @@ def tls_reason(error: ssl.SSLError) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
         if error.verify_code in _UNKNOWN_AUTHORITY:
             return "its certificate is signed by an unknown CA: add that CA to `ca`"
-        # "Hostname mismatch, cert…"
+        # Drop the prefix of messages such as "Hostname mismatch, certificate is not valid…".
         return f"its {error.verify_message.rpartition('mismatch, ')[2].rstrip('.')}"
     return (error.reason or type(error).__name__).lower().replace("_", " ")
 
@@ -231,6 +244,8 @@ def verification_error(
     if authorities is None:
         verifying_context.load_default_certs()
     _load_authorities(verifying_context, authorities)
+
+    # Connect both sides through memory. The client has seen the certificate after its second step.
     to_server = ssl.MemoryBIO()
     to_client = ssl.MemoryBIO()
     client = verifying_context.wrap_bio(to_client, to_server, server_hostname=name)
@@ -263,11 +278,13 @@ def _as_file(data: bytes) -> Iterator[str]:
 
     On Linux, the file exists only in memory.
     """
-    if not linux.is_linux():  # no node runs here, but `gslb check` tries the keys
+    # Nodes run only on Linux, but `gslb check` tries the keys on other systems, too.
+    if not linux.is_linux():
         with tempfile.NamedTemporaryFile(buffering=0) as file:
             file.write(data)
             yield file.name
         return
+
     descriptor = linux.memfd_create("gslb-tls")
     try:
         os.pwrite(descriptor, data, 0)
@@ -278,8 +295,10 @@ def _as_file(data: bytes) -> Iterator[str]:
 
 def _load_authorities(context: ssl.SSLContext, pem: bytes | None) -> None:
     """Make `context` trust the certificate authorities in `pem`. Raises TlsError."""
+    # Without authorities, nothing is trusted, so every certificate is refused.
     if pem is None:
-        return  # no authority is trusted: every certificate is refused
+        return
+
     try:
         context.load_verify_locations(cadata=pem.decode("ascii", "replace"))
     except ssl.SSLError as error:

@@ -48,17 +48,24 @@ from gslb.model.units import host_port
 # (CVE-2023-44487), and with it the streams of other clients. So after this many, new requests use
 # another connection.
 RESETS_MAX = 50
+
 # If a body is shorter than its content-length, ngh2 0.3.0 never returns its last frame (up to
 # 16 KiB) to the connection's window. So after this many broken responses, new requests use another
 # connection: by then, 256 MiB of 2 GiB may be lost.
 BROKEN_RESPONSES_MAX = 16_384
+
 # Where HTTP/2 is optional, a server that doesn't speak it is tried again after this time.
 HTTP2_RETRY_S = 60.0
-# The same for a server that begins with a GOAWAY: a draining node still takes HTTP/1.1 requests.
+
+# If such a server begins with a GOAWAY, it is tried again after this time. A draining node does
+# that, and still takes HTTP/1.1 requests.
 DRAINING_RETRY_S = 1.0
+
 # After this time the kernel ends a connection whose path is lost, or all new streams would wait.
 UNACKNOWLEDGED_MS = 10_000
-HEADS_BYTES_MAX = 2 * RESPONSE_HEAD_BYTES_MAX  # of interim responses that wait for a slow client
+
+# This limits the heads of interim responses that pile up for a slow client.
+HEADS_BYTES_MAX = 2 * RESPONSE_HEAD_BYTES_MAX
 
 log = logging.getLogger("gslb.worker")
 
@@ -88,10 +95,11 @@ class ServerConnection(Multiplexer):
     Attributes:
         opened: Gets None when the server's settings have come, or the error.
         waiting: The number of Upstreams that wait for `opened`.
-        is_retired: It takes no new requests.
+        is_retired: Whether the connection has stopped taking new requests.
     """
 
-    reads_to_end = True  # a server may close right after its last responses
+    # Read to the end, because a server may close right after its last responses.
+    reads_to_end = True
 
     def __init__(self, connections: ServerConnections, keep_until: float) -> None:
         super().__init__(Http2Codec(is_server=False))
@@ -101,11 +109,13 @@ class ServerConnection(Multiplexer):
         self.opened: asyncio.Future[Exception | None] = self.loop.create_future()
         self.waiting = 0
         self.is_retired = False
+
         self._resets = 0
         self._broken_responses = 0
         self._has_answered = False
-        # The error of a GOAWAY that a request may have caused.
+        # This is set if the server sends a GOAWAY with an error that a request may have caused.
         self._goaway_error: StreamReset | None = None
+
         self.is_shared = connections.protocol is not UpstreamProtocol.HTTP2_UNSHARED
         if self.is_shared:
             connections.shared.append(self)
@@ -121,8 +131,11 @@ class ServerConnection(Multiplexer):
         transport.get_extra_info("socket").setsockopt(
             socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS
         )
+
+        # Close the connection if the attempt was given up in the meantime, or if the server hasn't
+        # chosen HTTP/2 in the TLS handshake.
         tls = transport.get_extra_info("ssl_object")
-        if self.opened.done():  # the attempt was given up in the meantime
+        if self.opened.done():
             self.close()
         elif tls is not None and tls.selected_alpn_protocol() != HTTP2:
             self._has_answered = True
@@ -166,6 +179,7 @@ class ServerConnection(Multiplexer):
     def retire(self) -> None:
         """Take no new requests, and close after the current ones."""
         self._stop_sharing()
+
         idle = [transport for transport in self.transports if not transport.stream]
         for transport in idle:
             transport.connection_lost(None)
@@ -198,12 +212,18 @@ class ServerConnection(Multiplexer):
         self._stop_sharing()
         if not self.opened.done():
             self.opened.set_result(error)
+
+        # There is no transport unless `connection_made` was called.
         if hasattr(self, "transport"):
             self.close()
-            self.transport.abort()  # as with HTTP/1.1, nobody waits for the server's side
+            # As with HTTP/1.1, don't wait for the server to close its side.
+            self.transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._stop_sharing()
+
+        # The connection has ended before the server's settings arrived. If the server did answer,
+        # it speaks another protocol, which is worth logging unless HTTP/2 is optional.
         if not self.opened.done():
             if (
                 self._has_answered
@@ -211,6 +231,7 @@ class ServerConnection(Multiplexer):
             ):
                 _log_missing_http2(host_port(self._connections.host, self._connections.port))
             self.opened.set_result(NoHttp2(errno.ECONNRESET, "the server sent no settings"))
+
         super().connection_lost(self._goaway_error or exc)
 
 
@@ -218,7 +239,7 @@ class ResponseStream(StreamTransport):
     """Translates an Upstream's HTTP/1.1 requests to frames, and the responses back.
 
     Attributes:
-        is_grpc: The current response is that of a gRPC call.
+        is_grpc: Whether the current response is that of a gRPC call.
         outcome: The HTTP status as which its gRPC status counts; 0 without one.
     """
 
@@ -231,6 +252,8 @@ class ResponseStream(StreamTransport):
         """Open a stream with the request head in `data`, and return the data after it."""
         connection = self.connection
         head = read_request(data, connection.scheme)
+
+        # Reset the state of the previous exchange.
         self._is_ended = False
         self._is_read = False
         self._is_sent = False
@@ -238,14 +261,17 @@ class ResponseStream(StreamTransport):
         self._is_head_request = data.startswith(b"HEAD ")
         self._expected = UNTIL_CLOSE
         self.outcome = 0
+
         # An upgrade is refused here, so that the Connector opens an HTTP/1.1 connection for it.
         if not (head.upgrades or connection.is_retired):
             self.stream = connection.codec.send_request(head.fields, end=not head.length)
         if not self.stream:
-            if not head.upgrades:  # the stream ids may be used up
+            # The stream ids may be used up, so stop using this connection.
+            if not head.upgrades:
                 connection.loop.call_soon(connection.retire)
             self._lose(exc=StreamReset(REFUSED_STREAM), soon=True)
             return b""
+
         connection.streams[self.stream] = self
         self._begin_body(head.length)
         return data[head.end :]
@@ -267,6 +293,8 @@ class ResponseStream(StreamTransport):
         status = values[b":status"]
         length = parse_length(values.get(b"content-length", b""))
         self.is_grpc = grpc.is_type(values.get(b"content-type", b""))
+
+        # Choose the HTTP/1.1 framing of the body. Interim responses have none.
         framing = []
         if status < b"200":
             pass
@@ -278,11 +306,13 @@ class ResponseStream(StreamTransport):
             if length is None:
                 framing = [b"content-length: 0\r\n"]
         elif length is None or self.is_grpc or b"trailer" in values:
+            # Use chunks if the length is unknown, or if trailers may follow, which need chunks.
             self._expected = CHUNKED
             framing = [CHUNKED_LINE]
             fields = [field for field in fields if field[0] != b"content-length"]
         else:
             self._expected = length
+
         head = write_head(status_line(status), write_lines(fields) + framing)
         self._head += head
         if not head or len(self._head) > HEADS_BYTES_MAX:
@@ -316,7 +346,8 @@ class ResponseStream(StreamTransport):
     def stream_closed(self, error: int) -> None:
         if not self._is_ended:
             self.connection.count_broken_response()
-            self._resume_writing()  # the request may be sent again
+            # Undo any backpressure, because the request may be sent again.
+            self._resume_writing()
             self._lose(exc=StreamReset(error))
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -345,17 +376,23 @@ async def open_stream(
     """
     connections = upstream.connections
     fresh_until = runtime.idle_deadline
+
+    # Try again if the connection turns out to be full or retired once it is open.
     while True:
         existing = _find_shared(connections, fresh_until)
         connection = existing or ServerConnection(connections, upstream.keep_until)
+
+        # Reserve a stream, which also keeps the connection from being closed as unused.
         connection.waiting += 1
         try:
             try:
                 if existing is None:
                     await _connect(connection, connect)
+                # Other requests wait for the same future, so a timeout must not cancel it.
                 error = await asyncio.shield(connection.opened)
             finally:
                 connection.waiting -= 1
+
             # With ALPN, a server without HTTP/2 chooses no protocol, or ends the handshake with an
             # alert.
             is_optional = connections.protocol is UpstreamProtocol.HTTP2_OPTIONAL
@@ -364,10 +401,13 @@ async def open_stream(
                 raise NoHttp2(errno.EPROTONOSUPPORT, "the server doesn't speak HTTP/2")
             if error is not None:
                 raise error
+
             if not connection.is_retired and len(connection.transports) < connections.streams_max:
                 upstream.keep_until = connection.keep_until
                 ResponseStream(connection, upstream)
                 return
+
+            # If even a new connection takes no requests, another one wouldn't help.
             if existing is None and connection.is_retired:
                 if is_optional:
                     connections.http2_missing_until = runtime.now + DRAINING_RETRY_S

@@ -20,21 +20,21 @@ class Http2Upstream(ReportingUpstream):
 
     def data_received(self, data: bytes) -> None:
         if self.transport.is_grpc:
-            self._data_slow(data)
+            self._receive_slow_path(data)
         else:
             super().data_received(data)
 
-    def _final(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
+    def _forward_head(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
         """Retry a gRPC call that has failed without a message, by its equivalent HTTP status."""
         if head.length or not request.retries_status(self.transport.outcome):
-            super()._final(request, data, head)
+            super()._forward_head(request, data, head)
 
-    def _body_done(self, request: ResponseReceiver, extra: bool) -> None:
+    def _finish_response(self, request: ResponseReceiver, extra: bool) -> None:
         if outcome := self.transport.outcome:
             self.status_line = b"HTTP/1.1 %d" % outcome
             if outcome >= 500:
                 request.count_failure(str(outcome))
-        super()._body_done(request, extra)
+        super()._finish_response(request, extra)
 
     def unread(self) -> bytes:
         """Return nothing: the data in the socket belongs to other streams."""

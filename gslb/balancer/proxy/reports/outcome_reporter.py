@@ -28,18 +28,28 @@ from gslb.balancer.breakers.route_breaker import RouteBreaker, names_of
 from gslb.balancer.pool import PoolState
 from gslb.model import BreakerState, Route, Server
 
-REPORT_INTERVAL_S = 0.05  # time between two reports of failures
-PLAIN_INTERVAL_S = 1.0  # time between two reports without a failure
-PROBE_START_S = 1.0  # a lease that no request has used by then is returned, for another worker
-SMALL_BYTES_MAX = 4096  # every server takes a request of this size; it is uWSGI's limit for a head
-PROBES_HELD_MAX = 1000  # leases that wait for a request
+# Reports of failures are at least REPORT_INTERVAL_S apart. Without failures, a report is sent every
+# PLAIN_INTERVAL_S.
+REPORT_INTERVAL_S = 0.05
+PLAIN_INTERVAL_S = 1.0
+
+# A lease that no request has used within this time is returned, so that another worker gets it.
+PROBE_START_S = 1.0
+
+# Every server accepts a request of this size. It is uWSGI's limit for a head.
+SMALL_BYTES_MAX = 4096
+
+# At most this many leases may wait for a request.
+PROBES_HELD_MAX = 1000
 
 Report = Callable[[tuple[Outcome, ...]], object]
 _SERVER_ERROR_DIGIT = ord("5")
-# The client's method or version is unknown, so the server has not failed. HAProxy does the same.
+
+# These statuses mean that the client's method or version is unknown, so the server hasn't failed.
+# HAProxy treats them in the same way.
 _CLIENT_STATUSES = frozenset({b"501", b"505"})
 
-# Reasons (see `own_responses.ERRORS`) that are a failure of the server -> the kind of failure.
+# This maps the reasons in `own_responses.ERRORS` that are a server's fault to the kind of failure.
 FAILURES = {
     "connect_failed": CONNECT,
     "connect_timeout": TIMEOUT,
@@ -53,7 +63,7 @@ FAILURES = {
     "tls_failed": CONNECT,
 }
 
-# Reasons -> the label `reason` of `gslb_http_upstream_errors_total`.
+# This maps reasons to the label `reason` of `gslb_http_upstream_errors_total`.
 ERROR_LABELS = {
     "connect_failed": "connect",
     "server_busy": "connect",
@@ -161,14 +171,20 @@ class OutcomeRecorder:
         if observe is not None and began:
             now = self._reporter.clock()
             observe(server.id, now - began, True, now)
+
+        # The rest is needed only for circuit breakers and outlier ejection.
         if not self._guarded:
             return
+
+        # An error status counts as a failure, unless the pool's breaker ignores statuses.
         failure_kind = failure_kind_of(line)
         rule = self._state.pool.breaker
         if failure_kind and (rule is None or rule.statuses):
             self._record_failure(server, failure_kind)
             return
+
         self.tally.succeeded(server)
+        # Report the result of a probe promptly, because control is waiting for it.
         if server.lease:
             self._reporter.wake()
 
@@ -184,12 +200,15 @@ class OutcomeRecorder:
         if observe is not None and reason:
             now = self._reporter.clock()
             observe(server.id, now - began, False, now)
+
         if not self._guarded:
             return
+
         kind = FAILURES.get(reason)
         if kind is not None:
             self._record_failure(server, kind)
         elif server.lease:
+            # The probe has ended without saying anything about the server.
             self.tally.probed(server, ok=None)
             self._reporter.wake()
 
@@ -218,14 +237,18 @@ class OutcomeRecorder:
         self, key: bytes | int | None, now: float, tried: Collection[str] = ()
     ) -> Server | None:
         """Pick a half-open server for which a lease is held, or else ask the pool."""
+        # Use the first lease that is still valid, and return the expired or outdated ones.
         server = None
         while self.probes and server is None:
             server_id, epoch, lease, start_by = self.probes.popleft()
             server = self._state.probe(server_id, epoch, lease) if now < start_by else None
             if server is None:
                 self._return_lease(server_id, epoch, lease)
+
+        # Without leases, the pool can go back to picking servers directly.
         if not self.probes:
             self._on_probes()
+
         return server or self._state.pick(key, now, tried)
 
     def _return_lease(self, server_id: str, epoch: int, lease: int) -> None:

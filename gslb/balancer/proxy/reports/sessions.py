@@ -21,19 +21,28 @@ from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.sessions.stickiness import StickTable
 from gslb.common.telemetry import Cells, Counters
 
-WAIT_MAX_S = 0.02  # the longest time that a request waits for a lookup
+# A request waits at most this long for a lookup.
+WAIT_MAX_S = 0.02
 # The last part of that time lets a busy worker read an answer that has already arrived.
 READ_S = 0.002
-LATE_MAX = 3  # after this many late answers in a row, no request waits; fewer may be chance
+
+# After this many late answers in a row, requests stop waiting. Fewer may be due to chance.
+LATE_MAX = 3
 TEST_INTERVAL_S = 0.25
+
 # The limits for the keys that are looked up, and for the requests that wait, at the same time.
 # Beyond them, a request doesn't wait, and the pool's algorithm picks its server.
 KEYS_MAX = 1000
 WAITERS_MAX = 2000
-GATHER_S = 0.01  # sessions are collected for this time, and sent together
-RESEND_S = 0.25  # after this time they are sent again, if control was unreachable
-REPORT_S = 30.0  # a session that is used is reported once in this time
-SESSIONS_MAX = 20_000  # sessions that are reported in REPORT_S
+
+# New sessions are collected for this long, and then sent together.
+GATHER_S = 0.01
+# If control was unreachable, they are sent again after this time.
+RESEND_S = 0.25
+
+# A session in use is reported once in REPORT_S, and at most SESSIONS_MAX are reported in that time.
+REPORT_S = 30.0
+SESSIONS_MAX = 20_000
 
 Entries = tuple[tuple[bytes, str], ...]
 
@@ -87,12 +96,15 @@ class SessionLookups:
         self.send = send
         self._runtime = runtime
         self._tables = tables
+
         self._lookups: dict[tuple[str, bytes], Lookup] = {}
         self._unsent: list[Lookup] = []
         self._waiting = 0
-        self._late = 0  # late answers in a row; those that were requested together count once
+        # This counts the late answers in a row. Those that were requested together count once.
+        self._late = 0
         self._test_count = 0
         self._testing = False
+
         # The metrics are looked up by `configure`.
         self._cells: Cells
         self._result_cells: dict[str, int] = {}
@@ -110,11 +122,14 @@ class SessionLookups:
         Returns:
             What the request can `wait` for, or None if it should not wait.
         """
+        # Don't wait while control is slow or too many requests are waiting. Requests with the same
+        # key share one lookup.
         lookup = None
         if self._late < LATE_MAX and self._waiting < WAITERS_MAX:
             lookup = self._lookups.get((pool, key))
             if lookup is None and len(self._lookups) < KEYS_MAX:
                 lookup = self._start_lookup(pool, key)
+
         if lookup is None:
             self._count("skipped")
         return lookup
@@ -122,6 +137,8 @@ class SessionLookups:
     def _start_lookup(self, pool: str, key: bytes) -> Lookup:
         lookup = Lookup(pool, key)
         self._lookups[pool, key] = lookup
+
+        # The first lookup in this turn schedules the message for all of them.
         if not self._unsent:
             self._runtime.loop.call_soon(self._send)
         self._unsent.append(lookup)
@@ -129,7 +146,8 @@ class SessionLookups:
 
     def wait(self, lookup: Lookup, request: PausableRequest, resume: Callable[[], None]) -> None:
         """Call `resume` after the answer or after WAIT_MAX_S, unless the request has ended."""
-        request.pause(math.inf)  # `_expire` ends it
+        # The request needs no deadline of its own, because `_expire` ends the wait.
+        request.pause(math.inf)
         self._waiting += 1
         lookup.waiting.append(_Waiter(request, request.attempt, resume))
 
@@ -139,13 +157,16 @@ class SessionLookups:
         for lookup in self._unsent:
             by_pool.setdefault(lookup.pool, []).append(lookup)
         self._unsent = []
+
         for pool, lookups in by_pool.items():
             if self.send(pool, tuple(lookup.key for lookup in lookups)):
                 self._runtime.loop.call_later(WAIT_MAX_S - READ_S, self._expire_soon, lookups)
-            else:  # there is no link to control yet, which doesn't mean that it is slow
+            else:
+                # There is no link to control yet. That doesn't mean it is slow, so it isn't late.
                 self._give_up(lookups, "skipped")
 
     def _expire_soon(self, lookups: Sequence[Lookup]) -> None:
+        """Expire lookups after READ_S, so that a busy worker can first read a waiting answer."""
         self._runtime.loop.call_later(READ_S, self._expire, lookups)
 
     def _expire(self, lookups: Sequence[Lookup]) -> None:
@@ -159,6 +180,8 @@ class SessionLookups:
         """Test control with lookups of made-up keys, until one is answered in time."""
         pool = next(iter(self._tables()), None)
         self._testing = pool is not None and self._late >= LATE_MAX
+
+        # Without a stick table, there is nothing to test with, so start afresh.
         if pool is None:
             self._late = 0
         elif self._testing:
@@ -188,6 +211,8 @@ class SessionLookups:
         for key, region, server_id in entries:
             if table is not None:
                 table.take_answer(key, region, server_id, now_s)
+
+            # The lookup is still pending only if the answer is in time.
             lookup = self._lookups.pop((pool, key), None)
             if lookup is not None:
                 self._late = 0
@@ -197,6 +222,8 @@ class SessionLookups:
         waiting = lookup.waiting
         lookup.waiting = []
         self._waiting -= len(waiting)
+
+        # Skip the requests that have ended or moved on in the meantime.
         for request, attempt, resume in waiting:
             if request.attempt == attempt:
                 self._count(result)
@@ -287,6 +314,7 @@ class UsedSessionSender:
         if now - self._cleared_at > REPORT_S:
             self._reported.clear()
             self._cleared_at = now
+
         if self._unreported:
             self.send(frozenset(self._unreported))
             self._reported |= self._unreported

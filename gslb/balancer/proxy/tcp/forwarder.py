@@ -60,7 +60,8 @@ class Forwarder:
         self.timeouts = Timeouts()
         self.admins: tuple[HostPort, ...] = ()  # see Balancer
         self._counters: Counters | None = None
-        self._counted: set[str] = set()  # pools whose connections were counted by the last sweep
+        # These pools had connections at the last sweep, so their gauges may need to be reset.
+        self._counted: set[str] = set()
         self._timer = self.loop.call_later(SWEEP_INTERVAL_S, self._sweep)
 
     def swap(self, plan: Plan, counters: Counters) -> None:
@@ -97,11 +98,13 @@ class Forwarder:
         """End idle connections, and count bytes and connections."""
         self._timer = self.loop.call_later(SWEEP_INTERVAL_S, self._sweep)
         now = self.clock()
+
         pool_names = self._counted | {listener.pool_name for listener in self.listeners.values()}
         active = dict.fromkeys(pool_names, 0)
         for session in tuple(self.sessions):
             active[session.pool_name] = active.get(session.pool_name, 0) + 1
             session.sweep(now)
+
         # Overwrite the gauge instead of adding to it: a worker that died may have left its count.
         if self._counters is not None:
             for name, count in active.items():
@@ -149,8 +152,12 @@ class TcpListener:
         if pool is None:
             sock.close()
             return
+
         session = TcpSession(forwarder, pool, sock, source)
         forwarder.sessions.add(session)
+
+        # A TCP connection has no request that could identify a health probe, so it can't wait in
+        # the overflow area.
         surplus = forwarder.clients.add(
             session, parse_address(source) or NOBODY, forwarder.clock(), may_overflow=False
         )
@@ -170,7 +177,10 @@ class TcpSession:
     forwarder.
     """
 
-    waits_since = None  # see ClientConnection; a silent connection may still be needed
+    # A session never counts as idle, because a silent connection may still be needed. See
+    # ClientConnection.
+    waits_since = None
+
     __slots__ = (
         "_client",
         "_deadline",
@@ -196,7 +206,8 @@ class TcpSession:
         self._deadline = self._started_at + forwarder.timeouts.tunnel_s
         self._server: Server | None = None
         self._relay: Relay | None = None
-        # A Task for each connection, until a server is connected. The relay needs none.
+
+        # A task is needed only until a server is connected. The relay works without one.
         self._task: asyncio.Task[None] | None = forwarder.loop.create_task(self._connect_to_pool())
 
     # Connecting to a server
@@ -204,10 +215,13 @@ class TcpSession:
     async def _connect_to_pool(self) -> None:
         """Try the pool's servers until one accepts, or else close the client's connection."""
         tried: list[str] = []
+
+        # Only the client's address can be hashed, so wrap it in an otherwise empty request.
         address = str(parse_address(self._source) or NOBODY).encode()
         key = None
         if self._pool.key is not None:
             key = self._pool.key.of(Request(b"", "", b"/", b"", address))
+
         result = "no_server"
         timeouts = self._forwarder.timeouts
         attempts = self._pool.state.pool.retries.attempts
@@ -217,15 +231,19 @@ class TcpSession:
                 break
             self._pool.started(server)
             self._server = server
+
+            # Give up early if another server can be tried. The last one gets the full timeout.
             has_other = attempt < min(attempts, self._pool.state.usable)
             timeout_s = timeouts.connect_failover_s if has_other else timeouts.connect_limit_s
             sock, reason = await self._connect(server, timeout_s)
             if sock is not None:
                 self._on_connected(server, sock)
                 return
+
             result = "connect_failed"
             self._on_connect_failed(server, reason)
             tried.append(server.id)
+
         self._forwarder.count("gslb_tcp_connections_total", 1, pool=self.pool_name, result=result)
         self._task = None
         self._client.close()
@@ -241,6 +259,7 @@ class TcpSession:
         sock = None
         reason = "connect_failed"
         self._pool.cells[self._pool.connects] += 1
+
         try:
             async with asyncio.timeout(timeout_s):
                 candidates = await forwarder.loop.getaddrinfo(
@@ -251,6 +270,7 @@ class TcpSession:
                 sock.setblocking(False)
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 await forwarder.loop.sock_connect(sock, address)
+
                 refuse_admin(server.host, sock, forwarder.admins)
                 header = self._proxy_header()
                 if header:
@@ -276,12 +296,15 @@ class TcpSession:
         version = self._pool.state.pool.proxy_protocol
         if not version:
             return b""
+
         try:
             peer_host, peer_port = _host_and_port(self._client.getpeername())
             local_host, local_port = _host_and_port(self._client.getsockname())
         except OSError:
             peer_host, peer_port = _NO_ADDRESS
             local_host, local_port = _NO_ADDRESS
+
+        # If the client's address came from a PROXY header, the peer's port isn't the client's.
         address = str(parse_address(self._source) or NOBODY)
         port = peer_port if peer_host == self._source else 0
         return encode(version, ConnectionAddresses(address, port, local_host, local_port))
@@ -311,6 +334,7 @@ class TcpSession:
         relay = self._relay
         if relay is None:
             return
+
         self._count_bytes(relay)
         if relay.active:
             relay.active = False
@@ -334,6 +358,7 @@ class TcpSession:
         if self._relay is not None:
             self._relay.abort()
             return
+
         if self._task is not None:
             self._task.cancel()
         self._client.close()
@@ -344,12 +369,16 @@ class TcpSession:
         forwarder = self._forwarder
         pool = self._pool
         server = self._server
+
+        # Clean up only once.
         if self not in forwarder.sessions:
             return
         forwarder.sessions.discard(self)
         forwarder.clients.remove(self)
+
         if self._relay is not None:
             self._count_bytes(self._relay)
+
         if server is not None:
             pool.ended(server)
             first_cell = pool.servers[server.id]
