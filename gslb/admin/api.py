@@ -68,16 +68,19 @@ from gslb.http.request import host_name
 from gslb.model import AdminAccess
 from gslb.model.answer_sample import AnswersResponse
 
-REQUESTS_MAX = 64  # concurrent requests of one identity; further requests get 503
+# One identity may have this many concurrent requests. Further requests get 503.
+REQUESTS_MAX = 64
 # These routes are exempt: they never wait, or have a limit of their own.
 UNLIMITED = OPEN_PATHS | {METRICS, STREAM}
 # Like dry runs, these routes may take a second, so each identity runs one at a time.
 EXPENSIVE = frozenset({"/drain-cost", "/clients"})
-RELOADS_MAX = 32  # of REQUESTS_MAX, so that a long reload doesn't block other requests
+# Only this many of them may wait for a reload, so that a long one doesn't block the others.
+RELOADS_MAX = 32
 BODY_MAX_BYTES = 4096
 BODY_MAX_S = 15.0
 OPENAPI = "/openapi.json"
-PATH_MAX_CHARACTERS = 256  # in an error message
+# An error message quotes at most this much of the request's path.
+PATH_MAX_CHARACTERS = 256
 SESSION_COOKIE_MAX_AGE_S = 30 * 86_400
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -170,11 +173,12 @@ class AdminApi:
             self._socket_permission_text = unix_socket.permission(socket_path)
         else:
             self._socket_permission_text = "this node has no Unix socket"
+
         self._answers_future: asyncio.Future[AnswersResponse] | None = None
         self._pending_reloads = 0
-        self._active_requests = Counter[
-            Identity
-        ]()  # all clients without a token share one identity
+
+        # Requests are limited by identity. All clients without a token share one.
+        self._active_requests = Counter[Identity]()
         self._expensive_request_locks: defaultdict[Identity, asyncio.Lock] = defaultdict(
             asyncio.Lock
         )
@@ -188,12 +192,16 @@ class AdminApi:
             refusal = self._check_access(request)
             if refusal is None and request.body_exists:
                 await _read_body(request)
-                refusal = self._check_access(request)  # the token may have been revoked meanwhile
+                # Check again, because the token may have been revoked while the body was read.
+                refusal = self._check_access(request)
             if refusal is not None:
                 return refusal
+
+            # A long-running handler can call this to find out whether the access still holds.
             request[STILL_ALLOWED] = lambda: self._check_access(request) is None
             return await self._serve(request, handler)
         except web.HTTPException as error:
+            # aiohttp also uses exceptions for responses that aren't errors, such as redirects.
             if error.status < 400:
                 raise
             names = (hdrs.ALLOW, hdrs.RETRY_AFTER)
@@ -216,13 +224,15 @@ class AdminApi:
         route = _route(request)
         if route in UNLIMITED:
             return await handler(request)
+
         if self._active_requests[identity] >= REQUESTS_MAX:
             message = f"too many concurrent requests: the limit is {REQUESTS_MAX}"
             return _error(503, message, headers={hdrs.RETRY_AFTER: "1"})
+
         self._active_requests[identity] += 1
         try:
             if route in EXPENSIVE or is_dry_run(request):
-                # Other identities then wait for at most one of these requests.
+                # Each identity runs one at a time, so the others wait for at most one of them.
                 async with self._expensive_request_locks[identity]:
                     return await handler(request)
             return await handler(request)
@@ -236,6 +246,7 @@ class AdminApi:
         identity = self._identify(token, request) if token else None
         is_local = self._trusted or is_loopback(request.remote or "")
         request[IDENTITY] = identity or (SHARED if self._trusted else READER)
+
         access_request = AccessRequest(
             request.method,
             _route(request),
@@ -253,12 +264,16 @@ class AdminApi:
         )
         if refused is None:
             return None
+
         if not refused.sign_in:
             return _error(403, refused.text)
+
+        # Asking for a token would be useless if the node has none configured.
         if not self._token and not access.operators:
             return _error(
                 403, f"{refused.text}; or create a token: gslb token NAME --scope operate"
             )
+
         message = "sign in, or send a token: Authorization: Bearer …"
         challenge = {hdrs.WWW_AUTHENTICATE: "Bearer"}
         return respond(ErrorResponse(message, remedy=refused.text), 401, challenge)
@@ -267,6 +282,8 @@ class AdminApi:
         """Return the owner of a token. An invalid token is counted against the client."""
         client = request.remote or ""
         now = time.monotonic()
+
+        # After too many wrong attempts, a client may be barred from trying the shared token.
         shared_token = self._token if self._wrong_tokens.may_try(self._token, client, now) else ""
         identity = identify(token, self._access().operators, shared_token)
         if identity is None:
@@ -275,7 +292,7 @@ class AdminApi:
 
     # Signing in
 
-    async def _session(self, request: web.Request) -> SignedIn:
+    async def _describe_session(self, request: web.Request) -> SignedIn:
         identity = request[IDENTITY]
         return SignedIn(await author(request, ""), identity.scope, identity.scope == "operate")
 
@@ -293,7 +310,7 @@ class AdminApi:
         if identity is None:
             raise ChangeRefused("invalid token", 401)
         request[IDENTITY] = identity
-        return await self._session(request)
+        return await self._describe_session(request)
 
     def _sign_out(self) -> Reply[SignedOut]:
         return Reply(SignedOut(), headers=_cookie_header("", 0))
@@ -305,17 +322,23 @@ class AdminApi:
 
     def add_routes(self, router: web.UrlDispatcher, api: Operations) -> None:
         """Add the dashboard, and the endpoints for the whole node."""
-        router.add_get("/", partial(self._index, api))
+        router.add_get("/", partial(self._serve_index, api))
         static_files.add_routes(router)
         node = self._node
-        api.get_unversioned("/healthz", "Whether this node is ready: 200 or 503", self._health)
-        api.get_unversioned("/metrics", "Prometheus metrics", self._metrics, media="text/plain")
+
+        api.get_unversioned(
+            "/healthz", "Whether this node is ready: 200 or 503", self._report_health
+        )
+        api.get_unversioned(
+            "/metrics", "Prometheus metrics", self._serve_metrics, media="text/plain"
+        )
         api.get(OPENAPI, "The OpenAPI document", lambda: openapi.document(api.registered))
-        api.get(SESSION, "The user who is signed in", self._session)
+        api.get(SESSION, "The user who is signed in", self._describe_session)
         api.change(
             "POST", SESSION, "Sign in with a session cookie", self._sign_in, self._verify_token
         )
         api.change("DELETE", SESSION, "Sign out", self._sign_out, self._preview_sign_out)
+
         api.get(
             "/status",
             "The complete state of this node",
@@ -324,6 +347,7 @@ class AdminApi:
         )
         api.get("/explain", "Explain the answers that a client gets", self._explain)
         api.get("/answers", "The answers for a sample of clients, for `gslb plan`", self._answers)
+
         api.change(
             "POST",
             "/reload",
@@ -346,17 +370,17 @@ class AdminApi:
             node.preview_restart,
         )
 
-    async def _index(self, api: Operations, request: web.Request) -> web.Response:
+    async def _serve_index(self, api: Operations, request: web.Request) -> web.Response:
         """Serve the dashboard to browsers, and the list of routes to other clients."""
         if static_files.accepts_html(request):
             return static_files.serve(static_files.INDEX)
         routes = sorted(f"{operation.method} {operation.path}" for operation in api.registered)
         return respond(ApiIndex(V1 + OPENAPI, routes))
 
-    async def _metrics(self) -> web.Response:
+    async def _serve_metrics(self) -> web.Response:
         return web.Response(body=self._node.metrics(), headers={hdrs.CONTENT_TYPE: METRICS_TYPE})
 
-    def _health(self) -> Reply[Readiness]:
+    def _report_health(self) -> Reply[Readiness]:
         readiness = self._node.health()
         return Reply(readiness, 200 if readiness.ok else 503)
 
@@ -370,6 +394,8 @@ class AdminApi:
         """
         if self._answers_future is None or self._answers_future.done():
             self._answers_future = asyncio.ensure_future(self._node.answers())
+
+        # Shield the computation, so that a cancelled request doesn't cancel it for the others.
         return await asyncio.shield(self._answers_future)
 
     async def _reload(self, query: ReloadQuery) -> ReloadResult:
@@ -382,6 +408,7 @@ class AdminApi:
                 reason=f"{RELOADS_MAX} requests are waiting for a reload",
                 headers={hdrs.RETRY_AFTER: "1"},
             )
+
         self._pending_reloads += 1
         try:
             accept = query.accept == "yes"
@@ -412,6 +439,7 @@ async def _read_body(request: web.Request) -> None:
     """
     if request.headers.get(hdrs.CONTENT_ENCODING, "identity").lower() != "identity":
         raise web.HTTPUnsupportedMediaType(reason="the body must not be compressed")
+
     try:
         async with asyncio.timeout(BODY_MAX_S):
             await request.read()

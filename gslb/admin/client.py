@@ -192,25 +192,33 @@ def _request(
     address = urllib.parse.urlsplit(node)
     if address.scheme not in {"http", "https"}:
         raise GslbError(f"{node!r} is not a node's URL: write http://127.0.0.1:9470")
+
     target = address.path.rstrip("/") + path
     if query:
         target += "?" + urllib.parse.urlencode(query)
     headers = {"Content-Type": "application/json"} if body is not None else {}
     token = token or os.environ.get("GSLB_ADMIN_TOKEN")
     data = json.dumps(body).encode() if body is not None else None
+
     secure = address.scheme == "https"
     connection_class = HTTPSConnection if secure else HTTPConnection
     connected = False
     try:
         with closing(connection_class(address.netloc, timeout=TIMEOUT_S)) as connection:
-            HTTPConnection.connect(connection)  # no TLS yet: a node on this host doesn't need it
+            # Open only the TCP connection. A node on this host doesn't need TLS.
+            HTTPConnection.connect(connection)
             connected = True
-            # While a node is down, another account can bind its TCP address. And its certificate
-            # may have been issued for another address.
+
+            # Prefer the Unix socket for changes, tokens and HTTPS. While a node is down, another
+            # account can bind its TCP address. Also, its certificate may have been issued for
+            # another address.
             prefers_unix = method != "GET" or token or secure
             unix_connection = None
             if prefers_unix and not address.path.strip("/"):
                 unix_connection = _connect_unix(connection, secure=secure)
+
+            # The plain connection is of no further use if the request goes over the Unix socket or
+            # TLS. The Unix socket needs no token.
             if unix_connection is not None or secure:
                 connection.close()
             if unix_connection is not None:
@@ -218,15 +226,19 @@ def _request(
                 headers["Host"] = "localhost"
             elif token:
                 headers["Authorization"] = f"Bearer {token}"
-            if connection.sock is None:  # it needs TLS, or a proxy has closed it
+
+            # Connect again if TLS is needed, or if a proxy has closed the connection.
+            if connection.sock is None:
                 connection.connect()
+
             connection.sock.settimeout(timeout_s)
             connection.request(method, target, data, headers)
             reply = connection.getresponse()
             document = _parse_json(_read_body(reply), node + path)
     except (OSError, HTTPException) as error:
         is_refused = isinstance(error, ConnectionRefusedError)
-        reason = logs.escape_control(str(error))  # it may quote the status line
+        # The message may quote the status line, which the peer controls.
+        reason = logs.escape_control(str(error))
         raise NodeUnreachable(
             f"no node responds at {node}: {reason}", is_refused=is_refused, was_connected=connected
         ) from error
@@ -234,10 +246,12 @@ def _request(
         raise NodeRefused(
             f"{node}: {error}", HTTPStatus.FORBIDDEN, {"error": str(error)}
         ) from error
+
     # The node's own message is meant for HTTP clients, not for users of the command line.
     if reply.status == HTTPStatus.UNAUTHORIZED:
         remedy = document.get("remedy")
         document["error"] = f"{UNAUTHORIZED_HELP}; {remedy}" if remedy else UNAUTHORIZED_HELP
+
     if reply.status >= 400:
         raise NodeRefused(
             str(document.get("error", f"{node}{path} returned status {reply.status}")),
@@ -261,6 +275,8 @@ def _connect_unix(connection: HTTPConnection, *, secure: bool) -> socket.socket 
     peer_host = connection.sock.getpeername()[0]
     if not (local_host == peer_host or is_loopback(peer_host)):
         return None
+
+    # Ask the node for the path of its socket.
     try:
         connection.request("GET", "/version")
         version = _parse_json(_read_body(connection.getresponse()), "/version")
@@ -274,7 +290,8 @@ def _connect_unix(connection: HTTPConnection, *, secure: bool) -> socket.socket 
 def _read_body(reply: HTTPResponse) -> bytes:
     try:
         return reply.read(RESPONSE_MAX_BYTES)
-    except ValueError as error:  # http.client raises this for a negative chunk size
+    except ValueError as error:
+        # http.client raises this for a negative chunk size.
         raise HTTPException("invalid response body") from error
 
 

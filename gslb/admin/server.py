@@ -38,14 +38,17 @@ from gslb.http.scheduler import get_scheduler
 
 # Idle connections, excluding those younger than GRACE_S. Handshakes have the same limit.
 CONNECTIONS_MAX = 64
-GRACE_S = 0.01  # a new connection may take this long to send its request
+# A new connection has this long to send its request before it can be evicted.
+GRACE_S = 0.01
 # The timeout for a request head, for the next request, and for a client that doesn't read.
 IDLE_MAX_S = 15.0
-READ_BYTES = 1_024  # per connection and iteration of the event loop; most requests are smaller
+# A connection is read this much in each iteration of the event loop. Most requests are smaller.
+READ_BYTES = 1_024
 # How long the rest of a body is discarded. Closing immediately could reset the connection before
 # the client has read the response.
 LINGER_S = 2.0
-SHUTDOWN_S = 1.0  # how long requests may still run when the server stops
+# How long requests may still run when the server stops.
+SHUTDOWN_S = 1.0
 BACKLOG = 4_096
 ACCEPTS_PER_TURN = 256
 TLS_HANDSHAKE_BYTE = b"\x16"  # the first byte of TLS (RFC 8446 §5.1)
@@ -66,7 +69,8 @@ def _is_server_error(record: logging.LogRecord) -> bool:
 log = logging.getLogger("gslb.admin.http")
 log.addFilter(_is_server_error)
 
-_read_buffer = memoryview(bytearray(READ_BYTES))  # shared: one connection is read at a time
+# All connections share this buffer, which is safe because only one is read at a time.
+_read_buffer = memoryview(bytearray(READ_BYTES))
 
 
 class AdminServer:
@@ -93,8 +97,10 @@ class AdminServer:
             keepalive_timeout=IDLE_MAX_S,
             shutdown_timeout=SHUTDOWN_S,
             lingering_time=LINGER_S,
-            auto_decompress=False,  # the parser would decompress before authentication
+            # The parser would decompress a body before the request is authenticated.
+            auto_decompress=False,
         )
+
         self._sock = sock
         self._tls = tls
         self._listener: ListeningSocket | None = None
@@ -105,10 +111,13 @@ class AdminServer:
     async def start(self) -> None:
         """Start serving in the background, until `close` is called."""
         await self._runner.setup()
-        if self._sock.family != socket.AF_UNIX:  # accepted sockets inherit it
+
+        # Drop clients that stop reading. Accepted sockets inherit this option.
+        if self._sock.family != socket.AF_UNIX:
             self._sock.setsockopt(
                 socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(1000 * IDLE_MAX_S)
             )
+
         self._sock.setblocking(False)
         self._sock.listen(BACKLOG)
         self._listener = ListeningSocket(self._sock, self._accept_queue.add, ACCEPTS_PER_TURN)
@@ -117,7 +126,9 @@ class AdminServer:
         if self._listener is not None:
             self._listener.close()
         self._accept_queue.close()
-        for connection in tuple(self._opening_connections):  # they have no handler yet
+
+        # aiohttp doesn't know the connections that have no handler yet, so close them here.
+        for connection in tuple(self._opening_connections):
             connection.abort()
         await self._runner.cleanup()
 
@@ -129,6 +140,7 @@ class AdminServer:
         if context is None:
             self._start_handshake(sock, source, None)
             return
+
         waiter = _FirstByteWaiter(
             sock, lambda byte: self._on_first_byte(waiter, source, context, byte)
         )
@@ -144,9 +156,11 @@ class AdminServer:
         """Choose between TLS and plain HTTP. `byte` is empty if the client sent nothing."""
         self._opening_connections.remove(waiter)
         sock = waiter.sock
+
         if byte == TLS_HANDSHAKE_BYTE:
             self._start_handshake(sock, source, context)
         elif byte and (is_loopback(source) or sock.getsockname()[0] == source):
+            # A client on this host may use plain HTTP.
             self._start_handshake(sock, source, None)
         elif byte:
             refuse(sock, HTTPS_ONLY)
@@ -172,7 +186,9 @@ class AdminServer:
         connection = _Connection(
             self._runner.server(), client, self._add_connection, self._remove_connection
         )
-        return cast("asyncio.Protocol", connection)  # transports take a BufferedProtocol as well
+
+        # The cast is safe, because transports accept a BufferedProtocol as well.
+        return cast("asyncio.Protocol", connection)
 
     def _add_connection(self, new: _Connection) -> None:
         """Add a connection, and evict excess idle ones. Active requests have their own limits."""
@@ -181,10 +197,13 @@ class AdminServer:
             for connection in self._connections.values()
             if connection.is_idle
         ]
+
+        # Make room for the new connection, but spare those that have only just been opened.
         for candidate in eviction_order(idle)[: max(0, len(idle) + 1 - CONNECTIONS_MAX)]:
             if new.opened_at - candidate.work.opened_at >= GRACE_S:
                 self._remove_connection(candidate.work)
                 candidate.work.transport.abort()
+
         self._connections[new.handler] = new
 
     def _remove_connection(self, connection: _Connection) -> None:
@@ -194,9 +213,13 @@ class AdminServer:
     async def _track_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Record which connections have a request in progress."""
         connection = self._connections.get(request.protocol)
-        if connection is None:  # it was closed in the meantime
+
+        # The connection may have been closed or evicted in the meantime.
+        if connection is None:
             return await handler(request)
+
         connection.request = request
+        # If nothing has arrived since the last response, this request was sent before it.
         connection.is_pipelining = not connection.has_new_data
         try:
             return await handler(request)
@@ -214,7 +237,8 @@ class AdminServer:
         connection = self._connections.get(request.protocol)
         if not request.content.is_eof() or (connection is not None and connection.is_pipelining):
             response.headers[hdrs.CONNECTION] = "close"
-            request.protocol.close()  # it still sends this response, and drops what it receives
+            # aiohttp still sends this response, but discards whatever else it receives.
+            request.protocol.close()
 
 
 class _Connection(asyncio.BufferedProtocol):
@@ -234,8 +258,10 @@ class _Connection(asyncio.BufferedProtocol):
         self.handler = handler
         self.client = client
         self.request: web.Request | None = None
-        self.has_new_data = False  # since the last request was answered
-        self.is_pipelining = False  # the current request came before the last one was answered
+        # Whether data has arrived since the last request was answered.
+        self.has_new_data = False
+        # Whether the current request arrived before the previous one was answered.
+        self.is_pipelining = False
         self._on_made = on_made
         self._on_lost = on_lost
 
@@ -247,6 +273,7 @@ class _Connection(asyncio.BufferedProtocol):
 
     @property
     def is_idle(self) -> bool:
+        # A request whose body is incomplete doesn't count, or a slow client could hold a slot.
         return self.request is None or not self.request.content.is_eof()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -266,7 +293,8 @@ class _Connection(asyncio.BufferedProtocol):
 
     def buffer_updated(self, nbytes: int) -> None:
         self.has_new_data = True
-        if nbytes == READ_BYTES:  # there may be more
+        # A full buffer suggests that more data is waiting. Let other connections go first.
+        if nbytes == READ_BYTES:
             self._paced.wait_for_turn()
         self.handler.data_received(bytes(_read_buffer[:nbytes]))
 

@@ -25,14 +25,18 @@ from gslb.model.keys import NullIs, doc
 from gslb.model.regions import REGIONS_MAX
 from gslb.model.types import Name, PositiveShare
 
-OVERRIDES_MAX = 100  # the limit for the whole cluster
-TEXT_MAX = 300  # the maximum length of an action, a reason or an author
+# The limit on overrides in the whole cluster.
+OVERRIDES_MAX = 100
+# The maximum length of an action, a reason or an author.
+TEXT_MAX = 300
 TARGET_MAX = 800
 TOMBSTONE_MS = 7 * 86_400_000
-FAILBACK = "failback"  # the author of the overrides that gslb sets because of `failback`
+# This is the author of the overrides that gslb sets itself, because of `failback`.
+FAILBACK = "failback"
 STATES = {"drain": State.DRAINING, "up": State.UP, "down": State.DOWN}
 SESSION_STEPS = 20
-WEIGHT = "weight:"  # the prefix of an action, before a percentage or "auto"
+# An action that sets a weight has this prefix, followed by a percentage or "auto".
+WEIGHT = "weight:"
 PERCENT_MAX = 1000
 _WEIGHT = re.compile(r"weight:(\d{1,4}(?:\.\d{1,2})?)").fullmatch
 _PART = r"[A-Za-z0-9_.*?:\[\]-]{1,253}"
@@ -55,8 +59,12 @@ def parse_target(text: str, service_of: Callable[[str], str] = str) -> OverrideT
             "use region, region/pool, region/pool/server or service@region"
         )
     target = OverrideTarget.parse(text)
+
+    # Compile the patterns now, so that an invalid one raises before the target is stored.
     for part in (target.service, target.region, target.pool, target.server):
         wildcard_matcher(part)  # raises here, before the target is kept
+
+    # A pattern is left as it is. A plain host name is replaced with the name of its service.
     if not target.service or "*" in target.service or "?" in target.service:
         return target
     return replace(target, service=service_of(target.service) or target.service)
@@ -159,6 +167,7 @@ class Override:
             return 1.0
         if not left_s:
             return 0.0
+
         quarter_s = (self.sessions_until_ms - self.since_ms) / 4000
         if left_s >= quarter_s:
             return 1.0
@@ -195,6 +204,7 @@ class Override:
         dns_ends_in_s = None
         if matching_ttls and self.action in {"drain", "down"}:
             dns_ends_in_s = round(max(0.0, max(matching_ttls) - age_s), 1)
+
         return ActiveOverride(
             target=self.target,
             action=self.action,
@@ -231,6 +241,7 @@ class Overrides(LwwMap[Override]):
         """Apply overrides to renamed regions. `former` maps each old name to the new one."""
         if former != self._former_names:
             self._former_names = former
+            # Merge all overrides again, which rewrites their targets with the new names.
             rows = self.rows()
             self.entries.clear()
             self.merge(rows, now_ms)
@@ -276,6 +287,7 @@ class Overrides(LwwMap[Override]):
             sessions_until_ms,
             now_ms,
         )
+
         if not self.put(override, now_ms):
             raise ValueError(
                 f"there are {OVERRIDES_MAX} overrides already: remove one first, see `gslb status`"
@@ -289,6 +301,7 @@ class Overrides(LwwMap[Override]):
             ended_ms = max(override.since_ms, override.expires_ms)
             if not override.is_active(now_ms) and ended_ms + TOMBSTONE_MS < now_ms:
                 obsolete_keys.append(key)
+
         for key in obsolete_keys:
             del self.entries[key]
         return bool(obsolete_keys)
@@ -310,6 +323,7 @@ class Overrides(LwwMap[Override]):
     def exclusion_reason(self, region: str, health: State, now_ms: int, service: str = "") -> str:
         """Return why a region takes no new clients (of `service`); "" if it takes them."""
         targets = [region, service_key(service, region)] if service else [region]
+
         states = self.states(now_ms)
         # An override for the service takes precedence over one for the region.
         override = latest_match(states, targets[-1]) or latest_match(states, region)
@@ -317,6 +331,7 @@ class Overrides(LwwMap[Override]):
             return override.action
         if override is None and health is State.DOWN:
             return "unhealthy"
+
         weights = self.weights(now_ms)
         for target in targets:
             override = latest_match(weights, target)
@@ -417,6 +432,7 @@ def violated_rule(
     """
     total = sum(capacities.values())
     remaining = sum(capacity for region, capacity in capacities.items() if region not in out)
+
     for rule in rules:
         up = [region for region in rule.of if region not in out]
         if rule.keep_up and len(up) < rule.keep_up:

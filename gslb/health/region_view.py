@@ -26,18 +26,23 @@ from gslb.model import RegionStatus, State
 
 BODY_MAX_BYTES = 4096
 PEERS_MAX = 256
-FAILURES_MAX = 3  # `failures` lists at most this many reasons
-FRESH_S = 3.0  # views and self-reports that are older than this don't count
+# `failures` lists at most this many reasons.
+FAILURES_MAX = 3
+# Views and self-reports that are older than this don't count.
+FRESH_S = 3.0
 # A region's last report counts for this time, even if probes see the region down.
 LAST_REPORT_S = 2.0
-ISOLATION_ONSET_S = 5.0  # an isolated node sees all regions go down within this time
+# An isolated node sees all regions go down within this time.
+ISOLATION_ONSET_S = 5.0
 # A shorter isolation may be chance, in a network that loses half of all packets.
 ISOLATION_MIN_S = 4.5
 # The consecutive successes after which an observer that was isolated sees a region up. Until then,
 # the views of other observers decide.
 RISE_AFTER_ISOLATION = 5
-ROUND = 1.1  # the longest time between two probes is this many intervals
-_BEST_FIRST = tuple(State).index  # a sort key: State declares its members from best to worst
+# The longest time between two probes, as a multiple of their interval.
+ROUND = 1.1
+# This is a sort key. It works because State declares its members from best to worst.
+_BEST_FIRST = tuple(State).index
 T = TypeVar("T")
 
 
@@ -167,6 +172,8 @@ class RegionHealth:
         self.capacities = capacities or {}
         self.mass_failure.withdraw_max = options.withdraw_max
         self.mass_failure.hold_s = options.hold_s
+
+        # A region keeps its tracker unless the limits of its probes have changed.
         previous = self.observations
         self.observations = {}
         for name in names:
@@ -176,11 +183,15 @@ class RegionHealth:
                 observation = RegionObservation(region_options.tracker())
             observation.options = region_options
             self.observations[name] = observation
+
+        # Failures count as simultaneous if they occur within the longest round of probes.
         rounds_s = [
             ROUND * observation.options.interval_s + observation.options.timeout_s
             for observation in self.observations.values()
         ]
         self.mass_failure.together_s = max(rounds_s, default=0.0)
+
+        # Forget the regions that are no longer observed.
         tables = self.self_reports, self.last_good, self.uptimes.up_since, self.uptimes.good_at
         for table in tables:
             for name in table.keys() - set(names):
@@ -195,15 +206,19 @@ class RegionHealth:
         observation = self.observations.get(name)
         if observation is None:
             return
+
         observation.tracker.observe(ok, now)
         observation.ok = ok
         observation.at = now
         observation.reason = reason
         observation.answered = body is not None
+
+        # A series of failures is dated from the start of its first probe.
         if ok:
             observation.last = LastProbes(now)
         elif observation.last.failing_since is None:
             observation.last = LastProbes(observation.last.answered_at, now - took_s)
+
         if ok and body and (report := parse_self_report(body)) is not None:
             state, share = report
             _store_newest(
@@ -215,9 +230,12 @@ class RegionHealth:
         region = report.region
         if region is None or node == self.node:
             return
+
+        # A region's view of itself doesn't count as a vote.
         if report.view is not None:
             others = {name: state for name, state in report.view.items() if name != region}
             self._add_view(node, region, others, report.failures, now)
+
         if region in self.observations and report.state is not None:
             self_report = SelfReport(report.state, now, report.share)
             _store_newest(self.self_reports.setdefault(region, {}), node, self_report)
@@ -294,6 +312,7 @@ class RegionHealth:
         observation = self.observations.get(name)
         is_down = observation is not None and observation.tracker.state is State.DOWN
         fresh_s = LAST_REPORT_S if is_down else FRESH_S
+
         states = [
             report.state
             for source, report in self.self_reports.get(name, {}).items()
@@ -312,6 +331,7 @@ class RegionHealth:
         }
         if not fresh:
             return 1.0
+
         shares = [share for source, share in fresh.items() if source != "probe"] or [fresh["probe"]]
         return max(SHARE_MIN, 1.0 - self.options.spill, sum(shares) / len(shares))
 
@@ -324,24 +344,31 @@ class RegionHealth:
             now: The time on the monotonic clock.
             overrides: The state and the reason of each region that has an override.
         """
+        # The end of an isolation may reset this observer's trackers, so collect the views again.
         vantages = self._views_by_vantage(now)
         if self._update_isolation(self._sees_nothing(vantages), now):
             vantages = self._views_by_vantage(now)
+
         self.stale = self.isolated
         self.split = {}
         self.unforced = {}
         statuses: dict[str, RegionStatus] = {}
         up: dict[str, bool] = {}
+
         for name, observation in self.observations.items():
             views = {
                 vantage: states[name] for vantage, states in vantages.items() if name in states
             }
             if {State.UP, State.DOWN} <= {*views.values()}:
                 self.split[name] = views
+
+            # Without any fresh evidence, the status rests on the last known good state.
             report = self.self_report(name, now)
             silent = report is None and all(state is State.UNKNOWN for state in views.values())
             if silent and name in self.last_good:
                 self.stale = True
+
+            # For a region with an override, also compute the status that it would have without it.
             decide = partial(
                 decide_status,
                 self_report=report,
@@ -355,10 +382,15 @@ class RegionHealth:
             status = decide(override=(overrides or {}).get(name))
             if status.forced:
                 self.unforced[name] = _with_probe_result(decide(override=None), observation)
+
+            # Uptimes follow only overrides and actual evidence. An isolated observer can't confirm
+            # that a region is up.
             if status.forced or not silent:
                 up[name] = status.state is State.UP and (status.forced or not self.isolated)
+
             if not status.forced and report is not SelfReportState.NO_SERVERS:
                 status = _with_probe_result(status, observation)
+
             share = 1.0 if status.forced else self.share(name, now)
             if share < 1.0 and status.state is not State.DOWN:
                 reason = f"{status.reason}; it can serve {share:.0%} of its clients"
@@ -369,6 +401,8 @@ class RegionHealth:
         forced_out = [name for name, status in statuses.items() if status.forced and not up[name]]
         self.uptimes.observe(up, forced_out, now)
         self.agreed = _agreed_down(vantages, statuses)
+
+        # Let the guard hold regions in service if too many of them have failed at once.
         without_servers = {
             name for name in statuses if self.self_report(name, now) is SelfReportState.NO_SERVERS
         }
@@ -380,6 +414,8 @@ class RegionHealth:
             reported=without_servers,
             agreed=self.agreed,
         )
+
+        # Remember the states for times without evidence. An override says nothing about health.
         for name, status in statuses.items():
             if not (status.forced or status.state is State.UNKNOWN):
                 self.last_good[name] = status.state
@@ -417,6 +453,7 @@ class RegionHealth:
                     and tracker.since >= self._isolated_at - ISOLATION_ONSET_S
                 ):
                     observation.tracker = observation.options.tracker(first=RISE_AFTER_ISOLATION)
+
         self.isolated = isolated
         return ended
 
@@ -429,11 +466,13 @@ class RegionHealth:
         regions = self.observations.keys() | {self.vantage}
         own = View(self.vantage or self.node, self.own_view(), now)
         fresh_views = [view for view in self.views.values() if now - view.at <= FRESH_S]
+
         for view in (own, *fresh_views):
             merged = vantages.setdefault(view.vantage, {})
             for name, state in view.states.items():
                 if state is not State.UNKNOWN and name in regions:
                     merged[name] = min(merged.get(name, state), state, key=_BEST_FIRST)
+
         self.suspects = _find_suspects(vantages)
         return {
             vantage: states for vantage, states in vantages.items() if vantage not in self.suspects
@@ -459,9 +498,11 @@ class RegionHealth:
             message = f"{observation.tracker.state.value}: {observation.reason}"
             age_s = None if observation.ok is None else round(now - observation.at, 3)
             by_source = {OWN_PROBE: Evidence(message, age_s)}
+
             for source, report in sorted(self.self_reports.get(name, {}).items()):
                 age_s = round(now - report.at, 3)
                 by_source[f"self-report ({source})"] = Evidence(report.state.value, age_s)
+
             for node, view in sorted(self.views.items()):
                 if name not in view.states:
                     continue
@@ -477,7 +518,8 @@ class RegionHealth:
 
 def _store_newest(table: dict[str, T], key: str, value: T) -> None:
     """Store the newest value. If the table is full, drop the oldest."""
-    table.pop(key, None)  # keeps the entries in the order of their age
+    # Remove the key first, so that the entries stay in the order of their age.
+    table.pop(key, None)
     if len(table) >= PEERS_MAX:
         del table[next(iter(table))]
     table[key] = value
@@ -534,6 +576,7 @@ def _find_suspects(views: Mapping[str, Mapping[str, State]]) -> tuple[str, ...]:
     )
     most_are_blind = 2 * len(blind) > len(views)
     their_regions = {name for vantage in blind for name in views[vantage]}
+
     for vantage, states in views.items():
         up = {name for name, state in states.items() if state is State.UP}
         sees_all_of_theirs_up = their_regions <= {*up, vantage}

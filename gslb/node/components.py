@@ -148,7 +148,8 @@ class Components:
             self._override_api,
             # Health
             self.capacity,
-            self.certificates,  # before the probes, which use its keys
+            # The certificates come before the probes, which use their keys.
+            self.certificates,
             self.regions.names,
             self.regions,
             self.services,
@@ -186,6 +187,8 @@ class Components:
         self._host = HostMonitor(context, self.plans)
         self.presence = NodePresence(context, self.plans, self.store.sync)
         self.prober: Prober | RemoteProber
+
+        # A node without workers is a single process, so it sends its probes itself.
         if context.workers:
             prober_slot = len(context.scoreboard.workers) + 1
             self.prober = RemoteProber(partial(self.workers.take_failures, prober_slot))
@@ -211,6 +214,7 @@ class Components:
         self._name_servers = NameServerMonitor(
             context, plans, lambda: self.regions.health.isolated, probe
         )
+
         monitors = (self.regions, self.services, self.servers, self.agents, self._name_servers)
         self._probes = [monitor.probes for monitor in monitors]
 

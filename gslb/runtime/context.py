@@ -32,7 +32,8 @@ from gslb.store.store import Report
 if TYPE_CHECKING:
     from gslb.http.tls.contexts import TlsTerminator
 
-WAITING_MAX = 16_384  # at most this many packets or connections of one socket are discarded
+# `discard_waiting` discards at most this many packets or connections from one socket.
+WAITING_MAX = 16_384
 # Environment variables for the demo: the cluster key, and an operator as `NAME sha256:…`.
 CLUSTER_KEY = "GSLB_CLUSTER_KEY"
 OPERATOR = "GSLB_OPERATOR"
@@ -90,9 +91,12 @@ class Sockets:
     def discard_waiting(self, index: int) -> None:
         """Discard the packets and close the connections that wait for worker `index`."""
         for sock in self._all_of_worker(index):
-            if sock.family == socket.AF_UNIX:  # all workers share it
+            # All workers share a Unix socket, so its queue is left to the others.
+            if sock.family == socket.AF_UNIX:
                 continue
-            with contextlib.suppress(OSError):  # the queue is empty
+
+            # The socket is non-blocking, so an OSError ends the loop when the queue is empty.
+            with contextlib.suppress(OSError):
                 for _ in range(WAITING_MAX):
                     if sock.type == socket.SOCK_DGRAM:
                         sock.recv(1)
@@ -102,6 +106,7 @@ class Sockets:
     def close(self) -> None:
         """Close all sockets. Only the supervisor does this, when the node stops."""
         for sock in self.every():
+            # Closing a Unix socket doesn't remove its file.
             if sock.family == socket.AF_UNIX and sock.fileno() >= 0:
                 path = self.admin_path if sock in self.admin else sock.getsockname()
                 Path(path).unlink(missing_ok=True)
@@ -110,13 +115,21 @@ class Sockets:
 
 @dataclass(frozen=True, slots=True)
 class CommandLineSettings:
-    """Settings from the command line and the environment, applied at the start and every reload."""
+    """Settings from the command line and the environment, applied at the start and every reload.
+
+    Attributes:
+        redis: The URLs of the shared store, which replace those in the configuration.
+        state_directory: The state directory, which replaces the one in the configuration.
+        zone: The availability zone of a region node.
+        cluster_key: The cluster key to use if the configuration has none.
+        operator: An operator in addition to those in the configuration. See OPERATOR.
+    """
 
     redis: tuple[str, ...] = ()
     state_directory: Path | None = None
-    zone: str | None = None  # the availability zone of a region node
-    cluster_key: str = field(default="", repr=False)  # used if the configuration has none
-    operator: str = ""  # in addition to those in the configuration: see OPERATOR
+    zone: str | None = None
+    cluster_key: str = field(default="", repr=False)
+    operator: str = ""
 
     def apply_to(self, config: Config) -> Config:
         """Return a copy of `config` with these settings."""
@@ -127,13 +140,16 @@ class CommandLineSettings:
             changes["directory"] = self.state_directory
         if changes:
             config = config.model_copy(update={"state": config.state.model_copy(update=changes)})
+
         if self.cluster_key and not config.secrets.cluster:
             keys = config.secrets.model_copy(update={"cluster": (self.cluster_key,)})
             config = config.model_copy(update={"secrets": keys})
+
         if self.operator:
             name, _, token = self.operator.partition(" ")
             operators = {**config.admin.operators, name: Operator(token, "operate")}
             config = config.model_copy(update={"admin": replace(config.admin, operators=operators)})
+
         if self.zone is not None:
             regions = {}
             for name, region in config.regions.items():
@@ -142,6 +158,7 @@ class CommandLineSettings:
                     balancer = balancer.model_copy(update={"zone": self.zone})
                 regions[name] = region.model_copy(update={"balancer": balancer})
             config = config.model_copy(update={"regions": regions})
+
         return config
 
 
@@ -207,10 +224,13 @@ class NodeOptions:
             geo_files=geo_files,
             texts=texts,
         )
+
+        # Check that the configuration contains this node. `region_of` raises if it doesn't.
         if self.role == "region":
             config.region_of(self.name)
         elif config.edges and self.name not in config.edges:
             raise UnknownName(self.role, self.name, config.edges)
+
         return self.command_line.apply_to(config), texts
 
 

@@ -44,8 +44,10 @@ def receive(
     descriptors = array.array("i")
     room = socket.CMSG_LEN(descriptors_max * descriptors.itemsize)
     data, ancillary, _, _ = channel.recvmsg(size, room, flags | socket.MSG_CMSG_CLOEXEC)
+
     for level, kind, content in ancillary:
         if (level, kind) == (socket.SOL_SOCKET, socket.SCM_RIGHTS):
+            # Ignore a partial descriptor at the end of truncated data.
             descriptors.frombytes(content[: len(content) - len(content) % descriptors.itemsize])
     return data, list(descriptors)
 
@@ -121,6 +123,7 @@ def open_socket(
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, UDP_BUFFER_BYTES)
         if early:
             sock.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)
+
         sock.bind((host, port))
         if kind == socket.SOCK_STREAM and listen:
             sock.listen(BACKLOG)
@@ -132,6 +135,7 @@ def open_socket(
             errno.EADDRNOTAVAIL: "this machine has no such address",
         }.get(error.errno or 0, os.strerror(error.errno or 0))
         raise NodeError(f"can't listen on {host}:{port}: {remedy}") from error
+
     sock.setblocking(False)
     return sock
 
@@ -160,6 +164,7 @@ def _check_address_free(
     wildcard = "::" if ":" in host else "0.0.0.0"
     if inherited.has(kind, host, port):
         return
+
     hosts = [host]
     if host == wildcard and inherited.has_port(kind, port):
         hosts = [
@@ -167,6 +172,8 @@ def _check_address_free(
             for candidate, _ in expand_wildcards([host_port(host, port)])
             if not inherited.has(kind, candidate, port)
         ]
+
+    # A bind succeeds next to the predecessor's wildcard socket only with SO_REUSEPORT.
     share = inherited.has(kind, wildcard, port)
     for candidate in hosts:
         open_socket(candidate, port, kind, share=share, early=early, listen=False).close()
@@ -200,8 +207,10 @@ def open_group(
                 "it is served as soon as the machine has it",
                 host,
             )
+
     if inherited.dry_run:
         return [[] for _ in range(workers)]
+
     # Old workers serve until the new ones are ready. Only then do the new sockets listen.
     listen = not inherited.old_workers
     return [
@@ -228,12 +237,16 @@ def open_listeners(
         )
         for listener in unix_listeners
     }
+
     tcp_addresses = [
         split(listener.address) for listener in listeners if listener.address not in unix_sockets
     ]
     tcp_sockets = open_group(tcp_addresses, socket.SOCK_STREAM, workers, inherited)
+
     if inherited.dry_run:
         return tcp_sockets
+
+    # Interleave the two kinds of sockets, to restore the order of `listeners`.
     return [
         [unix_sockets.get(listener.address) or sockets.pop(0) for listener in listeners]
         for sockets in tcp_sockets
@@ -254,12 +267,14 @@ def open_unix(path: str, mode: int) -> socket.socket:
     try:
         if _is_stale_socket(path):
             Path(path).unlink()
-        # the file never has more permissions than `mode`, not even for a moment
+
+        # Use the umask instead of chmod, so that the file never has more permissions than `mode`.
         before = os.umask(0o777 & ~mode)
         try:
             sock.bind(path)
         finally:
             os.umask(before)
+
         sock.listen(BACKLOG)
     except OSError as error:
         sock.close()
@@ -270,6 +285,7 @@ def open_unix(path: str, mode: int) -> socket.socket:
             errno.ENOENT: "its directory doesn't exist: create it",
         }.get(error.errno or 0, os.strerror(error.errno or 0))
         raise NodeError(f"can't listen on {path}: {remedy}") from error
+
     sock.setblocking(False)
     return sock
 
@@ -293,19 +309,26 @@ def open_admin_socket(
     It is in `$RUNTIME_DIRECTORY`, which systemd sets, or else in the state directory, which is
     closed to other users.
     """
+    # A dry run must not leave a file in the place of the running node's socket.
     if inherited.dry_run:
-        return [], ""  # it must not leave a file in the place of the node's socket
+        return [], ""
+
     directory = Path(
         environment.get("RUNTIME_DIRECTORY", "").partition(":")[0] or state_directory
     ).absolute()
     name = f"{unix_socket.PREFIX}{state_directory.name}.sock"
     path = directory / name
+
+    # Reuse the socket from before a restart in place, unless its file has been deleted.
     sock = inherited.take_named(name)
     if sock is not None and path.is_socket():
         return [sock], str(path)
+
     try:
         opened = os.open(directory, os.O_PATH)
-        try:  # a path may be longer than the address of a socket
+        try:
+            # Bind through the directory's descriptor, because the full path may be longer than
+            # the address of a socket can be.
             return [open_unix(f"/proc/self/fd/{opened}/{name}", unix_socket.MODE)], str(path)
         finally:
             os.close(opened)

@@ -53,8 +53,10 @@ from gslb.steering.restrictions import (
     restriction,
 )
 
-ADDRESSES_MAX = 8  # addresses in one answer, unless a `limit` is lower
-ALTERNATIVES_MAX = 64  # answers to rotate through
+# An answer contains at most this many addresses, unless a `limit` policy sets a lower number.
+ADDRESSES_MAX = 8
+# A decision rotates through at most this many answers.
+ALTERNATIVES_MAX = 64
 FALLBACKS_CACHED = 1024
 _NO_EVIDENCE = RegionStatus(State.UNKNOWN, "no evidence yet")
 # The states in which a region can be answered, the preferred ones first. Each group has the outcome
@@ -85,6 +87,7 @@ def views(service: Service, network: ClientNetwork) -> tuple[Hashable, ...]:
     """
     chain = service.chain
     leading_views = list(fence_views(service, network))
+
     if _has_internal(service):
         internal_regions = tuple(
             region.name
@@ -93,10 +96,12 @@ def views(service: Service, network: ClientNetwork) -> tuple[Hashable, ...]:
             and not set(region.internal.networks).isdisjoint(network.cidrs)
         )
         leading_views.append(internal_regions)
+
     if service.chains_by_location:
         location = _location_key(service, network.location)
         chain = service.chains_by_location.get(location, chain)
         leading_views.append(location)
+
     return *leading_views, *(policy.classify(network, service.regions) for policy in chain)
 
 
@@ -148,6 +153,7 @@ def decide(
         unresolved = any(region.names and not (region.ipv4 or region.ipv6) for region in regions)
         outcome = "unresolved" if unresolved else "no_address"
         return Decision(service.name, outcome, (), int(service.ttl_max_s), trace=tuple(notes))
+
     last_resort = status.last_resort.get(service.name, ())
     if restricted is not None:
         # Later steps must not see the regions that the client may not get.
@@ -159,7 +165,9 @@ def decide(
         last_resort = status.last_resort.get(
             group_key(service.name, restricted.regions), last_resort
         )
+
     ttl_s, valid_until = _ttl_and_expiry(service, candidates, status, now)
+    # Use the shortest TTL if the set of permitted regions may change.
     if restricted is not None and restricted.may_change:
         ttl_s = min(ttl_s, math.ceil(service.ttl_min_s))
 
@@ -168,6 +176,7 @@ def decide(
     _add_health_notes(
         notes, candidates, pool, outcome, service, status, next_best=bool(last_resort)
     )
+    # A restricted client never gets the fallback, which may be outside its permitted regions.
     if (
         outcome == "all_down"
         and service.when_all_down is WhenAllDown.FALLBACK
@@ -189,6 +198,7 @@ def decide(
                 addresses=fallback[:ADDRESSES_MAX],
                 trace=tuple(notes),
             )
+
     # Remove the regions that are too full for this client, and let the policies rank the others.
     ranked, substitutes, hashed = _shed_full_regions(service, pool, client, status, notes)
     if len(ranked) < len(pool):
@@ -205,6 +215,8 @@ def decide(
             _apply_overflow(ranking, substitutes, notes if index == 0 else [])
             for index, ranking in enumerate(rankings)
         ]
+
+    # Each region contributes at least one address, so the address limit also limits the regions.
     address_limit = min(
         (result.address_limit for result in results if result.address_limit), default=ADDRESSES_MAX
     )
@@ -214,9 +226,12 @@ def decide(
         for candidate in rankings[0][address_limit:]
     )
     rankings = [ranking[:address_limit] for ranking in rankings]
+
+    # The answer must not be cached for longer than the addresses that it contains.
     for name in _regions_with_dynamic_addresses(rankings):
         if name in status.addresses:
             ttl_s = min(ttl_s, status.addresses[name].ttl_s)
+
     alternatives: tuple[tuple[Region, ...], ...] = ()
     if len(rankings) > 1:
         alternatives = tuple(
@@ -257,6 +272,7 @@ def _reachable_candidates(
     Returns:
         These regions as candidates, and `views` without the view for internal addresses.
     """
+    # The service's `families` setting may rule out IPv6 for all of its regions.
     if family == 6 and service.ipv4_only:
         if service.is_ipv4:
             reason = "`families: ipv4`"
@@ -267,16 +283,20 @@ def _reachable_candidates(
             Note("address", region.name, kept=False, reason=reason) for region in service.regions
         )
         return [], views
+
     regions = [status.with_addresses(region) for region in service.regions]
     home = next((region for region in regions if region.name == service.home), None)
+    # The name of a region must not lead to another region merely because it lacks one address
+    # family. Hide the addresses of all regions, so that the answer is NODATA.
     if (
         home is not None
         and (home.ipv4 or home.ipv6)
         and family is not None
         and not home.addresses(family)
     ):
-        # The name of a region has no addresses of a family that this region lacks.
         regions = [replace(region, ipv4=(), ipv6=()) for region in regions]
+
+    # Clients in a region's internal networks get its internal addresses.
     internal_regions: tuple[str, ...] = ()
     if _has_internal(service):
         internal_regions = cast("tuple[str, ...]", views[0])
@@ -289,11 +309,15 @@ def _reachable_candidates(
             region.for_internal_clients() if region.name in internal_regions else region
             for region in regions
         ]
+
     candidates = []
     for region in regions:
         reachable = region.url if family is None else region.addresses(family)
         if reachable:
             health = status.of(service.name, region.name) or _NO_EVIDENCE
+
+            # A region can be down for one address family only. That doesn't apply to its internal
+            # addresses, and an operator's override takes precedence.
             family_down = (
                 region.name not in internal_regions
                 and not health.forced
@@ -337,6 +361,8 @@ def shared_addresses(regions: Iterable[Region], family: int, limit: int) -> tupl
     for position, region in enumerate(regions):
         for rank, address in enumerate(region.addresses(family)):
             ranks.setdefault(address, (rank, position))
+
+    # If there are too many, keep the first address of each region, then the second, and so on.
     if len(ranks) <= limit:
         return tuple(ranks)
     kept = set(sorted(ranks, key=ranks.__getitem__)[:limit])
@@ -389,6 +415,7 @@ def _run_chain(
     rankings: Sequence[Ranking] = (pool,)
     results = []
     chain = service.chain
+
     if service.chains_by_location:
         location = cast("str", views[0])
         views = views[1:]
@@ -399,20 +426,27 @@ def _run_chain(
                 Note("by_location", candidate.region.name, kept=True, reason=reason)
                 for candidate in pool
             )
+
     for policy, view in zip(chain, views, strict=True):
         next_rankings: list[Ranking] = []
         for index, ranking in enumerate(rankings):
             result = policy.apply(ranking, view, client)
             results.append(result)
-            if index == 0:  # the trace follows the first order
+
+            # The trace follows only the first ranking.
+            if index == 0:
                 notes.extend(result.notes)
             if not result.candidates:
                 reason = "it kept no region, so it is ignored"
                 notes.append(Note(policy.name, ranking[0].region.name, kept=True, reason=reason))
+
+            # A policy that keeps no region is ignored, so that the answer is never empty.
             next_rankings.extend(
                 _up_first(kept or ranking) for kept in result.alternatives or (result.candidates,)
             )
         rankings = next_rankings[:ALTERNATIVES_MAX]
+
+    # Unless a policy has set an address limit, an answer contains only the best region.
     if not any(result.address_limit for result in results):
         first, *rest = rankings[0]
         notes.append(
@@ -457,16 +491,20 @@ def _best_available(
     service: Service, candidates: Sequence[Candidate], status: Status, last_resort: Sequence[str]
 ) -> tuple[str, Ranking]:
     """Return the outcome, and the candidates in the best state that any of them has."""
+    # If a last resort has been chosen for the service, it takes precedence over the states.
     if last_resort:
         chosen = tuple(
             candidate for candidate in candidates if candidate.region.name in last_resort
         )
         if chosen:
             return "all_down", chosen
+
     for outcome, states in _STATES_BY_OUTCOME:
         tier = tuple(candidate for candidate in candidates if candidate.state in states)
         if tier:
             return outcome, tier
+
+    # All regions are down. Answer anyway, but avoid those that an operator has forced down.
     not_forced = tuple(
         candidate
         for candidate in candidates
@@ -498,8 +536,12 @@ def _shed_full_regions(
     shares = [
         (status.of(service.name, candidate.region.name) or _NO_EVIDENCE).share for candidate in pool
     ]
+
+    # There is nothing to shed if no region is full, or if there is no other region to go to.
     if len(pool) < 2 or min(shares) >= 1.0:
         return pool, {}, False
+
+    # A region has room for the clients whose hash is below its share.
     with_room = tuple(
         candidate
         for candidate, share in zip(pool, shares, strict=True)
@@ -508,7 +550,11 @@ def _shed_full_regions(
     up = {
         candidate.region.name: candidate for candidate in with_room if candidate.state is State.UP
     }
+
+    # Add a note for each full region. If the client has to leave it, look for a substitute among
+    # its overflow regions.
     substitutes: dict[str, Candidate] = {}
+
     for candidate, share in zip(pool, shares, strict=True):
         if share < 1.0:
             name = candidate.region.name
@@ -526,6 +572,8 @@ def _shed_full_regions(
                         break
             reason = f"can have {share:.0%} of its clients: {result}"
             notes.append(Note("share", name, stays or not with_room, reason))
+
+    # If no region has room, keep them all, because the client needs an answer.
     remaining = tuple(
         candidate
         for candidate in pool
@@ -544,6 +592,8 @@ def _apply_overflow(
             other = substitutes[name].region.name
             notes.append(Note("overflow", name, kept=False, reason=f"{other} takes this client"))
             notes.append(Note("overflow", other, kept=True, reason=f"takes this client of {name}"))
+
+    # A substitute may be in the ranking already. Keep only its first position.
     return tuple(
         dict.fromkeys(substitutes.get(candidate.region.name, candidate) for candidate in ranking)
     )
@@ -570,14 +620,17 @@ def _add_health_notes(
         if_kept = "; no region is up, and this one is the next best"
     else:
         if_kept = "; all are down"
+
     if_removed = ""
     if service.home in {candidate.region.name for candidate in pool}:
         if_removed = f"; this is the name of {service.home}"
+
     for candidate in candidates:
         name = candidate.region.name
         health = status.of(service.name, name) or _NO_EVIDENCE
         kept = candidate in pool
         reason = f"{health.state.value}: {health.reason}" if health.reason else health.state.value
+        # The states differ only if the region is down for the client's address family.
         if candidate.state is not health.state:
             reason = f"down for IPv{status.addresses[name].lost}: none of its addresses answers"
         notes.append(Note("health", name, kept, reason + (if_kept if kept else if_removed)))
@@ -596,8 +649,10 @@ def _ttl_and_expiry(
         health = status.of(service.name, candidate.region.name) or _NO_EVIDENCE
         if health.changes_in_s is not None:
             changes_in_s.append(health.changes_in_s)
+
     if not changes_in_s:
         return int(service.ttl_max_s), math.inf
+
     # With the arguments in this order, a NaN gives the minimum.
     ttl_s = min(service.ttl_max_s, max(service.ttl_min_s, min(changes_in_s)))
     return min(math.ceil(ttl_s), int(service.ttl_max_s)), now + ttl_s

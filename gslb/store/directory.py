@@ -55,7 +55,8 @@ StateFileName = Literal[
 ]
 _NODE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,199}", re.ASCII)
 _SECRET = re.compile(rf"[0-9a-f]{{{2 * SECRET_BYTES}}}", re.ASCII)
-_WRITABLE_BY_ALL = 0o002  # Kubernetes lets the group write (fsGroup)
+# Only write access for everybody is refused. Kubernetes grants it to the group (fsGroup).
+_WRITABLE_BY_ALL = 0o002
 _HEADER = re.compile(rb"gslb-state (\d{1,6}) ([0-9a-f]{64})\n")
 
 log = logging.getLogger("gslb.state")
@@ -91,18 +92,22 @@ class StateDirectory:
             raise StateError(
                 f"{node!r} can't name a state directory: use letters, digits, '.', '-' and '_'"
             )
+
         disk = Path(path) / node
         self.path = disk
         self.unsaved: dict[str, str] = {}
-        self._unsaved_content: dict[str, bytes] = {}  # the content of unsaved files, for `retry`
+        # The content of the files that couldn't be written, for `retry`.
+        self._unsaved_content: dict[str, bytes] = {}
         self._incarnation = 0
+
         inherited = None
         try:
             self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
             self.path.chmod(0o700)
             inherited = lock_of(self.path)
             self.lock = self._open_lock() if inherited is None else inherited
-        except OSError as error:  # a node is needed most after a failure of its disk
+        except OSError as error:
+            # A node is needed most after a failure of its disk, so carry on in memory.
             try:
                 self.path = _folder_in_memory(disk)
                 self.lock = self._open_lock()
@@ -114,6 +119,7 @@ class StateDirectory:
                 str(disk),
                 f"{error.strerror}; until the next start, the state is in memory: {self.path}",
             )
+
         try:
             _acquire(self.lock)
         except OSError as error:
@@ -123,9 +129,12 @@ class StateDirectory:
                 f"the state directory {self.path} is in use by process {holder}: "
                 f"is {node} running already?"
             ) from error
+
+        # Write the process id into the lock file, unless an inherited one already contains it. If
+        # the disk is full, this fails, but the lock is still held.
         if inherited is not None:
-            return  # the file already contains the holder's process id
-        with contextlib.suppress(OSError):  # a full disk: the lock is still held
+            return
+        with contextlib.suppress(OSError):
             os.ftruncate(self.lock, 0)
             os.pwrite(self.lock, b"%d\n" % os.getpid(), 0)
 
@@ -159,6 +168,7 @@ class StateDirectory:
         text = self.load("session-secret").get("secret")
         if isinstance(text, str) and _SECRET.fullmatch(text):
             return bytes.fromhex(text)
+
         secret = secrets.token_bytes(SECRET_BYTES)
         self.save("session-secret", {"secret": secret.hex()})
         return secret
@@ -170,12 +180,14 @@ class StateDirectory:
 
         If that fails, `unsaved` names the file, and `retry` tries again.
         """
+        # This value supersedes any earlier one that is still waiting for `retry`.
         self._unsaved_content.pop(name, None)
         try:
             body = json.dumps(dict(value), allow_nan=False, separators=(",", ":")).encode()
         except (TypeError, ValueError, RecursionError) as error:
             self._record_failure(name, f"it is not JSON: {error}")
             return False
+
         data = b"gslb-state %d %s\n%s" % (FORMAT, hashlib.sha256(body).hexdigest().encode(), body)
         if len(data) > FILE_MAX_BYTES:
             self._record_failure(name, f"it is longer than the limit of {FILE_MAX_BYTES} bytes")
@@ -195,6 +207,7 @@ class StateDirectory:
         """Replace a file atomically. After a crash or a result of False, the old one is intact."""
         temporary = self.path / f".{name}.new"
         try:
+            # Write a temporary file, and flush it to the disk before it gets the real name.
             descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
             with os.fdopen(descriptor, "wb") as file:
                 file.write(data)
@@ -203,6 +216,8 @@ class StateDirectory:
                     os.utime(file.fileno(), ns=(modified_ns, modified_ns))
                 os.fsync(file.fileno())
             temporary.replace(self.path / name)
+
+            # The rename is durable only once the directory has been flushed, too.
             folder = os.open(self.path, os.O_RDONLY)
             try:
                 os.fsync(folder)
@@ -213,6 +228,7 @@ class StateDirectory:
                 temporary.unlink(missing_ok=True)
             self._record_failure(name, str(error.strerror))
             return False
+
         if self.unsaved.pop(name, ""):
             text = f"{self.path / name} can be saved again"
             emit(log, "state file", name, "saved", text, level=logging.INFO)
@@ -265,6 +281,7 @@ def _acquire(lock: int) -> None:
         try:
             return fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
+            # If the holder is alive, the node is really running, and waiting wouldn't help.
             if Path(f"/proc/{_lock_holder(lock)}").exists() or time.monotonic() >= deadline:
                 raise
         time.sleep(0.05)
@@ -284,9 +301,12 @@ def _folder_in_memory(disk: Path) -> Path:
     for old in MEMORY.glob(f"{prefix}*"):
         with contextlib.suppress(OSError), (old / "lock").open("rb") as lock:
             if old.lstat().st_uid == os.geteuid():
+                # Locking fails if a running node still uses the folder, which is then kept.
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 shutil.rmtree(old)
+
     folder = Path(tempfile.mkdtemp(prefix=prefix, dir=MEMORY))
+
     with contextlib.suppress(OSError):
         for path in disk.iterdir():
             with contextlib.suppress(OSError, ValueError), open_own(path) as file:
@@ -304,6 +324,7 @@ def open_own(path: Path) -> BinaryIO:
     # Without O_NONBLOCK, a named pipe would block the node.
     descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
     file = os.fdopen(descriptor, "rb")
+
     status = os.fstat(file.fileno())
     reason = ""
     if not stat.S_ISREG(status.st_mode):
@@ -323,9 +344,11 @@ def _parse(data: bytes) -> JsonObject:
         raise ValueError("not a gslb state file")
     if int(header[1]) != FORMAT:
         raise ValueError(f"format {int(header[1])}, but this version supports {FORMAT}")
+
     body = data[header.end() :]
     if hashlib.sha256(body).hexdigest().encode() != header[2]:
         raise ValueError("the checksum does not match")
+
     value = json.loads(body)
     if not isinstance(value, dict):
         raise ValueError("not an object")  # noqa: TRY004 - one type of error for all broken files

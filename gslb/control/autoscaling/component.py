@@ -84,7 +84,8 @@ class Autoscaler(Component):
         self.registry = registry
         self._views = views
         self._peers = RegionPeers(context.node, context.region, endpoints)
-        # Active requests and requests per second, by pool.
+
+        # This node's active requests and requests per second, by pool.
         self._loads: dict[str, tuple[float, float]] = {}
         self._reconcilers: dict[str, Reconciler] = {}
         # The journals of pools that currently have no scaling rule.
@@ -96,6 +97,7 @@ class Autoscaler(Component):
         self.events: deque[ScalingEvent] = deque(maxlen=EVENTS_MAX)
         # The number of events, by pool, action and result.
         self.counts: dict[tuple[str, str, str], int] = {}
+
         context.directory.restore("scaling", self._restore)
         registry.removed.connect(self._on_server_removed)
 
@@ -108,8 +110,11 @@ class Autoscaler(Component):
         pools = {} if plan.balancer is None else plan.balancer.pools
         rules = {name: pool.scaling for name, pool in pools.items()}
         now = time.monotonic()
+
+        # Keep the journal of a pool that loses its rule, because its machines may still be running.
         for name in [name for name in self._reconcilers if rules.get(name) is None]:
             self._saved_journals[name] = self._reconcilers.pop(name).journal.dump(now)
+
         for name, rule in rules.items():
             if rule is None:
                 continue
@@ -144,7 +149,10 @@ class Autoscaler(Component):
         active = max(load.active, 1)
         connections = load.connections or 0.0
         requests = load.requests or 0.0
+
+        # The load in a view is an average per active server, but nodes exchange totals.
         self._loads[name] = round(connections * active, 3), round(requests * active, 3)
+
         peer_connections, peer_requests = self._peers.load(name)
         load = replace(
             load,
@@ -155,10 +163,12 @@ class Autoscaler(Component):
 
     def _tick(self, balancer: Balancer, now: float) -> None:
         """Measure all pools that have a scaling rule, and scale each of them."""
+        # `problem` also updates the known peers, which must survive a restart.
         previous_peers = self._peers.known
-        problem = self._peers.problem(now)  # also updates `known`
+        problem = self._peers.problem(now)
         if previous_peers != self._peers.known:
             self._save()
+
         for name, own_view in self._views.measure(
             balancer, self._reconcilers, now, self._context.unix_s()
         ):
@@ -168,11 +178,15 @@ class Autoscaler(Component):
     def _scale(self, name: str, own_view: PoolView, problem: str, now: float) -> None:
         """Run the reconciler of one pool, and start the actions that it returns."""
         reconciler = self._reconcilers[name]
+
+        # Nodes can share a pool only if the driver can list the machines that the others start.
         view = own_view
         if reconciler.rule.driver.lists:
             view = self._with_peers(name, own_view, problem)
+
         actions = reconciler.decide(view, now)
         saved = not reconciler.journal.changed or self._save()
+
         changes = []
         for action in actions:
             if action.verb in ("register", "drain", "remove"):
@@ -189,6 +203,9 @@ class Autoscaler(Component):
             else:
                 # Never make a call that isn't in the journal on disk.
                 self._finish_call(reconciler, action)
+
+        # Run one batch of registry changes for each pool at a time. The reconciler returns skipped
+        # changes again later.
         if changes and name not in self._pools_being_changed:
             self._pools_being_changed.add(name)
             self._start_task(
@@ -210,7 +227,7 @@ class Autoscaler(Component):
     @staticmethod
     def _finish_call(reconciler: Reconciler, action: ScalingAction) -> None:
         """Mark a call as interrupted, unless the reconciler has received its result."""
-        reconciler.interrupted(action, time.monotonic())
+        reconciler.record_interruption(action, time.monotonic())
 
     # The registry
 
@@ -223,6 +240,7 @@ class Autoscaler(Component):
                     text = f"pool {pool}: {await self._register(pool, machine)}"
                     emit(log, "machine", str(key), "started", text, level=logging.INFO)
                     continue
+
                 try:
                     if action.verb == "remove":
                         await self.registry.remove(key)
@@ -260,32 +278,41 @@ class Autoscaler(Component):
         """Call the driver, and pass the result to the reconciler."""
         reconciler = self._reconcilers[pool]
         event = self._describe_call(pool, action)
+
         if action.verb == "terminate":
             await self._terminate(reconciler, action.machines[0], event)
             return
+
+        # The remaining calls are `up`, which has a request, and `list`, which has none.
         try:
             response = await call(reconciler.rule.driver, event, self._context.config_directory)
         except HookFailed as error:
             if action.request is None:
-                reconciler.list_failed(str(error), time.monotonic())
+                reconciler.record_list_failure(str(error), time.monotonic())
                 log.warning(
                     "pool %s: the driver can't list its servers", pool, extra={"reason": str(error)}
                 )
                 return
+
             reconciler.journal.fail(action.request, time.monotonic(), ambiguous=error.ambiguous)
             self._save()
             self._record_event(event, "failed", str(error))
             return
+
         offered, problems = offered_servers(pool, response)
         if action.request is None:
-            machines = reconciler.listed(offered, time.monotonic())
+            machines = reconciler.record_list(offered, time.monotonic())
             problems = []
         else:
-            machines, refused = reconciler.started(action.request, offered)
+            machines, refused = reconciler.record_start(action.request, offered)
             problems = [*refused, *problems]
+
+        # Save the new machines before registering them, so that a crash can't lose them.
         if reconciler.journal.changed:
             self._save()
         results = [await self._register(pool, machine) for machine in machines]
+
+        # A routine list that has recovered no machines isn't worth an event.
         if action.request is not None or machines:
             outcome = "; ".join(limit_texts([*results, *problems]))
             self._record_event(
@@ -296,15 +323,19 @@ class Autoscaler(Component):
         """Remove a drained machine from the registry, and call the driver to terminate it."""
         failure = ""
         try:
-            with contextlib.suppress(ChangeRefused):  # already removed
+            # The removal is refused if the machine has already been removed.
+            with contextlib.suppress(ChangeRefused):
                 await self.registry.remove(ServerKey(event.pool, machine.server_id))
             await call(
                 reconciler.rule.driver, event, self._context.config_directory, parse_response=False
             )
         except GslbError as error:
             failure = str(error)
+
         reconciler.journal.record_termination(machine, failure, time.monotonic())
         self._save()
+
+        # The call is repeated until it succeeds, so only its first failure is recorded as an event.
         if not failure:
             self._record_event(event, "done", f"{machine.server_id} was drained and terminated")
         elif machine.tries == 1:
@@ -331,6 +362,8 @@ class Autoscaler(Component):
         }
         state = SavedScaling(pools, self._peers.known)
         saved = self._context.directory.save("scaling", to_json(state))
+
+        # After a failure, the journals stay marked as changed, so that the next tick tries again.
         for reconciler in self._reconcilers.values():
             reconciler.journal.changed = reconciler.journal.changed and not saved
         return saved
@@ -342,6 +375,7 @@ class Autoscaler(Component):
         if action.verb == "terminate":
             (machine,) = action.machines
             server = DriverServer(machine.server_id, machine.host, machine.port)
+
         return DriverCall(
             id=action.id,
             at=iso_time(self._context.unix_s()),
@@ -361,6 +395,7 @@ class Autoscaler(Component):
         self.events.append(ScalingEvent(**json_fields(event), result=result, outcome=outcome))
         key = (event.pool, event.action, result)
         self.counts[key] = self.counts.get(key, 0) + 1
+
         log_event = log.warning if result == "failed" else log.info
         log_event(
             "pool %s: %s %d: %s",
@@ -382,6 +417,7 @@ class Autoscaler(Component):
             if problems:
                 text = f"pool {name} in {region} can't be scaled: {'; '.join(problems)}"
                 yield Problem("scaling_suspended", f"{region}/{name}", text, command=command)
+
             unknown = reconciler.journal.unknown
             if unknown:
                 examples = ", ".join(map(str, unknown[:UNKNOWN_SHOWN]))
@@ -415,6 +451,7 @@ def offered_servers(
     servers = response.get("servers", [])
     if not isinstance(servers, list):
         return [], ["servers is not a list"]
+
     offered: list[OfferedServer] = []
     problems = []
     for fields in servers[:OFFERED_MAX]:
@@ -429,6 +466,9 @@ def _parse_server(pool: str, fields: object) -> OfferedServer:
     """Parse one entry of `servers`. Raises ChangeRefused if it is invalid."""
     if not isinstance(fields, dict):
         raise ChangeRefused("it is not an object", 400)
+
+    # The driver's `id` identifies the start request. The other fields are those of a registration
+    # in the admin API.
     settings = {**fields, "pool": pool}
     request_id = settings.pop("id", "")
     server = read(NewServer, json.dumps(settings).encode())

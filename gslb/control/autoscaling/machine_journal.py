@@ -75,9 +75,12 @@ class MachineJournal:
     @property
     def expects_changes(self) -> bool:
         """Whether the next list may reveal more than the last one did."""
+        # A server that was unknown in only one list has to be confirmed by the next one.
         unknown = len(self.unknown)
         if len(self._unknown_candidates) > unknown and unknown < UNKNOWN_MAX:
             return True
+
+        # The machines that a finished call hasn't reported may still appear.
         return any(
             request.missing and not request.calling for request in self.start_requests.values()
         )
@@ -118,6 +121,9 @@ class MachineJournal:
         """Add a request for `count` servers at the Unix time `at`."""
         request = StartRequest(self.new_id(at), count, at, now)
         self.start_requests[request.id] = request
+
+        # When the oldest request is dropped, the next one inherits its dead servers, so that they
+        # aren't replaced a second time.
         if len(self.start_requests) > REQUESTS_MAX:
             oldest = self.start_requests.pop(next(iter(self.start_requests)))
             next(iter(self.start_requests.values())).replaces += oldest.replaces
@@ -144,6 +150,8 @@ class MachineJournal:
         """Record a failed call. With `ambiguous`, the driver may still have started servers."""
         request.calling = False
         request.retry_at = now + backoff_s(request.tries)
+
+        # After a definite failure, take back the machines that `begin` added for this attempt.
         if not ambiguous and not self.lists:
             request.missing = max(0, request.missing - request.count)
         self.changed = True
@@ -168,22 +176,26 @@ class MachineJournal:
         """
         request.calling = False
         request.is_open = False
+
         started = []
         refused = []
         for server in offered:
             machine = self._find_machine(server)
             if machine is not None and machine.request_id == request.id and machine not in started:
-                # An earlier attempt of this request started it.
+                # An earlier attempt of this request has started the machine.
                 machine.settings = dict(server.settings)
                 started.append(machine)
                 continue
+
             problem = self._rejection_reason(request, server, pool, refusal)
             problem = problem or self._surplus_reason(request)
             if problem:
                 refused.append(f"{server} is not registered: {problem}")
             else:
                 started.append(self.adopt(request, server))
-        # If the response has no servers, they will register themselves.
+
+        # A response that names servers is taken as complete. After an empty one, the servers are
+        # expected to register themselves.
         request.missing = request.count - request.found
         if offered:
             self._stop_expecting_servers(request)
@@ -205,6 +217,9 @@ class MachineJournal:
         self.machines[server.server_id] = machine
         request.found += 1
         request.missing = max(0, request.missing - 1)
+
+        # A machine proves that the request has reached the driver, so it needn't be repeated. If a
+        # call is in progress, its response settles the request.
         request.is_open = request.is_open and request.calling
         self.changed = True
         return machine
@@ -221,9 +236,13 @@ class MachineJournal:
         for machine in self.running():
             if machine.server_id == offered.server_id or machine.address == address:
                 return "it is already known"
+
+        # A server that is older than the request can't be its result. Adopting it would allow gslb
+        # to terminate a machine that it didn't start.
         for server in pool.values():
             if _is_same_server(offered, server) and server.created_at < request.created_at:
                 return "it was in the pool before"
+
         return refusal(address)
 
     @staticmethod
@@ -299,11 +318,14 @@ class MachineJournal:
             The recovered machines, which the caller must register.
         """
         for request in self.start_requests.values():
+            # A list allows a retry only if it was requested after the attempt and its backoff.
             request.listed = request.listed or (not request.calling and began >= request.retry_at)
             if servers and began >= request.at + LATE_S:
                 self._stop_expecting_servers(request)
+
         if not servers:
             return []
+
         adopted = []
         unknown = []
         listed = set()
@@ -314,6 +336,8 @@ class MachineJournal:
                 listed.add(machine.server_id)
                 self._terminate_again(machine, now)
                 continue
+
+            # The server isn't in the journal. Adopt it if a known request has started it.
             origin = self.start_requests.get(server.request_id)
             if (
                 origin is not None
@@ -329,6 +353,7 @@ class MachineJournal:
                     adopted.append(machine)
             elif not any(_is_same_server(server, member) for member in pool.values()):
                 unknown.append(server)
+
         # A server must be unknown in two consecutive lists: its request may not have arrived yet.
         previous = self._unknown_candidates
         self._unknown_candidates = {(server.server_id, server.request_id) for server in unknown}
@@ -336,6 +361,7 @@ class MachineJournal:
             server for server in unknown if (server.server_id, server.request_id) in previous
         ]
         self.unknown = tuple(confirmed[:UNKNOWN_MAX])
+
         self._mark_unlisted_terminated(listed, now, is_follower=is_follower)
         return adopted
 
@@ -349,10 +375,13 @@ class MachineJournal:
         """Return the machine in the journal that corresponds to a server of the driver."""
         address = (server.host, server.port)
         machine = self.machines.get(server.server_id)
+
+        # An id may be reused, so the address or the request has to match as well.
         if machine is not None and (
             machine.address == address or machine.request_id == server.request_id
         ):
             return machine
+
         return next((machine for machine in self.running() if machine.address == address), None)
 
     def _terminate_again(self, machine: Machine, now: float) -> None:
@@ -380,6 +409,7 @@ class MachineJournal:
         for request in self.start_requests.values():
             if now >= request.at + FORGET_S:
                 self._stop_expecting_servers(request)
+
         terminated = [machine for machine in self.machines.values() if machine.terminated]
         for position, machine in enumerate(reversed(terminated)):
             if now >= machine.until + FORGET_S or position >= TERMINATED_MAX:

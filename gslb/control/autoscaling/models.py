@@ -53,6 +53,11 @@ class PoolServer:
     active: int = 0
     created_at: float = 0.0
 
+    @property
+    def is_configured(self) -> bool:
+        """Whether the server comes from the configuration, rather than from a registration."""
+        return not self.created_at
+
 
 @dataclass(frozen=True, slots=True)
 class OfferedServer:
@@ -199,6 +204,11 @@ class ScalingPeers:
     count: int = 0
     start_requests: tuple[PeerStartRequest, ...] = ()
     terminating: frozenset[tuple[str, str]] = frozenset()
+
+    @property
+    def is_follower(self) -> bool:
+        """Whether another node calls the driver, so that this node must not."""
+        return bool(self.leader)
 
 
 @dataclass(frozen=True, slots=True)

@@ -72,9 +72,13 @@ class CertificateWatcher(Component):
         self._probes = probes
         self.keys = TlsSecrets()
         self.errors: dict[KeyPair | str, str] = {}
-        self._users: dict[KeyPair, list[str]] = {}  # the listeners and pools that use each pair
-        self._hosts: frozenset[str] = frozenset()  # the host names that clients use
+
+        # The listeners and pools that use each key pair.
+        self._users: dict[KeyPair, list[str]] = {}
+        # The host names that clients use.
+        self._hosts: frozenset[str] = frozenset()
         self._ca_paths: set[str] = set()
+
         # The stamps of the files when they were last read, to detect changes.
         self._file_stamps: dict[KeyPair | str, tuple[FileStamp | None, ...]] = {}
         self._expiry_logged_at: dict[KeyPair, float] = {}  # Unix time
@@ -89,12 +93,16 @@ class CertificateWatcher(Component):
     def configure(self, plan: Plan) -> None:
         """Load the files that the Plan names."""
         self._hosts = https_hosts(plan)
+
         self._find_files(plan)
+
+        # Forget the files that the Plan no longer names.
         wanted: set[KeyPair | str] = {*self._users, *self._ca_paths}
         self._file_stamps = {
             key: stamp for key, stamp in self._file_stamps.items() if key in wanted
         }
         self.errors = {key: error for key, error in self.errors.items() if key in wanted}
+
         self._reload_changed()
 
     def _find_files(self, plan: Plan) -> None:
@@ -126,14 +134,17 @@ class CertificateWatcher(Component):
 
     def _reload_changed(self) -> None:
         """Load the files that have changed, and pass new keys to the receivers."""
+        # Return before the import, which would cost a node without TLS 17 MB of memory.
         if not self._users and not self._ca_paths and self.keys == TlsSecrets():
             return
+
         from gslb.http.tls.loader import read_authorities  # noqa: PLC0415 - 17 MB that others do not need
 
         pairs = {pair: key for pair, key in self.keys.pairs.items() if pair in self._users}
         authorities = {
             path: pem for path, pem in self.keys.authorities.items() if path in self._ca_paths
         }
+
         now = time.time()
         for pair in self._users:
             files = (pair.certificate, pair.key, pair.passphrase_file)
@@ -141,12 +152,15 @@ class CertificateWatcher(Component):
         for path in self._ca_paths:
             self._reload_if_changed(authorities, path, (path,), read_authorities)
         self._log_expiring(pairs, now)
+
         if pairs == self.keys.pairs and authorities == self.keys.authorities:
             return
 
+        # Read the refused files again at the next check. A certificate that has just been loaded
+        # may cover the names that they lack.
         for refused in self.errors:
-            # Read it again: another certificate may have the missing names by now.
             self._file_stamps.pop(refused, None)
+
         self.keys = TlsSecrets(pairs, authorities)
         for receive in self._receivers:
             receive(self.keys)
@@ -166,9 +180,13 @@ class CertificateWatcher(Component):
         old = pairs.get(pair)
         if old is None:
             return new
+
+        # Never replace a valid certificate with an expired one.
         error = expired(new.facts, now)
         if error is not None and expired(old.facts, now) is None:
             raise TlsError(f"{pair.certificate} {error}", error.remedy)
+
+        # A certificate may drop a name only if clients don't use it, or another one covers it.
         if set(old.facts.names) <= set(new.facts.names):
             return new
         others = [key.facts for other, key in pairs.items() if other != pair]
@@ -188,7 +206,9 @@ class CertificateWatcher(Component):
         stamp = tuple(file_stamp(path) for path in files)
         if self._file_stamps.get(key) == stamp:
             return
+
         self._file_stamps[key] = stamp
+
         previous = loaded.get(key)
         name = key if isinstance(key, str) else key.certificate
         try:
@@ -201,6 +221,8 @@ class CertificateWatcher(Component):
                 text = f"{self.errors[key]}; the previous one stays in use"
             emit(log, "certificate", name, "refused", text, level=logging.ERROR)
             return
+
+        # The first load of a file isn't an event. A recovery or a change of its contents is.
         had_error = self.errors.pop(key, None) is not None
         if had_error or previous not in (None, loaded[key]):
             emit(log, "certificate", name, "applied", f"{name} was reloaded", level=logging.INFO)
@@ -229,6 +251,7 @@ class CertificateWatcher(Component):
         for error in self.errors.values():
             text = f"{self._node} can't use new certificate files: {error}"
             yield Problem("certificate_expiry", self._node, text, command="gslb check")
+
         now = time.time()
         uses = [
             CertificateUse(user, info.expires - now, info.label)
@@ -261,6 +284,7 @@ class CertificateWatcher(Component):
         key = self.keys.pairs.get(pair)
         if key is None:
             return CertificateFile(certificate=pair.certificate, used_by=users, problem=problem)
+
         left_s = key.facts.expires - now
         if left_s < EXPIRES_SOON_S and not problem:
             problem = f"{_describe_expiry(left_s)}: renew it"
@@ -278,7 +302,8 @@ def _read_ahead(pairs: Iterable[KeyPair]) -> None:
     from gslb.http.tls.loader import read_pair  # noqa: PLC0415 - 17 MB that others do not need
 
     for pair in pairs:
-        with contextlib.suppress(TlsError):  # `_reload_if_changed` reports it
+        # Errors are reported later, by `_reload_if_changed`.
+        with contextlib.suppress(TlsError):
             read_pair(pair)
 
 

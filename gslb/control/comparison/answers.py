@@ -43,9 +43,12 @@ _GOLDEN_RATIO_STEP = 0x9E3779B1
 # The first octets that no client on the Internet has.
 _UNUSED_OCTETS = frozenset((0, 10, 127, *range(224, 256)))
 
-Regions = tuple[str, ...]  # the regions that a client gets in turn, usually one; () is no answer
-Names = Mapping[bytes, AbstractSet[int]]  # by name in wire format, its record types
-Recent = Mapping[str, Iterable[int]]  # by service, the units of its recent client subnets
+# The regions that a client gets in turn. There is usually one, and none if it gets no answer.
+Regions = tuple[str, ...]
+# Maps a name in wire format to its record types.
+Names = Mapping[bytes, AbstractSet[int]]
+# Maps a service to the hash units of its recent client subnets.
+Recent = Mapping[str, Iterable[int]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +151,7 @@ def answers(
     units = even_sample(size)
     networks = locate(locator, units)
     status = all_up(plan)
+
     by_steering: dict[Hashable, tuple[Regions, ...]] = {}
     by_service = {}
     recent_countries = {}
@@ -159,10 +163,13 @@ def answers(
             by_service[name] = regions_of(service, recent_units, located, status)
             recent_countries[name] = dict(zip(recent_units, _countries(located), strict=True))
             continue
+
+        # Services that are steered alike give the same answers to the even sample.
         key = steered_by(service)
         if key not in by_steering:
             by_steering[key] = regions_of(service, units, networks, status)
         by_service[name] = by_steering[key]
+
     hosts = {
         **{name: name for name, service in plan.services.items() if not service.home},
         **plan.aliases,
@@ -189,6 +196,7 @@ def _addresses(plan: Plan) -> dict[str, tuple[str, ...]]:
     for service in services:
         for name, url in service.urls.items():
             urls[name][url] = None
+
     addresses = {
         name: (*region.ipv4, *region.ipv6, *region.names, *urls[name])
         for name, region in plan.regions.items()
@@ -245,6 +253,8 @@ def regions_of(
     service = replace(service, regions=tuple(map(_with_placeholder_address, service.regions)))
     family = 4 if any(region.ipv4 for region in service.regions) else 6
     by_network = {network: views(service, network) for network in networks}
+
+    # Clients with equal views get the same decision, unless it depends on their hash.
     by_views: dict[Hashable, Regions] = {}
     client_regions = []
     for unit, network in zip(units, networks, strict=True):
@@ -270,6 +280,7 @@ def _record_types_by_name(plan: Plan) -> Names:
     names: dict[bytes, AbstractSet[int]] = {}
     for zone in plan.zones.values():
         names.update(ZoneImage(zone.image.data).types())
+
     for service in plan.services.values():
         types = set()
         if service.has(4):

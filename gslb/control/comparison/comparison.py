@@ -19,8 +19,10 @@ from gslb.edge.dns.wire import AAAA, CNAME, A, decode_name, suffixes
 from gslb.model import OverrideTarget, Plan, service_of
 from gslb.steering.geo.locate import Locator
 
-COUNTRIES_SHOWN = 5  # countries that the text of a move names
-MOVES_SHOWN = 3  # moves that the text of a service names
+# The description of a move names at most this many countries.
+COUNTRIES_SHOWN = 5
+# The description of a service names at most this many moves.
+MOVES_SHOWN = 3
 # The kinds of addresses that a region can have. See `_address_kind`.
 URL = -1
 HOST_NAME = 0
@@ -146,11 +148,12 @@ class Comparison:
             yield name, f"no longer answered for {', '.join(types)}"
         for name in self.aliases:
             yield name, NO_ALIAS
+
         for service, moves in self.moves.items():
+            # Clients that would get no region at all need confirmation, however few they are.
             share = sum(move.share for move in moves)
-            if share > moves_max + _ROUNDING_TOLERANCE or any(
-                move.new == NO_REGION for move in moves
-            ):
+            loses_clients = any(move.new == NO_REGION for move in moves)
+            if share > moves_max + _ROUNDING_TOLERANCE or loses_clients:
                 largest = "; ".join(map(str, moves[:MOVES_SHOWN]))
                 count = self.recent.get(service)
                 clients = "its clients"
@@ -165,6 +168,8 @@ def compare_plans(
 ) -> Comparison:
     """Compare two Plans. Services that are equal in both are skipped."""
     recent = recent or {}
+
+    # Another GeoIP database can move the clients of any service, even of an unchanged one.
     is_same_geo = old.geo_stamp == new.geo_stamp
     changed = [
         name
@@ -172,13 +177,17 @@ def compare_plans(
         if name in old.services and not (is_same_geo and service == old.services[name])
     ]
     size = sample_size([plan.services[name] for name in changed for plan in (old, new)])
+
     names_differ = _names_key(old) != _names_key(new)
-    if old.zones.keys() == new.zones.keys():  # only zones with changed records can lose names
+
+    # Only a zone whose records have changed can lose names, so skip the others.
+    if old.zones.keys() == new.zones.keys():
         unchanged = {
             name for name, zone in new.zones.items() if zone.image == old.zones[name].image
         }
         old = _without_zones(old, unchanged)
         new = _without_zones(new, unchanged)
+
     before = answers(old, old_locator, size, changed, recent, names=names_differ)
     after = answers(new, new_locator, size, changed, recent, names=names_differ)
     return compare(before, after)
@@ -203,8 +212,10 @@ def _names_key(plan: Plan) -> object:
 
 def compare(old: SampleAnswers, new: SampleAnswers) -> Comparison:
     """Compare the answers that two Plans give to the same clients."""
+    # Apply the new names of renamed regions first, so that their clients don't count as moved.
     if new.was:
         old = old.renamed({former: name for name, former in new.was.items()})
+
     removed_regions = sorted(old.regions - new.regions)
     added_regions = sorted(new.regions - old.regions)
     removed_aliases = sorted(
@@ -212,6 +223,7 @@ def compare(old: SampleAnswers, new: SampleAnswers) -> Comparison:
         for name, service in old.hosts.items()
         if name != service and not service_of(name, new.hosts)
     )
+
     return Comparison(
         moves={service: moves for service, moves in _service_moves(old, new).items() if moves},
         lost=dict(_lost_names(old.names, new.names)),
@@ -233,21 +245,27 @@ def _service_moves(old: SampleAnswers, new: SampleAnswers) -> dict[str, tuple[Mo
     countries = [
         before or after for before, after in zip(old.countries, new.countries, strict=True)
     ]
+
     # Of the even sample, only the clients with a country count, unless there are none.
     counted = [index for index, country in enumerate(countries) if country] or range(len(countries))
+
     moves: dict[str, tuple[Move, ...]] = {}
     cache: dict[tuple[int, int], tuple[Move, ...]] = {}
     for service in sorted(old.services.keys() & new.services.keys()):
         before = old.services[service]
         after = new.services[service]
-        if service in old.recent:  # every recent client counts, even without a location
+
+        # Recent clients are real ones, so they all count, even those without a location.
+        if service in old.recent:
             pairs = zip(old.recent[service].values(), new.recent[service].values(), strict=True)
             recent_countries = (old_country or new_country for old_country, new_country in pairs)
             moves[service] = _summarize_moves(
                 list(zip(recent_countries, before, after, strict=True))
             )
             continue
-        key = (id(before), id(after))  # services that are steered alike have the same tuple
+
+        # Services that are steered alike share one tuple, so their moves are computed only once.
+        key = (id(before), id(after))
         if key not in cache:
             clients = [(countries[index], before[index], after[index]) for index in counted]
             cache[key] = _summarize_moves(clients)
@@ -279,14 +297,15 @@ def _new_addresses(
     for name in sorted(old.keys() & new.keys()):
         lost = tuple(address for address in old[name] if address not in new[name])
         gained = tuple(address for address in new[name] if address not in old[name])
-        kept_kinds = {_address_kind(address) for address in old[name] if address in new[name]} | {
-            URL
-        }
-        if lost or gained:
-            replaced = bool(gained) and any(
-                _address_kind(address) not in kept_kinds for address in lost
-            )
-            yield name, NewAddresses(lost, gained, replaced=replaced)
+        if not lost and not gained:
+            continue
+
+        # The addresses count as replaced if none of the old ones of some kind remains. A change
+        # of a URL never counts.
+        kept_kinds = {_address_kind(address) for address in old[name] if address in new[name]}
+        kept_kinds.add(URL)
+        loses_kind = any(_address_kind(address) not in kept_kinds for address in lost)
+        yield name, NewAddresses(lost, gained, replaced=bool(gained) and loses_kind)
 
 
 def _address_kind(address: str) -> int:
@@ -300,12 +319,15 @@ def _address_kind(address: str) -> int:
 
 def _summarize_moves(clients: list[tuple[str, Regions, Regions]]) -> tuple[Move, ...]:
     """Return the moves of clients, each given as its country and its regions before and after."""
+    # Count the clients that move between each pair of regions, by country.
     moved: dict[tuple[str, str], dict[str, float]] = {}
     for country, before, after in clients:
         if before != after:
             for pair, part in _moved_parts(before or (NO_REGION,), after or (NO_REGION,)).items():
                 by_country = moved.setdefault(pair, {})
                 by_country[country] = by_country.get(country, 0.0) + part
+
+    # Convert the counts to shares of all clients.
     moves = []
     for (old, new), by_country in moved.items():
         largest_first = sorted(by_country.items(), key=lambda item: -item[1])
@@ -323,6 +345,8 @@ def _moved_parts(before: Regions, after: Regions) -> dict[tuple[str, str], float
         name: after.count(name) / len(after) - before.count(name) / len(before)
         for name in (*before, *after)
     }
+
+    # Divide the loss of each region among the regions that gain, in proportion to their gains.
     gains = {name: change for name, change in changes.items() if change > 0}
     total = sum(gains.values())
     losses = {name: -change for name, change in changes.items() if change < 0}
@@ -338,11 +362,17 @@ def _lost_names(old: Names, new: Names) -> Iterator[tuple[str, tuple[str, ...]]]
     for name, types in old.items():
         if types == new.get(name):
             continue
+
         answered = _answered_types(name, new)
-        if CNAME in answered:  # a CNAME answers every type
+
+        # A CNAME answers queries of every type, so nothing is lost.
+        if CNAME in answered:
             continue
-        if answered & {A, AAAA}:  # addresses may replace a CNAME
+
+        # Replacing a CNAME with address records doesn't count as a loss.
+        if answered & {A, AAAA}:
             answered = answered | {CNAME}
+
         lost = sorted(types - answered)
         if lost:
             yield decode_name(name).rstrip("."), tuple(map(type_name, lost))
@@ -352,6 +382,8 @@ def _answered_types(name: bytes, names: Names) -> AbstractSet[int]:
     """Return the record types of a name, or else those of the wildcard at its closest encloser."""
     if name in names:
         return names[name]
+
+    # The search ends at the first ancestor that exists: wildcards above it don't apply.
     for ancestor in list(suffixes(name))[1:]:
         if _WILDCARD_LABEL + ancestor in names:
             return names[_WILDCARD_LABEL + ancestor]

@@ -56,12 +56,17 @@ from gslb.runtime.publisher import Publisher
 
 # How long startup waits for the rows. If they arrive later, a new Plan is built.
 LOAD_TIMEOUT_S = 1.0
-TICK_S = 1.0  # the interval for sampling the counters, and for attempts to open the database
-PLAN_INTERVAL_S = 0.2  # the minimum time between Plans; changes in between are batched
+# The interval for sampling the counters, and for attempts to open the database.
+TICK_S = 1.0
+# The minimum time between two Plans. Changes in between are batched.
+PLAN_INTERVAL_S = 0.2
+# How long shutdown waits for the database to close.
 CLOSE_TIMEOUT_S = 2.0
-LOCK_TIMEOUT_S = 3.0  # how long a change waits for earlier ones
-CORRUPT_FILES_MAX = 10  # corrupt files that `/status` lists
-INVALID_ROWS_MAX = 10  # invalid rows that `/status` lists
+# How long a change waits for earlier ones.
+LOCK_TIMEOUT_S = 3.0
+# `/status` lists at most this many corrupt files and invalid rows.
+CORRUPT_FILES_MAX = 10
+INVALID_ROWS_MAX = 10
 
 T = TypeVar("T")
 # A pending change: given the Unix time, it returns the server's new row, or None to delete the row.
@@ -81,6 +86,7 @@ class ServerRegistry(Component):
         reason: Why the database is unavailable; "" if it is available.
         changes: The number of changes, by result.
         corrupt_file_count: The number of corrupt files that were renamed and replaced.
+        removed: A signal that is sent after a server has been removed.
     """
 
     def __init__(
@@ -90,13 +96,15 @@ class ServerRegistry(Component):
         self._plans = plans
         self._publisher = publisher
         self._monitor = monitor
+
         # Until the database is open, use the rows of the previous control process.
         self.rows: Mapping[ServerKey, Registration] = plans.registry_rows
         self.traffic = Traffic(context.scoreboard, plans)
         self.reason = "not open yet"
         self.changes = {"ok": 0, "refused": 0}
         self.corrupt_file_count = 0
-        self.removed: Signal[[ServerKey]] = Signal()  # sent after a server was removed
+        self.removed: Signal[[ServerKey]] = Signal()
+
         self._table = ServerTable(Path(context.directory.path) / FILE)
         self._executor = SerialExecutor("registry")
         self._lock = asyncio.Lock()
@@ -113,6 +121,7 @@ class ServerRegistry(Component):
         """Load the rows for the first Plan, waiting at most LOAD_TIMEOUT_S."""
         self._open_task = run_once("opening the registry", self._open())
         await asyncio.wait({self._open_task}, timeout=LOAD_TIMEOUT_S)
+
         if self.rows is not self._plans.registry_rows:
             self._plans.set_registry_rows(self.rows)
 
@@ -120,12 +129,17 @@ class ServerRegistry(Component):
         """Sample the counters, and reopen the database after a failure, until it is cancelled."""
         while True:
             self.traffic.sample()
+
             if not self._table.is_open and (self._open_task is None or self._open_task.done()):
                 self._open_task = run_once("opening the registry", self._open())
+
             if self._table.is_open and time.monotonic() >= self._save_metrics_at:
                 await self._save_metrics()
+
+            # The rows may have been replaced when the database was opened.
             if self.rows is not self._plans.registry_rows:
                 self._schedule_plan()
+
             await asyncio.sleep(TICK_S)
 
     async def stop(self) -> None:
@@ -133,7 +147,7 @@ class ServerRegistry(Component):
         if self._plan_timer is not None:
             self._plan_timer.cancel()
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._in_thread(self._table.close), CLOSE_TIMEOUT_S)
+            await asyncio.wait_for(self._run_in_thread(self._table.close), CLOSE_TIMEOUT_S)
         self._executor.shutdown(wait=False)
 
     @property
@@ -142,14 +156,14 @@ class ServerRegistry(Component):
         assert balancer is not None
         return balancer
 
-    async def _in_thread(self, work: Callable[..., T], *args: Any) -> T:
+    async def _run_in_thread(self, work: Callable[..., T], *args: Any) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._executor, lambda: work(*args))
 
     async def _open(self) -> None:
         """Open the database and read its rows. A corrupt file is set aside and replaced."""
         async with self._lock:
             try:
-                rows = await self._in_thread(self._table.open)
+                rows = await self._run_in_thread(self._table.open)
             except DatabaseUnavailable as error:
                 self._mark_unavailable(error)
                 if error.corrupt:
@@ -157,9 +171,12 @@ class ServerRegistry(Component):
                     with contextlib.suppress(DatabaseUnavailable):
                         await self._replace_file(error)
                 return
+
             self._mark_available()
             self._invalid_rows.clear()
             usable = {row.key: row for row in rows if not self._is_invalid(row)}
+
+            # Keep the same mapping if nothing has changed, because a new one triggers a new Plan.
             if usable != self.rows:
                 self.rows = usable
 
@@ -189,10 +206,11 @@ class ServerRegistry(Component):
             return renamed
 
         try:
-            renamed = await self._in_thread(replace)
+            renamed = await self._run_in_thread(replace)
         except DatabaseUnavailable as new_error:
             self._mark_unavailable(new_error)
             raise
+
         self.corrupt_file_count += 1
         self._corrupt_files.append(str(renamed))
         self._mark_available()
@@ -204,6 +222,7 @@ class ServerRegistry(Component):
         )
 
     def _mark_unavailable(self, error: DatabaseUnavailable) -> None:
+        # The database is retried every second, so log only when the reason changes.
         if str(error) != self.reason:
             log.error(
                 "the server registry is unavailable; changes are refused, traffic is unaffected",
@@ -261,9 +280,12 @@ class ServerRegistry(Component):
         pools = self._plans.declared_pools
         if is_own_address(host, port, self._plans.own_addresses):
             raise ChangeRefused(f"gslb itself listens at {host} port {port}", 400, "port")
+
+        # The limit applies only to new servers. An existing one may always register again.
         count = sum(len(pool.servers) for pool in self._balancer.pools.values())
         if count >= TARGETS_MAX and find_server(pools, self.rows, key) is None:
             raise ChangeRefused(f"a node checks at most {TARGETS_MAX} servers", 409)
+
         return lambda now: register_server(pools, self.rows, key, host, port, changes, now)
 
     def modification(self, key: ServerKey, changes: PartialSettings) -> PendingChange:
@@ -274,9 +296,8 @@ class ServerRegistry(Component):
         """Return a pending change that removes a server."""
 
         def decide(_now: float) -> None:
-            remove_server(
-                self._plans.declared_pools, self.rows, key
-            )  # raises if it can't be removed
+            # This only checks the removal, and raises ChangeRefused if it isn't allowed.
+            remove_server(self._plans.declared_pools, self.rows, key)
 
         return decide
 
@@ -289,9 +310,12 @@ class ServerRegistry(Component):
         """
         if not self._table.is_open:
             raise DatabaseUnavailable(self.reason)
+
         new = change(self._context.unix_s())
         pools = self._plans.declared_pools
-        rows = {} if new is None else {key: new}  # only this server's row matters
+
+        # The preview describes only this server, so the other rows aren't needed.
+        rows = {} if new is None else {key: new}
         return preview_change(find_server(pools, self.rows, key), find_server(pools, rows, key))
 
     async def _change(self, key: ServerKey, change: PendingChange) -> None:
@@ -302,12 +326,16 @@ class ServerRegistry(Component):
         except TimeoutError:
             self.changes["refused"] += 1
             raise DatabaseUnavailable("other changes are in progress: try again") from None
+
+        # Shield the commit, or else a cancellation could leave a row on disk that isn't in memory.
         await asyncio.shield(asyncio.create_task(self._commit(key, change)))
 
     async def _commit(self, key: ServerKey, change: PendingChange) -> None:
         """Compute, save and apply a change, and release the lock that the caller acquired."""
         try:
             new_row = change(self._context.unix_s())
+
+            # Write to the database first, so that a failure leaves the rows in memory unchanged.
             if new_row is not self.rows.get(key):
                 await self._write(key, new_row)
                 rows = {other: row for other, row in self.rows.items() if other != key}
@@ -324,19 +352,24 @@ class ServerRegistry(Component):
         """Save or delete a row. If it raises DatabaseUnavailable, nothing has changed."""
         if not self._table.is_open:
             raise DatabaseUnavailable(self.reason)
+
         try:
             if row is None:
-                await self._in_thread(self._table.drop, *key)
+                await self._run_in_thread(self._table.drop, *key)
             else:
-                await self._in_thread(self._table.put, (row,))
+                await self._run_in_thread(self._table.put, (row,))
         except DatabaseUnavailable as error:
             if not error.corrupt:
                 self._mark_unavailable(error)
                 raise
+
+            # The new file is created from the rows in memory, which don't include this change. The
+            # caller has to repeat it.
             await self._replace_file(error)
             raise DatabaseUnavailable(
                 f"{error}; it is renamed, and a new one is created: try again"
             ) from error
+
         self._mark_available()
 
     def _schedule_plan(self) -> None:
@@ -350,6 +383,7 @@ class ServerRegistry(Component):
         self._plan_timer = None
         if self.rows is self._plans.registry_rows:
             return
+
         self._planned_at = time.monotonic()
         self._plans.set_registry_rows(self.rows)
         log.info("servers changed at run time: plan %d", self._plans.plan.generation)
@@ -361,18 +395,21 @@ class ServerRegistry(Component):
         settings = self._plans.config.balancer_of(self._context.name).registry
         self._save_metrics_at = time.monotonic() + settings.metrics_interval
         now = self._context.unix_s()
+
         async with self._lock:
             samples, mark_saved = self.traffic.unsaved(now)
             try:
-                await self._in_thread(
+                await self._run_in_thread(
                     self._table.record, samples, now - settings.retention, settings.metrics_rows
                 )
             except DatabaseUnavailable as error:
                 self._mark_unavailable(error)
                 if error.corrupt:
-                    with contextlib.suppress(DatabaseUnavailable):  # already logged
+                    # `_replace_file` logs its own failure.
+                    with contextlib.suppress(DatabaseUnavailable):
                         await self._replace_file(error)
                 return
+
             mark_saved()
             self._mark_available()
 
@@ -417,6 +454,7 @@ class ServerRegistry(Component):
         health = states.get(str(listing.key))
         stats = self.traffic.of(listing.key)
         average_s = stats.average_s(NOTHING)
+
         return ServerDetails(
             **json_fields(listing.effective),
             pool=listing.pool,
@@ -448,7 +486,8 @@ class ServerRegistry(Component):
         """
         if find_server(self._plans.declared_pools, self.rows, key) is None:
             raise not_found(key)
-        rows = await self._in_thread(self._table.history, *key, HISTORY_MAX)
+
+        rows = await self._run_in_thread(self._table.history, *key, HISTORY_MAX)
         return [
             ServerMetricsSample(**json_fields(row) | {"recorded_at": iso_time(row.recorded_at)})
             for row in rows
@@ -460,6 +499,7 @@ class ServerRegistry(Component):
         put("gslb_registry_corrupt_files_total", self.corrupt_file_count)
         for result, count in self.changes.items():
             put("gslb_registry_changes_total", count, result=result)
+
         for key in self._plans.servers():
             stats = self.traffic.of(key)
             labels = {"pool": key.pool, "server": key.server}

@@ -38,8 +38,10 @@ if TYPE_CHECKING:
 HANDOVER_SESSIONS_MAX = 50_000
 # After a longer restart, sessions may have moved to other regions, so only the records count.
 RESTART_MAX_S = 60
-LOOKUPS_MAX = 10_000  # keys that wait for Redis; further ones get no answer
-LOOKUP_BATCH_MAX = 200  # keys in one batch
+# At most this many keys wait for Redis. Further lookups get no answer.
+LOOKUPS_MAX = 10_000
+# The number of keys that are read from Redis at once.
+LOOKUP_BATCH_MAX = 200
 
 log = logging.getLogger("gslb.control")
 
@@ -72,14 +74,19 @@ class SessionSync(Component):
         self._publisher = publisher
         self._directory = context.directory
         self._unix_s = context.unix_s
-        self._tables: dict[str, StickTable] = {}  # the sessions of all workers, by pool
+
+        # The sessions of all workers, by pool. They are restored before the first worker connects.
+        self._tables: dict[str, StickTable] = {}
         self._update_tables(plans.plan)
-        self._directory.restore("sessions", self._restore)  # before the first worker connects
+        self._directory.restore("sessions", self._restore)
+
         publisher.on(Sessions, self._receive_sessions)
         publisher.on(WantSessions, self._queue_lookup)
         publisher.greet_with(self._initial_sessions)
+
         self._store: SessionStore | None = None
-        self._store_settings: tuple[object, ...] = ()  # to detect when it must be reopened
+        # The settings with which the store was opened. It is reopened when they change.
+        self._store_settings: tuple[object, ...] = ()
         # The lookups that wait for an answer, as (slot of the worker, pool, session key).
         self._lookups: deque[tuple[int, str, bytes]] = deque()
         self._lookup_task: asyncio.Task[None] | None = None
@@ -89,6 +96,7 @@ class SessionSync(Component):
         config = self._plans.config
         dedicated_url = config.state.sessions_redis
         self._update_tables(plan)
+
         urls = (dedicated_url,) if dedicated_url else tuple(dict.fromkeys(config.state.redis))
         settings = (
             plan.cluster,
@@ -97,15 +105,18 @@ class SessionSync(Component):
             bool(dedicated_url),
             *urls,
         )
+        # Without sticky tables or without Redis, no store is needed.
         if not self._tables or not urls:
             settings = ()
         if settings == self._store_settings:
             return
+
         self._store_settings = settings
         old = self._store
         self._store = None
         if old is not None:
             run_once("closing Redis", old.close())
+
         if settings:
             signer = Signer(
                 plan.cluster, config.secrets.cluster, required=config.state.require_signatures
@@ -147,10 +158,12 @@ class SessionSync(Component):
         self._tables = {}
         if plan.balancer is None:
             return
+
         for name, pool in plan.balancer.pools.items():
             # A cookie names its server, so it needs no table.
             if pool.sticky is None or pool.sticky.by == "cookie":
                 continue
+
             table = old_tables.get(name)
             if table is None or table.sticky != pool.sticky:
                 table = StickTable(pool.sticky)
@@ -197,14 +210,17 @@ class SessionSync(Component):
         """
         if not document:
             return
+
         saved = from_json(SavedSessions, document)
         age_s = self._unix_s() - saved.at
         age_max_s = RESTART_MAX_S if self._plans.plan.session_records else math.inf
+
         for name, entries in saved.pools.items():
             table = self._tables.get(name)
             if table is not None and age_s <= min(table.sticky.ttl_s, age_max_s):
                 for (key, server), at in zip(entries, saved.renewed[name], strict=True):
                     table.remember(bytes.fromhex(key), server, at)
+
         self._directory.save("sessions", {})
 
     # New sessions
@@ -214,12 +230,15 @@ class SessionSync(Component):
         table = self._tables.get(message.pool)
         if table is None:
             return
+
         now = int(self._unix_s())
         for key, server in message.entries:
             table.remember(key, server, now)
+
         for other in self._publisher.slots:
             if other != slot:
                 self._publisher.send_to(other, message)
+
         if self._store is not None:
             self._store.write(
                 [
@@ -264,11 +283,14 @@ class SessionSync(Component):
                     for _ in range(min(len(self._lookups), LOOKUP_BATCH_MAX))
                 ]
                 records = await self._read_records([(pool, key.hex()) for _, pool, key in batch])
+
+                # Group the results, so that each worker gets one message for each pool.
                 answers: dict[tuple[int, str], list[tuple[bytes, str, str]]] = {}
                 for (slot, pool, key), record in zip(batch, records, strict=True):
                     answers.setdefault((slot, pool), []).append(
                         (key, *self._locate(pool, key, record))
                     )
+
                 for (slot, pool), entries in answers.items():
                     self._publisher.send_to(slot, FoundSessions(pool, tuple(entries)))
         finally:
@@ -290,11 +312,14 @@ class SessionSync(Component):
             `(region, "")` if it is in another region, `("", server)` if it is in this region, and
                 `("", "")` if it is unknown.
         """
+        # The local entry counts only if it was renewed after the record.
         table = self._tables.get(pool)
         since = 0 if record is None else record.at + 1
         server = table.server_of(key, int(self._unix_s()), since) if table is not None else None
         if server is not None or record is None:
             return "", server or ""
+
+        # The record may have been written before its region was renamed.
         region = self._plans.plan.former.get(record.region, record.region)
         if region == self._context.region:
             return "", record.server

@@ -58,16 +58,24 @@ from gslb.store.store import Report
 # An update that isn't served everywhere within this time after it was applied gets SERVFAIL.
 # Clients wait longer than that.
 PATIENCE_S = 5.0
-POLL_S = 0.005  # how often an update checks whether the workers serve it
-RECHECK_S = 0.25  # how often an update checks whether the edge that it waits for is still alive
-RESEND_S = 0.25  # between the tries to send an answer to a worker that is behind
+# How often an update checks whether the workers serve it.
+POLL_S = 0.005
+# How often an update checks whether the edge that it waits for is still alive.
+RECHECK_S = 0.25
+# The interval and the number of attempts to send an answer to a worker that lags behind.
+RESEND_S = 0.25
 RESENDS_MAX = 40
-KNOWN_MAX = 10_000  # updates that are remembered, so that none is applied twice
-TASKS_MAX = 5000  # with this many tasks running, new updates get SERVFAIL
-RETRY_TASKS_MAX = 1000  # no forwarding is retried with more tasks, so new updates have room
-FORWARD_S = 250.0  # how long forwarding is retried; signatures are valid for 300 s
+# This many recent updates are remembered, so that none of them is applied twice.
+KNOWN_MAX = 10_000
+# While this many tasks are running, new updates get SERVFAIL.
+TASKS_MAX = 5000
+# While this many tasks are running, forwarding isn't retried. This leaves room for new updates.
+RETRY_TASKS_MAX = 1000
+# How long and how often forwarding is retried. Signatures are valid for 300 s.
+FORWARD_S = 250.0
 FORWARD_INTERVAL_S = 5.0
-ANSWER_MAX_S = 2.0  # an edge that needs longer counts as unreachable
+# An edge that takes longer to answer a forwarded update counts as unreachable.
+ANSWER_MAX_S = 2.0
 EDGES_MAX = 64
 
 log = logging.getLogger("gslb.updates")
@@ -123,31 +131,43 @@ class UpdateControl(Component):
         self._evaluate = evaluate
         self._report_soon = report_soon
         self._has_store = has_store
+
         # The components that this feature adds to an edge's control.
         self.components: tuple[Component, ...] = self, Notifier(context, publisher)
+
         self._started_at = time.monotonic()
         self._records = DynamicRecords(context.node)
         self._serials = ZoneSerials()
         # The zones whose serials this component assigns.
         self._numbered_zones: Mapping[str, Zone] = {}
+
         self._views = SecondaryViews(Plan("", 0, {}, {}, {}))
         self._damper = Damper(TransferInputs())
         self._agreement = Agreement(context.node, int(context.unix_s()))
-        # The edges whose disputed addresses have been logged since the last Plan.
+
+        # These two prevent repeated warnings. Each new Plan resets them.
         self._disputing_edges: set[str] = set()
-        self._has_logged_unreported = False  # since the last Plan
-        self._resolved_names: set[str] = set()  # host names that have been looked up
-        self._zones: dict[str, ZoneUpdates] = {}  # what the workers should serve
-        self._zones_expire_ms = math.inf  # when `_zones` must be rebuilt
+        self._has_logged_unreported = False
+
+        # The host names that have been looked up.
+        self._resolved_names: set[str] = set()
+        # What the workers should serve, and when it has to be rebuilt.
+        self._zones: dict[str, ZoneUpdates] = {}
+        self._zones_expire_ms = math.inf
+
         self._edges = EdgeReports()
         self._unmerged_reports: dict[str, _UnmergedReport] = {}  # by edge
-        self._report = PackedRecords("")  # the records that all workers serve
+        # The report to the other edges contains only records that all workers already serve.
+        self._report = PackedRecords("")
         # The edges that didn't answer a forwarded update, as (host, port).
         self._unreachable_edges: set[tuple[str, int]] = set()
-        self._report_outdated = asyncio.Event()  # `_report` is older than the records
-        self._merged = asyncio.Event()  # wakes the updates that wait for other edges
+        # This event is set when the records have changed since `_report` was built.
+        self._report_outdated = asyncio.Event()
+        # This event wakes the updates that wait for other edges, each time a report is merged.
+        self._merged = asyncio.Event()
         # Of all updates that wait for the workers, only the holder of this lock polls.
         self._poll_lock = asyncio.Lock()
+
         self._reader = UpdateReader(Plan("", 0, {}, {}, {}))
         self._keys: Mapping[str, Sequence[UpdateKey]] = {}  # by zone
         # Maps the MAC of each recent update to its source address and the future for its RCODE.
@@ -167,22 +187,29 @@ class UpdateControl(Component):
         self._records.restore(saved.records, *self._context.clock.resume(document))
         self._damper = Damper(decode(saved.transfer_inputs))
         self._agreement.offer(self._damper.inputs, is_isolated=False)
+
         self._rebuild_zones()
         self._report_outdated.set()
 
     def configure(self, plan: Plan) -> None:
         self._reader = UpdateReader(plan)
         self._keys = {name: zone.updates for name, zone in plan.zones.items()}
+        # The new keys may permit records that were rejected in earlier reports.
         self._edges.read_again()
+
         self._views = SecondaryViews(plan)
         self._damper.hurry()
         self._agreement.regions = plan.regions
         self._disputing_edges.clear()
         self._has_logged_unreported = False
+
+        # Without a store, only the zones that have secondaries get their serials from here.
         self._numbered_zones = plan.zones if self._plans.config.state.redis else self._views.zones
         edges = sorted({*self._plans.config.edges, self._context.node})
         self._serials.position = edges.index(self._context.node), len(edges)
-        self._zones_expire_ms = 0  # the next Status has the serials of the new zones
+
+        # Force a rebuild, so that the next Status has the serials of the new zones.
+        self._zones_expire_ms = 0
 
     def has_serials(self) -> bool:
         """Whether the serials of all zones are known, from disk or from another edge.
@@ -209,6 +236,7 @@ class UpdateControl(Component):
         """
         if not self._views.zones:
             return
+
         aliases = {
             name: AliasTarget(status.aliases[name], names[name].has_failed)
             for name in self._views.alias_targets & status.aliases.keys()
@@ -216,9 +244,12 @@ class UpdateControl(Component):
         self._damper.observe(status, aliases, now)
         is_new = self._agreement.offer(self._damper.inputs, is_isolated=is_isolated)
         self._log_unreported()
+
+        # Both calls must run, so they are joined with `|` instead of `or`.
         has_lost_edge = self._agreement.expire(now) | self._serials.expire(now)
         before = self._resolved_names
         self._resolved_names = {name for name, resolved in names.items() if resolved.was_looked_up}
+
         if is_new or has_lost_edge or self._resolved_names != before:
             self._rebuild_zones(save=is_new)
             self._report_soon()
@@ -240,14 +271,18 @@ class UpdateControl(Component):
         now_ms = self._context.now_ms()
         self._records.purge(now_ms)
         zones, self._zones_expire_ms = self._records.zones(now_ms)
+
         if self._views.zones:
             zones = self._views.add_to(zones, self._agreement.agreed(), self._resolved_names)
+
         if self._numbered_zones:
             numbered, is_new = self._serials.number(
                 self._numbered_zones, zones, int(self._context.unix_s())
             )
             zones = numbered if self._plans.config.state.redis else zones | numbered
             save = save or is_new
+
+        # Keep the same object if nothing has changed, because callers compare it by identity.
         if zones != self._zones:
             self._zones = zones
         return self._save() if save else True
@@ -290,6 +325,7 @@ class UpdateControl(Component):
             result = error.rcode
             reason = str(error)
         finally:
+            # Always answer the worker. After an unexpected exception, the result is SERVFAIL.
             self._send_answer(
                 slot, DnsUpdateAnswer(update.mac, update.is_forwarded, result, reason)
             )
@@ -319,15 +355,24 @@ class UpdateControl(Component):
         """
         if update.mac in self._recent_updates:
             first_source, result = self._recent_updates[update.mac]
+
+            # A client may send an update to several edges, which then forward it to each other. Let
+            # the first copy leave the queue before answering the forwarded one.
             while update.is_forwarded and update in self._queue:
                 await asyncio.sleep(POLL_S)
-            # The update is already applied here, and waits for the edge that has forwarded it.
+
+            # The first copy is applied here, but may be waiting for the edge that has forwarded
+            # this one. Waiting for its result could therefore block both edges.
             if update.is_forwarded and not result.done():
                 await self._wait_for_workers()
                 return NOERROR
+
+            # A retransmission gets the original result. The same signed message from another
+            # address is treated as a replay.
             if update.is_forwarded or update.source == first_source:
                 return await result
             raise WireError("a replay", BADTIME)
+
         result = self._remember(update.mac, update.source)
         rcode = SERVFAIL
         try:
@@ -345,8 +390,10 @@ class UpdateControl(Component):
         changed = await self._queue.submit(update)
         if not changed:
             return
+
         text = f"{update.key} changed {len(changed)} records of {update.zone}"
         emit(log, "zone", update.zone, "updated", text, author=update.key, level=logging.INFO)
+
         try:
             async with asyncio.timeout(PATIENCE_S):
                 await self._wait_for_workers()
@@ -354,6 +401,9 @@ class UpdateControl(Component):
         except TimeoutError:
             behind = ", ".join(self._lagging_edges(changed)) or "all workers"
             raise WireError(f"it is not served yet by {behind}", SERVFAIL) from None
+
+        # Edges that don't report through the store can only learn of the change from the signed
+        # message itself. A forwarded update is never forwarded again.
         if not update.is_forwarded and not self._all_edges_report():
             await self._forward(update)
 
@@ -363,6 +413,7 @@ class UpdateControl(Component):
         previous_entries = dict(self._records.entries)
         outcomes: list[Outcome] = []
         has_changed = False
+
         for update in updates:
             try:
                 changed = self._apply(update, zones)
@@ -370,15 +421,21 @@ class UpdateControl(Component):
                 outcomes.append(error)
                 continue
             outcomes.append(changed)
-            if changed:  # the next update must see it
+
+            # Later updates in the batch must see this change.
+            if changed:
                 has_changed = True
                 zones[update.zone] = self._records.peek(update.zone, self._context.now_ms())
+
         if not has_changed:
             return outcomes
+
+        # A change must not be acknowledged unless it is on disk, so undo the whole batch.
         if not self._rebuild_zones(save=True):
             self._records.roll_back(previous_entries)
             self._rebuild_zones(save=True)
             return [WireError("the change can't be saved", SERVFAIL) for _ in outcomes]
+
         self._publish_records()
         return outcomes
 
@@ -389,6 +446,7 @@ class UpdateControl(Component):
             raise WireError("a replay", BADTIME)
         if not changes:
             return []
+
         changed = self._records.change(
             update.zone,
             changes,
@@ -396,6 +454,8 @@ class UpdateControl(Component):
             signed_s=update.signed_s,
             now_ms=self._context.now_ms(),
         )
+
+        # There were changes to make, so an empty result means that a limit has refused them.
         if not changed:
             raise WireError(
                 f"the cluster would exceed its limit of {RECORDS_MAX} dynamic records, or of their "
@@ -425,6 +485,7 @@ class UpdateControl(Component):
         rows = self._context.scoreboard.rows
         wanted = publisher.number
         slots = [slot for slot in publisher.slots if rows[slot].serves == DNS]
+
         async with self._poll_lock:
             while not all(
                 wanted <= rows[slot].header[STATUS_NUMBER] <= publisher.number for slot in slots
@@ -459,6 +520,7 @@ class UpdateControl(Component):
 
     async def _forward(self, update: DnsUpdate) -> None:
         """Send an update to the other edges. Raises WireError if one refuses it."""
+        # The edges are the name servers of the zones, except for the secondaries.
         zones = self._plans.config.zones.values()
         secondaries = {
             host for zone in zones for secondary in zone.secondaries for host, _ in secondary.notify
@@ -467,10 +529,14 @@ class UpdateControl(Component):
             host for zone in zones for hosts in zone.nameservers.values() for host in hosts
         }
         edges = other_edges(sorted(addresses - secondaries), self._context.dns_listen)
+
+        # Don't make the client wait for edges that are known to be unreachable. They get the update
+        # from a retry in the background.
         self._unreachable_edges.intersection_update(edges)
         alive = [edge for edge in edges if edge not in self._unreachable_edges]
         rcodes = await asyncio.gather(*(forward(update.wire, edge) for edge in alive))
         answers = dict(zip(alive, rcodes, strict=True))
+
         for edge in edges:
             rcode = answers.get(edge)
             if rcode is None:
@@ -500,6 +566,9 @@ class UpdateControl(Component):
         while True:
             await self._report_outdated.wait()
             self._report_outdated.clear()
+
+            # Take the snapshot before waiting, so that the report contains nothing that the workers
+            # don't serve yet.
             records = [*self._records.entries.values()]
             await self._wait_for_workers()
             with self._queue.counted():
@@ -529,18 +598,22 @@ class UpdateControl(Component):
         for report in reports:
             if kind != "view" or report.node == self._context.node:
                 continue
+
             if self._serials.receive(report.node, report.get(SERIALS), now):
                 needs_renewal = True
+
             if not report.signed:
                 continue
             if self._agreement.receive(report.node, report.get(TRANSFERS), now):
                 needs_renewal = True
                 self._log_disputed(report.node)
+
             packed = PackedRecords(report.get(UPDATES), report.get(UPDATE_RECEIPTS))
             if self._edges.receive(report.node, packed, now):
                 self._unmerged_reports[report.node] = _UnmergedReport(
                     packed, self._context.sent_ms(report), self._context.now_ms()
                 )
+
         if self._unmerged_reports or needs_renewal:
             self._queue.merge_soon(self._merge_reports)
 
@@ -552,11 +625,16 @@ class UpdateControl(Component):
             records = unpack_records(packed.rows)
             self._edges.serves(edge, records, packed.receipts)
             if self._edges.is_partial:
-                self._report_outdated.set()  # the next report has what this edge lacks now
+                # Not all records fit into a report. Send another one with what this edge lacks.
+                self._report_outdated.set()
+
             accepted = permitted(records, self._keys, then_ms, self._context.unix_s())
             changed = self._records.merge_entries(accepted, now_ms, then_ms) or changed
+
+            # Wake the updates that are waiting now. Later ones wait for the next report.
             self._merged.set()
             self._merged.clear()
+
         before = self._zones
         self._rebuild_zones(save=changed)
         if changed or self._zones is not before:
@@ -607,8 +685,10 @@ def other_edges(nameservers: Iterable[str], listen: Iterable[str]) -> list[tuple
     """
     try:
         own = expand_wildcards(list(listen))
-    except NodeError:  # the machine has no address now
+    except NodeError:
+        # The machine currently has no address.
         return []
+
     port = own[0][1] if own else 53
     own_hosts = {host for host, _ in own}
     hosts = [host for host in dict.fromkeys(nameservers) if host not in own_hosts]
@@ -623,12 +703,15 @@ async def forward(wire: bytes, edge: tuple[str, int]) -> int | None:
     Returns:
         The RCODE, or None if the edge doesn't answer.
     """
-    # A random ID that differs from the original one.
+    # Choose a random ID that differs from the original one.
     message_id = (int.from_bytes(wire[:2], "big") + 1 + secrets.randbelow(0xFFFF)) & 0xFFFF
     message = message_id.to_bytes(2, "big") + wire[2:]
+
     try:
         async with asyncio.timeout(ANSWER_MAX_S):
             answer = await query_over_tcp(*edge, message)
     except (OSError, EOFError, TimeoutError):
         return None
+
+    # The RCODE is in the low four bits of the fourth byte. Ignore a response with another ID.
     return answer[3] & 15 if len(answer) > 3 and answer[:2] == message[:2] else None

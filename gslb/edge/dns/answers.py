@@ -109,14 +109,18 @@ def resolve(zones: Zones, name: bytes, kind: int, cls: int, node_id: bytes = b""
     """
     if cls == CLASS_CH:
         return _answer_chaos_query(name, kind, node_id)
+
     zone = zones.find(name)
     if cls != CLASS_IN or zone is None:
         return Response(REFUSED, authoritative=False, ede=EDE_NOT_AUTHORITATIVE)
     if kind in (AXFR, IXFR):
         return Response(REFUSED, authoritative=False, ede=EDE_PROHIBITED)
-    # DS belongs to the parent's side of a cut (RFC 4035 §3.1.4.1)
+
+    # A DS record belongs to the parent's side of a zone cut (RFC 4035 §3.1.4.1).
     if kind == DS and name == zone.origin:
         zone = _parent_zone(zones, name) or zone
+
+    # Follow the chain of CNAME records until it ends, loops, or leaves the zones that we serve.
     response = Response(exists=zone.get(name) is not None)
     seen = set()
     for _ in range(CHAIN_MAX + 1):
@@ -140,33 +144,43 @@ def _look_up_name(
     Returns:
         The target of a CNAME in lower case, or None if the chain ends here.
     """
+    # A DNAME or a delegation hides all records below it. Only the DS record at a delegation is
+    # answered from this zone.
     cut = zone.cut(name) if zone.has_cuts else None
     if cut is not None and cut.type == DNAME:
         return _synthesize_cname(cut, name, kind, response)
     if cut is not None and not (kind == DS and name == cut.owner):
-        response.authoritative = bool(response.answer)  # AA is about the first name
+        # This is a referral. AA describes the first name in the answer, so it stays set only if a
+        # CNAME has led here.
+        response.authoritative = bool(response.answer)
         response.authority.append(cut)
         response.additional += _additional_addresses(zones, cut)
         return None
+
     node = zone.node(name)
     if node is None:
         response.rcode = NXDOMAIN
         response.authority.append(zone.negative)
         return None
+
+    # ANY gets a synthesized HINFO record instead of all record sets (RFC 8482 §4.2).
     if kind == ANY:
         response.answer.append(RRset(name, HINFO, RFC8482_TTL_S, (_HINFO,)))
         return None
+
+    # The addresses of a service depend on the client, so the responder adds them later.
     family = _FAMILIES.get(kind)
     if node.service is not None and family is not None:
         if node.service.has(family):
             response.steered = (node.service, family, name)
             response.negative = zone.negative
-            # RFC 1034 §3.6.2: a CNAME has no other records beside it
+            # A CNAME can't have other records beside it (RFC 1034 §3.6.2).
             response.may_alias = not node.rrsets
         else:
             # No region has an address of this family: NODATA for all clients, regardless of health.
             response.authority.append(zone.negative)
         return None
+
     rrset = node.rrsets.get(kind) or node.rrsets.get(CNAME)
     if rrset is None and family is not None and ALIAS in node.rrsets:
         _follow_alias(zones, zone, name, node.rrsets[ALIAS], kind, response)
@@ -174,10 +188,13 @@ def _look_up_name(
     if rrset is None:
         response.authority.append(zone.negative)
         return None
+
     if rrset.owner == name:
         response.answer.append(rrset)
-    else:  # synthesized from a wildcard
+    else:
+        # The record set belongs to a wildcard, so it gets the queried name as its owner.
         response.answer.append(RRset(name, rrset.type, rrset.ttl_s, rrset.rdatas))
+
     if rrset.type == CNAME and kind != CNAME:
         return rrset.rdatas[0].lower()
     if rrset.type in _HOST_OFFSETS:
@@ -205,7 +222,10 @@ def _follow_alias(
     for _ in range(CHAIN_MAX):
         target = alias.rdatas[0].lower()
         ttl_s = min(ttl_s, alias.ttl_s)
+
         target_zone = zones.find(target)
+
+        # For a target outside our zones, use the addresses that control has resolved.
         if target_zone is None or (target_zone.has_cuts and target_zone.cut(target) is not None):
             resolved = zones.external_addresses.get(name_text(target))
             if resolved is None:
@@ -215,20 +235,26 @@ def _follow_alias(
                 return
             response.authority.append(zone.negative)
             return
+
+        # The target is in one of our zones. It may be a service, have addresses, or be an alias.
         node = target_zone.node(target) or EMPTY
         if node.service is not None:
             response.steered = (node.service, family, name)
             response.negative = zone.negative
             return
+
         rrset = node.rrsets.get(kind)
         if rrset is not None:
             response.answer.append(RRset(name, kind, min(ttl_s, rrset.ttl_s), rrset.rdatas))
             return
+
         next_alias = node.rrsets.get(CNAME) or node.rrsets.get(ALIAS)
         if next_alias is None:
             response.authority.append(zone.negative)
             return
         alias = next_alias
+
+    # The chain is too long, or its external target hasn't been resolved.
     response.rcode = SERVFAIL
     response.authoritative = False
 
@@ -243,8 +269,10 @@ def _additional_addresses(zones: Zones, rrset: RRset) -> list[RRset]:
     additional: dict[tuple[bytes, int], RRset] = {}
     for rdata in rrset.rdatas[:ADDITIONAL_MAX]:
         host = rdata[offset : skip_name(rdata, offset)].lower()
-        if host == b"\0":  # the target "." of an HTTPS record stands for its owner
+        # In an HTTPS record, the target "." stands for the record's owner.
+        if host == b"\0":
             host = rrset.owner
+
         zone = zones.find(host)
         node = zone.node(host) if zone is not None else None
         rrsets = node.rrsets if node is not None and node.service is None else {}
@@ -321,12 +349,15 @@ def pieces(
     if response.authority and not response.answer and response.authority[0].type == SOA:
         # AUTHORITY_SECTION is written as a literal here, which saves a lookup.
         return [(1, 1, _encode_negative(response.authority[0], question_name))]
+
     composer = Composer(question_name)
     answer = response.answer
+
     if response.steered is not None and addresses is not None:
         ttl_s, rdatas = addresses
         _, family, owner = response.steered
         answer = [*answer, RRset(owner, A if family == 4 else AAAA, ttl_s, tuple(rdatas))]
+
     return [
         (section, len(rrset.rdatas), composer.rrset(rrset))
         for section, rrsets in enumerate((answer, response.authority, response.additional))
@@ -336,12 +367,13 @@ def pieces(
 
 def _encode_negative(soa: RRset, question_name: bytes) -> bytes:
     """Encode an SOA whose owner is a suffix of the question's name."""
+    # The owner is written as a compression pointer into the question.
     pointer = 0xC000 | HEADER_BYTES + len(question_name) - len(soa.owner)
     rdata = soa.rdatas[0]
     return b"".join(
         (
             pointer.to_bytes(2, "big"),
-            b"\0\6\0\1",
+            b"\0\6\0\1",  # type SOA, class IN
             soa.ttl_s.to_bytes(4, "big"),
             len(rdata).to_bytes(2, "big"),
             rdata,
@@ -362,6 +394,7 @@ def fit(parts: Sequence[Piece], room: int) -> tuple[list[Piece], bool]:
     remaining = list(parts)
     truncated = False
     is_referral = not any(section == ANSWER_SECTION for section, _, _ in parts)
+
     while size > room and remaining:
         section, _, wire = remaining.pop()
         size -= len(wire)

@@ -18,19 +18,27 @@ from gslb.edge.dns.records import RR, TOKEN, TTL_MAX_S, encode_rdata, read_soa, 
 from gslb.edge.dns.wire import SOA, encode_name, suffixes
 from gslb.edge.dns.zone_builder import RecordConflict
 
-RECORDS_MAX = 1_000_000  # of a zone
+# The limit on the records of one zone.
+RECORDS_MAX = 1_000_000
 # The total size of a zone's files and generated text. A file that is included twice counts twice.
 BYTES_MAX = 64 << 20
-GENERATED_MAX = 65_536  # records of one $GENERATE: a zone for the reverse names of a /16
-TEMPLATE_MAX = 1024  # characters of one $GENERATE
-DEPTH_MAX = 16  # files that include each other
-LISTED_MAX = 100  # at most this many errors are listed; the others are only counted
-LINES_MAX = 3  # a note names at most this many lines as examples
-WORD_MAX = 64  # the maximum length of a TTL, a class or a type
+# One $GENERATE may produce this many records, enough for the reverse names of a /16.
+GENERATED_MAX = 65_536
+# The maximum length of one $GENERATE, in characters.
+TEMPLATE_MAX = 1024
+# The maximum depth of nested $INCLUDE directives.
+DEPTH_MAX = 16
+# At most this many errors are listed. The others are only counted.
+LISTED_MAX = 100
+# A note names at most this many lines as examples.
+LINES_MAX = 3
+# The maximum length of a TTL, a class or a type.
+WORD_MAX = 64
 _WORDS_CACHED = 4096
 
 _NEEDS_TOKENIZER = re.compile(r"""["();\\$\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\xff]""").search
-_INDENTS = frozenset(" \t\xc2")  # a no-break space has two bytes
+# An indented line begins with one of these. \xc2 is the first byte of a no-break space.
+_INDENTS = frozenset(" \t\xc2")
 # A line that continues an entry inside parentheses begins with one of these.
 _CONTINUATION_STARTS = ("", " ", "\t", ")", ";", "\r", "\n")
 _UNCLOSED_MESSAGE = "unmatched '('"
@@ -88,13 +96,17 @@ class Findings:
 class _FileState:
     """The state that the lines of one file inherit from those above them.
 
-    `owner` is None if there was no owner name yet, or if the last one was invalid.
+    Attributes:
+        default_ttl_s: The TTL that was set by $TTL, or by an SOA record without a TTL.
+        last_ttl_s: The TTL of the last record that has one.
+        owner: The last owner name. It is None if there was none yet, or if it was invalid.
+        owner_failed: Whether the last owner name was invalid.
     """
 
     file: str
     origin: bytes
-    default_ttl_s: int | None = None  # by $TTL, or by an SOA without a TTL
-    last_ttl_s: int | None = None  # of the last record that has one
+    default_ttl_s: int | None = None
+    last_ttl_s: int | None = None
     owner: bytes | None = None
     owner_failed: bool = False
     line: int = 0
@@ -140,6 +152,7 @@ class MasterFileReader:
     def _read(self, context: _FileState, data: bytes) -> None:
         self._open_files.append(context.file)
         entries = _EntryScanner(data.removeprefix(_BOM).decode("latin-1"))
+
         while entries.offset < entries.size and self._record_count <= RECORDS_MAX:
             context.line = entries.line
             try:
@@ -149,6 +162,8 @@ class MasterFileReader:
             except ValueError as error:
                 remedy = entries.add_owner_warning(getattr(error, "remedy", ""))
                 self.findings.add(MasterFileProblem(context.file, context.line, str(error), remedy))
+
+        # Report the limit only once, from the main file.
         if self._record_count > RECORDS_MAX and len(self._open_files) == 1:
             message = f"the zone has more than {RECORDS_MAX:,} records"
             self.findings.add(
@@ -163,24 +178,30 @@ class MasterFileReader:
         if tokens[0][0] == "$":
             self._read_directive(context, tokens)
             return
+
+        # An indented record inherits the owner of the previous one.
         index = 0
         if not indented:
-            # These values remain if `encode_name` raises.
+            # Assume failure first, so that this state remains if `encode_name` raises.
             context.owner = None
             context.owner_failed = True
             context.owner = encode_name(tokens[0], context.origin).lower()
             context.owner_failed = False
             index = 1
         elif context.owner is None:
-            if context.owner_failed:  # the error was already reported
+            # The error in the owner's name has already been reported.
+            if context.owner_failed:
                 return
             raise ValueError("the first record has no name")
+
+        # A TTL and a class may precede the type, in either order.
         ttl_s = None
         while index < len(tokens):
             token = tokens[index]
             index += 1
             if len(token) > WORD_MAX:
                 break
+
             kind, seconds = _classify_token(token)
             if kind:
                 escaped = not indented and "\\" in tokens[0]
@@ -191,7 +212,9 @@ class MasterFileReader:
             elif token.upper() in _OTHER_CLASSES:
                 raise ValueError(f"class {token} is not served")
             elif token.upper() not in _CLASSES:
-                type_number(token)  # raises a ValueError that explains the problem
+                # The token is neither a TTL nor a class. This call raises a ValueError that
+                # explains why it isn't a valid type either.
+                type_number(token)
         raise ValueError("a record without a type")
 
     def _read_record(
@@ -202,6 +225,9 @@ class MasterFileReader:
         if ttl_s is not None:
             context.last_ttl_s = ttl_s
         rdata = encode_rdata(kind, data, context.origin)
+
+        # A record without a TTL gets the first of these that exists: the default of the file, the
+        # last explicit TTL, and the default of the zone.
         if kind == SOA and ttl_s is None and context.default_ttl_s is None:
             context.default_ttl_s = read_soa(rdata).minimum_s
         if ttl_s is None:
@@ -210,10 +236,14 @@ class MasterFileReader:
             ttl_s = context.last_ttl_s
         if ttl_s is None:
             ttl_s = self._ttl_s
+
         self._record_count += 1
+
+        # Comparing bytes is enough, unless an escape could imitate the boundary of a label.
         if not owner.endswith(self._zone) or (escaped and self._zone not in suffixes(owner)):
             self.findings.merge("records outside the zone are left out", context.file, context.line)
             return
+
         try:
             self._add_record(RR(owner, kind, ttl_s, rdata))
         except RecordConflict as conflict:
@@ -246,6 +276,7 @@ class MasterFileReader:
         for entry in _expand_generate(tokens):
             if entry[0].startswith("$"):
                 raise ValueError(f"$GENERATE can only generate records, not {entry[0]}")
+
             self._byte_count += sum(map(len, entry))
             if self._byte_count > BYTES_MAX:
                 raise ValueError(
@@ -271,12 +302,14 @@ class MasterFileReader:
                 f"more than {DEPTH_MAX} files include each other, "
                 f"or they have over {BYTES_MAX >> 20} MiB"
             )
+
         origin = context.origin
         if len(tokens) == 3:
             origin = encode_name(tokens[2], context.origin).lower()
         included = _FileState(
             file, origin, context.default_ttl_s, context.last_ttl_s, context.owner
         )
+
         self._read(included, data)
         context.default_ttl_s = included.default_ttl_s
         context.last_ttl_s = included.last_ttl_s
@@ -312,8 +345,11 @@ class _EntryScanner:
         start = self.offset
         end = self._line_end()
         self.is_indented = text[start] in _INDENTS
+
         if _NEEDS_TOKENIZER(text, start, end) is not None:
             return self._tokenize()
+
+        # Most lines are simple enough to be split at white space.
         self.offset = end + 1
         self.line += 1
         return text[start:end].split()
@@ -323,6 +359,7 @@ class _EntryScanner:
         text = self._text
         start_offset = self.offset
         start_line = self.line
+
         depth = 0
         problem = ""
         tokens: list[str] = []
@@ -335,6 +372,8 @@ class _EntryScanner:
                 self.line += 1
                 if not depth:
                     return tokens
+                # After a parenthesis that is never closed, a line that starts with a name ends the
+                # entry.
                 if (
                     self._unclosed
                     and text[self.offset : self.offset + 1] not in _CONTINUATION_STARTS
@@ -346,16 +385,21 @@ class _EntryScanner:
                 depth += 1 if mark == "(" else -1
             else:
                 problem = f"unmatched {mark or match['bad']!r}"
+
+        # After an error, skip the rest of the line.
         if problem:
             self.offset = self._line_end() + 1
             self.line += 1
             raise ValueError(problem)
+
+        # The file has ended inside parentheses. Scan the entry again to find where it should have
+        # ended. Do that only once in a file, or else it would take quadratic time.
         if depth and not self._unclosed:
-            # Start over only once in a file, or this would take quadratic time.
             self._unclosed = True
             self.offset = start_offset
             self.line = start_line
             return self._tokenize()
+
         self.offset = self.size
         if depth:
             raise ValueError(_UNCLOSED_MESSAGE)
@@ -434,9 +478,13 @@ def _substitute_counter(number: int, match: re.Match[str]) -> str:
     value = number + int(match[1] or 0)
     width = int(match[2] or 0)
     base = match[3] or "d"
+
     if value < 0:
         raise ValueError(f"{match[0]} is negative for {number}")
     if base not in "nN":
         return f"{value:0{width}{base}}"
+
+    # The bases n and N give reversed nibbles with dots between them, as in ip6.arpa. The width
+    # includes the dots.
     digits = f"{value:{'x' if base == 'n' else 'X'}}".zfill((width + 1) // 2)
     return ".".join(reversed(digits))

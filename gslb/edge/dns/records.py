@@ -42,19 +42,21 @@ TYPES = (
     "A", "AAAA", "ALIAS", "CAA", "CNAME", "DNAME", "DNSKEY", "DS", "HTTPS", "LOC", "MX", "NAPTR",
     "NS", "PTR", "SRV", "SSHFP", "SVCB", "TLSA", "TXT", "URI",
 )  # fmt: skip
-GENERIC = r"\#"  # begins data in hexadecimal digits (RFC 3597 §5)
+# This token introduces data in hexadecimal digits (RFC 3597 §5).
+GENERIC = r"\#"
 # The types whose data is one domain name.
 _SINGLE_NAME_TYPES = frozenset({NS, CNAME, PTR, DNAME, ALIAS})
 # How many fields the data of a type has in a master file, if that number is fixed.
 _FIELD_COUNTS = {A: 1, AAAA: 1, MX: 2, SRV: 4, CAA: 3, **dict.fromkeys(_SINGLE_NAME_TYPES, 1)}
 _TYPES_CACHED = 1024
 
-_BLANK = r"(?:[ \t\r\f\v]|\xc2\xa0)"  # also the no-break space, which word processors leave
+# White space includes the no-break space (in UTF-8), which word processors leave behind.
+_BLANK = r"(?:[ \t\r\f\v]|\xc2\xa0)"
 # Matches the next token of a master file. The group `text` is a word or a quoted string, `mark` is
 # a parenthesis, a semicolon or a line break, and `bad` is any other character.
 TOKEN = re.compile(
     rf'{_BLANK}*(?:(?P<text>"(?:\\.|[^"\\\n])*"|(?:\\.|(?!\xc2\xa0)[^\s"();\\])+'
-    # also alpn="h2,h3", as dig prints it
+    # A word may end in a quoted value, such as alpn="h2,h3" in the output of dig.
     r'(?:(?<==)"(?:\\.|[^"\\\n])*")?)|(?P<mark>[();\n])|(?P<bad>(?!\xc2\xa0)[^\s]))',
     re.ASCII,
 )
@@ -92,6 +94,7 @@ def type_number(text: str) -> int:
         raise ValueError(
             f"{UnknownName('record type', text, TYPES)}, and all others by number, as TYPE65400"
         ) from None
+
     if not number or dns.rdatatype.is_metatype(dns.rdatatype.RdataType(number)):
         raise ValueError(f"{word} is a query type, not a record type")
     return number
@@ -118,7 +121,9 @@ def parse_record(record: Record, origin: str) -> RR:
     owner = encode_name(record.owner.rstrip(".") + ".").lower()
     if not 0 <= record.ttl_s <= TTL_MAX_S:
         raise ValueError(f"the TTL {record.ttl_s} is not between 0 and {TTL_MAX_S}")
+
     kind = type_number(record.type)
+    # The tokenizer expects one character for each byte, so spell out UTF-8 sequences.
     text = record.data.strip().encode().decode("latin-1")
     fields = [_token_text(match) for match in tokens(text)]
     rdata = encode_rdata(kind, fields, encode_name(origin.rstrip(".") + "."))
@@ -153,6 +158,7 @@ def encode_rdata(kind: int, data: Sequence[str], origin: bytes) -> bytes:
         ValueError: The data is invalid for this type.
     """
     field_count = _FIELD_COUNTS.get(kind, 0)
+    # The generic form is valid for every type, and has its own number of fields.
     if data and data[0] == GENERIC:
         return _encode_with_dnspython(kind, data, origin)
     if not data or (field_count and len(data) != field_count):
@@ -160,6 +166,7 @@ def encode_rdata(kind: int, data: Sequence[str], origin: bytes) -> bytes:
         raise ValueError(
             f"{type_name(kind)} needs {field_count or 'one or more'} {noun}, not {len(data)}"
         )
+
     if kind == A:
         if _IPV4(data[0]) is None:
             raise ValueError(f"{data[0]!r} is not an IPv4 address")
@@ -184,6 +191,7 @@ def _encode_name_token(token: str, origin: bytes) -> bytes:
 
 
 def _encode_uint16(token: str) -> bytes:
+    # Only six characters are converted, so that a huge number costs no time.
     if not (token.isascii() and token.isdigit() and int(token[:6]) < 1 << 16 and len(token) < 6):
         raise ValueError(f"{token!r} is not a number from 0 to 65535")
     return int(token).to_bytes(2, "big")
@@ -198,6 +206,7 @@ def _unquoted(token: str) -> bytes:
         parts.append(inner[offset : match.start()].encode("latin-1"))
         offset = match.end()
         escaped = match[1]
+        # An escape is either three decimal digits, or a single character that stands for itself.
         if len(escaped) == 3:
             if int(escaped) > 255:
                 raise ValueError(f"\\{escaped} is not a byte")
@@ -230,6 +239,7 @@ def _encode_with_dnspython(kind: int, data: Sequence[str], origin: bytes) -> byt
     import dns.name  # noqa: PLC0415 - most configurations don't need these slow imports
     import dns.rdata  # noqa: PLC0415 - see above
 
+    # Escape bytes outside ASCII, so that dnspython doesn't encode them as UTF-8 a second time.
     text = _NON_ASCII.sub(lambda match: f"\\{ord(match[0]):03}", " ".join(data))
     base, _ = dns.name.from_wire(origin, 0)
     try:

@@ -65,10 +65,12 @@ from gslb.errors import WireError
 from gslb.model import Plan, World
 from gslb.steering.geo.locate import Locator
 
-SHAPES_MAX = 8192  # names × types × variants of EDNS
+# The limit on cached query shapes. There is one for each name, type and variant of EDNS.
+SHAPES_MAX = 8192
 NODE_ID_BYTES_MAX = 64
 TCP_BYTES_MAX = 65_535
-QUERY_BYTES_MAX = {"udp": 512, "tcp": 4096}  # a longer query gets FORMERR without being parsed
+# A longer query gets FORMERR without being parsed.
+QUERY_BYTES_MAX = {"udp": 512, "tcp": 4096}
 # Returned for packets that have to be relayed: dynamic updates, signed queries and zone transfers.
 FOR_CONTROL = b""
 
@@ -84,7 +86,8 @@ _NO_BLOCK = (None, b"")
 _DEPENDENT_TYPES = {
     kind.to_bytes(2, "big") for kind in (CNAME, SOA, DNAME, NS, MX, SRV, SVCB, HTTPS)
 }
-_CACHEABLE_FLAGS = 0x0130  # RD, AD, CD: with any other flag set a query takes the slow path
+# These are RD, AD and CD. A query with any other flag takes the slow path.
+_CACHEABLE_FLAGS = 0x0130
 
 
 class QueryShape:
@@ -134,6 +137,7 @@ class QueryShape:
         self.variant = variant_of(query.flags, edns=parsed is not None)
         self.options_bytes = len(query.opt[2]) if query.opt is not None else 0
         self.opt = opt_record(flags=parsed.flags) if parsed is not None else b""
+
         # The constant beginnings of the OPT record for the common options. They include the length
         # of the options and, with an IPv4 /24, the client subnet option up to its scope.
         self.opt_head = self.opt[:-1]
@@ -181,12 +185,16 @@ class Responder:
         self._node_id = node_id[:NODE_ID_BYTES_MAX]
         self._cookies = Cookies(cookie_secret)
         self._unix_s = unix_s
-        # By flags, counts and name in lower case, and then by the fixed bytes after the name.
-        self._known: dict[bytes, dict[bytes, QueryShape]] = {}
+
+        # The cached shapes. The outer key is the query's flags, counts and name in lower case. The
+        # inner key is the fixed bytes after the name.
+        self._shapes: dict[bytes, dict[bytes, QueryShape]] = {}
         self._shape_count = 0
+
         self._world = world
         self._counters = counters
         self._cells = counters.cells
+
         self._steered_answers = SteeredAnswers(world, locator, counters)
         self._load_plan(world.plan)
         self._zones.update(world.status.updates)
@@ -223,25 +231,30 @@ class Responder:
         previous = self._world
         same_plan = world.plan is previous.plan
         locator = locator or self._steered_answers.locator
+
         if not same_plan:
             self._load_plan(world.plan)
             self._counters = counters or self._counters
             self._cells = self._counters.cells
             self.counters.bind_metrics(self._counters)
+
+        # The classes of clients depend on the Plan and on the Locator.
         if same_plan and locator is self._steered_answers.locator:
             self._steered_answers.update(world)
         else:
             self._reset_caches(world, locator)
+
         if world.status.updates is not previous.status.updates or not same_plan:
             self._forget(self._zones.update(world.status.updates))
         if world.status.aliases is not previous.status.aliases or not same_plan:
             self._forget(self._zones.resolved(world.status.aliases))
+
         self._world = world
 
     def _reset_caches(self, world: World, locator: Locator) -> None:
         """Empty all caches together, since a shape refers to its steered name."""
         self._steered_answers = SteeredAnswers(world, locator, self._counters)
-        self._known.clear()
+        self._shapes.clear()
         self._shape_count = 0
 
     def settle(self, transport: str, received: int) -> None:
@@ -261,7 +274,10 @@ class Responder:
         except WireError as error:
             self.counters.answered(error.rcode)
             return error_response(wire, error.rcode)
+
         self.counters.truncated()
+        # 0x82 sets QR and TC, and RD is copied from the query. The counts are one question, and one
+        # additional record if there is an OPT record.
         return (
             wire[:2]
             + bytes((0x82 | wire[2] & 1, 0, 0, 1, 0, 0, 0, 0, 0, bool(opt)))
@@ -294,21 +310,27 @@ class Responder:
         """
         if now >= self._steered_answers.valid_until:
             self._expire(now)
+
         # The question's name follows the header of 12 bytes, and ends with a zero. The 17 bytes
         # from there cover its type and class, and an OPT record up to its first byte of options.
         end = wire.find(0, 12)
         try:
-            shape = self._known[wire[2:end].lower()][wire[end : end + 17]]
+            shape = self._shapes[wire[2:end].lower()][wire[end : end + 17]]
         except KeyError:
-            return self._slow(wire, source, transport, now)
+            return self._respond_slowly(wire, source, transport, now)
+
         if shape.options_bytes:
-            return self._with_options(shape, wire, end, source, now) or self._slow(
+            return self._with_options(shape, wire, end, source, now) or self._respond_slowly(
                 wire, source, transport, now
             )
+
+        # The query has no EDNS options, so only its source address can select the answer.
         try:
             answer = shape.answer or shape.ready[shape.keys[source]]
         except KeyError:
             answer = self._by_source(shape, source, now)
+
+        # Join the query's ID, the cached header, the question as received, and the cached records.
         self._cells[answer.cell] += 1
         return b"".join(
             (wire[:2], answer.heads[shape.variant], wire[12 : end + 5], answer.tail, shape.opt)
@@ -321,15 +343,22 @@ class Responder:
 
         The common options, an IPv4 /24 and a cookie, are recognized without a loop.
         """
+        # The options begin after the name's final zero (1 byte), the type and class (4), and the
+        # fixed part of the OPT record (11). The slow path handles a packet of the wrong length.
         offset = end + 16
         remaining = shape.options_bytes
         if len(wire) - offset != remaining:
             return None
         net = cookie = b""
+
+        # A /24 subnet option has 11 bytes, of which the last three are the address.
         if wire[offset : offset + 8] == _NET_24:
             net = wire[offset + 8 : offset + 11]
             offset += 11
             remaining -= 11
+
+        # A cookie option has 12 bytes, or 28 if it includes a server cookie. Only the client cookie
+        # is needed. The second branch handles a cookie that precedes the subnet.
         if (remaining == 12 and wire[offset : offset + 4] == _COOKIE_8) or (
             remaining == 28 and wire[offset : offset + 4] == _COOKIE_24
         ):
@@ -343,6 +372,8 @@ class Responder:
             cookie, net = wire[offset + 4 : offset + 12], wire[offset + 20 :]
         elif remaining:
             return self._with_uncommon_options(shape, wire, end, source, now)
+
+        # Select the answer. The subnet matters only for a steered name; otherwise its scope is 0.
         scope = b"\0"
         if not net or shape.steered is None:
             answer = shape.answer or shape.ready.get(shape.keys.get(source))
@@ -354,6 +385,8 @@ class Responder:
             if answer is None:
                 answer, scope = self._steered_answers.by_ipv4_subnet(shape.steered, net, now)
         self._cells[answer.cell] += 1
+
+        # Build the response, with an OPT record that echoes the options of the query.
         head, question = answer.heads[shape.variant], wire[12 : end + 5]
         if not cookie:
             return b"".join((wire[:2], head, question, answer.tail, shape.opt_net, scope, net))
@@ -370,16 +403,21 @@ class Responder:
             subnet, cookie, nsid, keepalive = parse_options(wire[end + 16 :])
         except WireError:
             return None
+
+        # Only the slow path adds these two options to a response.
         if nsid or keepalive:
             return None
+
         scope = 0
         if shape.steered is None or subnet is None:
             answer = self._by_source(shape, source, now)
         else:
             answer, scope = self._steered_answers.by_client(shape.steered, subnet, source, now)
+
         options = subnet.option(scope) if subnet is not None else b""
         if cookie:
             options += self._cookies.option(cookie, source)
+
         self._cells[answer.cell] += 1
         opt = shape.opt_head + _BYTE[len(options)] + options
         return b"".join(
@@ -395,25 +433,31 @@ class Responder:
 
     # The slow path
 
-    def _slow(self, wire: bytes, source: str, transport: str, now: float) -> bytes | None:
+    def _respond_slowly(self, wire: bytes, source: str, transport: str, now: float) -> bytes | None:
         """Parse any packet in full, and answer it."""
         counters = self.counters
         counters.count_slow_path()
+
         # A response (QR is set) is never answered: that could start an endless loop.
         if len(wire) < HEADER_BYTES or wire[2] & 0x80:
             counters.dropped("short" if len(wire) < HEADER_BYTES else "response")
             return None
-        if not wire[2] & 0x78:  # the opcode is QUERY
+
+        # Limit the work for an ordinary query (opcode 0) before parsing it. Updates may be longer,
+        # and don't count as cache misses.
+        if not wire[2] & 0x78:
             if len(wire) > QUERY_BYTES_MAX[transport]:
                 counters.answered(FORMERR)
                 return error_response(wire, FORMERR)
             self._steered_answers.prepare()
+
+        # Parse the packet. Updates, signed queries and zone transfers are relayed, not answered.
         try:
             query = parse_query(wire)
         except WireError as error:
             if self.takes_updates and is_update(wire):
                 return FOR_CONTROL
-            return self._unusual(wire, source, error)
+            return self._respond_to_unusual(wire, source, error)
         if self._accepts_signed and (query.signature or self._is_unsigned_transfer(query)):
             return FOR_CONTROL
         try:
@@ -421,6 +465,8 @@ class Responder:
         except WireError as error:
             counters.answered(error.rcode)
             return _refuse(wire, query, error.rcode)
+
+        # Look the name up in the zones. If it is steered, choose the addresses for this client.
         response = resolve(self._zones, query.name, query.type, query.cls, self._node_id)
         counters.answered(response.rcode)
         if self._steered_answers.is_full:
@@ -434,11 +480,16 @@ class Responder:
             subnet = parsed.subnet if parsed is not None else None
             answer, scope = self._steered_answers.by_client(steered, subnet, source, now)
             self._cells[answer.cell] += 1
+
+        # Without EDNS, a response over UDP is limited to 512 bytes.
         opt = b""
         udp_max = edns.PAYLOAD_BYTES_MIN
         if parsed is not None:
-            opt = self._opt(parsed, response, scope, source, transport)
+            opt = self._encode_opt(parsed, response, scope, source, transport)
             udp_max = min(parsed.payload_bytes, edns.PAYLOAD_BYTES)
+
+        # The fast path never truncates, so cache the shape only if every possible answer fits.
+        # Names that aren't configured are never cached, or random ones could fill the cache.
         used_bytes = HEADER_BYTES + len(query.question)
         longest = steered.longest if steered is not None else len(answer.tail)
         if (
@@ -449,10 +500,13 @@ class Responder:
             self._cache_shape(
                 wire, QueryShape(query, parsed, None if steered else answer, steered), query
             )
+
         room = (TCP_BYTES_MAX if transport == "tcp" else udp_max) - used_bytes - len(opt)
         variant = variant_of(query.flags, edns=parsed is not None)
         if len(answer.tail) <= room:
             return wire[:2] + answer.heads[variant] + query.question + answer.tail + opt
+
+        # The answer is too long. Drop record sets from its end until it fits.
         parts, truncated = fit(answer.parts, room)
         if truncated:
             counters.truncated()
@@ -467,7 +521,7 @@ class Responder:
             and query.name in self._transferred_unsigned
         )
 
-    def _unusual(self, wire: bytes, source: str, error: WireError) -> bytes:
+    def _respond_to_unusual(self, wire: bytes, source: str, error: WireError) -> bytes:
         """Answer a packet that is not a query with exactly one question.
 
         An OPT record in the answer shows that we support EDNS (RFC 6891 §7).
@@ -476,18 +530,22 @@ class Responder:
         opt = b""
         is_short = len(wire) <= QUERY_BYTES_MAX["tcp"]
         options = options_of_bare_opt(wire) if not wire[2] & OPCODE_MASK >> 8 else None
+
         with contextlib.suppress(WireError):
-            if options is not None:  # a client that only wants a cookie (RFC 7873 §5.4)
+            if options is not None:
+                # A query without a question may ask for just a cookie (RFC 7873 §5.4).
                 opt = opt_record()
                 if cookie := parse_options(options)[1]:
                     rcode = NOERROR
                     opt = opt_record(self._cookies.option(cookie, source))
             elif rcode == NOTIMP and is_short and parse_query(wire[:2] + b"\0" + wire[3:]).opts:
+                # The opcode is unsupported. Parsing the packet as a query has found an OPT record.
                 opt = opt_record()
+
         self.counters.answered(rcode)
         return error_response(wire, rcode, opt)
 
-    def _opt(
+    def _encode_opt(
         self, parsed: Edns, response: Response, scope: int, source: str, transport: str
     ) -> bytes:
         """Encode the OPT record of a response, with the options that the query requests."""
@@ -506,19 +564,23 @@ class Responder:
         """Drop the expired answers, and all steered ones, which the engine decides again."""
         self._steered_answers.clear_all_answers()
         self._steered_answers.valid_until = math.inf
-        self._drop(lambda _, answer: answer.valid_until <= now)
+        self._drop_answers(lambda _, answer: answer.valid_until <= now)
 
     def _forget(self, names: set[bytes]) -> None:
         """Drop cached answers that may depend on these names, or show the serial of their zone."""
         if names:
-            self._drop(lambda name, answer: name in names or answer.tail[2:4] in _DEPENDENT_TYPES)
+            self._drop_answers(
+                lambda name, answer: name in names or answer.tail[2:4] in _DEPENDENT_TYPES
+            )
 
-    def _drop(self, outdated: Callable[[bytes, CachedAnswer], bool]) -> None:
+    def _drop_answers(self, outdated: Callable[[bytes, CachedAnswer], bool]) -> None:
         """Drop the answers of unsteered names for which `outdated(name, answer)` is true."""
-        for key, shapes in tuple(self._known.items()):
+        for key, shapes in tuple(self._shapes.items()):
             for fixed_bytes, shape in tuple(shapes.items()):
                 if shape.answer is None:
                     continue
+
+                # The key starts with 10 bytes of flags and counts, and lacks the name's final zero.
                 if outdated(key[10:] + b"\0", shape.answer):
                     del shapes[fixed_bytes]
                     self._shape_count -= 1
@@ -538,17 +600,25 @@ class Responder:
             wire[4:12] == b"\0\1\0\0\0\0\0" + _BYTE[additionals]
             and not query.flags & ~_CACHEABLE_FLAGS
         )
-        if not is_usual or end != 11 + len(query.name):  # that zero would be inside a label
+
+        # The fast path takes the first zero byte for the end of the name. That is wrong for a name
+        # with a zero inside a label, so such a name can't be cached.
+        if not is_usual or end != 11 + len(query.name):
             return
+
         if self._shape_count >= SHAPES_MAX:
             self.counters.evicted(self._shape_count)
-            self._known.clear()
+            self._shapes.clear()
             self._shape_count = 0
-        shapes = self._known.setdefault(wire[2:end].lower(), {})
+
+        shapes = self._shapes.setdefault(wire[2:end].lower(), {})
         fixed_bytes = wire[end : end + 17]
-        if fixed_bytes not in shapes:  # a query with NSID takes the slow path despite its shape
+
+        # The shape may be cached already, because a query with NSID always takes the slow path.
+        if fixed_bytes not in shapes:
             self._shape_count += 1
         shapes[fixed_bytes] = shape
+
         if shape.answer is not None:
             self._track_expiry(shape.answer)
 

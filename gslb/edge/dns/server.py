@@ -48,7 +48,8 @@ BATCH_MAX = 64
 QUEUE_BYTES_MAX = 1 << 18
 # Packets that are answered in full despite a backlog. Beyond these, it counts as a flood.
 BURST_MAX = 4096
-CALM_S = 1.0  # after this time without a backlog, the next one is a new burst
+# After this time without a backlog, the next backlog counts as a new burst.
+CALM_S = 1.0
 # Uncached answers in each batch of a flood, so that not all clients need TCP after a change.
 CACHE_MISSES_MAX = 8
 # How much of a UDP packet is read. With every option that we support, a query has 350 bytes at
@@ -61,17 +62,21 @@ FULL_READ_BYTES = 65_535
 CONNECTIONS_MAX = 65_536
 # Connections whose clients send much, or read too slowly. Each takes 180 KB at most.
 BUFFERING_MAX = 1024
-ACTIVE_S = 1.0  # a connection without a query or an answer for this time is idle
+# A connection is idle after this time without a query or an answer.
+ACTIVE_S = 1.0
 # A connection is not idle while control works on its update, which may take longer than
 # IDLE_TIMEOUT_S. This limit is for updates that get no answer, such as too many repetitions.
 RELAY_WAIT_S = 15.0
 # Bytes received over TCP and not answered yet. A connection with more counts as buffering.
 PENDING_BYTES_MAX = 4096
-# Queries of one connection before others are served. They take a millisecond or two.
+# A connection gets this many queries answered before others are served. That takes 1 or 2 ms.
 QUERIES_PER_TURN_MAX = 16
-QUERY_BYTES_PER_TURN = 1 << 12  # the same limit in bytes: long queries may take 100 µs for each KiB
-ANSWER_BYTES_PER_TURN = 1 << 14  # the same limit for answers; the last one may be longer
-RECEIVE_BUFFER_BYTES = 1 << 14  # the kernel's buffer for each connection
+# A turn also ends after this many bytes of queries, because each KiB may take 100 µs.
+QUERY_BYTES_PER_TURN = 1 << 12
+# A turn also ends after this many bytes of answers. The last answer may exceed the limit.
+ANSWER_BYTES_PER_TURN = 1 << 14
+# The size of the kernel's receive buffer for each connection.
+RECEIVE_BUFFER_BYTES = 1 << 14
 # No more queries are read from a client with more unsent bytes, beyond the kernel's buffer.
 WRITE_BYTES_MAX = 1 << 12
 # How much of a message is kept for the query log: any query, but not all of a large update.
@@ -79,7 +84,8 @@ LOGGED_BYTES_MAX = 4096
 SWEEP_INTERVAL_S = 1.0
 BACKLOG = 4096
 _SO_MEMINFO = 55
-_MEMINFO = struct.Struct("=9I")  # linux/sock_diag.h: first the queued bytes, then the buffer's size
+# The result of SO_MEMINFO (linux/sock_diag.h) starts with the queued bytes and the buffer's size.
+_MEMINFO = struct.Struct("=9I")
 
 # Errors that concern a single client, or full buffers. The socket still works after them.
 _TEMPORARY_ERRORS = frozenset(
@@ -169,8 +175,11 @@ class UdpServer:
         self._has_truncated_update = False
         self._limit_log = limit_log
         self._flooded = False
-        self._backlog_at = -math.inf  # when the queue last exceeded QUEUE_BYTES_MAX
-        self._burst = 0  # packets since the current burst began
+
+        # When the queue last exceeded QUEUE_BYTES_MAX, and the packets since that burst began.
+        self._backlog_at = -math.inf
+        self._burst = 0
+
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def start(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -199,42 +208,56 @@ class UdpServer:
         # and no helper is called for a normal query, since each call costs throughput.
         receive, send, respond = self._sock.recvfrom, self._sock.sendto, self.respond
         now = self._now()
-        # A worker with a backlog saves time by short reads, until they truncate an update.
+
+        # Only an update needs a full read. A worker with a backlog saves time with short reads,
+        # until one of them truncates an update.
         reads_in_full = self._responder.takes_updates and (
             self._has_truncated_update or not self._has_backlog
         )
         received, packet_bytes = 0, FULL_READ_BYTES if reads_in_full else SHORT_READ_BYTES
+
+        # During a flood, only a few uncached queries of each batch get a full answer.
         if self._flooded:
             self._responder.allow_cache_misses(CACHE_MISSES_MAX)
+
         for _ in range(BATCH_MAX):
             try:
                 wire, peer = receive(packet_bytes)
             except BlockingIOError:
                 break
             except OSError as error:
-                if error.errno in _TEMPORARY_ERRORS:  # such as an ICMP error for an earlier answer
+                # An error such as an ICMP message about an earlier answer leaves the socket usable.
+                if error.errno in _TEMPORARY_ERRORS:
                     continue
                 log.error("stopped reading from a DNS socket: %s", error)
                 self._stop()
                 break
+
             received += 1
             try:
                 answer = respond(wire, peer[0], "udp", now)
             except CacheMissLimitError:
                 answer = self._responder.over_tcp(wire)
+
             if answer:
                 try:
                     send(answer, peer)
-                except OSError:  # full buffers or an unreachable client, which will try again
+                except OSError:
+                    # The buffers are full, or the client is unreachable. It will try again.
                     self._responder.counters.unsent()
             elif answer is not None:
+                # An empty answer is FOR_CONTROL, which means that the packet has to be relayed.
                 self._relay_packet(wire, peer, is_truncated=len(wire) == packet_bytes)
+                # A long packet may have taken as much time as a whole batch.
                 if len(wire) > QUERY_BYTES_PER_TURN:
-                    break  # it may have taken as long as a whole batch
+                    break
+
         if received:
             self._responder.settle("udp", received)
         if self._flooded:
             self._responder.allow_cache_misses(math.inf)
+
+        # A full batch suggests that more packets are waiting. Only then is the queue measured.
         self._has_backlog = received == BATCH_MAX
         self._flooded = received == BATCH_MAX and self._is_flood(now)
         if self._flooded:
@@ -243,7 +266,9 @@ class UdpServer:
     def _relay_packet(self, wire: bytes, peer: tuple[str, int], *, is_truncated: bool) -> None:
         """Relay a packet that `respond` can't answer."""
         if is_truncated and is_update(wire):
-            self._has_truncated_update = True  # the client sends it again, as after any lost packet
+            # Drop the update, and read in full from now on. The client sends it again, as it would
+            # after any lost packet.
+            self._has_truncated_update = True
         else:
             self._relay(wire, peer[0], partial(self._send_later, peer))
 
@@ -255,15 +280,20 @@ class UdpServer:
         """
         try:
             memory = self._sock.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO.size)
-        except OSError:  # it is closed
+        except OSError:
+            # The socket has been closed.
             return False
+
         waiting_bytes, buffer_bytes, *_ = _MEMINFO.unpack(memory)
         if waiting_bytes <= QUEUE_BYTES_MAX:
             return False
+
         if now - self._backlog_at > CALM_S:
             self._burst = 0
         self._backlog_at = now
         self._burst += BATCH_MAX
+
+        # Don't wait for the end of a burst if the receive buffer is already half full.
         return bool(self._burst > BURST_MAX or 2 * waiting_bytes > buffer_bytes)
 
     def _send_later(
@@ -292,10 +322,13 @@ class TcpConnections:
         self._limit_log = limit_log
         self._active = ConnectionSet[_Connection]()
         self._idle = ConnectionSet[_Connection]()
-        self._buffering = ConnectionSet[_Connection]()  # these are active or idle, too
-        # By client, the connections that wait for a turn.
+        # A buffering connection is also in one of the two sets above.
+        self._buffering = ConnectionSet[_Connection]()
+
+        # The connections that wait for a turn, by client.
         self._ready: OrderedDict[bytes, deque[_Connection]] = OrderedDict()
-        self._is_turn_scheduled = False  # the event loop will call `_take_turns`
+        # This is true while a call to `_take_turns` is pending in the event loop.
+        self._is_turn_scheduled = False
         self._sweep_timer: asyncio.TimerHandle | None = None
         self._loop: asyncio.AbstractEventLoop
 
@@ -309,6 +342,7 @@ class TcpConnections:
         """Add a new connection, and evict another one if necessary."""
         if len(self) >= self._capacity:
             self._evict(self._idle or self._active, self._limit)
+
         if self._sweep_timer is None:
             self._loop = asyncio.get_running_loop()
             self._sweep_timer = self._loop.call_later(SWEEP_INTERVAL_S, self._sweep)
@@ -328,6 +362,7 @@ class TcpConnections:
         if not is_buffering:
             self._buffering.discard(connection)
             return
+
         self._buffering.add(connection, self._loop.time())
         if len(self._buffering) > BUFFERING_MAX:
             self._evict(self._buffering, BuiltinLimit.DNS_TCP_MEMORY)
@@ -349,13 +384,18 @@ class TcpConnections:
         """
         self._is_turn_scheduled = False
         queries = 0
+
         while self._ready and queries < QUERIES_PER_TURN_MAX:
             client, queue = self._ready.popitem(last=False)
             connection = queue.popleft()
+
+            # A client with more waiting connections goes to the back of the line.
             if queue:
                 self._ready[client] = queue
             if self._ready:
                 self._schedule_turn()
+
+            # Count at least one query, so that connections without work can't prolong the turn.
             queries += max(1, connection.work())
 
     def _evict(self, group: ConnectionSet[_Connection], limit: BuiltinLimit) -> None:
@@ -369,13 +409,17 @@ class TcpConnections:
             self._sweep_timer = self._loop.call_later(SWEEP_INTERVAL_S, self._sweep)
         else:
             self._sweep_timer = None
+
         now = self._loop.time()
+
+        # A connection isn't idle while it is the client that waits for the server.
         for connection, since in self._active.added_before(now - min(ACTIVE_S, IDLE_TIMEOUT_S)):
             if connection.is_waiting:
                 self.used(connection)
             else:
                 self._active.discard(connection)
                 self._idle.add(connection, since)
+
         for connection, _ in self._idle.added_before(now - IDLE_TIMEOUT_S):
             if connection.is_waiting:
                 self.used(connection)
@@ -439,14 +483,14 @@ class _Connection(asyncio.Protocol):
     """A client's TCP connection. Two bytes of length precede each message (RFC 1035 §4.2.2)."""
 
     __slots__ = (
-        "_at",
         "_blocked",
         "_ended",
+        "_is_transferring",
+        "_offset",
         "_pending",
         "_relayed",
         "_relayed_at",
         "_scheduled",
-        "_streams",
         "_transport",
         "client",
         "server",
@@ -455,14 +499,24 @@ class _Connection(asyncio.Protocol):
 
     def __init__(self, server: TcpServer) -> None:
         self.server = server
-        self._pending = b""  # the received bytes
-        self._at = 0  # the offset of the next query in them
-        self._blocked = False  # the write buffer is full
-        self._ended = False  # the client sends no more
-        self._scheduled = False  # the connection waits for its turn
-        self._streams = False  # a zone transfer is in progress
-        self._relayed = 0  # packets that control has not answered yet
-        self._relayed_at = 0.0  # when the last one was relayed, on the event loop's clock
+
+        # The bytes that have been received, and the offset of the next query in them.
+        self._pending = b""
+        self._offset = 0
+
+        # Whether the write buffer is full.
+        self._blocked = False
+        # Whether the client has finished sending.
+        self._ended = False
+        # Whether the connection is waiting for its turn.
+        self._scheduled = False
+        # Whether a zone transfer is in progress.
+        self._is_transferring = False
+
+        # The number of relayed packets that have no answer yet, and when the last one was relayed,
+        # on the event loop's clock.
+        self._relayed = 0
+        self._relayed_at = 0.0
 
     @property
     def is_waiting(self) -> bool:
@@ -471,17 +525,21 @@ class _Connection(asyncio.Protocol):
             return False
         if self._relayed and asyncio.get_running_loop().time() < self._relayed_at + RELAY_WAIT_S:
             return True
-        return self._scheduled or self._streams
+        return self._scheduled or self._is_transferring
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast("asyncio.Transport", transport)  # uvloop's are not of that class
+        # uvloop's transports don't inherit from asyncio.Transport, so `isinstance` can't be used.
+        self._transport = cast("asyncio.Transport", transport)
         peer = transport.get_extra_info("peername")
         self.source = peer[0] if peer else ""
         self.client = client_of(parse_address(self.source) or NOBODY)
         self._transport.set_write_buffer_limits(WRITE_BYTES_MAX)
+
         self.server.responder.counters.connected(1)
         self.server.connections.add(self)
-        if not peer:  # the client closed before it was accepted
+
+        # The peer is unknown if the client closed the connection before it was accepted.
+        if not peer:
             self._transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -498,12 +556,14 @@ class _Connection(asyncio.Protocol):
         """A half-closed client still gets its answers (RFC 7766 §6.2.4)."""
         self._ended = True
         self._schedule()
-        return True  # `work` closes the connection when all queries are answered
+
+        # Keep the transport open. `work` closes it when all queries are answered.
+        return True
 
     def pause_writing(self) -> None:
         """The client reads too slowly: no more queries are read or answered."""
         self._blocked = True
-        self._report_buffers()
+        self._update_flow_control()
 
     def resume_writing(self) -> None:
         self._blocked = False
@@ -511,7 +571,8 @@ class _Connection(asyncio.Protocol):
 
     def close(self) -> None:
         """Close the connection when its answers are sent."""
-        self.work()  # a query that waits for its turn
+        # Give the queries that are already waiting one last turn.
+        self.work()
         self._pending = b""
         self._transport.close()
 
@@ -523,9 +584,9 @@ class _Connection(asyncio.Protocol):
         if not self._scheduled:
             self._scheduled = True
             self.server.connections.schedule(self)
-        self._report_buffers()
+        self._update_flow_control()
 
-    def _report_buffers(self) -> None:
+    def _update_flow_control(self) -> None:
         """Pause reading while many queries are pending, or while the client doesn't read.
 
         This may evict the connection.
@@ -533,11 +594,14 @@ class _Connection(asyncio.Protocol):
         if self._transport.is_closing():
             return
         is_buffering = self._blocked or len(self._pending) > PENDING_BYTES_MAX
-        # Unless the connection is scheduled, the pending bytes are only a part of one message.
+
+        # Unless the connection is scheduled, the pending bytes are an incomplete message. Reading
+        # must continue in that case, or the message could never be completed.
         if self._blocked or (is_buffering and self._scheduled):
             self._transport.pause_reading()
         elif not self._ended:
             self._transport.resume_reading()
+
         self.server.connections.set_buffering(self, is_buffering=is_buffering)
 
     def work(self) -> int:
@@ -549,64 +613,79 @@ class _Connection(asyncio.Protocol):
         self._scheduled = False
         if self._blocked or self._transport.is_closing():
             return 0
+
         server = self.server
         pending = self._pending
-        offset = self._at
+        offset = self._offset
         queries = 0
         answer_bytes = 0
         more = True
         respond = server.respond
         now = server.now()
         output: list[bytes] = []
+
         turn_end = offset + QUERY_BYTES_PER_TURN
         while (
             queries < QUERIES_PER_TURN_MAX
             and offset < turn_end
             and answer_bytes < ANSWER_BYTES_PER_TURN
         ):
+            # Stop at a message whose length prefix or body hasn't fully arrived.
             length = int.from_bytes(pending[offset : offset + 2], "big")
             end = offset + 2 + length
             if len(pending) < offset + 2 or len(pending) < end:
                 more = False
                 break
+
             queries += 1
             answer = respond(pending[offset + 2 : end], self.source, "tcp", now)
             if answer:
                 output += (len(answer).to_bytes(2, "big"), answer)
                 answer_bytes += len(answer)
             elif answer is not None:
+                # An empty answer is FOR_CONTROL. The real one is sent when it arrives.
                 self._relayed += 1
                 self._relayed_at = asyncio.get_running_loop().time()
                 server.relay(pending[offset + 2 : end], self.source, self._send_relayed_answer)
             offset = end
+
+        # Discard the answered queries only when no complete one is left. This avoids copying the
+        # buffer at every turn.
         if more:
-            self._at = offset
+            self._offset = offset
         else:
             self._pending = pending[offset:]
-            self._at = 0
+            self._offset = 0
+
         if queries:
             server.responder.settle("tcp", queries)
             server.connections.used(self)
         if output:
             self._transport.write(b"".join(output))  # may call pause_writing
-        self._continue(more=more)
-        return QUERIES_PER_TURN_MAX if more else queries  # long ones use up a turn sooner
+        self._finish_turn(more=more)
+
+        # A turn that was cut short by a limit on bytes counts as a full one.
+        return QUERIES_PER_TURN_MAX if more else queries
 
     def _send_relayed_answer(self, answer: bytes, *, more: bool = False) -> bool | None:
         """Send an answer from control, or the next message of a zone transfer."""
-        self._streams = more
+        self._is_transferring = more
         if not more:
             self._relayed -= 1
+
         if self._transport.is_closing():
             return None
+
         if answer:
             self.server.connections.used(self)
             self._transport.write(len(answer).to_bytes(2, "big") + answer)
+
+        # A half-closed connection may have stayed open only for this answer.
         if self._ended and not self._relayed and not self._pending:
             self._transport.close()
         return not self._blocked
 
-    def _continue(self, *, more: bool) -> None:
+    def _finish_turn(self, *, more: bool) -> None:
         """Continue with the remaining queries, wait for new ones, or close the connection."""
         if self._blocked or self._transport.is_closing():
             return
@@ -615,4 +694,4 @@ class _Connection(asyncio.Protocol):
         elif self._ended and not self._relayed:
             self._transport.close()
         else:
-            self._report_buffers()
+            self._update_flow_control()

@@ -195,6 +195,7 @@ class SteeredName:
         self.name = name
         self._rotation_count = 0
         self.longest = self._longest_answer_bytes()
+
         self.keys: dict[str, Hashable] = {}
         self.blocks: dict[bytes, tuple[int, bytes]] = {}
         self.ready: dict[Hashable, CachedAnswer] = {}
@@ -244,8 +245,8 @@ class SteeredAnswers:
     """Finds the answer for a client of a steered name, and caches it.
 
     The responder first calls `find` to get the `SteeredName` for a question. Then it calls
-    `by_source`, `by_ipv4_subnet` or `by_client`, depending on the client subnet in the query. These methods
-    run the steering engine only if no answer is cached for the client's class.
+    `by_source`, `by_ipv4_subnet` or `by_client`, depending on the client subnet in the query. These
+    methods run the steering engine only if no answer is cached for the client's class.
 
     An instance is valid for one Plan and one Locator. Pass each new Status to `update`.
 
@@ -314,12 +315,16 @@ class SteeredAnswers:
         """
         if response.steered is None:
             return None
+
         service, family, _ = response.steered
+
+        # Replace the queried name with a placeholder, so that random names can't fill the cache.
         if service.is_wildcard and not response.answer:
             name = _WILDCARD_NAME
             response = replace(response, steered=(service, family, name))
+
+        # The key contains everything that determines the bytes after the question.
         cname_chain = b"".join(wire for _, _, wire in pieces(response, name))
-        # These determine every byte after the question.
         key = service.name, family, len(name), cname_chain, dnssec
         steered = self._steered.get(key)
         if steered is None:
@@ -335,6 +340,7 @@ class SteeredAnswers:
         """
         if subnet is None or not subnet.source_length:
             return self.by_source(steered, source, now), 0
+
         answer, _, scope = self._get_or_decide(
             steered, subnet.address, subnet.family, subnet.source_length, now
         )
@@ -349,6 +355,8 @@ class SteeredAnswers:
         """
         cached_key = steered.keys.get(source)
         answer = steered.answer(cached_key) if cached_key is not None else None
+
+        # Either the source is new, or its answer was dropped when the Status changed.
         if answer is None:
             address = ip_address(source)
             answer, key, _ = self._get_or_decide(
@@ -377,10 +385,14 @@ class SteeredAnswers:
             The answer, and its scope prefix length as a single byte.
         """
         address = _from_bytes(net) << 8
+
         table = steered.table
         if table is None:
             # A Locator's table never changes: a new database comes with a new Locator.
             table = steered.table = self.locator.table(steered.service.name)
+
+        # Try the answers that are cached for a whole class. Hashed and rotating answers aren't
+        # among them, and are left to `_get_or_decide`.
         if table is not None:
             class_id, scope = table.find(address, 4)
             answer = steered.ready.get(class_id)
@@ -391,6 +403,7 @@ class SteeredAnswers:
                     self._count_client()
                     steered.blocks[net[:2]] = class_id, _BYTE_STRINGS[scope]
                 return answer, _BYTE_STRINGS[scope]
+
         answer, _, scope = self._get_or_decide(steered, address, 4, 24, now)
         if self._subnets_to_record:
             self._record_subnet(steered, address, 4)
@@ -410,22 +423,30 @@ class SteeredAnswers:
         """
         service = steered.service
         class_id, views, scope = self.locator.find(service.name, address, family, source_length)
+
+        # If the answers for this class depend on a hash, each hash unit has its own entry.
         key: Hashable = class_id
         if class_id in steered.hashed:
             key = class_id, client_unit(address, family)
         answer = steered.answer(key)
+
         if answer is None:
             self.prepare()
             unit = client_unit(address, family)
             decision = decide(service, views, Client(unit), steered.family, self._world.status, now)
             self.valid_until = min(self.valid_until, decision.valid_until)
+
+            # Only the decision reveals that a class is hashed. Remember that for the next lookup.
             if decision.hashed:
                 self._count_client()
                 steered.hashed.add(class_id)
                 key = class_id, unit
+
             rankings = decision.alternatives or (decision.regions,)
             answers = [self._encode(steered, regions, decision) for regions in rankings]
             answer = steered.store_answers(key, answers)
+
+        # A hashed answer is valid only for the client's hash unit, so its scope can't be wider.
         return answer, key, max(scope, UNIT_BITS[family]) if answer.hashed else scope
 
     def _encode(
@@ -440,6 +461,7 @@ class SteeredAnswers:
         response = steered.response
         addresses = None
         region = regions[0] if regions and not decision.addresses else None
+
         if decision.outcome == "no_address" and response.negative is not None:
             response = Response(answer=response.answer, authority=[response.negative])
         elif decision.outcome in {"no_address", "unresolved", "restricted"}:
@@ -452,10 +474,14 @@ class SteeredAnswers:
                 regions, steered.family, decision.address_limit
             )
             addresses = decision.ttl_s, [_pack_address(text) for text in address_texts]
+
         region_label = region.name if region is not None else "other"
         cell = self._counters.index(
             "gslb_dns_answers_by_region_total", service=steered.service.name, region=region_label
         )
+
+        # A compression pointer to the zone's name depends on the length of the question, which
+        # varies among the names below a wildcard.
         if steered.name == _WILDCARD_NAME and response.authority:
             parts = _encode_uncompressed(response.authority)
         else:
@@ -482,6 +508,8 @@ class SteeredAnswers:
             for source in _sample(steered.keys, position, size):
                 address = ip_address(source)
                 units.add(client_unit(int(address), address.version))
+
+            # Only the keys of hashed answers identify a network. They are (class, hash unit).
             for key in _sample(steered.ready, position, size):
                 if isinstance(key, tuple):
                     _, unit = key

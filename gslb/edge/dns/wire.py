@@ -111,16 +111,19 @@ def encode_name(text: str, origin: bytes = b"\0") -> bytes:
         return origin
     if text == ".":
         return b"\0"
+
     if len(text) > NAME_CHARACTERS_MAX:
         raise ValueError(
             f"the name {text[:LABEL_BYTES_MAX]!r}… is longer than {NAME_BYTES_MAX} bytes"
         )
+
     try:
         rest = text.encode("ascii")
     except UnicodeEncodeError:
         raise ValueError(
             f"the name {_for_display(text)!r} is not ASCII: write it as xn--…"
         ) from None
+
     wire = b""
     absolute = False
     while rest:
@@ -132,8 +135,11 @@ def encode_name(text: str, origin: bytes = b"\0") -> bytes:
             raise ValueError(f"the name {text!r} has a label longer than {LABEL_BYTES_MAX} bytes")
         wire += bytes((len(label),)) + label
         rest = rest[label_match.end() :]
+
+        # The name is absolute if its last label is followed by a dot.
         absolute = rest[:1] == b"."
         rest = rest[1:]
+
     if not wire:
         raise ValueError("an empty name")
     wire += b"\0" if absolute else origin
@@ -194,6 +200,7 @@ def error_response(wire: bytes, rcode: int, opt: bytes = b"") -> bytes:
 
     The opcode and RD are copied from the request `wire`.
     """
+    # The mask 0x7900 selects the opcode and RD. All counts are zero, except for the OPT record.
     return (
         wire[:2]
         + (QR | (wire[2] << 8 & 0x7900) | rcode).to_bytes(2, "big")
@@ -205,6 +212,7 @@ def error_response(wire: bytes, rcode: int, opt: bytes = b"") -> bytes:
 
 def options_of_bare_opt(wire: bytes) -> bytes | None:
     """Return the options of a message that has nothing but an OPT record, otherwise None."""
+    # The fixed part of an OPT record has 11 bytes. The last two are the length of its options.
     start = HEADER_BYTES + 11
     if wire[4:15] != _ONLY_OPT:
         return None
@@ -216,6 +224,7 @@ def options_of_bare_opt(wire: bytes) -> bytes | None:
 
 def is_update(wire: bytes) -> bool:
     """Whether a packet is a request with the opcode UPDATE."""
+    # The mask includes the QR bit, so a response to an update doesn't match.
     return len(wire) >= HEADER_BYTES and wire[2] & 0xF8 == UPDATE >> 8
 
 
@@ -253,13 +262,18 @@ def parse_query(wire: bytes) -> Query:
         raise WireError("not a query", NOTIMP)
     if wire[4:6] != b"\0\1":
         raise WireError("not exactly one question", FORMERR)
+
     end = question_end(wire)
+
+    # Add up the counts of the answer, authority and additional sections.
     if wire[6:12] == bytes(6):
         records = 0
     else:
         records = sum(int.from_bytes(wire[offset : offset + 2], "big") for offset in (6, 8, 10))
     if records > RECORDS_MAX:
         raise WireError("too many records for a query", FORMERR)
+
+    # Walk through the records, looking for OPT (type 41) and TSIG (type 250).
     opt = None
     opts = 0
     signature = 0
@@ -268,12 +282,16 @@ def parse_query(wire: bytes) -> Query:
         start = offset
         is_root = wire[offset : offset + 1] == b"\0"
         offset = skip_name(wire, offset)
+
+        # Ten fixed bytes follow the owner: type, class, TTL, and the length of the data.
         fixed = wire[offset : offset + 10]
         offset += 10 + int.from_bytes(fixed[8:10], "big")
         if len(fixed) < 10 or offset > len(wire):
             raise WireError("truncated record", FORMERR)
+
         if fixed[:2] == b"\0\x29":
-            # An OPT record must have the root as its owner, and be in the additional section.
+            # An OPT record must have the root as its owner, and be in the additional section. A
+            # misplaced one counts twice, so that it is rejected like a duplicate.
             if is_root and number >= records - int.from_bytes(wire[10:12], "big"):
                 opts += 1
             else:
@@ -285,9 +303,13 @@ def parse_query(wire: bytes) -> Query:
                 wire[offset - length : offset],
             )
         elif fixed[:2] == b"\0\xfa" and number == records - 1 and wire[10:12] != b"\0\0":
-            signature = start  # a TSIG record at the end of the additional section
+            # A TSIG record counts only as the last record of the additional section.
+            signature = start
+
     if offset != len(wire):
         raise WireError("trailing bytes after the last record", FORMERR)
+
+    # The question ends with two bytes each for its type and its class.
     kind = wire[end - 4] << 8 | wire[end - 3]
     cls = wire[end - 2] << 8 | wire[end - 1]
     name = wire[12 : end - 4].lower()
@@ -314,6 +336,8 @@ def question_end(wire: bytes) -> int:
         if wire[offset] > LABEL_BYTES_MAX:
             raise WireError("invalid label in the question", FORMERR)
         offset += 1 + wire[offset]
+
+    # The name's final zero, the type and the class take five more bytes.
     end = offset + 5
     if end > size or offset + 1 - HEADER_BYTES > NAME_BYTES_MAX:
         raise WireError("truncated question", FORMERR)
@@ -331,6 +355,7 @@ def skip_name(wire: bytes, offset: int) -> int:
         length = wire[offset]
         if not length:
             return offset + 1
+        # A compression pointer has two bytes, and always ends the name.
         if length >= 0xC0:
             return offset + 2
         if length > LABEL_BYTES_MAX:
@@ -376,6 +401,8 @@ class Composer:
         """Encode `name` as labels and a pointer. Later names can point to it."""
         lower = name.lower()
         prefix_bytes = 0
+
+        # Replace the longest suffix that the message already contains with a pointer to it.
         for suffix in suffixes(lower):
             if suffix in self._offsets:
                 written = name[:prefix_bytes] + (0xC000 | self._offsets[suffix]).to_bytes(2, "big")
@@ -383,6 +410,7 @@ class Composer:
             prefix_bytes += 1 + suffix[0]
         else:
             written = name
+
         self._register_suffixes(lower, self.position)
         self.position += len(written)
         return written
@@ -405,6 +433,7 @@ class Composer:
         parts = []
         for rdata in rrset.rdatas:
             owner = self.name(rrset.owner)
+            # Skip the type, class, TTL and length, because the data may contain a name to compress.
             self.position += 10
             if rrset.type in PLAIN_NAMES:
                 data = self.name(rdata)

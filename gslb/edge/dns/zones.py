@@ -28,7 +28,8 @@ from gslb.edge.dns.zone_image import ZoneImage, count_labels
 from gslb.model import RegionAddresses, Service, Zone, ZoneUpdates
 
 WILDCARD = b"\1*"
-CHAIN_MAX = 8  # CNAME and ALIAS records followed inside our zones
+# At most this many CNAME and ALIAS records are followed inside our zones.
+CHAIN_MAX = 8
 
 
 class Node(NamedTuple):
@@ -79,9 +80,10 @@ class CompiledZone:
         self.update(NO_UPDATES)
         self.has_cuts = self._image.has_cuts
         self.aliases = dict(zone.aliases)
+
+        # Steered names and their ancestors exist even if the image has no records for them.
         names = {suffix for name in services for suffix in suffixes(name)}
         names -= set(suffixes(self.origin))
-        # Steered names and their ancestors, unless they are in the image.
         self._service_names = frozenset(name for name in names if name not in self._image)
         self._depth = max([self._image.depth, *map(count_labels, services)])
 
@@ -91,9 +93,12 @@ class CompiledZone:
         zone = self._zone
         self._soa = soa_record(zone, self.origin, zone.soa_serial(updates))
         self.negative = RRset(self.origin, SOA, min(zone.ttl_s, zone.minimum_s), self._soa.rdatas)
-        self._merged_rrsets: dict[bytes, dict[int, RRset]] = {}  # by name with dynamic records
+
+        # The merged record sets of the names with dynamic records are cached here.
+        self._merged_rrsets: dict[bytes, dict[int, RRset]] = {}
+        # Without dynamic records, look names up directly in the image, which is faster.
         self._find = self._find_with_updates if updates.names else self._image.get
-        # The names of dynamic records, and their ancestors.
+        # The names of dynamic records and their ancestors exist, too.
         self._dynamic_names = {suffix for name in updates.names for suffix in suffixes(name)}
 
     def configured(self, name: bytes, kind: int) -> tuple[bytes, ...]:
@@ -125,10 +130,11 @@ class CompiledZone:
         updated = self.updates.names.get(name)
         if updated is None:
             return rrsets
-        if (
-            name in self._merged_rrsets
-        ):  # one update may look up thousands of values a thousand times
+
+        # Cache the result, because one update may look up thousands of values a thousand times.
+        if name in self._merged_rrsets:
             return self._merged_rrsets[name]
+
         merged = dict(rrsets or {})
         for kind, (ttl_s, rdatas) in updated.items():
             static = merged.get(kind) or RRset(name, kind, ttl_s, ())
@@ -146,11 +152,15 @@ class CompiledZone:
         exact = self.get(name)
         if exact is not None:
             return exact
+
+        # Only the wildcard directly below the closest existing ancestor can match.
         wildcard = None
         for ancestor in self._possible_ancestors(name):
             if self._is_configured(ancestor):
                 wildcard = self.get(WILDCARD + ancestor)
                 break
+
+        # Without a wildcard, an ancestor of a dynamic record is an empty non-terminal.
         return EMPTY if wildcard is None and name in self._dynamic_names else wildcard
 
     def _is_configured(self, name: bytes) -> bool:
@@ -178,13 +188,15 @@ class CompiledZone:
 
         In both cases, the zone doesn't answer for the name from its own records.
         """
+        # Walk up from the name to the origin. A cut hides those below it, so the last one wins.
         topmost = None
         for ancestor in self._possible_ancestors(name):
             rrsets = self._image.get(ancestor) or {}
             if ancestor == self.origin:
+                # The NS records at the origin are the zone's own, so they aren't a cut.
                 return rrsets.get(DNAME, topmost) if ancestor != name else None
             if NS in rrsets:
-                topmost = rrsets[NS]  # the topmost cut counts
+                topmost = rrsets[NS]
             elif DNAME in rrsets and ancestor != name:
                 topmost = rrsets[DNAME]
         return topmost
@@ -210,6 +222,7 @@ class Zones:
 
     def __init__(self, zones: Iterable[Zone], services: Iterable[Service]) -> None:
         """Raise ValueError for an image that can't be read."""
+        # Assign each service to the most specific zone that contains its name.
         origins = {wire_name(zone.origin): zone for zone in zones}
         steered: dict[bytes, dict[bytes, Service]] = {origin: {} for origin in origins}
         for service in services:
@@ -217,12 +230,15 @@ class Zones:
             origin = next((suffix for suffix in suffixes(name) if suffix in origins), None)
             if origin is not None:
                 steered[origin][name] = service
+
         self.by_origin = {
             origin: CompiledZone(zone, steered[origin]) for origin, zone in origins.items()
         }
+
         self._depth = max(map(count_labels, origins), default=0)
         self._updates: Mapping[str, ZoneUpdates] = {}
         self.external_addresses: Mapping[str, RegionAddresses] = {}
+
         self.aliases = {
             owner: target
             for zone in self.by_origin.values()
@@ -240,6 +256,7 @@ class Zones:
             zone = self.find(target)
             if zone is None or (zone.has_cuts and zone.cut(target) is not None):
                 return name_text(target)
+
             node = zone.node(target) or EMPTY
             next_alias = node.rrsets.get(CNAME) or node.rrsets.get(ALIAS)
             if next_alias is None or node.service is not None:
@@ -273,8 +290,10 @@ class Zones:
                         changed.add(owner)
                 zone.update(new)
         self._updates = updates
+
+        # Any ALIAS record may lead to one of the changed names, so treat them all as changed.
         if changed:
-            changed.update(self.aliases)  # any ALIAS may lead to one of the changed records
+            changed.update(self.aliases)
         return changed
 
     def find(self, name: bytes) -> CompiledZone | None:

@@ -46,7 +46,8 @@ from gslb.http.request_head import Field
 from gslb.http.socket_reader import set_socket_option
 from gslb.model import Address, BuiltinLimit, Forwarding, Plan, Server, State, Status, World
 
-REGIONS_TRIED_MAX = 4  # for one request
+# One request is tried in at most this many regions.
+REGIONS_TRIED_MAX = 4
 # A connection to a region that is down ends if the other host acknowledges nothing for this long.
 SILENT_S = 3
 
@@ -78,7 +79,8 @@ class ForwardingProxy(Proxy):
         """Create the proxy inside a running event loop. See Proxy and `steer` for the arguments."""
         self.limit = ForwardLimit(world.plan.forwarding.max_rate)
         self.world = World(world.plan, Status())
-        self._down_regions: set[str] = set()  # the regions that are down, but not by an override
+        # The regions that are down, except those that an override has forced down.
+        self._down_regions: set[str] = set()
         super().__init__(
             _with_balancer(world.plan),
             counters,
@@ -96,10 +98,12 @@ class ForwardingProxy(Proxy):
         self.world = world
         self.redirects = redirects
         self.cells = counters.cells
+
         # With hundreds of pools, comparing is much faster than configuring.
         if new is not old and (new.forwarding, new.access_log) != (old.forwarding, old.access_log):
             # Steering knows the states of the regions; the pools don't need them.
             self.swap(World(_with_balancer(new), Status()))
+
         if self.limit.max_rate != new.forwarding.max_rate:
             self.limit = ForwardLimit(new.forwarding.max_rate)
         self.over_limit = {
@@ -107,6 +111,8 @@ class ForwardingProxy(Proxy):
             for result in ("redirected", "forwarded")
         }
         self._report_region()
+
+        # A region that was forced down still works, so its requests are left to finish.
         down = {
             name
             for name, status in world.status.regions.items()
@@ -129,6 +135,7 @@ class ForwardingProxy(Proxy):
         super()._tick()
         if not self._down_regions:
             return
+
         for pool in self.pools.values():
             for name in self._down_regions.intersection(pool.state.suspects):
                 # Health checks detect when it is back, so the pools don't have to test it, too.
@@ -142,6 +149,7 @@ class ForwardingProxy(Proxy):
         still get their response, since a region is also down while it only lacks servers. For them,
         the kernel finds out whether the region is reachable.
         """
+        # Close the idle connections.
         for pool in self.pools.values():
             for name in pool.connections.keys() & down:
                 connections = pool.connections[name]
@@ -150,10 +158,13 @@ class ForwardingProxy(Proxy):
                     idle += connections.alternative.idle
                 for upstream in idle:
                     upstream.abort()
+
+        # Retry each request in another region if possible, or else let the kernel watch its peer.
         for connection in tuple(self.connections):
             request = connection.request
             if request.server is None or request.server.id not in down or request.upstream is None:
                 continue
+
             stream = cast("ForwardingStream", connection.stream)
             if request.phase == WAITING and request.repeatable and stream.next_region() is not None:
                 request.upstream.abort()
@@ -206,7 +217,8 @@ class ForwardingStream(Stream):
     ) -> None:
         super().__init__(shared, connection, writer)
         self._proxy = proxy
-        self._admitted_number = 0  # the number of the last request that `_admit` has passed
+        # The number of the last request that `_admit` has let through.
+        self._admitted_number = 0
         self._peer_address = connection.address
         self._client_address: Address = connection.address
         # The inputs and the result of the last steering decision, which the next request may reuse.
@@ -234,19 +246,26 @@ class ForwardingStream(Stream):
         request = self.request
         proxy = self._proxy
         runtime = self._runtime
+
+        # `begin` has already admitted a request whose body had to be buffered.
         if request.number != self._admitted_number and not self._admit(target, data, end, specials):
             return
+
         pool = proxy.pools.get(Forwarding.pool_of(self._service.service))
         request.started = runtime.clock()
         self._tried_regions = ()
         choice = self._choose_region(target, data, end) if pool is not None else None
-        if pool is None or choice is None:  # a reload has removed it while the body was buffered
+        # A reload may have removed the service while the body was being buffered.
+        if pool is None or choice is None:
             super().fail("no_route")
             return
+
         # Avoid a region to which this edge's last connection has failed or been slow, whatever
         # other observers report about it.
         if (suspects := pool.state.suspects) and choice.region in suspects:
             choice = self._choose_without(suspects) or choice
+
+        # Add the signed field that tells the region who the client is.
         client = region_hop.RegionHop(
             self._address(specials), b"https" if self._client_uses_tls else b"http"
         )
@@ -254,6 +273,7 @@ class ForwardingStream(Stream):
         request.message = region_hop.sign(
             request.message, region_hop.EDGE, client, secret, runtime.wall_s
         )
+
         request.inspects_response = self._writer.closing or request.private is not None
         self._send(pool, choice)
 
@@ -264,34 +284,46 @@ class ForwardingStream(Stream):
         request = self.request
         proxy = self._proxy
         self._begin_log(target, specials)
+
         try:
             service = proxy.redirects.requested(request.method, request.host.encode(), target)
             if service is None:
-                self._logger.target = b""  # self-reports are not logged
+                # This is a request for the edge's self-report, which isn't logged.
+                self._logger.target = b""
                 super().dispatch(WELL_KNOWN, data, end)
                 return False
+
             self._service = service
             self._client_address = self._peer_address
+            # Behind a trusted proxy, steer by the client address that the proxy has passed on.
             if specials and self._connection.peer.trusted:
                 self._client_address = parse_address(self._address(specials).decode()) or NOBODY
+
             if not is_forwarded(service.mode, request.method, data, end):
                 self._redirect(self._choose_region(target, data, end), target, "")
                 return False
         except HttpError as error:
             self.refuse(error)
             return False
-        if self.extras is not None and self.extras.peer is not None:  # it has the signed field
+
+        # A request that already has the signed field was forwarded before, so it is in a loop.
+        if self.extras is not None and self.extras.peer is not None:
             self.refuse(
                 HttpError(
                     "a region's URL leads to an edge", blame="us", status=508, reason="forward_loop"
                 )
             )
             return False
+
         if self._guard.restricts_clients and self._shed_restricted(None):
             return False
+
         self._admitted_number = request.number
         if not proxy.limit.max_rate or proxy.limit.admits(self._runtime.now):
             return True
+
+        # Over the rate limit, redirect the request if that is harmless. Otherwise forward it
+        # anyway.
         self._runtime.limit_log.reached(BuiltinLimit.FORWARD_RATE)
         return not self._redirect_if_harmless(target, data, end)
 
@@ -305,6 +337,7 @@ class ForwardingStream(Stream):
         if choice is None or choice.leads_back(self._service, self._schemes):
             proxy.cells[proxy.over_limit["forwarded"]] += 1
             return False
+
         proxy.cells[proxy.over_limit["redirected"]] += 1
         self._redirect(choice, target, "over_limit")
         return True
@@ -324,6 +357,7 @@ class ForwardingStream(Stream):
             target,
             self._runtime.date,
         )
+
         self._proxy.cells[choice.cell] += 1
         self.request.end_retries()
         self._logger.tried = (choice.region,)
@@ -339,6 +373,8 @@ class ForwardingStream(Stream):
         redirects = self._proxy.redirects
         service = self._service.service
         runtime = self._runtime
+
+        # A session cookie takes precedence over steering.
         if redirects.has_session_cookies(service):
             received = Request(self.request.method, service, target, data[:end], b"")
             choice = redirects.find_by_session(
@@ -346,6 +382,8 @@ class ForwardingStream(Stream):
             )
             if choice is not None:
                 return choice
+
+        # Reuse the previous decision if its inputs are the same, and it hasn't expired.
         query = redirects.owner, service, self._client_address
         choice = self._choice
         if query != self._steering_query or choice is None or choice.valid_until <= runtime.now:
@@ -364,9 +402,12 @@ class ForwardingStream(Stream):
         """Send the request to the chosen region, as its first try or as a retry."""
         request = self.request
         server = pool.state.session_server(choice.region)
-        assert server is not None  # the pool has all regions of its service, and none is down in it
+        # The pool contains all regions of its service, and never marks any of them as down.
+        assert server is not None
+
         pool.cells[choice.forwarded_cell] += 1
         self._tried_regions += (choice.region,)
+
         if request.retries is None and request.private is None:
             request.try_server(pool, server)
             return
@@ -396,10 +437,14 @@ class ForwardingStream(Stream):
         pool = request.pool
         retries = request.retries
         message = request.message
+
+        # If this edge is too busy to connect, the client may still reach the region directly.
         if reason == "server_busy":
             target = message.split(b" ", 2)[1]
             if self._redirect_if_harmless(target, message, message.index(b"\r\n\r\n") + 4):
                 return
+
+        # A request that may have reached the region is sent again only if it is repeatable.
         may_repeat = (
             reason == "upstream_closed"
             and request.repeatable
@@ -410,10 +455,13 @@ class ForwardingStream(Stream):
         if pool is None or choice is None:
             super().fail(reason)
             return
-        if retries is None:  # the region has answered that it has no server
+
+        # There is no retry state yet if the region has answered that it has no server.
+        if retries is None:
             request.retries = RequestRetries(
                 request, pool, Server(self._tried_regions[0], "", 0), self.successor
             )
+
         pool.failed(ERROR_LABELS[reason])
         pool.cells[pool.retries] += 1
         self._send(pool, choice)

@@ -35,7 +35,8 @@ from gslb.model.identifiers import OverrideTarget
 from gslb.steering.decision_cache import DecisionCache
 from gslb.steering.geo.locate import Locator
 
-HOSTS_MAX = 4096  # cached Host values; the same service can be written in many ways
+# The limit on cached Host values. It is needed because one service can be written in many ways.
+HOSTS_MAX = 4096
 # A retry needs a decision without the regions that it has tried. Decisions are cached for this many
 # such sets of regions.
 EXCLUDED_SETS_MAX = 32
@@ -100,15 +101,18 @@ class PreparedRedirect:
             b"Content-Length: 0\r\nCache-Control: no-store\r\nX-Gslb-Region: %b\r\nLocation: %b"
             % (region.encode(), url.rstrip("/").encode())
         )
+
         self.owner = owner
         self.region = region
         self.valid_until = valid_until
         self.cell, self.forwarded_cell = cells
         self.is_pattern = b"://*." in fields
         self.is_special = self.is_pattern
+
         # 302 is for GET and HEAD. 307 keeps the method (RFC 9110 §15.4.8).
         self.start_302 = b"HTTP/1.1 302 Found\r\n" + fields
         self.start_307 = b"HTTP/1.1 307 Temporary Redirect\r\n" + fields
+
         self.origin = origin(url.encode())
         self.rotation: tuple[PreparedRedirect, ...] = ()
         self._position = 0
@@ -189,6 +193,7 @@ class Redirects:
         self._services = world.plan.services
         self._former_names = world.plan.former
         self._hosts: dict[bytes, ServiceHost] = {}
+
         # Redirects refer to this token instead of `self`, so that an old Plan is freed at once.
         self.owner = object()
         self._decision_to_redirect = partial(
@@ -197,7 +202,8 @@ class Redirects:
         self._decisions = DecisionCache(
             self._services, self._status, locator.find, self._decision_to_redirect
         )
-        # The decisions as if some regions were down.
+
+        # This caches the decisions for retries, by the set of regions that are treated as down.
         self._decisions_without: dict[frozenset[str], DecisionCache[PreparedRedirect | None]] = {}
         # The redirects for sessions, by service and region.
         self._session_redirects: dict[tuple[str, str], PreparedRedirect] = {}
@@ -218,6 +224,7 @@ class Redirects:
             service = self._plan.service_of(name)
             if not service:
                 return None
+
             if len(self._hosts) >= HOSTS_MAX:
                 self._hosts.clear()
             service_host = ServiceHost(
@@ -238,7 +245,10 @@ class Redirects:
         """
         if target == b"*":
             raise bad_request("bad_target", "only a path can be redirected")
+
         service_host = self._hosts.get(host) or self.service_host(host)
+        # The self-report is served for any host, so an unknown host is an error only for other
+        # requests.
         if service_host is None and (target != WELL_KNOWN or method not in (b"GET", b"HEAD")):
             raise bad_request("unknown_host", "no service of this name is configured here", 421)
         return service_host
@@ -260,6 +270,7 @@ class Redirects:
             self._decisions_without[excluded] = DecisionCache(
                 self._services, status, self._locator.find, convert
             )
+
         redirect = self._decisions_without[excluded].find(service, client, now)
         return redirect and redirect.next_in_rotation()
 
@@ -283,13 +294,16 @@ class Redirects:
             )
             if session is None:
                 continue
+
             session = renamed(session, self._former_names) if self._former_names else session
+            # A session must not take its client to a region that a restriction rules out.
             permitted = self._decisions.permitted(service, client)
             regions = {
                 region.name: region
                 for region in self._services[service].regions
                 if region.url and (permitted is None or region.name in permitted)
             }
+
             states = states_for(session, self._status, service, regions.values())
             name = home(session, states, cookie.failback_s, now)
             if name is not None:
@@ -305,11 +319,14 @@ class Redirects:
 def _with_regions_down(status: Status, down: frozenset[str]) -> Status:
     """Return the Status as it would be if these regions were down."""
     regions = {**status.regions, **dict.fromkeys(down, RegionStatus(State.DOWN))}
+
+    # Drop the results of service checks in these regions, so that the regions' state applies.
     services = {
         key: service_status
         for key, service_status in status.services.items()
         if OverrideTarget.parse(key).region not in down
     }
+
     leaders = {}
     for service, leader in status.leaders.items():
         checks = {region: check for region, check in leader.checks.items() if region not in down}
@@ -323,12 +340,15 @@ def _decision_to_redirect(
     """Return the redirect to the first region, with the decision's alternatives as rotation."""
     if not decision.regions:
         return None
+
     rankings = decision.alternatives or (decision.regions,)
     service = services[decision.service]
     redirects = tuple(
         _build_redirect(owner, counters, service, ranking[0], decision.valid_until)
         for ranking in rankings
     )
+
+    # The first redirect represents the decision in the cache, and holds the rotation.
     if len(redirects) > 1:
         redirects[0].rotation = redirects
         redirects[0].is_special = True
@@ -353,6 +373,7 @@ def origin(url: bytes) -> bytes:
     """Return `scheme://host:port` in lower case and always with the port, for comparisons."""
     parts = urlsplit(url.lower())
     host, colon, port = parts.netloc.rpartition(b":")
+    # The URL has no port. If there is a colon, it belongs to an IPv6 address or ends the host.
     if not colon or not port.isdigit():
         host = parts.netloc.rstrip(b":")
         port = b"443" if parts.scheme == b"https" else b"80"

@@ -35,8 +35,10 @@ from gslb.http.response_head import UNTIL_CLOSE, bad_response, parse_response
 from gslb.http.tls.material import CertificateInfo
 from gslb.model import ServerTls
 
-COMMANDS_MAX = 16  # concurrently; the wait for a slot counts towards the timeout
-INTERIM_MAX = 10  # 1xx responses before the final one
+# At most this many commands run at once. The wait for a slot counts towards the timeout.
+COMMANDS_MAX = 16
+# At most this many 1xx responses may precede the final one.
+INTERIM_MAX = 10
 _READ_BYTES = 65_536
 # Offsets in Linux's struct tcp_info, and its size.
 _BYTES_RECEIVED_OFFSET = 128
@@ -137,12 +139,15 @@ async def send_request(
         }
         if target.token:
             fields[probe_token.FIELD] = target.token
+
         lines = "".join(f"{name}: {value}\r\n" for name, value in fields.items())
         path = parts.path.rstrip("/") + request.path
         writer.write(f"{request.method} {path} HTTP/1.1\r\n{lines}\r\n".encode("ascii", "replace"))
+
         certificate = peer_certificate(writer.transport)
         return await _read_response(reader, certificate, to_head=request.method == "HEAD")
     finally:
+        # Inspect the socket before closing it. This also runs when the probe has timed out.
         target.notes.has_gap = _has_gap(writer.transport)
         writer.transport.abort()
 
@@ -158,10 +163,12 @@ async def _open_connection(
     host = parts.hostname or ""
     default_port = 80 if context is None and parts.scheme == "http" else 443
     port = parts.port or default_port
+
     if target.addresses:
         reader, writer = await _connect_to_any_address(target, port)
     else:
         reader, writer = await asyncio.open_connection(host, port)
+
     try:
         if target.proxy_protocol:
             writer.write(encode(target.proxy_protocol, ConnectionAddresses()))
@@ -176,14 +183,21 @@ async def _open_connection(
 def _has_gap(transport: asyncio.BaseTransport) -> bool:
     """Whether packets have arrived, but nothing can be read because earlier ones are lost."""
     sock = transport.get_extra_info("socket")
-    if sock is None:  # a closed TLS connection
+
+    # A closed TLS connection no longer has a socket.
+    if sock is None:
         return False
+
     try:
         tcp_info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_BYTES)
-    except OSError:  # closed
+    except OSError:
+        # The socket has been closed.
         return False
-    if len(tcp_info) < _TCP_INFO_BYTES:  # Linux before 5.4
+
+    # Linux before 5.4 doesn't report packets that arrive out of order.
+    if len(tcp_info) < _TCP_INFO_BYTES:
         return False
+
     (received,) = struct.unpack_from("Q", tcp_info, _BYTES_RECEIVED_OFFSET)
     (out_of_order,) = struct.unpack_from("I", tcp_info, _OUT_OF_ORDER_OFFSET)
     return not received and out_of_order > 0
@@ -198,6 +212,8 @@ async def _connect_to_any_address(
         target.notes.address = address
         with contextlib.suppress(OSError):
             return await asyncio.open_connection(address, port)
+
+    # Only the error of the last address is passed on to the caller.
     target.notes.address = last
     return await asyncio.open_connection(last, port)
 
@@ -208,6 +224,7 @@ async def exchange(
     """Send bytes, and read the reply. Raises OSError."""
     if action.udp:
         return await _exchange_datagram(target, action.send)
+
     reader, writer = await _open_connection(target, context)
     is_complete = target.check.is_complete  # type: ignore[attr-defined]  # see Check.request
     try:
@@ -228,7 +245,8 @@ async def _exchange_datagram(target: ProbeTarget, request: bytes) -> ProbeReply:
     parts = urlsplit(target.url)
     family = socket.AF_INET6 if ":" in target.host else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sock:
-        sock.connect((target.host, parts.port))  # ignore datagrams from anyone else
+        # A connected socket ignores datagrams from any other address.
+        sock.connect((target.host, parts.port))
         sock.send(request)
         return ProbeReply(body=await asyncio.get_running_loop().sock_recv(sock, _READ_BYTES))
 
@@ -262,7 +280,8 @@ def peer_certificate(transport: asyncio.BaseTransport | None) -> _Certificate:
     certificate = transport.get_extra_info("peercert")
     if not certificate:
         return None, ""
-    # The same order as in http/tls/certificates.py.
+
+    # List the names in the same order as http/tls/certificates.py does, so that the labels match.
     names = sorted(certificate.get("subjectAltName", ()), key=lambda entry: entry[0] != "DNS")
     common_names = [
         value
@@ -270,6 +289,7 @@ def peer_certificate(transport: asyncio.BaseTransport | None) -> _Certificate:
         for key, value in part
         if key == "commonName"
     ]
+
     expires = ssl.cert_time_to_seconds(certificate["notAfter"])
     label = CertificateInfo(tuple([name for _, name in names] or common_names), 0.0, expires).label
     return expires - time.time(), label
@@ -279,6 +299,7 @@ async def _read_response(
     reader: asyncio.StreamReader, certificate: _Certificate, *, to_head: bool
 ) -> ProbeReply:
     """Read the head of a response, and at most BODY_MAX_BYTES of its body."""
+    # Read until the head of the final response is complete.
     data = b""
     scanned = 0
     interim = 0
@@ -288,19 +309,25 @@ async def _read_response(
             scanned = len(data)
             data += await _read_more(reader)
             continue
+
         data = head.data
         if head.status >= 200:
             break
+
         # Skip an interim response (RFC 9110 §15.2).
         data = data[head.end :]
         scanned = 0
         interim += 1
         if interim > INTERIM_MAX:
             raise bad_response("too many interim responses")
+
+    # Parse the header fields, which lie between the status line and the empty line.
     lines = (line.partition(b":") for line in data[head.line_end + 2 : head.end - 4].split(b"\r\n"))
     headers = {
         name.decode("latin-1").lower(): value.decode("latin-1").strip() for name, _, value in lines
     }
+
+    # Read the body, starting with the bytes that arrived together with the head.
     rest = data[head.end :]
     length = head.body_length(to_head)
     body = bytearray()
@@ -315,11 +342,14 @@ async def _read_response(
             is_complete = chunks.done
         if is_complete or len(body) >= BODY_MAX_BYTES:
             break
+
+        # The end of the stream is an error, unless it is what delimits the body.
         rest = await reader.read(_READ_BYTES)
         if not rest and length == UNTIL_CLOSE:
             break
         if not rest:
             raise ConnectionResetError
+
     if length >= 0:
         del body[length:]
     return ProbeReply(head.status, headers, bytes(body[:BODY_MAX_BYTES]), *certificate)
@@ -351,6 +381,7 @@ class CommandRunner:
             "GSLB_HOST": target.host,
             "GSLB_PORT": str(urlsplit(target.url).port or ""),
         }
+
         async with self._slots:
             process = await asyncio.create_subprocess_exec(
                 *command.arguments,
@@ -361,12 +392,15 @@ class CommandRunner:
                 cwd="/",
                 start_new_session=True,
             )
+
             assert process.stdout is not None
             output = b""
             try:
+                # Keep reading beyond the limit, or else the command could block on a full pipe.
                 while data := await process.stdout.read(_READ_BYTES):
                     output = (output + data)[:BODY_MAX_BYTES]
                 code = await process.wait()
             finally:
                 await kill_process_group(process)
+
         return ProbeReply(code if code >= 0 else 128 - code, body=output)

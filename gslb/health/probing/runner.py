@@ -24,11 +24,15 @@ from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeResult, ProbeTarget
 from gslb.model import ServerTls
 
-CONCURRENT_MAX = 256  # probes in flight
+# At most this many probes are in flight.
+CONCURRENT_MAX = 256
 TARGETS_MAX = 50_000
-JITTER = 0.1  # the interval varies randomly by this share, in both directions
-LATE_FACTOR = 2.0  # a probe is late if it takes this many times as long as the last one
-START_SPREAD_S = 0.001  # time between the first probes of new targets
+# The interval varies randomly by this share, in both directions.
+JITTER = 0.1
+# A probe is late if it takes this many times as long as the previous one.
+LATE_FACTOR = 2.0
+# The time between the first probes of new targets.
+START_SPREAD_S = 0.001
 
 
 class _Outcome(NamedTuple):
@@ -147,6 +151,8 @@ class ProbeRunner:
             raise ValueError(
                 f"{len(targets)} health check targets; at most {TARGETS_MAX} are probed by one node"
             )
+
+        # Group the targets that need the same probe. Existing groups are reused with their tasks.
         groups: dict[_GroupKey, _ProbeGroup] = {}
         before = {group_key: frozenset(group.members) for group_key, group in self._groups.items()}
         for key, target in targets.items():
@@ -162,12 +168,15 @@ class ProbeRunner:
                 groups[group_key] = self._groups.get(group_key) or _ProbeGroup(target)
                 groups[group_key].members = {}
             groups[group_key].members[key] = target
+
         for group_key, group in self._groups.items():
             if group_key not in groups and group.task is not None:
                 group.task.cancel()
         self._groups = groups
         if self._is_running:
             self._start_new_groups()
+
+        # A target that has joined an existing group gets that group's last result at once.
         for group_key, group in groups.items():
             if group.last_outcome is not None:
                 for key in group.members.keys() - before[group_key]:
@@ -218,15 +227,22 @@ class ProbeRunner:
             while True:
                 await self._wait_for_rate_limit()
                 await self._slots.acquire()
+
+                # Run the probe as a task, so that a late one can go on while the next one starts.
                 started = self._clock()
                 probe = probes.create_task(self._probe_and_report(group, started))
                 probe.add_done_callback(lambda _: self._slots.release())
+
                 done, _ = await asyncio.wait({probe}, timeout=group.late_after_s())
                 if done:
                     jitter = self._rng.uniform(1 - JITTER, 1 + JITTER)
                     interval_s = self._interval_s(group) * jitter
                 else:
-                    interval_s = 0.0  # the probe is late
+                    # The probe is late, so start the next one at once.
+                    interval_s = 0.0
+
+                # Measure the interval from the start of the probe, so that results don't affect the
+                # rate.
                 await _sleep_until_due(group.due_event, started + interval_s - self._clock())
 
     async def _wait_for_rate_limit(self) -> None:
@@ -242,14 +258,18 @@ class ProbeRunner:
         result = await self._send_probe(group.next_target())
         now = self._clock()
         group.last_duration_s = now - started if result.ok else None
+
+        # A probe without a reply says nothing about the certificate, so keep what is known.
         if result.excerpt is not None:
             group.certificate_expires_at = None
             if result.expires_in_s is not None:
                 group.certificate_expires_at = now + result.expires_in_s
             group.certificate = result.certificate
+
         group.last_outcome = _Outcome(result.ok, result.reason, now - started, result.excerpt, now)
         for key in tuple(group.members):
-            if key in group.members:  # a callback may have changed the targets
+            # An earlier callback may have removed this target.
+            if key in group.members:
                 self._report(key, *group.last_outcome)
 
     def _report(
@@ -259,6 +279,8 @@ class ProbeRunner:
         with Contained(f"the result of a probe of {name_of(key)}"):
             self._on_result(key, ok, reason, took_s, body, now)
             return
+
+        # This point is reached only if the callback has raised an exception.
         with Contained(f"the result of a probe of {name_of(key)}"):
             self._on_result(
                 key, False, "its reply can't be used: see this node's log", took_s, None, now

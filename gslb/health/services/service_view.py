@@ -32,8 +32,10 @@ from gslb.health.tracker import Tracker
 from gslb.model import RegionStatus, Service, State
 from gslb.model.identifiers import service_key
 
-OBSERVERS = 5  # at most this many nodes check a service in one region
-_BEST_FIRST = tuple(State).index  # a sort key: State declares its members from best to worst
+# At most this many nodes check a service in one region.
+OBSERVERS = 5
+# This is a sort key. It works because State declares its members from best to worst.
+_BEST_FIRST = tuple(State).index
 
 
 @dataclass(slots=True)
@@ -84,7 +86,8 @@ class ServiceHealth:
     _services_by_short_name: Mapping[str, str] = field(default_factory=dict)
     # The observers among which `observations` were chosen.
     _observers: Mapping[str, str] = field(default_factory=dict)
-    _report: JsonObject | None = None  # None if it is out of date
+    # The cached result of `report`, or None if it is out of date.
+    _report: JsonObject | None = None
     # The result of the last evaluation, which is reused for the pairs without newer evidence.
     _statuses: dict[Pair, RegionStatus] = field(default_factory=dict)
     _changed_pairs: set[Pair] = field(default_factory=set)
@@ -98,6 +101,8 @@ class ServiceHealth:
         self.options = {pair: options[pair] for pair in {*shared.values()}}
         self.down = self.down.intersection(self.options)
         self._services_by_short_name = {short_name(service): service for service, _ in self.options}
+
+        # Decode the stored reports again, because they refer to services by their short names.
         self.views = {
             node: read_report(view.vantage, view.report, self._services_by_short_name)
             for node, view in self.views.items()
@@ -108,9 +113,11 @@ class ServiceHealth:
 
     def choose(self, now: float) -> bool:
         """Choose this node's checks again if observers have joined or left; return True if so."""
+        # Forget the observers that have stopped reporting.
         for node in [node for node in self.views if now - self._received_at[node] > FRESH_S]:
             del self.views[node]
             del self._received_at[node]
+
         if self._current_observers() == self._observers:
             return False
         self._assign_checks()
@@ -127,10 +134,13 @@ class ServiceHealth:
         regions: dict[str, list[str]] = {}
         for service, region in self.options:
             regions.setdefault(service, []).append(region)
+
         self._observers = self._current_observers()
         chosen = {
             service: choose(service, names, self._observers) for service, names in regions.items()
         }
+
+        # A check keeps its tracker unless its limits have changed.
         previous = self.observations
         self.observations = {}
         for pair, options in self.options.items():
@@ -142,6 +152,8 @@ class ServiceHealth:
                 observation = ServiceObservation(options.tracker(), options)
             observation.options = options
             self.observations[pair] = observation
+
+        # Invalidate the cached report and the cached evaluation.
         self._report = None
         self._last_inputs = None
 
@@ -152,12 +164,15 @@ class ServiceHealth:
         observation = self.observations.get(pair)
         if observation is None:
             return False
+
         before = observation.ok, observation.reason, observation.doubtful
         observation.ok = ok
         observation.reason = reason
         if not ok:
             observation.failure = reason
         changed = observation.tracker.observe(ok, now) is not None
+
+        # Most checks only repeat the previous result. Those leave the caches valid.
         if changed or before != (ok, reason, observation.doubtful):
             self._report = None
             self._changed_pairs.add(pair)
@@ -175,14 +190,18 @@ class ServiceHealth:
             return set()
         if node not in self.views and len(self.views) >= PEERS_MAX:
             return set()
+
         self._received_at[node] = now
         old = self.views.get(node)
         if old is None:
             old = ServiceView(vantage, ServiceReport())
         elif (old.vantage, old.report) == (vantage, report):
             return set()
+
         new = read_report(vantage, report, self._services_by_short_name)
         self.views[node] = new
+
+        # Only the pairs on which the two reports differ have to be evaluated again.
         self._changed_pairs |= old.up ^ new.up
         self._changed_pairs.update(pair for pair, _ in old.down.items() ^ new.down.items())
         return (new.down.keys() - old.down.keys()) & self.observations.keys()
@@ -220,12 +239,17 @@ class ServiceHealth:
             for name, status in regions.items()
             if not status.forced and status.state is not State.DOWN
         }
+
         inputs = {*suspects}, isolated, open_regions
         if inputs == self._last_inputs and not self._changed_pairs:
             return self._statuses
+
+        # Only a pair that was down, or that some observer doubts, can be down now.
         views = {node: view for node, view in self.views.items() if view.vantage not in suspects}
         doubtful = {pair for pair, observation in self.observations.items() if observation.doubtful}
         candidates = doubtful.union(self.down, *(view.down for view in views.values()))
+
+        # If the common inputs are unchanged, reuse the statuses of pairs without new evidence.
         statuses: dict[Pair, RegionStatus] = {}
         if inputs == self._last_inputs:
             statuses = {
@@ -234,6 +258,7 @@ class ServiceHealth:
                 if pair not in self._changed_pairs
             }
             candidates &= self._changed_pairs
+
         down = {*self.down}
         for pair in candidates:
             if pair not in self.options or pair[1] not in open_regions:
@@ -245,6 +270,7 @@ class ServiceHealth:
                 down.discard(pair)
             if status.state is State.DOWN or status.changes_in_s is not None:
                 statuses[pair] = status
+
         self.down = frozenset(down)
         self._statuses = statuses
         self._last_inputs = inputs
@@ -260,6 +286,7 @@ class ServiceHealth:
         is_changing = (
             observation is not None and observation.ok is not None and observation.tracker.changing
         )
+
         status = decide_status(
             override=None,
             self_report=None,
@@ -288,8 +315,10 @@ class ServiceHealth:
         views = {node: view for node, view in self.views.items() if view.vantage not in suspects}
         states, reason = self._collect_votes(pair, views, own=vantage not in suspects)
         if states.get(vantage) is State.UNKNOWN:
-            # All checks so far have failed. A start must not wait for `fall` of them.
+            # All checks so far have failed. Count that as down at once, so that a node that has
+            # just started doesn't wait for `fall` failures.
             states[vantage] = State.DOWN
+
         observation = self.observations.get(pair)
         status = decide_status(
             override=None,
@@ -306,7 +335,8 @@ class ServiceHealth:
         self, pair: Pair, views: Mapping[str, ServiceView], *, own: bool
     ) -> tuple[dict[str, State], str]:
         """Return the state that each vantage sees, and a check's result to append to the reason."""
-        states: dict[str, State] = {}  # the best one at each vantage, as for regions
+        # As for regions, the best state among the observers at one vantage counts.
+        states: dict[str, State] = {}
         reason = ""
         for node, view in views.items():
             if pair not in view.down and pair not in view.up:
@@ -315,6 +345,8 @@ class ServiceHealth:
             states[view.vantage] = min(states.get(view.vantage, state), state, key=_BEST_FIRST)
             if not reason and view.down.get(pair):
                 reason = f"; from {node}: {view.down[pair]}"
+
+        # This node's own result takes precedence, both at its vantage and as the reason.
         observation = self.observations.get(pair)
         if observation is not None and observation.ok is not None and own:
             states[self.vantage or self.node] = observation.tracker.state
@@ -345,6 +377,7 @@ class ServiceHealth:
         statuses: dict[str, RegionStatus] = {}
         if not evaluated:
             return statuses
+
         affected = {pair[0] for pair, checked in self.shared.items() if checked in evaluated}
         for service in services:
             names = service.users or (service.name,)
@@ -355,7 +388,9 @@ class ServiceHealth:
                 checked_pairs = [self.shared.get(pair, pair) for pair in pairs]
                 if not all(pair in evaluated for pair in checked_pairs):
                     continue
+
                 results = [evaluated[pair] for pair in checked_pairs]
+                # The name is down in this region only if all services behind it are.
                 is_down = all(result.state is State.DOWN for result in results)
                 status = results[0] if is_down else regions[region.name]
                 if any(result.changes_in_s is not None for result in results):

@@ -62,19 +62,27 @@ WORKER_HANG_S = {DNS: 1.0, HTTP: 2.0, _REGION_PROXY: 2.0, PROBER: 2.0}
 # of its event loop take seconds, and killing it would end the requests of all of them.
 BUSY_WEIGHT = {HTTP: 0.2, _REGION_PROXY: 0.2}
 CONTROL_HANG_S = 10.0
-START_GRACE_S = 20.0  # the longest first start
+# A process gets this long to begin serving, the first time it is started.
+START_GRACE_S = 20.0
 # A worker that still uses an old Plan or Status after this time gets a new link to control, over
 # which it receives all messages again.
 BEHIND_S = 5.0
-NEW_LINKS_MAX = 2  # after this many new links, a worker that does not answer is replaced
-DOUBLINGS_MAX = 3  # how often these times are doubled, once for each failed start
+# A worker that still isn't serving after this many new links is replaced.
+NEW_LINKS_MAX = 2
+# START_GRACE_S and BEHIND_S are doubled after each failed attempt, at most this many times.
+DOUBLINGS_MAX = 3
 RESTART_DELAY_MAX_S = 5.0
-EARLY_DEATH_S = 10.0  # a worker that dies within this time after its start died early
-STOP_GRACE_S = 15.0  # when the node stops, processes are killed after this time
-CONTROL_END_S = 5.0  # how long a restart in place waits for control and the prober to exit
+# If a worker dies within this time after its start, the queue of its sockets is discarded.
+EARLY_DEATH_S = 10.0
+# When the node stops, processes that are still running after this time are killed.
+STOP_GRACE_S = 15.0
+# How long a restart in place waits for control and the prober to exit.
+CONTROL_END_S = 5.0
 _SIGNALS = {signal.SIGCHLD, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR2}
-_PR_SET_NAME = 15  # the option of prctl(2) that sets the name of a process
-_SI_USER = 0  # another process has sent the signal
+# The option of prctl(2) that sets the name of a process.
+_PR_SET_NAME = 15
+# The `si_code` of a signal that another process has sent.
+_SI_USER = 0
 
 log = logging.getLogger("gslb.parent")
 
@@ -154,10 +162,12 @@ class Supervisor:
         for child in self.children:
             self._start_child(child)
         gc.enable()
+
         while True:
             self._control.row.header[SUPERVISOR_BEATS] += 1
             info = signal.sigtimedwait(_SIGNALS, WATCH_INTERVAL_S)
             now = time.monotonic()
+
             if info is not None and info.si_signo in {signal.SIGTERM, signal.SIGINT}:
                 return self._stop(info)
             if info is not None and info.si_signo == signal.SIGHUP:
@@ -167,9 +177,11 @@ class Supervisor:
                     os.kill(self._control.pid, signal.SIGHUP)
             if info is not None and info.si_signo == signal.SIGUSR2:
                 self.restart.start(now)
+
             self._reap(now)
             self._advance_restart(now)
             self._check_children(now)
+
             running = {
                 child.slot - 1: child.channel
                 for child in self.children[1:]
@@ -183,10 +195,12 @@ class Supervisor:
         control = self._control
         if not control.pid:
             return
+
         last_s = max(self._events_sent_s, control.started)
         for event in [event for event in self.context.events if event.at_s > last_s]:
             assert control.channel is not None
-            with contextlib.suppress(OSError):  # control has ended, or hangs
+            # Sending fails if control has ended or hangs. The supervisor must never block on it.
+            with contextlib.suppress(OSError):
                 control.channel.send(pickle.dumps(event), socket.MSG_DONTWAIT)
             self._events_sent_s = event.at_s
 
@@ -197,17 +211,23 @@ class Supervisor:
         supervisor_end, child_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         if child.channel is not None:
             child.channel.close()
+
+        # Keep the garbage collector from touching, and thereby copying, the pages that the child
+        # shares with this process. Flush the streams, or the child would repeat their output.
         gc.freeze()
         sys.stdout.flush()
         sys.stderr.flush()
+
         parent_pid = os.getpid()
         pid = os.fork()
         if pid == 0:
+            # This is the child. It keeps only its own end of its own channel.
             supervisor_end.close()
             for other in self.children:
                 if other.channel is not None and other is not child:
                     other.channel.close()
             os._exit(self._run_child(child, child_end, parent_pid))
+
         child_end.close()
         child.channel = supervisor_end
         child.pid = pid
@@ -215,6 +235,8 @@ class Supervisor:
         child.heartbeat = StallTimer(child.started)
         child.catching_up = StallTimer(child.started)
         child.new_links = 0
+
+        # A new control process needs a link to every other child. A new worker needs only its own.
         if child.slot == 0:
             for other in self.children[1:]:
                 self._connect(other)
@@ -225,16 +247,22 @@ class Supervisor:
         """Run in the forked process; return its exit code."""
         end_with_parent()
         ctypes.CDLL(None).prctl(_PR_SET_NAME, child.row.name.encode())
+
+        # If the supervisor died before `end_with_parent` took effect, no signal will ever come.
         if os.getppid() != parent_pid:
             return 1
+
         # Ctrl-C reaches all processes. Children ignore it, because the supervisor stops them.
         signal.signal(signal.SIGINT, signal.SIG_IGN)
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
         signal.signal(signal.SIGUSR2, signal.SIG_IGN)
+
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
+
         child.row.enter()
         self.context.sockets.close_others(child.slot - 1 if child.slot else None)
+
         try:
             if child.slot == 0:
                 return self.run_control(self.context, channel, child.restarts)
@@ -252,11 +280,14 @@ class Supervisor:
         pair = [child for child in (self._control, worker) if child.pid]
         if len(pair) < 2:
             return
+
         try:
             ends = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        except OSError as error:  # `_check_lag` tries again
+        except OSError as error:
+            # `_check_lag` notices that the worker has no link, and tries again.
             log.error("can't create a link for %s yet: %s", worker.row.title, error)
             return
+
         for child, end in zip(pair, ends, strict=True):
             with end:
                 try:
@@ -278,8 +309,14 @@ class Supervisor:
                 code = os.waitstatus_to_exitcode(status)
                 text = f"{child.row.title} (pid {pid}) ended with {code}; replacing it"
                 emit(log, "process", child.row.title, "ended", text, level=logging.ERROR)
+
+                # Something in the queue may have crashed the worker, and would crash the next one
+                # too.
                 if child.slot and now - child.started < EARLY_DEATH_S:
                     self.context.sockets.discard_waiting(child.slot - 1)
+
+                # Restart at once, unless the process has failed to begin serving several times in a
+                # row.
                 child.pid = 0
                 child.restart_at = now
                 if child.row.header[READY]:
@@ -288,6 +325,7 @@ class Supervisor:
                     if child.failures:
                         child.restart_at += min(0.1 * 2**child.failures, RESTART_DELAY_MAX_S)
                     child.failures += 1
+
                 child.restarts += 1
                 child.row.header[HUNG if child.hung else EXITED] += 1
                 child.row.header[CPU_MS] += int(
@@ -305,7 +343,8 @@ class Supervisor:
         while channel is not None:
             try:
                 kind, files = receive(channel, 64, 1, socket.MSG_DONTWAIT)
-            except OSError:  # there are no more
+            except OSError:
+                # No more messages are waiting.
                 return
             if not files:
                 return
@@ -319,12 +358,16 @@ class Supervisor:
                 if now >= child.restart_at:
                     try:
                         self._start_child(child)
-                    except OSError as error:  # no descriptor, memory or process is left
+                    except OSError as error:
+                        # The system is out of descriptors, memory or processes.
                         log.error("%s can't be started yet: %s", child.row.title, error)
                         child.restart_at = now + RESTART_DELAY_MAX_S
                 continue
+
             if child.slot and self._wants_link(child):
                 self._connect(child)
+
+            # A process that is still starting gets more time, and more again after each failure.
             limit_s = CONTROL_HANG_S if child.slot == 0 else WORKER_HANG_S[child.row.serves]
             if not child.row.header[READY]:
                 limit_s = START_GRACE_S * 2 ** min(child.failures, DOUBLINGS_MAX)
@@ -347,12 +390,14 @@ class Supervisor:
         lag = behind(self._control.row, worker.row)
         # Without a lag, `now` is passed as the state. It always changes, so no time is counted.
         spent_s = worker.catching_up.look(worker.pid, lag or now, now)
+
         if lag is None:
             worker.new_links = 0
         elif spent_s > BEHIND_S * 2 ** min(worker.new_links, DOUBLINGS_MAX):
             if worker.new_links >= NEW_LINKS_MAX and not worker.row.header[READY]:
                 self._kill(worker, "has not started serving", now)
                 return
+
             log.warning("%s lags behind the control process; creating a new link", worker.row.title)
             worker.new_links += 1
             worker.catching_up = StallTimer(now)
@@ -373,24 +418,31 @@ class Supervisor:
 
     def _advance_restart(self, now: float) -> None:
         """Continue a restart in place, and stop the old workers of a completed one."""
+        # The workers from before a restart keep serving until all their successors are ready.
         serving = [
             child.pid and child.row.header[READY]
             for child in self.children
             if child.row.serves != PROBER
         ]
         self.old_workers.check(now, relieved=all(serving))
+
         ready = self.restart.ready(now)
         control = self._control
         if ready:
+            # End control and the prober. The workers keep serving, and pass to the new program.
             for child in self._control_and_prober():
                 if child.pid:
                     os.kill(child.pid, signal.SIGTERM if child.slot else signal.SIGUSR2)
                     # Wait only for SIGCHLD. Other signals stay pending for the new program.
                     self._await_end(child, now + CONTROL_END_S, {signal.SIGCHLD})
+
             workers = [child.pid for child in self.children if child.pid]
             self.restart.execute([*self.old_workers.pids, *workers])
-            control.restart_at = now  # `exec` has failed: control is started again
+
+            # `execute` returns only if `exec` has failed. Carry on, and start control again.
+            control.restart_at = now
             control.restarts += 1
+
         control.row.header[REFUSED] = self.restart.refused
 
     # Stopping
@@ -399,9 +451,11 @@ class Supervisor:
         """Stop the workers, which drain, and then control. A second signal kills them."""
         deadline = time.monotonic() + STOP_GRACE_S
         exit_code = 0
+
         self.restart.abandon()
         self.context.sockets.close()
         self.old_workers.stop()
+
         stopped_last = self._control_and_prober()
         for group in (
             [child for child in self.children if child not in stopped_last],
@@ -410,7 +464,9 @@ class Supervisor:
             for child in group:
                 if child.pid:
                     os.kill(child.pid, signal.SIGTERM)
+                    # A stopped process has to be continued before it can handle the signal.
                     os.kill(child.pid, signal.SIGCONT)
+
             # Log only after the workers got the signal: looking up the sender's name can be slow.
             if group is not stopped_last:
                 text = (
@@ -426,8 +482,10 @@ class Supervisor:
                     level=logging.INFO,
                 )
                 self._send_events()  # control reports it to the other nodes
+
             for child in group:
                 exit_code = max(exit_code, self._await_end(child, deadline))
+
         self.old_workers.await_end(deadline)
         log.info("stopped")
         return exit_code
@@ -440,13 +498,15 @@ class Supervisor:
         It is killed at the deadline, or if TERM or INT is among `signals` and arrives again.
         """
         while child.pid:
-            self._control.row.header[SUPERVISOR_BEATS] += 1  # it waits, but doesn't hang
+            # Keep the heartbeat going, so that this wait isn't mistaken for a hang.
+            self._control.row.header[SUPERVISOR_BEATS] += 1
             pid, status = os.waitpid(child.pid, os.WNOHANG)
             if pid:
                 child.pid = 0
                 code = abs(os.waitstatus_to_exitcode(status))
                 # A child that got our SIGTERM before it had set its handler has not failed.
                 return 0 if code == signal.SIGTERM else code
+
             info = signal.sigtimedwait(signals, 0.05)
             is_signalled_again = info is not None and info.si_signo in {
                 signal.SIGTERM,

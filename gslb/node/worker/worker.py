@@ -58,7 +58,8 @@ DRAIN_GRACE_S = 10.0
 # would hold its deadline.
 HANDOVER_GRACE_S = 60.0
 GC_THRESHOLD = 100_000
-MESSAGES_MAX = 1024  # messages from control that may wait in the inbox
+# At most this many messages from control may wait in the inbox.
+MESSAGES_MAX = 1024
 
 log = logging.getLogger("gslb.worker")
 
@@ -99,19 +100,27 @@ class Worker:
         self._index = index
         self._row = row
         self._request_link = request_link
+
         self._state = WorkerState()
         self._link: Link | None = None
         self._inbox: asyncio.Queue[Message] = asyncio.Queue(MESSAGES_MAX)
-        self._initial_files: frozenset[int] = frozenset()  # memory files received at the start
-        self._inbox_overflowed = False  # if so, all messages are requested again
+        # The memory files that were inherited at the start. Control needn't send them again.
+        self._initial_files: frozenset[int] = frozenset()
+        # After an overflow, control is asked to send all messages again.
+        self._inbox_overflowed = False
+
         self._drained = asyncio.Event()
         self._is_draining = False
-        # Keeps a drain from beginning while the World is only half replaced.
+        # This lock keeps a drain from beginning while the World is only half replaced.
         self._swap_lock = asyncio.Lock()
         self._stop_at = math.inf
-        self._old_worker_row: memoryview | None = None  # the row in the table of old workers
+        # This worker's row in the table of old workers, after a restart in place.
+        self._old_worker_row: memoryview | None = None
         self._tasks: list[asyncio.Task[None]] = []
-        self._reported_failures = 0  # the number of failed tasks at the last report
+
+        # The number of failed tasks at the time of the last report.
+        self._reported_failures = 0
+
         self.plane = _create_plane(context, index, row, self.send)
 
     async def start(self, published: MutableMapping[str, SealedMemory] | None = None) -> None:
@@ -128,6 +137,7 @@ class Worker:
                 self._initial_files |= {file.number}
                 self._receive(unpack(file))
         published.clear()
+
         self._tasks = [
             keep_running("the heartbeat", self._send_heartbeats),
             keep_running("messages from control", self._process_inbox),
@@ -141,6 +151,8 @@ class Worker:
         self._link.send(Hello(self._index, os.getpid(), self._initial_files))
         self._initial_files = frozenset()
         self.plane.linked()
+
+        # The link may lead to a new control process, so report the failures again.
         self._reported_failures = 0
 
     async def stopped(self) -> None:
@@ -156,7 +168,9 @@ class Worker:
         that it drains.
         """
         self._stop_at = min(self._stop_at, time.monotonic() + grace_s)
-        if not self._is_draining:  # a draining worker still handles control's messages
+
+        # Start the drain only once. The inbox keeps running, so messages are still handled.
+        if not self._is_draining:
             self._is_draining = True
             run_once("the drain", self._drain(handover))
 
@@ -210,23 +224,27 @@ class Worker:
             message = await self._inbox.get()
             try:
                 async with self._swap_lock:
-                    await self._take(message)
+                    await self._handle_message(message)
             except (GslbError, OSError, ValueError) as error:
-                # ValueError: a zone that can't be served
+                # A ValueError means that a zone can't be served.
                 log.error("%s can't use a %s: %s", self._row.title, type(message).__name__, error)
+
+            # After an overflow, ask control for everything again as soon as there is room for it.
             if self._inbox_overflowed and self._inbox.empty() and self._link is not None:
                 self._inbox_overflowed = not self._link.send(Hello(self._index, os.getpid()))
 
-    async def _take(self, message: Message) -> None:
+    async def _handle_message(self, message: Message) -> None:
         """Handle one message. Once there are a Plan and a Status, pass them to the data plane."""
         state = self._state
         if isinstance(message, NewPlan):
+            # An older Plan never replaces a newer one.
             if state.plan is not None and message.plan.generation <= state.plan.generation:
-                return  # an older Plan never replaces a newer one
+                return
             new_state = replace(state, plan=message.plan, cookie_secret=message.cookie_secret)
         elif isinstance(message, FullStatus):
             new_state = replace(state, status=message.status, number=message.number)
         elif isinstance(message, StatusChange):
+            # A change applies only to the Status that directly precedes it.
             if state.status is None or message.number != state.number + 1:
                 self.send(WantFull(state.number))
                 return
@@ -234,18 +252,26 @@ class Worker:
         else:
             self.plane.take(message)
             return
+
+        # Serving can't begin until both a Plan and a Status have arrived.
         if new_state.plan is None or new_state.status is None:
             self._state = new_state
             return
-        # A new Plan is kept only if it can be served, or every later Status would fail, too.
+
+        # Store a new Status at once. Store a new Plan only after the swap has succeeded, because
+        # otherwise every later Status would fail on it, too.
         if new_state.plan is state.plan:
             self._state = new_state
         await self.plane.swap(World(new_state.plan, new_state.status), new_state.cookie_secret)
         self._state = new_state
+
+        # Tell control and the supervisor what this worker serves now.
         header = self._row.header
         header[PLAN_GENERATION] = new_state.plan.generation
         header[STATUS_NUMBER] = new_state.number
         header[STATUS_GENERATION] = new_state.status.generation
+
+        # Exclude the objects that were created during startup from later garbage collections.
         if not header[READY]:
             gc.collect()
             gc.freeze()
@@ -267,14 +293,19 @@ class Worker:
         announced_at = math.inf
         try:
             while True:
+                # After a restart in place, report progress in the table, and read the deadline
+                # there.
                 if self._old_worker_row is not None:
                     self._old_worker_row[CONNECTIONS] = self.plane.active
                     self._old_worker_row[BEATS] += 1
                     self._stop_at = min(self._stop_at, self._old_worker_row[ENDS_MS] / 1000)
+
+                # Tell the data plane about the deadline at first, and whenever it gets earlier.
                 if self._stop_at < announced_at:
                     announced_at = self._stop_at
                     async with self._swap_lock:
                         self.plane.drain(announced_at - time.monotonic(), handover=handover)
+
                 if not self.plane.active or time.monotonic() >= announced_at:
                     break
                 await asyncio.sleep(0.05)
@@ -300,7 +331,8 @@ def _create_plane(context: NodeContext, index: int, row: Row, send: Send) -> Dat
 
 async def _main(context: NodeContext, index: int, channel: socket.socket) -> int:
     def request_link() -> None:
-        with contextlib.suppress(OSError):  # the channel is full: there is a request in it already
+        # If the channel is full, it already contains a request.
+        with contextlib.suppress(OSError):
             channel.send(b"link")
 
     worker = Worker(context, index, context.scoreboard.rows[index + 1], request_link)
@@ -315,11 +347,13 @@ async def _main(context: NodeContext, index: int, channel: socket.socket) -> int
     watch_channel(channel, on_supervisor_packet)
     keep_running("the report of failures", worker.report_failures)
     keep_running("descriptors", watch_descriptors)
+
     loop = asyncio.get_running_loop()
     watch(loop)
     loop.add_signal_handler(signal.SIGTERM, worker.stop)
     old_workers = context.scoreboard.old_workers
     loop.add_signal_handler(signal.SIGUSR2, lambda: worker.hand_over(old_workers.row(os.getpid())))
+
     await worker.stopped()
     return 0
 

@@ -29,12 +29,16 @@ from gslb.steering.geo.centroids import centroid
 from gslb.steering.geo.ipv4_in_ipv6 import RANGES
 from gslb.steering.geo.mmdb_tree import DamagedTree, Tree
 
-RECORDS_CACHED = 65_536  # size of the cache of decoded records
-SAMPLE_NETWORKS = 10_000  # one of the first networks of a family must have a value
-METADATA_MAX_BYTES = 128 * 1024  # the metadata is in the last bytes of the file
+# The size of the cache of decoded records.
+RECORDS_CACHED = 65_536
+# A file is accepted if any of the first networks of a family, up to this many, has a value.
+SAMPLE_NETWORKS = 10_000
+# The metadata is within this many bytes of the end of the file.
+METADATA_MAX_BYTES = 128 * 1024
 _METADATA_START = b"\xab\xcd\xefMaxMind.com"
 _SEPARATOR_BYTES = 16
-_HOLE = bytes(4096)  # a page that was never written; no valid database has so many zeros in a row
+# This is a page that was never written. No valid database has so many zeros in a row.
+_HOLE = bytes(4096)
 # The exceptions that different versions of the decoder raise for a damaged record.
 UNREADABLE = (
     InvalidDatabaseError,
@@ -71,13 +75,15 @@ class GeoFile(ABC, Generic[T_co]):
     def __init__(self, path: str | Path, *, mapped: bool = False) -> None:
         self.path = Path(path)
         self._values: dict[int, T_co | None] = {}
+
         try:
             with self.path.open("rb") as file:
                 stat = os.fstat(file.fileno())
                 self.content = mmap(file.fileno(), 0, access=ACCESS_READ) if mapped else file.read()
             if not mapped and _HOLE in self.content:
                 raise InvalidDatabaseError("a part of it was not written")
-            metadata = self._metadata()
+
+            metadata = self._read_metadata()
             self.type = str(metadata["database_type"])
             self.build_epoch = int(metadata["build_epoch"])
             self.ip_version = int(metadata["ip_version"])
@@ -93,6 +99,7 @@ class GeoFile(ABC, Generic[T_co]):
             raise GeoError(
                 f"{self.path}: can't be read as a MaxMind DB ({error}); {self.remedy}"
             ) from error
+
         self.modified_ns = stat.st_mtime_ns
         self.stamp = f"{stat.st_size}-{stat.st_mtime_ns}-{self.build_epoch}"
         self._decoder = Decoder(self.content, self._tree.size_bytes + _SEPARATOR_BYTES)
@@ -113,11 +120,13 @@ class GeoFile(ABC, Generic[T_co]):
             pointer, length = self._tree.find(address, family)
         except DamagedTree:
             return None, 32 if family == 4 else 128
+
+        # Many networks point to the same record, so decoded values are cached by pointer.
         if pointer not in self._values:
             if len(self._values) >= RECORDS_CACHED:
                 self._values.clear()
             try:
-                self._values[pointer] = self.value_of(self._record(pointer))
+                self._values[pointer] = self.value_of(self._decode_record(pointer))
             except UNREADABLE:
                 self._values[pointer] = None
         return self._values[pointer], length
@@ -138,12 +147,12 @@ class GeoFile(ABC, Generic[T_co]):
             for family, skip in ((4, frozenset()), (6, frozenset(RANGES))):
                 for first, length, pointer in self._tree.walk(family, skip):
                     if pointer not in values:
-                        values[pointer] = self.value_of(self._record(pointer))
+                        values[pointer] = self.value_of(self._decode_record(pointer))
                     yield family, first, length, values[pointer]
         except UNREADABLE as error:
-            raise self._damaged(error) from error
+            raise self._damage_error(error) from error
 
-    def _damaged(self, error: Exception) -> GeoError:
+    def _damage_error(self, error: Exception) -> GeoError:
         return GeoError(f"{self.path}: damaged: {error}; {self.remedy}")
 
     def close(self) -> None:
@@ -151,18 +160,21 @@ class GeoFile(ABC, Generic[T_co]):
         if isinstance(self.content, mmap):
             self.content.close()
 
-    def _metadata(self) -> Mapping[str, Any]:
+    def _read_metadata(self) -> Mapping[str, Any]:
         start = self.content.rfind(_METADATA_START, max(0, len(self.content) - METADATA_MAX_BYTES))
         if start < 0:
             raise InvalidDatabaseError("no metadata at its end")
+
         start += len(_METADATA_START)
         metadata, _ = Decoder(self.content, start).decode(start)
         if not isinstance(metadata, dict):
             raise InvalidDatabaseError("its metadata is not a map")
         return metadata
 
-    def _record(self, pointer: int) -> object:
+    def _decode_record(self, pointer: int) -> object:
         """Decode the record that the tree points to. Raises one of UNREADABLE if it is damaged."""
+        # A pointer equal to the node count means that the network has no record. Larger ones point
+        # into the data section, which follows the tree and a separator.
         offset = pointer - self._tree.node_count
         if not offset:
             return None
@@ -179,8 +191,10 @@ class GeoFile(ABC, Generic[T_co]):
                 value, length = self.lookup(address, family)
                 if value is not None:
                     return
+
+                # Continue with the first address of the next network, until the address space ends.
                 host_bits = bits - length
-                address = ((address >> host_bits) + 1) << host_bits  # the next network
+                address = ((address >> host_bits) + 1) << host_bits
                 if address >> bits:
                     break
         self.close()
@@ -211,14 +225,15 @@ class Database(GeoFile[Location]):
 
         try:
             pointer, _ = self._tree.find(address, family)
-            record = self._record(pointer)
+            record = self._decode_record(pointer)
             city = City(["en"], **record if isinstance(record, dict) else {})
             names = (
                 city.city.name,
                 *(subdivision.name for subdivision in reversed(city.subdivisions)),
                 city.country.name,
             )
-        except (AttributeError, *UNREADABLE):  # damaged, or of another schema
+        except (AttributeError, *UNREADABLE):
+            # The record is damaged, or has another schema.
             return ""
         return ", ".join(name for name in names if isinstance(name, str))
 
@@ -236,7 +251,7 @@ class AsnDatabase(GeoFile[int]):
     def holder(self, address: int, family: int) -> str:
         """Return the holder of an address's network, such as "Deutsche Telekom AG", or ""."""
         try:
-            record = self._record(self._tree.find(address, family)[0])
+            record = self._decode_record(self._tree.find(address, family)[0])
         except UNREADABLE:
             return ""
         name = record.get("autonomous_system_organization") if isinstance(record, Mapping) else None
@@ -247,21 +262,27 @@ def location_of(record: object) -> Location | None:
     """Return the location in a record of the GeoIP2 City or Country schema, if it has one."""
     if not isinstance(record, Mapping):
         return None
+
     country = text_of(record.get("country"), "iso_code")
     continent = text_of(record.get("continent"), "code")
+
     point = record.get("location")
     if not isinstance(point, Mapping):
         point = {}
     latitude = point.get("latitude")
     longitude = point.get("longitude")
+
+    # A record without coordinates, as in a Country database, gets the centre of its country.
     centre = centroid(country) if country else None
     if not isinstance(latitude, float | int) or not isinstance(longitude, float | int):
         if centre is None:
             return None
         latitude = centre.latitude
         longitude = centre.longitude
+
     if not (-90 <= latitude <= 90 and -180 <= longitude <= 180):
         return None
+
     if not continent and centre is not None:
         continent = centre.continent
     subdivision = text_of(first_subdivision(record), "iso_code")

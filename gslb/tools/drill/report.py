@@ -38,7 +38,7 @@ class DrillSpec:
         kind: One of DEMO_KINDS or LIVE_KINDS.
         duration_s: The duration of the fault.
         min_capacity: The share of a real cluster's capacity that must remain.
-        abort_below: Below this success rate, a drill doesn't start, and one on a real cluster ends.
+        abort_below: The minimum success rate. Below it, drills don't start and live drills abort.
         service: The service that clients use; None for the first one with the region.
     """
 
@@ -110,21 +110,33 @@ class Drill:
 
 @dataclass(slots=True)
 class DrillMeasurements:
-    """The measurements of a drill. A time is None if its event didn't happen."""
+    """The measurements of a drill. A time is None if its event didn't happen.
 
-    detect_s: float | None = None  # when an edge noticed that the region isn't up
-    decide_s: float | None = None  # the first answer with another region
-    # the last answer with the failed region; 0 if there was none
+    Attributes:
+        detect_s: When an edge noticed that the region isn't up.
+        decide_s: When DNS first answered with another region.
+        last_wrong_dns_s: When DNS last answered with the failed region. It is 0 if that never
+            happened, and None if DNS hadn't failed over by the end of the fault.
+        last_wrong_front_door_s: The same for the front door.
+        recovered_s: The time from the end of the fault until answers had the region again.
+        changes: How often the DNS answer changed to another region during the fault.
+        failed_answers: The number of queries that failed during the fault.
+        success: The share of successful requests during the fault, by kind of client.
+        requests: The number of requests during the fault.
+        success_before: The share of successful requests before the fault.
+        failures: Why requests failed during the fault, the most frequent reason first.
+    """
+
+    detect_s: float | None = None
+    decide_s: float | None = None
     last_wrong_dns_s: float | None = None
     last_wrong_front_door_s: float | None = None
-    # from the end of the fault until answers have the region again
     recovered_s: float | None = None
-    changes: int = 0  # how often the answer changed to another region during the fault
+    changes: int = 0
     failed_answers: int = 0
-    success: dict[str, float] = field(default_factory=dict)  # during the fault, by kind of client
+    success: dict[str, float] = field(default_factory=dict)
     requests: int = 0
-    success_before: float | None = None  # the share of successful requests before the fault
-    # why requests failed during the fault, the most frequent first
+    success_before: float | None = None
     failures: list[str] = field(default_factory=list)
 
 
@@ -189,8 +201,15 @@ class DrillSeries:
 def measure(drill: Drill) -> DrillMeasurements:
     """Compute the measurements of a drill."""
     measurements = DrillMeasurements()
+    _measure_failover(drill, measurements)
+    _measure_recovery(drill, measurements)
+    _measure_requests(drill, measurements)
+    return measurements
 
-    # Failover. An answer that arrived after the fault had ended may rightly have the region again.
+
+def _measure_failover(drill: Drill, measurements: DrillMeasurements) -> None:
+    """Measure how quickly the answers moved away from the failed region."""
+    # An answer that arrived after the fault had ended may rightly have the region again.
     answers_during_fault = [
         answer
         for answer in drill.answers
@@ -199,6 +218,7 @@ def measure(drill: Drill) -> DrillMeasurements:
     ]
     dns = [answer for answer in answers_during_fault if answer.source == "dns"]
     front_door = [answer for answer in answers_during_fault if answer.source != "dns"]
+
     measurements.failed_answers = sum(not answer.region for answer in answers_during_fault)
     measurements.detect_s = _earliest(
         at for at, state in drill.states if 0 <= at < drill.duration_s and state != "up"
@@ -208,16 +228,22 @@ def measure(drill: Drill) -> DrillMeasurements:
     )
     measurements.last_wrong_dns_s = _last_wrong(dns, drill.region)
     measurements.last_wrong_front_door_s = _last_wrong(front_door, drill.region)
+
     regions = [answer.region for answer in dns if answer.region]
     measurements.changes = sum(old != new for old, new in itertools.pairwise(regions))
 
-    # Recovery
+
+def _measure_recovery(drill: Drill, measurements: DrillMeasurements) -> None:
+    """Measure how long the answers took to return to the region after the fault."""
+    # Only a source that returned the region before the fault is expected to return it again.
     sources = sources_returning(drill.region, (answer for answer in drill.answers if answer.at < 0))
     answers_after_fault = [
         answer
         for answer in drill.answers
         if answer.at >= drill.duration_s and answer.source in sources
     ]
+
+    # The region has recovered with the first answer after which no other result follows.
     last_miss = max(
         (answer.at for answer in answers_after_fault if answer.region != drill.region),
         default=-math.inf,
@@ -226,17 +252,20 @@ def measure(drill: Drill) -> DrillMeasurements:
     if recovered_at is not None:
         measurements.recovered_s = recovered_at - drill.duration_s
 
-    # Requests
+
+def _measure_requests(drill: Drill, measurements: DrillMeasurements) -> None:
+    """Measure the success rates of the simulated clients, before and during the fault."""
     requests = [request for request in drill.requests if 0 <= request.at < drill.duration_s]
     measurements.requests = len(requests)
     measurements.failures = failures(requests)
+
     served = [request.ok for request in drill.requests if request.at < 0]
     measurements.success_before = sum(served) / len(served) if served else None
+
     for client in CLIENTS:
         outcomes = [request.ok for request in requests if request.client == client]
         if outcomes:
             measurements.success[client] = sum(outcomes) / len(outcomes)
-    return measurements
 
 
 def sources_returning(region: str, answers: Iterable[DrillAnswer]) -> set[str]:
@@ -269,32 +298,43 @@ def _last_wrong(answers: Sequence[DrillAnswer], region: str) -> float | None:
     return max((answer.at for answer in answers if answer.region == region), default=0.0)
 
 
+def _failover_violations(drill: Drill, measurements: DrillMeasurements) -> list[str]:
+    """Return a message for each source of answers that didn't leave the failed region in time."""
+    sources = {answer.source for answer in drill.answers}
+    is_dns_only = "dns" in sources and "front door" not in sources
+
+    last_wrong_by_source = {"DNS": measurements.last_wrong_dns_s}
+    if not is_dns_only:
+        last_wrong_by_source["the front door"] = measurements.last_wrong_front_door_s
+
+    violations = []
+    for source, last_wrong_s in last_wrong_by_source.items():
+        if last_wrong_s is None:
+            violations.append(f"{source} still returned {drill.region} at the end")
+        elif last_wrong_s > LAST_WRONG_MAX_S:
+            violations.append(
+                f"{source} returned {drill.region} for {last_wrong_s:.2f} s, "
+                f"the limit is {LAST_WRONG_MAX_S:g} s"
+            )
+    return violations
+
+
 def evaluate(drill: Drill) -> DrillReport:
     """Evaluate a drill: compare its measurements with the requirements."""
     measurements = measure(drill)
+
     violations = []
     if drill.kind in FAILOVER_KINDS:
-        sources = {answer.source for answer in drill.answers}
-        for source, last_wrong_s in (
-            ("DNS", measurements.last_wrong_dns_s),
-            ("the front door", measurements.last_wrong_front_door_s),
-        ):
-            if "dns" in sources and "front door" not in sources and source != "DNS":
-                continue  # the drill has no front door
-            if last_wrong_s is None:
-                violations.append(f"{source} still returned {drill.region} at the end")
-            elif last_wrong_s > LAST_WRONG_MAX_S:
-                violations.append(
-                    f"{source} returned {drill.region} for {last_wrong_s:.2f} s, "
-                    f"the limit is {LAST_WRONG_MAX_S:g} s"
-                )
+        violations += _failover_violations(drill, measurements)
     if drill.kind == "flap" and measurements.changes > FLAPS_MAX:
         violations.append(
             f"the answer changed {measurements.changes} times, the limit is {FLAPS_MAX}"
         )
     if drill.kind == "redis-loss" and measurements.failed_answers:
         violations.append(f"{measurements.failed_answers} answers failed, the limit is 0")
-    # The fence forbids the region to forward these requests.
+
+    # A region without servers normally forwards its requests to another region. If a fence keeps
+    # this host's requests in the region, they are expected to fail instead.
     must_fail = drill.kind == "servers" and drill.is_host_fenced_in
     if drill.kind in BALANCER_RUNNING_KINDS and not must_fail:
         for client, success in measurements.success.items():
@@ -303,8 +343,11 @@ def evaluate(drill: Drill) -> DrillReport:
                     f"{success:.2%} of {client} clients' requests succeeded, "
                     f"the limit is {SUCCESS_MIN:.1%}"
                 )
+
+    # A drill that has observed nothing must not pass.
     if not drill.answers or not drill.requests:
         violations.append("there were no requests")
+
     return DrillReport(
         region=drill.region,
         kind=drill.kind,
@@ -362,6 +405,7 @@ def measurement_rows(report: DrillReport) -> list[tuple[str, str]]:
                 seconds(measurements.last_wrong_front_door_s),
             ),
         ]
+
     balancer_state = "is running" if report.is_balancer_running else "is down"
     rows += [
         ("recovered after the end of the fault", seconds(measurements.recovered_s)),
@@ -372,6 +416,7 @@ def measurement_rows(report: DrillReport) -> list[tuple[str, str]]:
             f"{measurements.requests}; the region's balancer {balancer_state}",
         ),
     ]
+
     if measurements.success_before is not None:
         rows.append(("success rate before the fault", f"{measurements.success_before:.2%}"))
     rows += [
@@ -386,6 +431,7 @@ def measurement_rows(report: DrillReport) -> list[tuple[str, str]]:
 
 def dashboard_url(node: str, begin_s: float, end_s: float) -> str:
     """Return the URL of a node's timeline, centered on the range from `begin_s` to `end_s`."""
+    # Choose the shortest span that shows the range with as much time again on either side.
     span_s = next(
         (span for span in DASHBOARD_SPANS_S if span >= 3 * (end_s - begin_s)), DASHBOARD_SPANS_S[-1]
     )

@@ -36,13 +36,18 @@ from gslb.model.identifiers import OverrideTarget
 
 # The compressed sizes of the two sections of the inputs, which have a comma between them.
 HEALTH_BYTES_MAX = 2 * PART_BYTES - 1
-# About 900 targets with 4 IPv4 and 8 IPv6 addresses. For others, each edge uses its own lookups.
+# This holds about 900 targets with 4 IPv4 and 8 IPv6 addresses each. For further targets, each
+# edge uses its own lookups.
 ALIASES_BYTES_MAX = (PARTS_MAX - 2) * PART_BYTES
-ROWS_MAX = 5_000  # in each section
-ADDRESSES_MAX = 64  # of one family in one row
-# In each section. Repeated addresses compress to almost nothing, but each takes time to validate.
+# The limit on rows in each section.
+ROWS_MAX = 5_000
+# The limit on addresses of one family in one row.
+ADDRESSES_MAX = 64
+# The limit on addresses in each section. The size limits aren't enough, because repeated addresses
+# compress to almost nothing, but each takes time to validate.
 SECTION_ADDRESSES_MAX = 16_000
-KEY_MAX = 1024  # characters of a host name, a region's name or `service@region`
+# The maximum length of a host name, a region's name or `service@region`.
+KEY_MAX = 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,12 +100,14 @@ class Agreement:
         """`started_s` is Unix time. A wrong clock changes only which edge comes first."""
         self._node = node
         self._started_s = started_s
-        # All that this edge has observed. `_own` has only as much of it as fits into reports.
+
+        # This is all that this edge has observed. `_own` has only as much as fits into reports.
         self._observed = TransferInputs()
         text = encode(self._observed)
         self._own = _EdgeInputs(_Rank(False, started_s, node), text)
         self._sender = PartSender()
         self._sender.set_text(text)
+
         self._others: dict[str, _EdgeInputs] = {}
         self.regions: Mapping[str, Region] = {}
 
@@ -109,9 +116,11 @@ class Agreement:
         rank = _Rank(is_isolated, self._started_s, self._node)
         if (inputs, rank) == (self._observed, self._own.rank):
             return False
+
         text = encode(inputs)
         self._observed = inputs
-        self._own = _EdgeInputs(rank, text, decode(text))  # as the other edges will read it
+        # Use the decoded text, so that this edge sees exactly what the others will read.
+        self._own = _EdgeInputs(rank, text, decode(text))
         self._sender.set_text(text)
         return True
 
@@ -148,14 +157,17 @@ class Agreement:
         previous = self._others.pop(node, None)
         if report is None or len(self._others) >= EDGES_MAX:
             return previous is not None
+
         rank = _Rank(report.isolated, report.started_s, node)
         edge = previous or _EdgeInputs(rank)
+        # The text is None until all of its parts have arrived.
         text = edge.receiver.receive(report)
         has_changed = edge.rank != rank
         if text is not None and text != edge.text:
             edge.text = text
             edge.inputs = decode(text)
             has_changed = True
+
         edge.rank = rank
         edge.received_at = now
         self._others[node] = edge
@@ -173,6 +185,9 @@ class Agreement:
         """Return the inputs to use: the same on all edges that have received the same reports."""
         edges = sorted((self._own, *self._others.values()), key=lambda edge: edge.rank)
         ranked = [edge.inputs for edge in edges if edge.text is not None]
+
+        # The first edge that has a value provides it. For an ALIAS target, a fresh lookup by a
+        # later edge is preferred to a stale one.
         addresses: dict[str, RegionAddresses] = {}
         aliases: dict[str, AliasTarget] = {}
         for inputs in ranked:
@@ -182,6 +197,8 @@ class Agreement:
             for name, target in inputs.aliases.items():
                 if name not in aliases or (aliases[name].is_stale and not target.is_stale):
                     aliases[name] = target
+
+        # This edge's own observations fill in whatever didn't fit into any report.
         own = self._observed
         return TransferInputs(
             ranked[0].states, {**own.addresses, **addresses}, {**own.aliases, **aliases}
@@ -297,9 +314,11 @@ def decode(text: str) -> TransferInputs:
     states: dict[str, State] = {}
     addresses: dict[str, RegionAddresses] = {}
     aliases: dict[str, AliasTarget] = {}
+
     rows = []
     for section in text.split(",", 1):
         rows += _limit_rows(unpack(section))
+
     for row in rows:
         match row:
             case ["state", *columns]:

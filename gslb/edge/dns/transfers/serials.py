@@ -33,13 +33,16 @@ BEHIND_MAX_S = 1 << 29
 # The serials of this many zones are remembered, including zones that are no longer configured.
 ZONES_MAX = 20_000
 EDGES_MAX = 64
-SILENT_S = 10.0  # an edge without a report for this time doesn't count any more
-REPORTED_MAX = 400  # one report has the serials of this many zones, which take at most 6 kB
+# An edge no longer counts after this time without a report.
+SILENT_S = 10.0
+# One report has the serials of at most this many zones, which take up to 6 kB.
+REPORTED_MAX = 400
 # If there are more zones, half of a report is for the newest serials. The other zones take turns in
 # the second half, each for this time.
 WINDOW_S = 30.0
 
-Entry = tuple[int, int]  # a digest of a zone's content, and its serial
+# An entry is a digest of a zone's content, and the serial of that content.
+Entry = tuple[int, int]
 
 
 def is_newer(serial: int, other: int) -> bool:
@@ -66,17 +69,22 @@ class ZoneSerials:
     def __init__(self) -> None:
         self.own: dict[str, Entry] = {}
         self.position = 0, 1
+
         self._zones: Mapping[str, Zone] = {}
         self._names_by_digest: dict[int, str] = {}
-        self._numbered: dict[str, ZoneUpdates] = {}  # the last result of `number`
+        # The last result of `number`.
+        self._numbered: dict[str, ZoneUpdates] = {}
+
         # The entries that each other edge has reported, by the digest of the zone's name.
         self._received: dict[str, dict[int, Entry]] = {}
         # The zones for which an edge has reported a new entry since the last call of `number`.
         self._changed_digests = set[int]()
-        self._report_texts: dict[str, str] = {}  # the last report of each edge
+        # The text of the last report of each edge.
+        self._report_texts: dict[str, str] = {}
         # When that report arrived, for the edges that still report.
         self._received_at: dict[str, float] = {}
-        # The last result of `report`, after the number of its window. -1 marks it as out of date.
+
+        # The number of a window, and the result of `report` for it. -1 marks it as out of date.
         self._reported: tuple[int, str] = -1, ""
 
     def restore(self, saved: Mapping[str, Entry]) -> None:
@@ -96,12 +104,16 @@ class ZoneSerials:
             self._zones = zones
             self._names_by_digest = {_name_digest(name): name for name in zones}
             self._numbered = {}
+
+        # Revisit the zones that another edge has reported, and those that have or had dynamic
+        # records. After a change of the configuration, revisit all zones.
         reported = {
             self._names_by_digest[digest]
             for digest in self._changed_digests & self._names_by_digest.keys()
         }
         had_updates = {name for name, previous in self._numbered.items() if previous.names}
         outdated = had_updates if self._numbered else zones.keys()
+
         numbered = dict(self._numbered)
         changed = False
         self._changed_digests = set()
@@ -114,10 +126,13 @@ class ZoneSerials:
             numbered[name] = replace(served, serial=entry[1])
         if changed:
             self._reported = -1, ""
+
+            # Keep the serials of removed zones in case they return, as far as ZONES_MAX allows.
             removed = [name for name in self.own if name not in zones]
             excess = max(0, len(self.own) - ZONES_MAX)
             for name in removed[:excess]:
                 del self.own[name]
+
         self._numbered = numbered
         return numbered, changed
 
@@ -127,6 +142,8 @@ class ZoneSerials:
         name_digest = _name_digest(zone.origin)
         present = _newest(now_s % MODULUS, zone.file_serial)
         oldest = last_serial or present - BEHIND_MAX_S
+
+        # Collect what the other edges report for this zone, ignoring implausible serials.
         other_entries = {}
         for edge, entries in self._received.items():
             if name_digest in entries:
@@ -148,6 +165,7 @@ class ZoneSerials:
         serial = _next_serial(highest, now_s, zone.file_serial)
         index, count = self.position if zone.secondaries else (0, 1)
         serial = (serial + (index - serial) % count) % MODULUS
+        # A serial of 0 means "none", so use the next one with the same remainder instead.
         return content, serial or count + index
 
     def _is_hidden(self, content: int, serial: int, others: Mapping[str, Entry]) -> bool:
@@ -181,11 +199,15 @@ class ZoneSerials:
                 for name, (content, serial) in self.own.items()
             )
             rows = sorted(entries, reverse=True)
+
+            # If not all zones fit, send the newest serials, and a part of the others in turn.
             if window:
                 newest = rows[: REPORTED_MAX // 2]
                 rest = rows[REPORTED_MAX // 2 :]
                 start = window * (REPORTED_MAX // 2) % len(rest)
                 rows = newest + (rest + rest)[start : start + REPORTED_MAX // 2]
+
+            # Pack the rows column by column: all serials, then all names, then all contents.
             columns = [number for column in zip(*rows, strict=True) for number in column]
             packed = zlib.compress(struct.pack(f"!{len(columns)}I", *columns))
             self._reported = window, base64.b64encode(packed).decode()
@@ -195,9 +217,13 @@ class ZoneSerials:
         """Record the report of another edge; return whether it has new entries."""
         if text is None:
             return False
+
         self._received_at[edge] = now
         if self._report_texts.get(edge) == text:
             return False
+
+        # Bound the memory for each edge, and the number of edges. Removing the entry and adding it
+        # again keeps the edges in the order of their last change.
         entries = self._received.pop(edge, {})
         if len(entries) > ZONES_MAX:
             entries = {}
@@ -205,6 +231,8 @@ class ZoneSerials:
             oldest = next(iter(self._received))
             del self._received[oldest], self._report_texts[oldest]
             self._received_at.pop(oldest, None)
+
+        # A report may cover only some zones, so merge it with the edge's earlier ones.
         new = {name: entry for name, entry in _decode_report(text) if entries.get(name) != entry}
         self._received[edge] = {**entries, **new}
         self._report_texts[edge] = text
@@ -226,10 +254,12 @@ def _decode_report(text: str) -> Iterator[tuple[int, Entry]]:
     """Yield the rows of a report; none if it is invalid."""
     try:
         packed = base64.b64decode(text, validate=True)
+        # Limit the decompressed size. Each row has three numbers of four bytes.
         data = zlib.decompressobj().decompress(packed, 12 * ZONES_MAX)
         numbers = struct.unpack(f"!{len(data) // 4}I", data)
     except (ValueError, zlib.error, struct.error):
         return
+
     count = len(numbers) // 3
     for serial, name, content in zip(
         numbers[:count], numbers[count : 2 * count], numbers[2 * count :], strict=False
@@ -267,6 +297,9 @@ def _next_serial(last: int, now_s: int, file_serial: int) -> int:
     present = _newest(now_s % MODULUS, file_serial) or 1
     if not last or (present == file_serial and is_newer(present, last)):
         return present
+
+    # Use the present time, unless the last serial has already reached it. In that case, count on
+    # from the last serial, skipping 0.
     following = last % (MODULUS - 1) + 1
     return following if (present - following) % MODULUS > AHEAD_MAX_S else present
 

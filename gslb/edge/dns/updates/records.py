@@ -28,18 +28,23 @@ from gslb.model import ZoneUpdates
 # The limit on the active records of a cluster. Each has a receipt in every edge's report (see
 # reports.py), and each batch of updates saves all of them and sends them to the workers.
 RECORDS_MAX = 2500
-TOMBSTONES_MAX = 2500  # deleted and expired records
-RDATA_MAX = 8192  # one record must fit into a report to other edges
-# Names and base64 data of all active records. The same limit applies to the tombstones.
+# The limit on deleted and expired records.
+TOMBSTONES_MAX = 2500
+# One record must fit into a report to the other edges.
+RDATA_MAX = 8192
+# The limit on the total length of the names and base64 data of all active records. The tombstones
+# have a separate limit of the same size.
 DATA_CHARACTERS_MAX = 512 << 10
 RECEIPT_BYTES = 4
-# Labels of a name below its zone. Under a wildcard, each adds two names to a zone transfer.
+# The limit on the labels of a name below its zone. Under a wildcard, each label adds two names to a
+# zone transfer.
 LABELS_MAX = 8
-IPV6_LABELS_MAX = 32  # the same limit in a reverse zone for IPv6
+# Names in a reverse zone for IPv6 need a higher limit.
+IPV6_LABELS_MAX = 32
 # An entry is kept this long after it expires, because other edges may have received it later.
 LATE_MS = 600_000
 
-# As text, in which each of the 255 bytes of a name may be an escape of four characters.
+# In text form, each of the 255 bytes of a name may be an escape of four characters.
 _DomainName = Annotated[StrictStr, MaxLen(4 * 255)]
 # The records of one name: the TTL and the data, by type.
 RecordSets = dict[int, tuple[int, tuple[bytes, ...]]]
@@ -150,6 +155,8 @@ class _Index:
         for record in records:
             if record.revision >= self.revisions.get(record.zone, 0):
                 self.revisions[record.zone] = record.revision
+
+            # Take out the previous version of the value, and add the new one if it is active.
             name = record.zone, record.wire_owner
             if record.key in self._by_name.get(name, ()):
                 changed_names[name] = self._by_name[name]
@@ -161,6 +168,8 @@ class _Index:
                 self.count += 1
                 self.characters += record.characters
                 self.expires_ms = min(self.expires_ms, record.expires_ms)
+
+        # Rebuild the record sets only for the names that have changed.
         for (zone, owner), values in changed_names.items():
             names = self.names.setdefault(zone, {})
             if values:
@@ -214,6 +223,7 @@ class DynamicRecords(LwwMap[DynamicRecord]):
         """
         index = self._index(now_ms)
         revision = index.revisions.get(zone, 0) + 1
+
         changed: dict[Hashable, DynamicRecord] = {}
         for change in changes:
             key = _key(zone, change)
@@ -225,8 +235,10 @@ class DynamicRecords(LwwMap[DynamicRecord]):
                     # Another edge has reported this change before it forwarded the message.
                     changed[key] = previous
                     continue
+                # A tombstone only has to last until the deleted value would have expired.
                 if deleted:
                     expires_ms = previous.expires_ms
+
             changed[key] = DynamicRecord(
                 *key,
                 ttl_s=change.ttl_s or 0,
@@ -236,18 +248,23 @@ class DynamicRecords(LwwMap[DynamicRecord]):
                 revision=revision,
                 stamp=self.tick(now_ms),
             )
+
         records = list(changed.values())
         if not self._has_room(records, now_ms):
             return []
-        self.entries.update(changed)  # not by `put`, which sorts all entries for each change
+
+        # Bypass `put`, because it would sort all entries for each change.
+        self.entries.update(changed)
         self._restored.difference_update(changed)
         index.put(records, now_ms)
         return records
 
     def _has_room(self, records: list[DynamicRecord], now_ms: int) -> bool:
         """Whether the limits allow these records in place of their previous versions."""
+        # A deletion is always allowed, even if the limits are already exceeded.
         if all(record.deleted for record in records):
             return True
+
         index = self._index(now_ms)
         count = index.count
         characters = index.characters
@@ -288,6 +305,7 @@ class DynamicRecords(LwwMap[DynamicRecord]):
         """
         by_revision = sorted(self.entries.values(), key=attrgetter("revision"))
         last_changes = {record.zone: record for record in by_revision}
+
         active = []
         tombstones = []
         for record in sorted(self.entries.values(), key=attrgetter("stamp"), reverse=True):
@@ -295,6 +313,9 @@ class DynamicRecords(LwwMap[DynamicRecord]):
                 active.append(record)
             else:
                 tombstones.append(record)
+
+        # Put the active records oldest first, and leave the tombstones newest first. The limits
+        # then cut off the end of each list.
         active.reverse()
         dropped = active[RECORDS_MAX:] + tombstones[TOMBSTONES_MAX:]
         for records in (active[:RECORDS_MAX], tombstones[:TOMBSTONES_MAX]):
@@ -304,6 +325,7 @@ class DynamicRecords(LwwMap[DynamicRecord]):
                 is_obsolete = room < 0 or record.expires_ms + LATE_MS < now_ms
                 if is_obsolete and record is not last_changes[record.zone]:
                     dropped.append(record)
+
         for record in dropped:
             del self.entries[record.key]
             self._cached_index = None

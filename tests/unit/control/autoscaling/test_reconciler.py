@@ -229,16 +229,16 @@ class Node:
             if answer is None:
                 self.core.journal.fail(action.request, self.now, ambiguous=ambiguous)
                 return
-            started, _ = self.core.started(action.request, answer)
+            started, _ = self.core.record_start(action.request, answer)
             self.save()
             for machine in started:
                 self.register(machine)
         elif action.verb == "list":
             listed = self.cloud.listing(self.now)
             if listed is None:
-                self.core.list_failed("it fails", self.now)
+                self.core.record_list_failure("it fails", self.now)
                 return
-            for machine in self.core.listed(listed, self.now):
+            for machine in self.core.record_list(listed, self.now):
                 self.save()
                 self.register(machine)
         elif action.verb == "register":
@@ -403,13 +403,13 @@ class Pool:
                 if action.verb in verbs:
                     return action
                 if action.verb == "list":
-                    self.core.listed([], self.now)
+                    self.core.record_list([], self.now)
         return None
 
     def add(self, request, *names, state=State.UP):
         """The driver has started servers, and they are in the pool."""
         offered = [OfferedServer(name, "10.0.0.1", int(name.rpartition("-")[2])) for name in names]
-        accepted, refused = self.core.started(request, offered)
+        accepted, refused = self.core.record_start(request, offered)
         for offer in accepted:
             self.servers[offer.server_id] = server(offer.server_id, state, UNIX + self.now)
         return refused

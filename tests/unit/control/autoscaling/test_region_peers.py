@@ -31,7 +31,7 @@ def pool(machines=1):
     for number in range(machines):
         request = core.journal.add_request(1, 1.7e9 + number, 0.0)
         core.journal.begin(request, 0.0)
-        core.started(request, [OfferedServer(f"m{number}", "10.0.0.1", 1 + number)])
+        core.record_start(request, [OfferedServer(f"m{number}", "10.0.0.1", 1 + number)])
     return core
 
 

@@ -252,7 +252,7 @@ def test_names_under_a_wildcard_are_not_remembered(small, tools):
         tools.ask(small.responder, f"n{number}.wild.example.com")
         tools.ask(small.responder, f"{'n' * (number % 60 + 1)}{number}.steer.example.com")
         tools.ask(small.responder, f"n{number}.example.com")
-    assert len(small.responder._known) == 0
+    assert len(small.responder._shapes) == 0
     assert len(small.responder._steered_answers._steered) < 80  # one for each length of a name
 
 
@@ -779,7 +779,7 @@ def test_what_is_remembered_is_bounded(small, tools, monkeypatch):
         )
         < 60
     )
-    assert sum(map(len, small.responder._known.values())) <= 20
+    assert sum(map(len, small.responder._shapes.values())) <= 20
     small.responder.settle("udp", 400)
     assert small.counters.read("gslb_dns_cache_evictions_total") > 300
 
@@ -893,7 +893,7 @@ def test_the_fast_path_says_what_the_slow_path_says(tools, chain, tables):
         warm.respond(wire, "6.6.6.6", "udp", 1.0)
     for wire in packets:
         fast = warm.respond(wire, "6.6.6.6", "udp", 1.0)
-        slow = cold._slow(wire, "6.6.6.6", "udp", 1.0)
+        slow = cold._respond_slowly(wire, "6.6.6.6", "udp", 1.0)
         assert fast[:4] == slow[:4]
         assert fast == slow or parsed(fast).to_text() == parsed(slow).to_text()
         assert fast[12 : 12 + len(WIRE_NAME)] == wire[12 : 12 + len(WIRE_NAME)]
