@@ -45,20 +45,24 @@ from gslb.model.alerts import AlertRule
 from gslb.steering.geo.centroids import continent
 
 SOA_TIMERS = "ttl", "refresh", "retry", "expire", "minimum"
-CPU_WORKERS_MAX = 64  # the limit for `workers: auto`
-# Settings that only a restart can change.
+# `workers: auto` starts at most this many workers.
+CPU_WORKERS_MAX = 64
+# Only a restart can change these settings.
 FIXED = "state.redis", "state.directory", "secrets.admin_token", "secrets.dns_cookie", "log"
 
 
 @dataclass(frozen=True, slots=True)
 class NodeSettings:
-    """The settings for the processes and sockets of one node."""
+    """The settings for the processes and sockets of one node.
+
+    `old_workers_s` is how long the old workers may keep running after a restart in place.
+    """
 
     workers: int
     admin: str
     listeners: tuple[Listener, ...]
     dns_listen: tuple[str, ...] = ()
-    old_workers_s: float = 60.0  # how long old workers may run after a restart in place
+    old_workers_s: float = 60.0
 
     @property
     def listen(self) -> tuple[str, ...]:
@@ -125,16 +129,19 @@ def compile_plan(
     region = None if region is None else config.region_of(region).region
     node = _edge_section(config, edge)
     served = node.frontdoor if region is None else config.balancer_of(region)
+
     services = {
         name: compile_service(name, section, regions) for name, section in config.services.items()
     }
     services |= region_names(regions.values(), services, config.zone_images)
+
     # Regions reach each other at their own addresses, even if a service has others.
     shared = services | {
         name: compile_service(name, section.model_copy(update={"addresses": {}}), regions)
         for name, section in config.services.items()
         if section.addresses
     }
+
     steered = by_zone(services, config.zones)
     zones = {
         origin: compile_zone(
@@ -142,16 +149,20 @@ def compile_plan(
         )
         for origin, zone in config.zones.items()
     }
+
     admins = admin_addresses(config, config.balancers.values())
     aliases = {}
     for name, service in services.items():
         aliases.update(dict.fromkeys(service.aliases, name))
         if service.is_wildcard:
             aliases[name] = name
+
     corrections = {
         network: section.rule() if section.region is None else regions[section.region].location
         for network, section in config.geo.corrections.items()
     }
+
+    # A region node has a balancer. An edge instead forwards requests from its front door.
     if region is None:
         balancer = None
         forwarding = compile_forwarding(config, node.frontdoor, regions, services, admins)
@@ -161,6 +172,7 @@ def compile_plan(
             admins=admins,
         )
         forwarding = Forwarding()
+
     has_redis = bool(config.state.redis or config.state.sessions_redis)
     return Plan(
         cluster=config.cluster,
@@ -259,6 +271,7 @@ def merged(edge: EdgeSection, change: EdgeSection) -> EdgeSection:
     updates: dict[str, object] = {}
     for name in change.model_fields_set:
         value = getattr(change, name)
+        # `workers` is a plain value. The other fields are sections, which are merged key by key.
         if name != "workers":
             value = getattr(edge, name).model_copy(
                 update={key: getattr(value, key) for key in value.model_fields_set}
@@ -318,6 +331,7 @@ def compile_service(name: str, service: ServiceSection, regions: Mapping[str, Re
         when_all_down=service.when_all_down.kind,
         fallback=service.when_all_down.fallback,
     )
+
     if service.families == "ipv4":
         return replace(compiled, ipv4_only=service.regions)
     if service.families == "together":
@@ -348,23 +362,30 @@ def compile_zone(
     contact = mailbox(zone.contact, origin)
     file_serial = 0
     timers: dict[str, Any] = {f"{name}_s": int(getattr(zone, name)) for name in SOA_TIMERS}
+
+    # The SOA record of a master file provides the values that gslb.yaml doesn't set.
     records = ZoneImage(image.data)
     soa = (records.get(wire_name(origin)) or {}).get(SOA)
     if soa is not None:
         file_soa = read_soa(soa.rdatas[0])
         file_serial = file_soa.serial
-        if not zone.updates:  # clients send updates to the primary, so it must be an edge
+        # Clients send updates to the primary, so with updates it has to remain one of our edges.
+        if not zone.updates:
             primary = file_soa.primary
         if "contact" not in zone.model_fields_set:
             contact = file_soa.contact
+
         file_timers = {**file_soa._asdict(), "ttl_s": soa.ttl_s}
         for name in SOA_TIMERS:
             if name not in zone.model_fields_set:
                 timers[f"{name}_s"] = file_timers[f"{name}_s"]
+
+    # Sort the services, so that their order in the file doesn't change the serial.
     by_name = sorted(services, key=lambda service: service.name)
     content = repr((origin, primary, contact, tuple(timers.values()), image.digest, by_name))
     digest = int.from_bytes(hashlib.blake2b(content.encode(), digest_size=4).digest(), "big")
     aliases = tuple(records.aliases().items())
+
     return Zone(
         origin,
         primary,

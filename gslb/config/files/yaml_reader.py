@@ -32,10 +32,12 @@ from ruamel.yaml.reader import ReaderError
 from gslb.errors import ConfigProblem
 
 FILE_BYTES_MAX = 8 << 20
-VALUES_MAX = 1_000_000  # an alias counts with all its values
+# An alias counts towards this limit with all of its values.
+VALUES_MAX = 1_000_000
 DEPTH_MAX = 24
 INTEGER_DIGITS_MAX = 19
-PROBLEMS_MAX = 100  # reported problems of one file
+# At most this many problems are reported for one file.
+PROBLEMS_MAX = 100
 
 _INTEGER = re.compile(r"[-+]?[0-9]+|0o[0-7]+|0x[0-9a-fA-F]+").fullmatch
 _FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?").fullmatch
@@ -199,7 +201,9 @@ def read(file: str, data: bytes) -> Document:
     document = Document(file, YamlMapping(1))
     try:
         text = _decode(data)
-        try:  # the compiled parser is 25 times as fast, but the pure one has better messages
+        # Try the compiled parser first, which is 25 times as fast. After an error, parse the file
+        # again with the pure Python parser, which has better messages.
+        try:
             tree = _Builder(document, YAML(typ="safe").parse(text)).document()
         except (YAMLError, ValueError):
             document.problems.clear()
@@ -207,6 +211,7 @@ def read(file: str, data: bytes) -> Document:
     except _FatalError as error:
         document.add(error.line, error.message, error.remedy)
         return document
+
     if isinstance(tree, YamlMapping):
         document.tree = tree
     elif tree is None:
@@ -223,6 +228,7 @@ def _decode(data: bytes) -> str:
             f"the file is longer than {FILE_BYTES_MAX >> 20} MiB",
             "remove everything that isn't configuration",
         )
+
     try:
         return data.decode("utf-8-sig")
     except UnicodeDecodeError as error:
@@ -246,7 +252,8 @@ def _pure_events(text: str) -> Iterator[Event]:
     except ReaderError as error:
         line = text.count("\n", 0, error.position) + 1
         raise _FatalError(line, "this is not YAML: a control character", "remove it") from None
-    except (YAMLError, ValueError) as error:  # ValueError: an invalid escape like "\U00110000"
+    except (YAMLError, ValueError) as error:
+        # An invalid escape such as "\U00110000" raises ValueError.
         raise _FatalError(
             line, f"this is not YAML: {error}", "check the text on this line"
         ) from None
@@ -268,6 +275,7 @@ class _Builder:
     def __init__(self, document: Document, events: Iterator[Event]) -> None:
         self._document = document
         self._events = events
+        # This maps each anchor to its value, and to the number of values that it contains.
         self._anchors: dict[str, tuple[Any, int]] = {}
         self._value_count = 0
 
@@ -288,13 +296,18 @@ class _Builder:
     def _build_value(self, event: Event, depth: int) -> Any:
         line = event.start_mark.line + 1
         self._count_values(1, line)
+
+        # An alias counts with all values of its anchor. Otherwise, nested aliases could make a
+        # small file expand exponentially.
         if isinstance(event, AliasEvent):
             if event.anchor not in self._anchors:
                 remedy = f"quote text that starts with *, or write the &{event.anchor} first"
                 raise _FatalError(line, f"*{event.anchor} is not defined", remedy)
+
             value, size = self._anchors[event.anchor]
             self._count_values(size, line)
             return value
+
         before = self._value_count
         tag = getattr(event, "tag", None)
         if tag not in {None, "!"}:
@@ -303,6 +316,7 @@ class _Builder:
                 f"the tag {tag} is not supported",
                 "remove it; quote text that starts with !",
             )
+
         if isinstance(event, ScalarEvent):
             value = self._build_scalar(event, line)
         elif depth >= DEPTH_MAX:
@@ -315,6 +329,7 @@ class _Builder:
             value = self._build_mapping(line, depth)
         else:
             value = self._build_sequence(line, depth)
+
         anchor = getattr(event, "anchor", None)
         if anchor is not None:
             self._anchors[anchor] = (value, self._value_count - before)
@@ -334,6 +349,7 @@ class _Builder:
         for event in self._events:
             if isinstance(event, MappingEndEvent):
                 break
+
             key_line = event.start_mark.line + 1
             if not isinstance(event, ScalarEvent):
                 raise _FatalError(
@@ -341,6 +357,7 @@ class _Builder:
                 )
             key = self._without_surrogates(event.value, key_line)
             value = self._build_value(next(self._events), depth + 1)
+
             if key in mapping:
                 remedy = f"it is on line {mapping.lines[key]}, too: remove one"
                 self._document.add(key_line, f"the key {key!r} is defined twice", remedy)
@@ -375,8 +392,11 @@ class _Builder:
 
     def _build_scalar(self, event: ScalarEvent, line: int) -> Any:
         text = self._without_surrogates(event.value, line)
+
+        # A quoted scalar or a block scalar is always text.
         if event.style:
             return text
+
         if text in _KEYWORDS:
             return _KEYWORDS[text]
         if _INTEGER(text):

@@ -62,7 +62,8 @@ NAMESERVER_ADDRESSES_MAX = 8
 UPDATE_KEYS_MAX = 64
 SECONDARIES_MAX = 16
 CORRECTIONS_MAX = 10_000
-NODE_KEYS_MAX = 64  # keys of an edge or a region
+# The limit on the keys of one edge or region.
+NODE_KEYS_MAX = 64
 
 
 # Nodes

@@ -34,7 +34,8 @@ from gslb.model.units import Duration, DurationRange
 from gslb.steering.geo.centroids import centroid, continent
 
 ADDRESSES_MAX = 64
-TARGETS_MAX = 16  # each is probed
+# The number of targets is limited, because each one is probed.
+TARGETS_MAX = 16
 INTERNAL_MAX = 1000
 ROUTES_MAX = 10_000
 POOLS_MAX = 1000

@@ -35,11 +35,13 @@ from gslb.model.units import Duration, DurationRange
 from gslb.steering.policy import POLICIES
 from gslb.steering.region_rules import check_locations
 
-ALIASES_MAX = 100  # of a service; every route for the service matches them, too
+# The limit on the aliases of one service. Every route for the service matches them, too.
+ALIASES_MAX = 100
 CHAIN_MAX = 16
 FALLBACK_MAX = 8
 RDATA_MAX = 65_535
-CONTACT_MAX = 62  # one label, with room for the dots in it
+# A contact must fit into one label, with room for the dots in it.
+CONTACT_MAX = 62
 UPDATE_NAMES_MAX = 64
 NOTIFY_MAX = 16
 SECONDARY_NETWORKS_MAX = 64

@@ -55,12 +55,16 @@ def check_all(
         if source.model is not None and source.model.balancer is not None
     ]
     admins = admin_addresses(main.model, balancers) if main.model is not None else ()
+
     for source in regions:
         _check_region(source, main.model, admins)
     _check_regions(regions)
+
+    # The remaining checks need gslb.yaml.
     cluster = main.model
     if cluster is None:
         return None
+
     region_names = {source.region for source in regions}
     _check_geo(main.document, cluster, region_names, files=geo_files)
     _check_edges(main.document, cluster, region_names)
@@ -70,6 +74,7 @@ def check_all(
         if "" not in region_names and len(region_names) == len(regions):
             path: KeyPath = ("services", key_as_written(main.document, "services", name), "regions")
             _check_known(main.document, path, service.regions, "region", region_names)
+
     for source in regions:
         balancer = source.model.balancer if source.model is not None else None
         if balancer is not None and not cluster.secrets.cookie:
@@ -82,9 +87,12 @@ def check_all(
     check_aliases(
         main.document, cluster, [source.model.url for source in regions if source.model is not None]
     )
+
     images, notes = check_zones(main, cluster, texts, zones)
     config = _build_config(cluster, regions, images, notes)
     check_restrictions(main.document, config)
+
+    # The check of secondaries runs only on a configuration without any other errors.
     if not main.document.problems and not any(source.document.problems for source in regions):
         check_secondaries(main.document, config)
     return config
@@ -101,6 +109,7 @@ def _check_region(
         aliases = _services_by_alias(cluster, source.region)
         _check_balancer(document, region.balancer, source.pools, admins, aliases)
         _check_limits(document, region.balancer, source.limits)
+
     _check_unique(document, ("addresses",), region.addresses, "address")
     _check_unique(document, ("targets",), region.targets, "target")
     _check_targets(document, region, cluster)
@@ -185,6 +194,7 @@ def _check_regions(regions: Sequence[Source[RegionFile]]) -> None:
         for name in (source.region, source.model and source.model.was)
         if name
     )
+
     for source in regions:
         document = source.document
         named = names.setdefault(source.region, source)
@@ -193,6 +203,7 @@ def _check_regions(regions: Sequence[Source[RegionFile]]) -> None:
                 f"it is in {named.document.file}:{named.document.line('region')}, too: rename one"
             )
             document.add_at(("region",), f"the region {source.region!r} is defined twice", remedy)
+
         if source.model is not None and source.model.was and used[source.model.was] > 1:
             message = f"{source.model.was!r} is the name or the former name of another region, too"
             document.add_at(("was",), message, "a name can refer to only one region: remove `was`")
@@ -211,6 +222,7 @@ def _check_targets(document: Document, region: RegionFile, cluster: ClusterFile 
     url = urlsplit(region.url)
     port = url.port or {"http": 80, "https": 443}[url.scheme]
     is_local = is_loopback(url.hostname or "")
+
     edges = []
     if cluster is not None:
         edges = [cluster.edge, *(merged(cluster.edge, change) for change in cluster.edges.values())]
@@ -221,6 +233,7 @@ def _check_targets(document: Document, region: RegionFile, cluster: ClusterFile 
         if UNIX not in listener.address
     ]
     services = cluster.services if cluster is not None else {}
+
     for index, target in enumerate(region.targets):
         if target in services or any(target in service.aliases for service in services.values()):
             message = f"{target} is a service: its addresses are those of regions"
@@ -278,6 +291,7 @@ def _check_balancer(
     _check_listens(document, [*listens, ((*prefix, "admin"), balancer.admin)])
     remote = [listen.address for listen in balancer.listen if not listen.address.startswith(UNIX)]
     own = [(str(address), port) for address, port in map(_split_listen, [*remote, balancer.admin])]
+
     for name, pool in balancer.pools.items():
         path: KeyPath = (*prefix, "pools", name, "servers")
         _check_unique(document, path, [server.name for server in pool.servers], "server id")
@@ -295,6 +309,7 @@ def _check_balancer(
                     message,
                     "write the address of a server, or move one to another port",
                 )
+
         if pool.slow_start is not None and getattr(pool.algorithm, "key", None) is not None:
             message = (
                 "slow_start changes weights, and an algorithm that hashes would move keys to "
@@ -303,6 +318,7 @@ def _check_balancer(
             document.add_at(
                 (*path[:-1], "slow_start"), message, "leave it out, or choose another algorithm"
             )
+
     _check_tcp(document, balancer, pools)
     check_routes(document, balancer, pools, aliases)
 
@@ -323,6 +339,8 @@ def _check_tcp(document: Document, balancer: BalancerSection, pools: frozenset[s
                 message,
                 "remove the pool's tls: clients speak TLS with the servers themselves",
             )
+
+    # TCP listeners alone aren't enough, because the region's probes need HTTP.
     if balancer.listen and all(listen.pool for listen in balancer.listen):
         message = "no listener speaks HTTP, but edges and load balancers check this region by HTTP"
         document.add_at(("balancer", "listen"), message, "add one for the region's url")
@@ -354,6 +372,7 @@ def _check_limits(document: Document, balancer: BalancerSection, limits: frozens
 def _check_geo(document: Document, cluster: ClusterFile, regions: set[str], *, files: bool) -> None:
     for network, correction in cluster.geo.corrections.items():
         _check_network(document, ("geo", "corrections"), network)
+        # An empty name means that a region's name couldn't be read. It may be the missing one.
         if correction.region is not None and correction.region not in regions and "" not in regions:
             path = ("geo", "corrections", network, "region")
             document.add_at(
@@ -361,6 +380,7 @@ def _check_geo(document: Document, cluster: ClusterFile, regions: set[str], *, f
                 f"there is no region {correction.region!r}",
                 suggest(correction.region, regions),
             )
+
     for key, alternative in (
         ("database", ", or leave the key out to use the bundled database"),
         ("asn_database", ""),
@@ -387,6 +407,7 @@ def _check_edges(document: Document, cluster: ClusterFile, regions: set[str]) ->
     _check_listens(
         document, _edge_listens(cluster.edge, {part: ("edge", part) for part in EDGE_PARTS})
     )
+
     named = ((("edges", name), edge.frontdoor) for name, edge in cluster.edges.items())
     doors = [(("edge",), cluster.edge.frontdoor), *named]
     for prefix, door in doors:
@@ -398,6 +419,7 @@ def _check_edges(document: Document, cluster: ClusterFile, regions: set[str]) ->
                     message,
                     "write it in a region's listen",
                 )
+
     for name, change in cluster.edges.items():
         if name in regions:
             path = ("edges", name)
@@ -407,6 +429,8 @@ def _check_edges(document: Document, cluster: ClusterFile, regions: set[str]) ->
                 "give each node its own name",
                 path,
             )
+
+        # An edge that keeps the default listeners was covered by the first check above.
         overridden = {
             part
             for part in EDGE_PARTS
@@ -419,6 +443,8 @@ def _check_edges(document: Document, cluster: ClusterFile, regions: set[str]) ->
                 for part in EDGE_PARTS
             }
             listens = _edge_listens(merged(cluster.edge, change), paths)
+
+            # Put the edge's own listeners last, so that an overlap is reported at one of them.
             _check_listens(
                 document, sorted(listens, key=lambda entry: entry[0][0] == "edges"), below="edges"
             )
@@ -446,6 +472,7 @@ def _check_node_keys(
             "this is secrets.cluster, which all hosts have",
             "see gslb keys --help",
         )
+
     region_names = {source.region for source in regions}
     with_balancer = {
         source.region
@@ -455,8 +482,10 @@ def _check_node_keys(
     for name in sorted({*cluster.edges, *with_balancer} - {"", *cluster.node_keys}):
         remedy = f"gslb keys {name} generates one; [] stands for none"
         document.add_at(path, f"{name} has no key: other nodes would ignore it", remedy)
+
+    # A key can be reported as unused only if the names of all edges and regions are known.
     if not cluster.edges or "" in region_names:
-        return  # not all names are known
+        return
     for name in cluster.node_keys:
         if name not in region_names and name not in cluster.edges:
             message = f"there is no edge or region {name!r}"
@@ -531,6 +560,7 @@ def _check_service_checks(
                 message,
                 "leave it out, or write the service's own URL",
             )
+
     names = [source.region for source in regions]
     if checks and states_bytes(len(checks), names) > STATES_MAX_BYTES:
         message = (
@@ -549,6 +579,7 @@ def _check_service(document: Document, name: str, service: ServiceSection) -> No
     for kind in type(service.by_location).model_fields:
         for code, chain in getattr(service.by_location, kind).items():
             _check_chain(document, (*path, "by_location", kind, code), chain, service.regions)
+
     for region, addresses in service.addresses.items():
         _check_unique(document, (*path, "addresses", region), addresses, "address")
     named = {
@@ -561,6 +592,7 @@ def _check_service(document: Document, name: str, service: ServiceSection) -> No
             message = f"this service has no region {other!r}"
             line = document.line_of(other, *path, key)
             document.add_at((*path, key), message, suggest(other, service.regions), line)
+
     for region, overflow_regions in service.overflow.items():
         if region in overflow_regions:
             message = f"{region} can't take clients while it is full"

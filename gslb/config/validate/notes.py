@@ -35,16 +35,21 @@ from gslb.steering.restrictions import fences
 BORDER_FACTOR = 1.25
 BORDER_KM = 300
 CHALLENGE = "_acme-challenge"
-TARGETS = {  # for record types that point to a name: the type's name, and the offset in its data
+# For each record type that points to a name, this has the type's name and the offset of the target
+# in the record's data.
+TARGETS = {
     CNAME: ("CNAME", 0),
     ALIAS: ("ALIAS", 0),
     MX: ("MX", 2),
     NS: ("NS", 0),
     SRV: ("SRV", 6),
 }
-RANKING = (Failover, Nearest, Weighted)  # policies that put all regions in their own order
-NAMES_MAX = 5  # names in one note
-COMMON_MISTAKES = {"UK": "GB", "EL": "GR"}  # codes in common use that are not those of ISO 3166-1
+# These policies put all regions in an order of their own.
+RANKING = (Failover, Nearest, Weighted)
+# One note shows at most this many names.
+NAMES_MAX = 5
+# These country codes are in common use, but aren't those of ISO 3166-1.
+COMMON_MISTAKES = {"UK": "GB", "EL": "GR"}
 
 
 def notes(config: Config) -> list[str]:
@@ -70,11 +75,13 @@ def notes(config: Config) -> list[str]:
         *forwarding_notes(config),
         *_note_shared_fences(plan),
     ]
+
     if config.state.redis and config.secrets.cluster and not config.node_keys:
         result.append(
             "all nodes sign with the same key, so whoever takes over one host can sign for all of "
             "them. `gslb keys` makes one for each"
         )
+
     if (
         not config.state.redis
         and len(config.edges) > 1
@@ -84,6 +91,7 @@ def notes(config: Config) -> list[str]:
             "without state.redis, each edge has serials of its own, so secondaries may miss "
             "changes while an edge is down"
         )
+
     if external:
         result.append(
             f"{', '.join(external)}: the balancer there isn't gslb's. It can't forward requests "
@@ -100,6 +108,7 @@ def _note_distant_locations(config: Config) -> Iterator[str]:
         centre = centroid(location.country)
         if centre is None:
             continue
+
         away_km = distance_km(location, centre)
         if away_km > BORDER_FACTOR * radius_km(location.country) + BORDER_KM:
             yield (
@@ -121,6 +130,7 @@ def _note_unknown_countries(config: Config) -> Iterator[str]:
             for policy in chain:
                 if isinstance(policy, Geo):
                     codes |= policy.countries.keys() | policy.subdivisions.keys()
+
         for code in sorted({location[:2] for location in codes}):
             if centroid(code) is None:
                 hint = (
@@ -133,6 +143,7 @@ def _note_missing_geo(config: Config) -> Iterator[str]:
     """Note services whose policies need client locations, if there is no source for them."""
     if config.geo.database is not None or config.geo.corrections:
         return
+
     affected = [
         name
         for name, service in config.services.items()
@@ -155,6 +166,7 @@ def _note_missing_families(config: Config, plan: Plan) -> Iterator[str]:
         for family in (4, 6):
             if lacking := service.without(family):
                 affected.setdefault((family, lacking), []).append(name)
+
     for (family, lacking), names in affected.items():
         services = _abbreviate(names)
         remedy = ", or write `families: together`" if family == 6 else ""
@@ -171,6 +183,7 @@ def _note_shared_fences(plan: Plan) -> Iterator[str]:
         if not service.home:
             for region in service.regions:
                 users.setdefault(service.url_of(region), []).append(service)
+
     reported = set()
     for url, services in users.items():
         for service in services:
@@ -238,9 +251,11 @@ def _note_acme_challenges(config: Config) -> Iterator[str]:
         keys = [key for key in zone.updates if any(CHALLENGE in name for name in key.names)]
         if not keys:
             continue
+
         txt_keys = [key for key in keys if "TXT" in key.types]
         for service in services[origin]:
-            parent = service.partition(".")[2]  # the service may use a wildcard certificate
+            # The service may use a wildcard certificate, whose challenge is at the parent name.
+            parent = service.partition(".")[2]
             if not any(
                 _may_set(key, f"{CHALLENGE}.{name}", origin)
                 for key in txt_keys
@@ -260,6 +275,7 @@ def _note_unencrypted_failover(config: Config) -> Iterator[str]:
         if balancer.region_failover != "refuse"
         and any(listen.tls is not None for listen in balancer.listen)
     }
+
     unencrypted = [
         name
         for name, region in sorted(config.regions.items())
@@ -279,6 +295,7 @@ def _note_https_records(config: Config) -> Iterator[str]:
         image = config.zone_images.get(zone_of(name, config.zone_images) or "")
         if image is None or HTTPS not in (ZoneImage(image.data).get(wire_name(name)) or {}):
             continue
+
         urls = {
             region: service.urls.get(region, config.regions[region].url)
             for region in service.regions
@@ -330,13 +347,15 @@ def _note_missing_targets(config: Config, plan: Plan) -> Iterator[str]:
         for host in dict.fromkeys(route.match.host for route in balancer.routes):
             if not host or "*" in host:
                 continue
-            # Only if a service has a similar name, which suggests a typo.
+
+            # Report the host only if a service has a similar name, which suggests a typo.
             suggestion, has_similar, _ = suggest(host, plan.services).partition("?")
             if has_similar and not _has_records(wire_name(host), zones):
                 yield (
                     f"{region}: there are no records for {host}, so its route gets no requests: "
                     f"{suggestion}?"
                 )
+
     for region, region_file in config.regions.items():
         for target in region_file.named_targets:
             service = _service_answering(wire_name(target), zones)
@@ -345,6 +364,7 @@ def _note_missing_targets(config: Config, plan: Plan) -> Iterator[str]:
                     f"{region}: its target {target} has no records, so the service {service.name} "
                     "answers for it"
                 )
+
     for origin in config.zone_images:
         yield from _note_record_targets(config, origin, zones)
 
@@ -363,6 +383,7 @@ def _note_record_targets(config: Config, origin: str, zones: Zones) -> Iterator[
                 target = rdata[offset:].lower()
                 name = decode_name(rdata[offset:])[:-1]
                 record = f"{decode_name(rrset.owner)[:-1]}: the {kind} record leads to {name}"
+
                 if target.endswith(wire_origin[:-1] + wire_origin):
                     intended = name[: -len(origin)]
                     yield (
@@ -404,8 +425,12 @@ def _note_public_names(config: Config, plan: Plan) -> Iterator[str]:
                 f"{alias}: DNS doesn't answer this public name. Add a CNAME of {service} to the "
                 "`records` of its zone"
             )
+
+    # Only gslb's own balancers identify services by their names.
     if not config.balancers:
-        return  # other balancers don't identify services by name
+        return
+
+    # Find the CNAMEs that lead to a service, but aren't among its aliases.
     unlisted: dict[str, list[str]] = {}
     for records in config.zone_images.values():
         image = ZoneImage(records.data)
@@ -413,6 +438,7 @@ def _note_public_names(config: Config, plan: Plan) -> Iterator[str]:
             owner = decode_name(name)[:-1]
             target = decode_name((image.get(name) or {})[CNAME].rdatas[0].lower())[:-1]
             service = plan.service_of(target)
+            # A wildcard service covers the target unless the zone defines that name itself.
             is_covered = (
                 service in config.services and service[0] == "*" and not is_defined(target, zones)
             )
@@ -422,6 +448,7 @@ def _note_public_names(config: Config, plan: Plan) -> Iterator[str]:
                 and service in config.services
             ):
                 unlisted.setdefault(service, []).append(owner)
+
     for service, names in unlisted.items():
         shown = _abbreviate(names)
         yield (

@@ -51,12 +51,14 @@ def check_reachability(
         region = source.model
         if cluster is None or region is None or region.balancer is None:
             continue
+
         _check_pools(source.document, region.balancer)
         has_keys = keys.files and keys.node in {None, region.region}
         if conflict := _url_conflict(region, region.url, cluster.probe.ca, has_keys=has_keys):
             source.document.add_at(
                 ("url",), f"edges would see this region down: {conflict.message}", conflict.remedy
             )
+
         for name, service in cluster.services.items():
             if region.region in service.regions:
                 _check_service(main.document, cluster, name, region, has_keys=has_keys)
@@ -72,6 +74,7 @@ def _url_conflict(
     listener = _listener_at(region, url)
     if listener is None:
         return None
+
     conflict = _protocol_conflict(listener, url)
     if conflict is None and by_nodes:
         conflict = _node_conflict(listener)
@@ -97,14 +100,20 @@ def _listener_at(region: RegionFile, url: str) -> Listener | None:
     host = parts.hostname or ""
     port = parts.port or {"http": 80, "https": 443}[parts.scheme]
     addresses = (host,) if _is_address(host) else region.addresses
+
     listeners = {
         listener.address: listener
         for listener in region.balancer.listen
         if not listener.address.startswith(UNIX)
     }
+
+    # A listener on the exact address is certainly the one that the URL reaches.
     for address in addresses:
         if (exact := listeners.get(host_port(address, port))) is not None:
             return exact
+
+    # For a wildcard listener, the address may belong to a proxy in front of it. Assume so if any
+    # proxies are configured, unless the address is loopback.
     for address in addresses:
         wildcard = listeners.get(host_port("::" if ":" in address else "0.0.0.0", port))
         has_proxy = region.balancer.trusted_proxies or (
@@ -130,8 +139,11 @@ def _protocol_conflict(listener: Listener, url: str) -> Conflict | None:
             "which expects a PROXY header",
             "write the URL of the proxy in front of it, or of another listener",
         )
+
+    # A TCP listener passes the bytes on, so the protocol is up to its servers.
     if listener.pool:
-        return None  # the servers speak the protocol
+        return None
+
     # Clients would end up at a host and port for which no route or certificate is checked.
     if listener.redirect:
         return Conflict(
@@ -184,11 +196,14 @@ def _certificate_conflict(
                 f"whose certificate is not for {name}",
                 "add this name to it; for an address, the first one counts",
             )
+
         error = None
         if by_nodes:
             error = verification_error(presented, read_authorities(ca) if ca else None, name)
-    except (TlsError, ssl.SSLError):  # keys.py reports files that can't be used
+    except (TlsError, ssl.SSLError):
+        # keys.py reports the files that can't be used.
         return None
+
     if error is None or error.verify_code in _WRONG_DATE:
         return None
     remedy = "add its CA to probe.ca in gslb.yaml, and put intermediate certificates into its file"
@@ -215,6 +230,7 @@ def _check_service(
                 f"the front door can't use it: {conflict.message}",
                 conflict.remedy,
             )
+
     if service.check is not None and (
         conflict := _check_conflict(cluster, name, region, has_keys=has_keys)
     ):
@@ -242,11 +258,14 @@ def _check_conflict(
     service = cluster.services[name]
     rule = service.check
     assert rule is not None
+
+    # The check connects to the region's host, but takes its scheme and port from its own URL.
     own_url = service.urls.get(region.region, "")
     destination = urlsplit(own_url or region.url)
     requested = urlsplit(rule.url or own_url or region.url)
     port = requested.port or (443 if requested.scheme == "https" else 80)
     url = f"{requested.scheme}://{host_port(destination.hostname or '', port)}"
+
     listener = _listener_at(region, url)
     if (
         listener is None
@@ -255,6 +274,7 @@ def _check_conflict(
         or rule.check.name not in {"http", "grpc", "tls"}
     ):
         return None
+
     is_handshake = isinstance(rule.check.request(), Handshake)
     conflict = None
     if is_handshake and listener.tls is None:
@@ -263,10 +283,12 @@ def _check_conflict(
         )
     elif rule.check.name == "grpc" and not listener.http2:
         conflict = Conflict("which has no HTTP/2", "write http2: true there")
-    elif not is_handshake and (own_url or rule.url):  # otherwise the region's URL is reported
+    elif not is_handshake and (own_url or rule.url):
+        # A conflict of the region's own URL is reported elsewhere, so only others are checked.
         conflict = _protocol_conflict(listener, url) or _node_conflict(listener)
         if conflict is not None:
             conflict = Conflict(conflict.message, "give the check the `url` of another listener")
+
     if (
         conflict is None
         and listener.tls is not None

@@ -53,9 +53,11 @@ def check_zones(
     """
     if cache is not None:
         cache.begin(Path(cluster.state.directory))
+
     document = main.document
     for section in ("zones", "services"):
         _check_spellings(document, section)
+
     origins = {name.lower().removesuffix(".") for name in main.zones}
     steered = by_zone(cluster.services, origins)
     for name in cluster.services:
@@ -65,6 +67,7 @@ def check_zones(
             document.add(
                 document.line(*path), message, f"add its zone; {suggest(name, origins)}", path
             )
+
     children = _children_to_delegate(cluster.zones)
     checks = {
         origin: ZoneCheck(
@@ -101,9 +104,11 @@ def check_aliases(document: Document, cluster: ClusterFile, region_urls: Iterabl
     paths: dict[str, KeyPath] = {
         name: ("services", key_as_written(document, "services", name)) for name in cluster.services
     }
+
     taken |= {
         name: f"a service itself, on line {document.line(*path)}" for name, path in paths.items()
     }
+
     for name, service in cluster.services.items():
         for index, alias in enumerate(service.aliases):
             path = (*paths[name], "aliases", index)
@@ -173,14 +178,19 @@ class ZoneCheck:
         """Return the zone's image. If the zone has errors, report them and return an empty one."""
         self._check_nameservers()
         files = self._open_files(self._zone.file) if self._zone.file is not None else None
+
+        # Building an image is slow, so reuse one that was built from the same sources.
         key = self._source_digest(files)
         cached = cache.get(key) if cache is not None else None
         if cached is not None:
             return cached
+
         builder = ZoneBuilder(self._origin, self._nameservers, int(self._zone.ttl), self._steered)
         self._add_inline(builder)
         if files is not None:
             self._add_files(builder, files)
+
+        # Build the image only if this zone has added no errors.
         if len(self._document.problems) == self._earlier_problems:
             try:
                 for delegation in self._delegations:
@@ -274,6 +284,7 @@ class ZoneCheck:
             wire_name(self._origin), int(self._zone.ttl), builder.add, files.include
         )
         result = reader.read(name, files.main())
+
         default_remedy = f"the file of the zone {self._origin}; its form is that of RFC 1035 §5.1"
         for error in result.errors:
             self._document.problems.append(
@@ -281,6 +292,7 @@ class ZoneCheck:
                     error.file, error.line, "", error.message, error.remedy or default_remedy
                 )
             )
+
         if result.count > len(result.errors):
             message = f"{result.count:,} errors in total; these are the first {len(result.errors)}"
             self._document.problems.append(ConfigProblem(name, result.errors[-1].line, "", message))

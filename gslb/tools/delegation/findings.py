@@ -13,7 +13,8 @@ from gslb.model import Record
 from gslb.model.units import format_duration
 from gslb.tools.delegation.parent_records import address_type, aliased, parent_zone
 
-NS_TTL_MAX_S = 86_400  # a change of name servers takes as long as this TTL
+# A longer TTL is reported, because a change of name servers takes as long as the TTL.
+NS_TTL_MAX_S = 86_400
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,6 +131,7 @@ def find_problems(
         All problems, those of the parent zone before ours. The same problem at several servers is
         one finding.
     """
+    # Collect the servers at which each problem occurs, so that it is reported only once.
     servers_by_finding: dict[Finding, list[str]] = {}
     for name, reason in unresolved.items():
         remedy = "check the resolver in /etc/resolv.conf"
@@ -145,6 +147,7 @@ def find_problems(
         if server.udp:
             for finding in _own_server_problems(expected, server.udp, server.tcp):
                 servers_by_finding.setdefault(finding, []).append(str(server))
+
     merged = [
         Finding(finding.kind, finding.message, finding.remedy, tuple(servers))
         for finding, servers in servers_by_finding.items()
@@ -178,6 +181,8 @@ def _address_problems(
 def _parent_problems(expected: Delegation, answers: Answers) -> Iterator[Finding]:
     """Compare one parent server's referral with the configured delegation."""
     zone = expected.zone
+
+    # A server is lame if it fails, or if it neither refers to us nor is authoritative.
     if (
         answers.error
         or answers.rcode not in {"NOERROR", "NXDOMAIN"}
@@ -194,20 +199,28 @@ def _parent_problems(expected: Delegation, answers: Answers) -> Iterator[Finding
             "parent_lame", f"a server of the parent zone doesn't answer for it: {reason}", remedy
         )
         return
+
     if not answers.nameservers:
         remedy = f"add the output of `gslb delegation {zone}` to {expected.managed_at}"
         yield Finding("not_delegated", f"the parent zone has no NS records for {zone}", remedy)
         return
+
     for host in sorted(expected.nameservers.keys() - answers.nameservers):
         remedy = f"add to {expected.managed_at}: {expected.line(zone, 'NS', host + '.')}"
         yield Finding("ns_missing", f"the parent zone doesn't list {host}", remedy)
     for host in sorted(answers.nameservers - expected.nameservers.keys()):
         remedy = f"remove it from {expected.managed_at}, or add {host} to the zone's `nameservers`"
         yield Finding("ns_unknown", f"the parent zone lists {host}, which isn't configured", remedy)
-    if not answers.authoritative:  # otherwise it also serves our zone, and answers from that
+
+    # An authoritative answer means that the server also serves our zone. It then answers from that
+    # zone, and its reply says nothing about the glue.
+    if not answers.authoritative:
         yield from _glue_problems(expected, answers)
-    if parent_zone(zone):  # the TTLs of a registry can't be changed
+
+    # The TTLs of a registry can't be changed, so they aren't worth reporting.
+    if parent_zone(zone):
         yield from _ttl_problems(expected, answers, "in the parent zone")
+
     if answers.truncated:
         yield _too_large(f"the parent zone's referral to {zone}")
     for cname in answers.cnames:
@@ -234,6 +247,8 @@ def _glue_problems(expected: Delegation, answers: Answers) -> Iterator[Finding]:
                 record = expected.line(host, address_type(address), address)
                 remedy = f"add to {expected.managed_at}: {record}"
                 yield Finding(kind, f"the parent zone has no glue {address} for {host}", remedy)
+
+        # A name server without configured addresses is outside the zone, and needs no glue.
         if not addresses:
             continue
         for address in sorted(glue.difference(addresses)):
@@ -262,6 +277,7 @@ def _own_server_problems(expected: Delegation, udp: Answers, tcp: Answers) -> It
             remedy,
         )
         return
+
     if udp.error:
         yield Finding(
             "udp", f"a name server answers over TCP only: {udp.error}", "open port 53 for UDP"
@@ -269,6 +285,8 @@ def _own_server_problems(expected: Delegation, udp: Answers, tcp: Answers) -> It
     if tcp.error:
         remedy = "open port 53 for TCP: resolvers need it when an answer is too long for UDP"
         yield Finding("tcp", f"a name server answers over UDP only: {tcp.error}", remedy)
+
+    # Prefer the answers over TCP, which are never truncated.
     answers = udp if tcp.error else tcp
     if answers.rcode != "NOERROR":
         remedy = (
@@ -283,6 +301,7 @@ def _own_server_problems(expected: Delegation, udp: Answers, tcp: Answers) -> It
         )
         yield Finding("lame", f"a name server isn't authoritative for {zone}", remedy)
         return
+
     if answers.nameservers != expected.nameservers.keys():
         names = ", ".join(sorted(answers.nameservers)) or "none"
         remedy = "copy the same configuration to every edge, and run `gslb reload` there"
@@ -329,6 +348,8 @@ def _consistency_problems(
         for server in ours
         if server.udp
     ]
+
+    # Steered answers are compared only if all servers have the same version of the zone.
     serials: dict[int, list[str]] = {}
     for name, answers in replies:
         if answers.serial:
@@ -345,6 +366,7 @@ def _consistency_problems(
         )
     else:
         yield from _steering_problems(ours)
+
     signed = [str(server) for server in parents if server.udp and server.udp.signed]
     if signed and serials and not any(answers.signed for _, answers in replies):
         message = (
@@ -365,10 +387,13 @@ def _steering_problems(ours: Iterable[NameServer]) -> Iterator[Finding]:
     for server in ours:
         for question, addresses in server.steered.items():
             answers.setdefault(question, {}).setdefault(addresses, []).append(str(server))
+
+    # Report each service once, with the first network for which the answers differ.
     mismatches: dict[str, str] = {}
     for (service, network), servers_by_answer in answers.items():
         if len(servers_by_answer) > 1:
             mismatches.setdefault(service, network)
+
     for service, network in mismatches.items():
         servers_by_answer = answers[service, network]
         parts = [

@@ -27,14 +27,21 @@ import dns.rrset
 from gslb.model import Record
 from gslb.tools.delegation.findings import Answers, Delegation, NameServer
 
-SERVERS_MAX = 128  # addresses that are queried for one zone
+# At most this many addresses are queried for one zone.
+SERVERS_MAX = 128
 PARALLEL_MAX = 32
-TRY_S = 2.0  # the timeout of one query
-TRIES = 2  # how often a query is sent over UDP
-RESOLVE_S = 10.0  # the timeout of a lookup with this machine's resolver
-PAYLOAD_BYTES = 1232  # the UDP payload size that queries advertise with EDNS
-SERVICES_MAX = 10  # services whose answers are compared
-CNAMES_MAX = 50  # CNAMEs that are looked for in the parent zone
+# The timeout of one query.
+TRY_S = 2.0
+# How often a query is sent over UDP.
+TRIES = 2
+# The timeout of a lookup with this machine's resolver.
+RESOLVE_S = 10.0
+# The UDP payload size that queries advertise with EDNS.
+PAYLOAD_BYTES = 1232
+# The answers of at most this many services are compared.
+SERVICES_MAX = 10
+# At most this many CNAMEs are looked for in the parent zone.
+CNAMES_MAX = 50
 # The client subnets for which answers are compared. They are in Berlin, New York and Mumbai.
 CLIENTS = ("141.20.0.0/24", "128.122.0.0/24", "103.21.124.0/24")
 NO_ROUTE = frozenset({errno.ENETUNREACH, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT})
@@ -83,6 +90,7 @@ async def observe(expected: Delegation, parent: tuple[str, int] | None) -> Obser
         parents = [ServerAddress("", *parent)]
     else:
         parent_name, parents = await parent_servers(expected.zone, unresolved)
+
     semaphore = asyncio.Semaphore(PARALLEL_MAX)
 
     async def query(server: ServerAddress, *, ours: bool) -> NameServer:
@@ -99,8 +107,11 @@ async def observe(expected: Delegation, parent: tuple[str, int] | None) -> Obser
         for host, addresses in expected.nameservers.items()
         for address in addresses
     ]
+
+    # Name servers outside the zone have no configured addresses, so resolve their names.
     outside = [host for host, addresses in expected.nameservers.items() if not addresses]
     own_servers += await find_addresses(outside, unresolved)
+
     parents = parents[:SERVERS_MAX]
     results = await asyncio.gather(
         *(query(server, ours=False) for server in parents),
@@ -124,6 +135,8 @@ async def parent_servers(zone: str, unresolved: dict[str, str]) -> tuple[str, li
     except (dns.exception.DNSException, OSError) as error:
         unresolved[name_text(parent) or "the root zone"] = resolver_failure(error)
         return "", []
+
+    # A server that can't be resolved is reported only if no other one is left to query.
     hosts = [name_text(record.target) for record in answer]
     failed: dict[str, str] = {}
     servers = await find_addresses(hosts, failed)
@@ -169,8 +182,10 @@ async def _query_parent(expected: Delegation, server: ServerAddress) -> NameServ
     """Query a server of the parent zone for the referral, the DS record and unlisted CNAMEs."""
     kinds = ("NS", "DS")
     answers = await query_zone(expected.zone, server, kinds, tcp=False)
+    # Retry over TCP, but remember the truncation, because it is a finding.
     if answers.truncated:
         answers = replace(await query_zone(expected.zone, server, kinds, tcp=True), truncated=True)
+
     cnames = expected.unlisted[:CNAMES_MAX] if answers.nameservers else ()
     exists = await asyncio.gather(*(_has_cname(cname, server) for cname in cnames))
     return NameServer(
@@ -195,6 +210,8 @@ async def _query_own_server(expected: Delegation, server: ServerAddress) -> Name
     udp, tcp = await asyncio.gather(
         *(query_zone(expected.zone, server, kinds, tcp=tcp) for tcp in (False, True))
     )
+
+    # Ask for steered answers only if the server is authoritative for the zone.
     steered: dict[tuple[str, str], frozenset[str]] = {}
     has_zone = not udp.error and udp.rcode == "NOERROR" and udp.authoritative
     services = expected.services[:SERVICES_MAX] if has_zone else ()
@@ -223,6 +240,7 @@ async def query_zone(
         ns_reply, *others = [await query_server(zone, kind, server, tcp=tcp) for kind in kinds]
     except QUERY_ERRORS as error:
         return Answers(error=query_failure(error))
+
     origin = dns.name.from_text(zone)
     ns_records = record_set(ns_reply, origin, "NS")
     soa = next(filter(None, (record_set(reply, origin, "SOA") for reply in others)), None)
@@ -271,8 +289,11 @@ async def query_server(
     query = dns.message.make_query(
         name, kind, use_edns=0, payload=PAYLOAD_BYTES, options=options, flags=0
     )
+
     if tcp:
         return await dns.asyncquery.tcp(query, server.address, TRY_S, server.port)
+
+    # Only UDP is retried, because a packet may have been lost.
     for tries_left in reversed(range(TRIES)):
         try:
             return await dns.asyncquery.udp(

@@ -32,8 +32,10 @@ from gslb.runtime.context import CLUSTER_KEY, OPERATOR
 from gslb.runtime.sockets import open_socket, split
 from gslb.tools.demo import child_process, scaler
 
-STOP_S = 20.0  # how long to wait for processes to exit
-SERVERS_START_S = 10.0  # how long a restart of a region waits for its servers to listen
+# How long to wait for processes to exit.
+STOP_S = 20.0
+# How long a restart of a region waits for its servers to listen.
+SERVERS_START_S = 10.0
 POLL_S = 0.01
 
 
@@ -42,15 +44,18 @@ def _deferred_signals() -> Iterator[None]:
     """Defer terminating signals to the end of the block, so a starting process isn't orphaned."""
     received: list[int] = []
     handlers = {}
+    # Only the main thread can set signal handlers.
     if threading.current_thread() is threading.main_thread():
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             if callable(signal.getsignal(number)):
                 handlers[number] = signal.signal(number, lambda signum, _: received.append(signum))
+
     try:
         yield
     finally:
         for number, handler in handlers.items():
             signal.signal(number, handler)
+
     for signum in received:
         signal.raise_signal(signum)
 
@@ -62,9 +67,11 @@ def _living_groups() -> Iterator[int]:
     as soon as its main thread has exited, while its other threads still hold all of its files.
     """
     for pid in filter(str.isdigit, os.listdir("/proc")):  # noqa: PTH208 - only names are needed
-        with contextlib.suppress(OSError):  # the process has just exited
+        # The process may have exited since the directory was listed.
+        with contextlib.suppress(OSError):
+            # The fields are described in proc_pid_stat(5). They follow the command's name, which
+            # may itself contain spaces and parentheses.
             stat = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
-            # See proc_pid_stat(5).
             state = stat[0]
             group = int(stat[2])
             threads = int(stat[17])
@@ -135,18 +142,21 @@ class Cluster:
         ]
         for url in self.redis:
             common += ["--redis", url]
+
         for name, region in self.config.regions.items():
             servers = self._server_addresses(region)
             self._add_member(
                 f"{name}-backends", [python, "-m", "gslb.tools.demo.backends", name, *servers]
             )
             if region.balancer is None:
+                # The region has no node of ours, so its name refers to the stand-in server.
                 self.members[name] = self.members[f"{name}-backends"]
             else:
                 self._add_member(
                     name,
                     [python, "-m", "gslb", "region", "--name", name, "--node-id", "demo", *common],
                 )
+
         for name in self.edges:
             self._add_member(name, [python, "-m", "gslb", "edge", "--name", name, *common])
 
@@ -197,6 +207,7 @@ class Cluster:
             addresses += [*(listener.address for listener in balancer.listen), balancer.admin]
         for region in self.config.regions.values():
             addresses += self._server_addresses(region)
+
         for address in dict.fromkeys(addresses):
             if not address.startswith(UNIX):
                 open_socket(*split(address), socket.SOCK_STREAM, share=False).close()
@@ -211,6 +222,7 @@ class Cluster:
             member = self.members[name]
             if member.running:
                 continue
+
             with (self.folder / f"{name}.log").open("ab") as log, _deferred_signals():
                 member.process = self.launch(
                     member.command,
@@ -230,6 +242,7 @@ class Cluster:
         """
         servers = self.members[f"{region}-backends"]
         self.start(servers.name)
+
         deadline = time.monotonic() + SERVERS_START_S
         for address in self._server_addresses(self.config.regions[region]):
             while (
@@ -284,8 +297,10 @@ class Cluster:
             # The ID of a group that has exited may belong to another group by now.
             if member.process is not None and member.running:
                 groups.add(member.process.pid)
-                member.process.kill()  # it may not have created its group yet
+                # Also kill the leader directly, because it may not have created its group yet.
+                member.process.kill()
                 self.signal(name, signal.SIGKILL)
+
         deadline = time.monotonic() + STOP_S
         while time.monotonic() < deadline:
             has_leader = any(self.members[name].running for name in names)
@@ -298,8 +313,10 @@ class Cluster:
         for name in reversed(self.members):
             member = self.members[name]
             if member.process is not None and member.running:
+                # A stopped process has to be continued before it can handle SIGTERM.
                 self.signal(name, signal.SIGCONT)
                 member.process.terminate()
+
         deadline = time.monotonic() + STOP_S
         for member in self.members.values():
             if member.process is not None:

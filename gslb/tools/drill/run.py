@@ -33,12 +33,17 @@ from gslb.tools.drill.report import (
     sources_returning,
 )
 
-READY_S = 30.0  # how long to wait until a demo cluster is ready
-BEFORE_S = 2.0  # how long clients run before the fault
-BEFORE_MAX_S = 5.0  # how much longer they may need until most requests succeed
-RECOVER_MAX_S = 45.0  # how long to wait for the region after the fault
+# How long to wait until a demo cluster is ready.
+READY_S = 30.0
+# How long clients run before the fault.
+BEFORE_S = 2.0
+# How much longer they may need until most of their requests succeed.
+BEFORE_MAX_S = 5.0
+# How long to wait for the region to recover after the fault.
+RECOVER_MAX_S = 45.0
 POLL_INTERVAL_S = 0.1
-SUCCESS_WINDOW_S = 3.0  # the success rate over this time decides whether a drill is aborted
+# The success rate over this time decides whether a drill is aborted.
+SUCCESS_WINDOW_S = 3.0
 
 Progress = Callable[[str], None]
 
@@ -61,12 +66,16 @@ class LiveTarget:
             raise NodeError(
                 f"with --node no real fault is injected: --kind is {' or '.join(LIVE_KINDS)}"
             )
+
         self.plan = compile_plan(config, generation=1, region=None, geo=None)
         region_urls = {name: region.url for name, region in self.plan.regions.items()}
         self._spec = spec
-        self._reason = f"drill {secrets.token_hex(4)}"  # identifies the override of this drill
+        # The random reason identifies the override of this drill.
+        self._reason = f"drill {secrets.token_hex(4)}"
         self.edge = DrilledEdge(node)
         self.environment = make_environment(config, self.plan, spec, region_urls, node)
+
+        # Answers may contain the addresses of a region's host names, which only the edge knows.
         if any(region.names for region in self.plan.regions.values()):
             targets = self.edge.status().targets
             self.environment.addresses |= {
@@ -86,6 +95,7 @@ class LiveTarget:
         # Seconds have passed since the pre-checks, and a new override replaces an existing one.
         if active := _active_overrides(self.edge.status()):
             raise PreCheckFailed("; ".join(active))
+
         action = "drain" if self._spec.kind == "drain" else "down"
         try:
             self.edge.set_override(
@@ -94,8 +104,11 @@ class LiveTarget:
         except client.NodeRefused as error:
             if error.status != HTTPStatus.CONFLICT:
                 raise
-            rule = str(error).partition("; --break-glass")[0]  # a drill has no such option
+
+            # Cut off the advice to use --break-glass, because a drill has no such option.
+            rule = str(error).partition("; --break-glass")[0]
             raise PreCheckFailed(f"the edge refuses the override: {rule}") from error
+
         state = "draining" if self._spec.kind == "drain" else "down"
         return f"an override: {self._spec.region} is {state}"
 
@@ -131,9 +144,12 @@ def _unmet_preconditions(
     if status.isolated:
         reasons.append("the node is isolated")
     reasons += _active_overrides(status)
+
     if not target.live:
         return reasons
     reasons += [f"an alert is active: {alert.rule} {alert.subject}" for alert in status.alerts]
+
+    # Unless every region has a capacity, they all count equally.
     regions = target.plan.regions
     lacks_capacity = any(not region.capacity for region in regions.values())
     weights = {name: 1.0 if lacks_capacity else region.capacity for name, region in regions.items()}
@@ -167,6 +183,7 @@ def _wait_until_ready(target: DrillTarget, spec: DrillSpec) -> None:
             reasons = _unmet_preconditions(target.edge.status(), target, spec)
         except (client.NodeUnreachable, client.NodeRefused) as error:
             reasons = [str(error)]
+
         if not reasons:
             try:
                 target.environment.locate(spec.region, target.edge)
@@ -175,6 +192,7 @@ def _wait_until_ready(target: DrillTarget, spec: DrillSpec) -> None:
                 reasons = [str(error)]
             else:
                 return
+
         if time.monotonic() >= deadline:
             raise PreCheckFailed("; ".join(reasons))
         time.sleep(0.2)
@@ -188,11 +206,13 @@ def _silenced(target: DrillTarget, spec: DrillSpec) -> Iterator[None]:
         with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
             target.edge.silence_all_alerts(for_s, f"a drill of {spec.region}")
 
+    # The silence expires by itself, in case the drill is killed before it can remove it.
     was_silenced = False
     with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
         was_silenced = target.edge.are_all_alerts_silenced()
     if not was_silenced:
         silence(spec.duration_s + RECOVER_MAX_S + 60)
+
     try:
         yield
     finally:
@@ -233,9 +253,12 @@ def run_drill(
     aborted = ""
     description = ""
     with _silenced(target, spec), contextlib.ExitStack() as stack:
-        stack.callback(clients.stop)  # also if the fault is refused
+        # Stop the clients even if the fault is refused.
+        stack.callback(clients.stop)
         clients.start(state)
         _wait_until_served(clients, spec)
+
+        # Keep the fault up for the whole duration, unless it hurts a real cluster too much.
         started = time.monotonic()
         try:
             description = target.inject()
@@ -257,12 +280,16 @@ def run_drill(
         finally:
             ended = time.monotonic()
             target.heal()
+
         progress("the fault has ended; waiting until answers include the region again")
         _wait_for_recovery(clients, spec.region, started, ended)
         clients.stop()
+
+        # Convert the start of the fault to the edge's clock, which its events and dashboard use.
         now_s = _node_time(target)
         started_unix_s = now_s - (time.monotonic() - started)
         events = _events(target, started_unix_s - BEFORE_S)
+
     drill = replace(
         _collect_records(clients, spec, started, ended, description, aborted),
         started_unix_s=started_unix_s,
@@ -308,7 +335,9 @@ def _wait_for_recovery(clients: ClientSimulator, region: str, started: float, en
     sources = sources_returning(
         region, (answer for answer in clients.answers if answer.at < started)
     )
+
     while time.monotonic() < deadline:
+        # Look at up to ten of the latest answers. At least six are needed, and all must agree.
         recent = [
             answer.region
             for answer in clients.answers[-20:]
@@ -360,6 +389,7 @@ def demo_drills(
             f"{spec.kind!r} is not a kind of drill here; known: {', '.join(DEMO_KINDS)}"
         )
     linux.require_linux()
+
     remaining = runs
     while remaining:
         runs_per_cluster = 1 if spec.kind == "redis-loss" else remaining

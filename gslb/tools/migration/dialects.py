@@ -17,18 +17,19 @@ from gslb.edge.dns.records import tokens
 from gslb.errors import GslbError
 from gslb.tools.migration.notes import ImportNotes
 
-AUTOMATIC_TTL_S = 300  # what Cloudflare serves for the TTL 1
+# Cloudflare serves this TTL for records that are exported with the TTL 1.
+AUTOMATIC_TTL_S = 300
 CLOUDFLARE_CONTACT = "dns.cloudflare.com."
 STRING_BYTES_MAX = 255
-# cli53 and Azure's command line write aliases with a class of their own
+# cli53 and Azure's command line write aliases with a class of their own.
 CLASSES = frozenset({"IN", "AWS", "AZURE"})
-# Records that stand for a service of the provider: redirects by HTTP, pools and scripts
+# These types stand for a service of the provider: HTTP redirects, pools and scripts.
 PROVIDER_TYPES = frozenset(
     {"URL", "URL301", "URL302", "FRAME", "HTTPRED", "REDIRECT", "WR", "POOL", "LUA"}
 )
-# GoDaddy writes these instead of its own addresses
+# GoDaddy writes these words instead of its own addresses.
 PROVIDER_ADDRESSES = frozenset({"Parked", "WebsiteBuilder"})
-# Types whose last field is a domain name
+# The last field of these types is a domain name.
 TYPES_WITH_TARGET = frozenset({"CNAME", "ALIAS", "ANAME", "DNAME", "MX", "NS", "PTR", "SRV"})
 # Matches one byte in a quoted string: a decimal escape, an escaped character, or a plain one.
 _BYTE = re.compile(r"\\\d{3}|\\.|.", re.ASCII | re.DOTALL)
@@ -81,7 +82,8 @@ def zone_name(text: str) -> str:
 def _soa_owner(soa: _Line, origin: str) -> str:
     """Return the zone's name according to its SOA record; "" if the record doesn't reveal it."""
     if soa.owner in {"", "@"}:
-        # Cloudflare's exports until 2018
+        # Until 2018, Cloudflare's exports had the root as their origin, and the zone's name in the
+        # first field of the SOA record.
         return soa.data[0] if origin == "." and soa.data else origin
     if soa.owner.endswith(".") or soa.owner == origin.removesuffix("."):
         return soa.owner
@@ -98,6 +100,7 @@ def standard_text(text: str, zone: str, notes: ImportNotes) -> str:
     lines = list(_parse_lines(text))
     original_texts = [line.text() for line in lines]
     _complete_names(lines, zone)
+
     records = [line for line in lines if not line.type.startswith("$")]
     if _is_from_cloudflare(text, records):
         _rewrite_cloudflare(records, notes)
@@ -106,9 +109,13 @@ def standard_text(text: str, zone: str, notes: ImportNotes) -> str:
         _remove_provider_service(record, notes)
         if record.type in {"TXT", "SPF"}:
             record.data = [piece for field in record.data for piece in _split_string(field)]
+
+    # A record can't inherit its owner from a line that has been removed, so write it out.
     for previous, record in itertools.pairwise(records):
         if not previous.type and not record.owner:
             record.owner = f"{record.name}."
+
+    # Replace only the lines that have changed, so that the others keep their formatting.
     result = text.split("\n")
     for line, original in zip(lines, original_texts, strict=True):
         rewritten = line.text()
@@ -125,13 +132,18 @@ def _parse_lines(text: str) -> Iterator[_Line]:
     depth = 0
     for index, line in enumerate(text.split("\n")):
         fields, comment = _split_line(line)
+
+        # Skip the lines that continue a record inside parentheses.
         is_continued = depth > 0
         depth = max(0, depth + fields.count("(") - fields.count(")"))
         if is_continued or not fields:
             continue
+
         if fields[0].startswith("$"):
             yield _Line(index, "", [], fields[0].upper(), fields[1:], comment)
             continue
+
+        # An indented line has no owner. The type is the first field after any TTL and class.
         owner = fields.pop(0) if line.startswith(fields[0]) else ""
         type_index = next(
             (position for position, field in enumerate(fields) if not _is_ttl_or_class(field)), None
@@ -173,11 +185,15 @@ def _complete_names(lines: list[_Line], zone: str) -> None:
     owners_lack_dots = False
     for line in lines:
         if line.type == "$ORIGIN" and line.data:
-            if line.data[0].lower() == zone and origin:  # Azure's portal
+            # Azure's portal writes the zone's name as the origin, but without its trailing dot.
+            if line.data[0].lower() == zone and origin:
                 line.data[0] += "."
             origin = _full_name(line.data[0], origin)
+
         if line.type == "SOA" and line.owner == "@" and not origin:
             line.owner = f"{zone}."
+
+        # If the SOA's owner is the zone's name without a dot, all full names are written like that.
         if line.type == "SOA" and line.owner.lower() == zone and origin:
             owners_lack_dots = True
         if owners_lack_dots and f".{line.owner.lower()}".endswith(f".{zone}"):
@@ -185,7 +201,9 @@ def _complete_names(lines: list[_Line], zone: str) -> None:
             # The target is written without its dot, like the owner.
             if line.type in TYPES_WITH_TARGET and line.data and "." in line.data[-1]:
                 line.data[-1] = line.data[-1].removesuffix(".") + "."
-        line.owner = line.owner.removesuffix(".@")  # GoDaddy's SRV records: _sip._tls.@
+
+        # GoDaddy writes the owners of SRV records like `_sip._tls.@`.
+        line.owner = line.owner.removesuffix(".@")
         if line.owner:
             name = _full_name(line.owner, origin)
         line.name = name
@@ -226,12 +244,14 @@ def _rewrite_cloudflare(records: list[_Line], notes: ImportNotes) -> None:
                 f"Cloudflare's TTL 1 means automatic: these records get {AUTOMATIC_TTL_S} s, "
                 "as there"
             )
+
         if record.type == "SOA" and record.data[1:2] == [CLOUDFLARE_CONTACT]:
             record.data[1] = f"hostmaster.{record.name}."
             notes.add(
                 "the contact in the SOA record was Cloudflare's: "
                 f"it is hostmaster@{record.name} now"
             )
+
         if record.type not in {"A", "AAAA", "CNAME"}:
             continue
         consequence = (
@@ -250,6 +270,8 @@ def _rewrite_cloudflare(records: list[_Line], notes: ImportNotes) -> None:
                 "export the zone again"
             )
             notes.add_difference(record.name, problem, consequence)
+
+        # A CNAME can't have other records beside it, so Cloudflare must have flattened such a one.
         if record.type == "CNAME" and (
             "cf-flatten-cname" in record.comment or records_per_name[record.name] > 1
         ):
@@ -269,6 +291,7 @@ def _rewrite_alias(record: _Line, zone: str, notes: ImportNotes) -> None:
         notes.add_difference(
             record.name, problem, "all clients get all of its records, without health checks"
         )
+
     if record.type == "ANAME":
         record.type = "ALIAS"
     elif record.type == "CNAME" and record.name == zone:

@@ -33,8 +33,10 @@ from gslb.steering.engine import decide, views
 from gslb.steering.geo.locate import Locator
 from gslb.steering.restrictions import follows_leader
 
-SAMPLE = 5000  # clients that are sampled to find one in each country
-COUNTRIES_MAX = 40  # the countries with the most addresses are used
+# This many clients are sampled, to find one in each country.
+SAMPLE = 5000
+# Only this many countries are used: those with the most addresses.
+COUNTRIES_MAX = 40
 CNAMES_MAX = 16
 # An address that we return to this many clients should appear in the other server's answers, too.
 SEEN_MIN = 10
@@ -42,7 +44,7 @@ SEEN_MIN = 10
 # second list applies to names that begin with an underscore.
 COMMON_TYPES = ("A", "AAAA", "MX", "TXT", "CAA", "HTTPS")
 COMMON_UNDERSCORE_TYPES = ("TXT", "SRV", "TLSA", "CNAME")
-# Names that are queried if the other server doesn't allow a zone transfer
+# These names are queried if the other server doesn't allow a zone transfer.
 USUAL_NAMES = (
     "www mail smtp imap pop webmail mx ftp vpn remote api app blog shop cdn static dev test "
     "staging portal m autodiscover autoconfig lyncdiscover sip enterpriseregistration "
@@ -50,7 +52,8 @@ USUAL_NAMES = (
     "_autodiscover._tcp default._domainkey google._domainkey k1._domainkey "
     "selector1._domainkey selector2._domainkey s1._domainkey s2._domainkey"
 )
-ALIAS = "TYPE65401"  # the type of ALIAS records, as dnspython prints it
+# This is the type of ALIAS records, as dnspython prints it.
+ALIAS = "TYPE65401"
 UNCOMPARED_TYPES = {
     "SOA",
     "RRSIG",
@@ -127,17 +130,21 @@ def read_answer(reply: dns.message.Message, zone: str) -> DnsAnswer:
     """
     if reply.rcode() not in {dns.rcode.NOERROR, dns.rcode.NXDOMAIN}:
         return DnsAnswer(frozenset({dns.rcode.to_text(reply.rcode())}))
+
     [question] = reply.question
     origin = dns.name.from_text(zone)
     owner = question.name
     ttls: list[int] = []
     data: frozenset[str] = frozenset()
+
+    # Follow the CNAME chain until it reaches the queried type, ends, or leaves the zone.
     for _ in range(CNAMES_MAX):
         records = _record_set(reply.answer, owner, question.rdtype)
         if records is not None:
             ttls.append(records.ttl)
             data = _record_data(records)
             break
+
         cname = _record_set(reply.answer, owner, dns.rdatatype.CNAME)
         if cname is None:
             break
@@ -146,9 +153,12 @@ def read_answer(reply: dns.message.Message, zone: str) -> DnsAnswer:
         owner = cname[0].target
         if not owner.is_subdomain(origin):
             break
+
+    # For a referral, compare the name servers to which it leads.
     if not ttls and not reply.flags & dns.flags.AA:
         referrals = [rrset for rrset in reply.authority if rrset.rdtype == dns.rdatatype.NS]
         data = frozenset(server for rrset in referrals for server in _record_data(rrset))
+
     scopes = [option.scopelen for option in reply.options if isinstance(option, dns.edns.ECSOption)]
     return DnsAnswer(data, min(ttls, default=0), max(scopes, default=0) or 0)
 
@@ -187,12 +197,14 @@ class OwnAnswers:
     ) -> None:
         self._plan = plan
         self._status = replace(all_up(plan), addresses=addresses, aliases=aliases)
-        self._aliases = {  # the addresses of ALIAS records, by owner name
+        # The addresses of ALIAS records, by owner name.
+        self._aliases = {
             name_text(owner): aliases[name_text(target)]
             for zone in plan.zones.values()
             for owner, target in ZoneImage(zone.image.data).aliases().items()
             if name_text(target) in aliases
         }
+
         counters = Counters(array("q", bytes(8 * MAX_SERIES)), {})
         self._responder = Responder(World(plan, self._status), locator, counters)
 
@@ -211,6 +223,7 @@ class OwnAnswers:
         service = self._plan.services.get(question.name)
         if question.type not in {"A", "AAAA"} or service is None:
             return question.name in self._aliases
+
         family = 4 if question.type == "A" else 6
         decision = decide(service, views(service, network), Client(0), family, self._status, 0.0)
         return decision.hashed or bool(decision.alternatives) or not self.is_exact(question)
@@ -260,6 +273,7 @@ def client_networks(locator: Locator) -> dict[str, tuple[str, ClientNetwork]]:
         counts[country] += 1
         if country not in first_in:
             first_in[country] = network_text(unit), network
+
     countries = [country for country, _ in counts.most_common() if country]
     return {country: first_in[country] for country in countries[:COUNTRIES_MAX] or [""]}
 
@@ -291,6 +305,7 @@ def questions(
             kinds |= {*(COMMON_UNDERSCORE_TYPES if name.startswith("_") else COMMON_TYPES)}
         if ALIAS in kinds:
             kinds |= {"A", "AAAA"}
+
         kinds -= UNCOMPARED_TYPES
         if name == zone:
             kinds -= {"NS"}
@@ -324,8 +339,11 @@ def differences(
             is_possible = bool(theirs) and theirs <= possible
         else:
             is_possible = bool(theirs & possible)
+
+        # Where our answer varies among clients, accept any answer that we could have given.
         if theirs != ours and not (pair.shared and is_possible):
             unequal.setdefault((theirs, ours), []).append(pair.country)
+
     for (theirs, ours), countries in unequal.items():
         affected = () if len(countries) == len(pairs) else tuple(countries)
         yield DnsDifference(*question, affected, _sorted_tuple(theirs), _sorted_tuple(ours))

@@ -26,8 +26,10 @@ from gslb.tools.migration.notes import printable
 
 SETS_MAX = 100_000
 VALUE_MAX = 65_535
-PROBLEMS_MAX = 100  # errors that are listed; further ones are only counted
-ALIAS_TTL_S = 60  # the TTL that Route 53 uses for aliases to AWS services
+# At most this many errors are listed. Further ones are only counted.
+PROBLEMS_MAX = 100
+# This is the TTL that Route 53 uses for aliases to AWS services.
+ALIAS_TTL_S = 60
 WEIGHT_MAX = 255
 _ESCAPE = re.compile(r"\\([0-3][0-7]{2}|.)", re.DOTALL)
 
@@ -71,7 +73,8 @@ class AwsGeoLocation(_AwsObject):
 
 
 class _Coordinates(_AwsObject):
-    latitude: Annotated[float, Field(ge=-90, le=90)]  # the API writes numbers as strings
+    # These aren't strict, because the API writes the numbers as strings.
+    latitude: Annotated[float, Field(ge=-90, le=90)]
     longitude: Annotated[float, Field(ge=-180, le=180)]
 
 
@@ -223,12 +226,16 @@ def read_record_sets(text: str, file: str) -> list[RecordSet]:
         raise ConfigError(
             [ConfigProblem(file, 0, "", "the list ResourceRecordSets is missing", remedy)]
         )
+
+    # A continuation token means that the file has only the first page of the export.
     if isinstance(document, Mapping) and document.get("NextToken"):
         remedy = "export without --max-items"
         raise ConfigError([ConfigProblem(file, 0, "NextToken", "records are missing", remedy)])
+
     if len(entries) > SETS_MAX:
         message = f"there are more than {SETS_MAX} record sets"
         raise ConfigError([ConfigProblem(file, 0, "", message, "split the zone")])
+
     record_sets = []
     problems = []
     for index, entry in enumerate(entries):
@@ -239,6 +246,7 @@ def read_record_sets(text: str, file: str) -> list[RecordSet]:
             prefix = f"{name[:100]!r}: " if isinstance(name, str) else ""
             message = printable(f"{prefix}{_describe(error)}")
             problems.append(ConfigProblem(file, 0, f"ResourceRecordSets[{index}]", message))
+
     if problems:
         omitted = len(problems) - PROBLEMS_MAX
         if omitted > 0:
@@ -274,6 +282,7 @@ def _describe(error: ValueError) -> str:
     """Describe an error in one line. Of a `ValidationError`, only the first key is reported."""
     if not isinstance(error, ValidationError):
         return str(error)
+
     first = error.errors()[0]
     key = ".".join(map(str, first["loc"]))
     # pydantic's own messages for these would name Python classes.
@@ -286,10 +295,12 @@ def _record_set(entry: _ResourceRecordSet) -> RecordSet:
     """Normalize the names and data of an entry. Raise ValueError if they are invalid."""
     kind = entry.type.upper()
     _validate_type(kind)
+
     target = entry.alias_target
     alias = absolute_name(target.dns_name) if target else ""
     if not entry.resource_records and not alias:
         raise ValueError("either ResourceRecords or AliasTarget is required")
+
     proximity = entry.geo_proximity_location or _GeoProximityLocation()
     point = proximity.coordinates
     return RecordSet(

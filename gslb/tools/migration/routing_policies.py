@@ -26,8 +26,10 @@ from gslb.tools.migration.notes import ImportNotes
 from gslb.tools.migration.route53 import AwsGeoLocation, RecordSet
 
 ADDRESS_TYPES = frozenset({"A", "AAAA", "CNAME"})
-DEPTH_MAX = 32  # the length of a chain of aliases
-# Visits to record sets. A set counts once for each location and each alias that points to it.
+# The maximum length of a chain of aliases.
+DEPTH_MAX = 32
+# The limit on visits to record sets. A set counts once for each location, and for each alias that
+# points to it.
 VISITS_MAX = 500_000
 
 TierPolicy = Literal["weighted", "nearest", "multivalue"]
@@ -154,6 +156,7 @@ class RoutingPolicies:
                 if record.geolocation is not None:
                     scope = _location_of(record.geolocation)
                     self._by_location[record.name, record.type, scope] = record
+
         self.names = list(steered)
         self._checks = checks
         self._notes = notes
@@ -203,6 +206,7 @@ class RoutingPolicies:
         """
         target = _target_name(record)
         conditions = [self._checks.of_record(record, self._resolve_in_zone)]
+
         if target in self._record_sets:
             self._notes.add(
                 "its records were copied to the names that point to it: keep the copies in sync",
@@ -218,9 +222,12 @@ class RoutingPolicies:
             route = TierList.to(
                 Endpoint(targets, is_cname=record.type == "CNAME", ttl_s=record.ttl_s)
             )
+
         own_conditions = tuple(condition for condition in conditions if condition is not None)
+        # A health check on this record lets the route fail, even if the records below can't.
         if own_conditions:
             route = replace(route, keeps_clients=False)
+
         # Don't repeat a check that is both on an alias and on all records below it.
         if all(endpoint.conditions == own_conditions for endpoint in route.endpoints):
             own_conditions = ()
@@ -240,7 +247,8 @@ class RoutingPolicies:
         """Resolve a host name to an address or an external name; None if a policy is involved."""
         for _ in range(DEPTH_MAX):
             by_type = self._record_sets.get(host, {})
-            group = by_type.get("A") or by_type.get("CNAME")  # Route 53 checks host names by IPv4
+            # Route 53 checks host names only over IPv4.
+            group = by_type.get("A") or by_type.get("CNAME")
             if not group:
                 return host
             if group[0].policy:
@@ -261,10 +269,12 @@ class RoutingPolicies:
                 "these aliases are left out",
             )
             return TierList(())
+
         query = query._replace(path=(*query.path, name))
         group = self._record_sets[name].get(query.type) or self._record_sets[name].get("CNAME")
         if not group:
             return TierList.to(Endpoint(()))
+
         policy = group[0].policy
         if policy == "GeoLocation":
             return self._failover_route(self._for_location(group, query), query)
@@ -281,6 +291,8 @@ class RoutingPolicies:
                 for endpoint in self._record_route(record, query).endpoints
             ]
             return TierList((Tier(dict.fromkeys(endpoints, Fraction(1)), "multivalue"),))
+
+        # The remaining policies are imported as failover, with the default or primary record first.
         if policy == "CidrRoutingConfig":
             problem = f"the records of {name} choose by networks that aren't in the export"
             self._add_difference(
@@ -308,6 +320,8 @@ class RoutingPolicies:
         """Concatenate routes. Those after a route that can't fail are never used or evaluated."""
         tiers: list[Tier] = []
         for route in routes:
+            # A first route that keeps its clients makes all later ones irrelevant. In a later
+            # position, it has no exact equivalent.
             if route.keeps_clients and not tiers:
                 return route
             if route.keeps_clients:
@@ -320,6 +334,7 @@ class RoutingPolicies:
                     problem,
                     "clients get the primary instead of the standby while all are down",
                 )
+
             tiers += route.tiers
             if route.tiers and not route.can_fail:
                 break
@@ -339,8 +354,11 @@ class RoutingPolicies:
         routes = [self._record_route(record, query) for record in records]
         if len(routes) == 1:
             return routes[0]
+
         for record, route in zip(records, routes, strict=True):
             self._check_branch(record, route, query, is_flat=len(route.tiers) <= 1)
+
+        # Join the first tiers of all routes, then their second tiers, and so on.
         tiers = []
         for same_rank in zip_longest(*(route.tiers for route in routes)):
             weights = [
@@ -359,16 +377,20 @@ class RoutingPolicies:
         """
         if len(group) == 1:
             return self._record_route(group[0], query)
+
         if group[0].policy == "Region":
             self._notes.add(
                 "Route 53 chooses the region with the lowest latency, gslb the nearest",
                 query.service,
             )
+
+        # There is only one tier. Each record's standbys join it with the weight 0.
         weights: list[tuple[Endpoint, Fraction]] = []
         for record in group:
             route = self._with_location(self._record_route(record, query), record, query)
             if not route.tiers:
                 continue
+
             standbys = [
                 endpoint for endpoint in route.endpoints if endpoint not in route.tiers[0].weights
             ]
@@ -390,6 +412,7 @@ class RoutingPolicies:
             self._add_difference(
                 query, problem, "its region is located by its address, if that is possible"
             )
+
         label = record.aws_region if len(route.endpoints) == 1 else ""
         return route.map(
             lambda endpoint: replace(
@@ -407,6 +430,7 @@ class RoutingPolicies:
                 "but keeps its clients if all of them are down"
             )
             self._add_difference(query, problem, "its clients then get the other records")
+
         if not is_flat or any(
             tier.policy != "weighted" and len(tier.weights) > 1 for tier in route.tiers
         ):

@@ -26,7 +26,7 @@ from gslb.tools.migration.routing_policies import (
 WEIGHT_MAX = 1_000_000
 
 Chain = list[str | dict[str, object]]  # policies, as they are written to gslb.yaml
-# By location: one route for both address families, or one for each.
+# Each location has either one route for both address families, or one route for each.
 Routes = dict[GeoScope, list[TierList]]
 
 
@@ -65,6 +65,7 @@ def imported_services(
             families[name] = "ipv4" if not ipv6 and _has_host_names(ipv4.values()) else ""
         else:
             notes.add_difference(name, "its records lead to no addresses", "it is left out")
+
     placements = regions.assign(
         {name: _endpoints(by_location) for name, by_location in routes.items()}
     )
@@ -89,7 +90,10 @@ def _family_routes(
 ) -> dict[GeoScope, TierList]:
     """Compute the routes for the type A or AAAA. There are none if no client gets that type."""
     routes = {scope: policies.route(name, kind, scope) for scope in policies.scopes(name)}
+
     sizes = {len(endpoint.targets) for route in routes.values() for endpoint in route.endpoints}
+
+    # A size of 0 stands for an endpoint that has no addresses of this type.
     if sizes <= {0}:
         return {}
     if 0 in sizes:
@@ -133,6 +137,7 @@ def _both_families(
                 name, "it has aliases for AAAA, and none for A", "their IPv4 addresses are answered"
             )
         return {scope: [route] for scope, route in (ipv4 or ipv6).items()}
+
     merged = {scope: _dual_stack(ipv4[scope], ipv6[scope]) for scope in ipv4}
     unmerged = [
         route
@@ -156,18 +161,21 @@ def _dual_stack(ipv4: TierList, ipv6: TierList) -> TierList | None:
     shape6 = [(tier.policy, len(tier.weights)) for tier in ipv6.tiers]
     if shape4 != shape6:
         return None
+
     tiers = []
     for tier4, tier6 in zip(ipv4.tiers, ipv6.tiers, strict=True):
         weights = {}
         for (endpoint4, weight4), (endpoint6, weight6) in zip(
             tier4.weights.items(), tier6.weights.items(), strict=True
         ):
+            # Two addresses are joined into one endpoint. Host names have to be equal.
             if is_address(endpoint4.targets[0]) and is_address(endpoint6.targets[0]):
                 expected = replace(endpoint6, targets=endpoint4.targets)
                 targets = endpoint4.targets + endpoint6.targets
             else:
                 expected = endpoint6
                 targets = endpoint4.targets
+
             if weight4 != weight6 or endpoint4 != expected:
                 return None
             ttl_s = min(endpoint4.ttl_s, endpoint6.ttl_s)
@@ -187,7 +195,8 @@ def _has_host_names(routes: Iterable[TierList]) -> bool:
 
 def _with_one_check(name: str, routes: Routes, notes: ImportNotes) -> Routes:
     """Reduce the conditions of each endpoint to at most one check, since a region has only one."""
-    has_choice = len(_endpoints(routes)) > 1  # otherwise, no answer depends on health
+    # With a single endpoint, no answer depends on health, so there is nothing to report.
+    has_choice = len(_endpoints(routes)) > 1
 
     def with_one_check(endpoint: Endpoint) -> Endpoint:
         unknown = [check for check in endpoint.conditions if isinstance(check, UnknownCheck)]
@@ -206,6 +215,8 @@ def _with_one_check(name: str, routes: Routes, notes: ImportNotes) -> Routes:
             notes.add_difference(
                 name, problem, "only the check that is closest to the target is used"
             )
+
+        # The conditions are in the order of the tree, so the last one is closest to the target.
         return replace(endpoint, conditions=tuple(checks[-1:]))
 
     return {
@@ -222,7 +233,8 @@ class _Steering:
     """The steering for one location: groups of regions by preference, and the policy in a group."""
 
     groups: list[list[str]] = field(default_factory=list)
-    policy: TierPolicy | None = None  # None: the first region of the group that is up
+    # Without a policy, the first region of the group that is up answers.
+    policy: TierPolicy | None = None
     weights: dict[str, Fraction] = field(default_factory=dict)
     bias: dict[str, int] = field(default_factory=dict)
 
@@ -244,6 +256,9 @@ def _convert_service(
     )
     everywhere = by_location[EVERYWHERE]
     scopes = {scope: steering for scope, steering in by_location.items() if scope != EVERYWHERE}
+
+    # Use one chain if all locations are steered alike, and the policy `geo` if they differ only in
+    # the order of their regions. Otherwise each location needs a chain of its own.
     chains: dict[str, dict[str, Chain]] = {}
     if all(steering == everywhere for steering in scopes.values()):
         chain = _policy_chain(everywhere, regions)
@@ -253,6 +268,7 @@ def _convert_service(
         chain = _policy_chain(everywhere, regions)
         for scope, steering in scopes.items():
             chains.setdefault(scope.kind, {})[scope.code] = _policy_chain(steering, regions)
+
     if any(
         _needs_fence(routes[scope], steering, regions) for scope, steering in by_location.items()
     ):
@@ -262,6 +278,7 @@ def _convert_service(
         )
         notes.add(f"it has a `fence`: {effect}. They fail over among these, as at Route 53", name)
         chain = [{"fence": _fence_options(by_location)}, *chain]
+
     ttl_s = min(endpoint.ttl_s for endpoint in _endpoints(routes))
     return ImportedService(regions, ttl_s, chain, chains, placement.addresses, placement.check)
 
@@ -303,7 +320,8 @@ def _steering_for_routes(
             weights: dict[str, Fraction] = {}
             for endpoint, weight in tier.weights.items():
                 region = placement.regions[endpoint]
-                if region not in seen:  # a region of an earlier tier is down if this one is used
+                # Skip the regions of earlier tiers, which are down whenever this tier is used.
+                if region not in seen:
                     weights[region] = weights.get(region, Fraction(0)) + weight
                     if endpoint.bias:
                         steering.bias[region] = endpoint.bias
@@ -314,6 +332,7 @@ def _steering_for_routes(
             seen.update(weights)
         if group:
             steering.groups.append(group)
+
     if len(set(policies)) > 1:
         problem = (
             f"it chooses among some records by `{policies[0]}`, and among others by another policy"
@@ -328,13 +347,16 @@ def _policy_chain(steering: _Steering, regions: Sequence[str]) -> Chain:
     if steering.policy is None:
         is_in_order = steering.regions == list(regions[: len(steering.regions)])
         return ["failover" if is_in_order else {"failover": {"order": steering.regions}}]
+
     has_others = len(steering.groups[0]) < len(regions)
     chain: Chain = [{"tiers": {"groups": steering.groups}}] if has_others else []
     if steering.policy == "multivalue":
         return [*chain, {"weighted": {"by": "answer"}}, {"limit": {"regions": ADDRESSES_MAX}}]
     if steering.policy == "weighted":
         return [*chain, {"weighted": {"weights": _whole_numbers(steering.weights)}}]
-    options: dict[str, object] = {"tie": 1}  # only regions at the same location share clients
+
+    # The policy is `nearest`. With this tie, only regions at the same location share clients.
+    options: dict[str, object] = {"tie": 1}
     if steering.bias:
         options["bias"] = steering.bias
     if any(weight != 1 for weight in steering.weights.values()):
