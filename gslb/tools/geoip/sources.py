@@ -62,9 +62,9 @@ class SourceFile(GeoFile[GazetteerPlace]):
         """
         if record not in self._places:
             try:
-                self._places[record] = place_of(self._record(record))
+                self._places[record] = place_of(self._decode_record(record))
             except UNREADABLE as error:
-                raise self._damaged(error) from error
+                raise self._damage_error(error) from error
         return self._places[record]
 
     def records(self, family: int) -> Iterator[tuple[int, int, int]]:
@@ -82,7 +82,7 @@ class SourceFile(GeoFile[GazetteerPlace]):
         try:
             yield from self._tree.walk(family, RANGES)
         except UNREADABLE as error:
-            raise self._damaged(error) from error
+            raise self._damage_error(error) from error
 
 
 def place_of(record: object) -> GazetteerPlace | None:
