@@ -150,7 +150,7 @@ class CheckRule:
         ShortTime | None, doc("a check without a complete response after this time fails")
     ] = None
     rise: Annotated[Count | None, doc("consecutive successful checks that mark it up")] = None
-    fall: Annotated[Count | None, doc("consecutive failed checks that mark it down")] = None
+    fall: Annotated[Count | None, doc("failed checks that mark it down")] = None
     rise_max: Annotated[
         Annotated[int, Ge(1), Le(1000)] | None,
         doc("the largest value that `rise` grows to while it flaps"),

@@ -3,7 +3,7 @@
 An override has a target, an author, a reason and an optional expiry. The target is `region`,
 `region/pool`, `region/pool/server` or `service@region`, and each part may contain `*` and `?`.
 Nodes share their overrides, and the newest one for each target wins (common/lww_map.py). A removed
-override stays as a tombstone until all nodes have received that.
+override is kept as a tombstone, so that its removal spreads to the other nodes, too.
 """
 
 from __future__ import annotations
@@ -25,22 +25,32 @@ from gslb.model.keys import NullIs, doc
 from gslb.model.regions import REGIONS_MAX
 from gslb.model.types import Name, PositiveShare
 
-# The limit on overrides in the whole cluster.
+# A cluster has at most this many active overrides.
 OVERRIDES_MAX = 100
-# The maximum length of an action, a reason or an author.
+
+# These limit the length of an action, a reason or an author, and that of a target.
 TEXT_MAX = 300
 TARGET_MAX = 800
+
+# A removed override is remembered for a week, so that a node that was offline can't restore it.
 TOMBSTONE_MS = 7 * 86_400_000
+
 # This is the author of the overrides that gslb sets itself, because of `failback`.
 FAILBACK = "failback"
+
+# These actions set the state of their target.
 STATES = {"drain": State.DRAINING, "up": State.UP, "down": State.DOWN}
-SESSION_STEPS = 20
+
 # An action that sets a weight has this prefix, followed by a percentage or "auto".
 WEIGHT = "weight:"
 PERCENT_MAX = 1000
-_WEIGHT = re.compile(r"weight:(\d{1,4}(?:\.\d{1,2})?)").fullmatch
+
+# The sessions of a draining region leave in this many groups. See `Override.session_share`.
+SESSION_STEPS = 20
+
+_WEIGHT_PATTERN = re.compile(r"weight:(\d{1,4}(?:\.\d{1,2})?)")
 _PART = r"[A-Za-z0-9_.*?:\[\]-]{1,253}"
-_TARGET = re.compile(rf"{_PART}(?:/{_PART}){{0,2}}|{_PART}@{_PART}").fullmatch
+_TARGET_PATTERN = re.compile(rf"{_PART}(?:/{_PART}){{0,2}}|{_PART}@{_PART}")
 
 
 def parse_target(text: str, service_of: Callable[[str], str] = str) -> OverrideTarget:
@@ -48,12 +58,13 @@ def parse_target(text: str, service_of: Callable[[str], str] = str) -> OverrideT
 
     Args:
         text: The target.
-        service_of: Returns the service that a host name belongs to, or "".
+        service_of: Returns the service that a host name belongs to, or "". By default, names are
+            left as they are.
 
     Raises:
         ValueError: The target is invalid. The message is for the operator.
     """
-    if not _TARGET(text):
+    if not _TARGET_PATTERN.fullmatch(text):
         raise ValueError(
             f"{text!r} is not a target: "
             "use region, region/pool, region/pool/server or service@region"
@@ -62,7 +73,7 @@ def parse_target(text: str, service_of: Callable[[str], str] = str) -> OverrideT
 
     # Compile the patterns now, so that an invalid one raises before the target is stored.
     for part in (target.service, target.region, target.pool, target.server):
-        wildcard_matcher(part)  # raises here, before the target is kept
+        wildcard_matcher(part)
 
     # A pattern is left as it is. A plain host name is replaced with the name of its service.
     if not target.service or "*" in target.service or "?" in target.service:
@@ -87,7 +98,7 @@ def weight_action(percent: float | None) -> str:
 
 
 def _weight_of(action: str) -> float | None:
-    match = _WEIGHT(action)
+    match = _WEIGHT_PATTERN.fullmatch(action)
     if match is None or float(match[1]) > PERCENT_MAX:
         return None
     return float(match[1]) / 100
@@ -168,7 +179,8 @@ class Override:
         if not left_s:
             return 0.0
 
-        quarter_s = (self.sessions_until_ms - self.since_ms) / 4000
+        duration_s = (self.sessions_until_ms - self.since_ms) / 1000
+        quarter_s = duration_s / 4
         if left_s >= quarter_s:
             return 1.0
         return math.ceil(SESSION_STEPS * left_s / quarter_s) / SESSION_STEPS
@@ -196,8 +208,10 @@ class Override:
     def describe(self, now_ms: int, ttls: Mapping[str, float]) -> ActiveOverride:
         """Return the override for the admin API.
 
-        `ttls` has the longest DNS TTL of each region. They yield `dns_ends_in_s`: how long
-        resolvers may still cache an answer from before the region was drained.
+        Args:
+            now_ms: The current time.
+            ttls: The longest DNS TTL of each region, in seconds. It determines how long resolvers
+                may still cache an answer from before the region was drained.
         """
         age_s = max(0, now_ms - self.since_ms) / 1000
         matching_ttls = [ttl_s for name, ttl_s in ttls.items() if latest_match([self], name)]
@@ -205,12 +219,13 @@ class Override:
         if matching_ttls and self.action in {"drain", "down"}:
             dns_ends_in_s = round(max(0.0, max(matching_ttls) - age_s), 1)
 
+        _, _, origin_node = self.stamp
         return ActiveOverride(
             target=self.target,
             action=self.action,
             reason=self.reason,
             author=self.author,
-            origin_node=self.stamp[2],
+            origin_node=origin_node,
             age_s=round(age_s, 1),
             ends_in_s=round((self.expires_ms - now_ms) / 1000, 1) if self.expires_ms else None,
             sessions_end_in_s=self.sessions_end_in_s(now_ms) if self.action == "drain" else None,
@@ -231,9 +246,12 @@ class Overrides(LwwMap[Override]):
     """
 
     def __init__(self, node: str) -> None:
-        times = "expires_ms", "sessions_until_ms", "since_ms"
         super().__init__(
-            node, OVERRIDES_MAX, _OVERRIDE.parse, times, lambda override: region_of(override.target)
+            node,
+            capacity=OVERRIDES_MAX,
+            read=_OVERRIDE.parse,
+            times=("expires_ms", "sessions_until_ms", "since_ms"),
+            group=lambda override: region_of(override.target),
         )
         self._former_names: Mapping[str, str] = {}
 
@@ -249,6 +267,7 @@ class Overrides(LwwMap[Override]):
     def merge_entries(
         self, entries: Iterable[Override], now_ms: int, then_ms: int | None = None
     ) -> bool:
+        """Merge overrides as `LwwMap` does, after replacing the former names of regions."""
         return super().merge_entries(map(self._with_current_region_name, entries), now_ms, then_ms)
 
     def _with_current_region_name(self, override: Override) -> Override:
@@ -277,15 +296,15 @@ class Overrides(LwwMap[Override]):
             ValueError: The target is invalid, or there are too many overrides.
         """
         override = Override(
-            _canonical_target(target),
-            action,
-            reason[:TEXT_MAX],
-            author[:TEXT_MAX],
-            self.tick(now_ms),
-            expires_ms,
-            broke_glass,
-            sessions_until_ms,
-            now_ms,
+            target=_canonical_target(target),
+            action=action,
+            reason=reason[:TEXT_MAX],
+            author=author[:TEXT_MAX],
+            stamp=self.tick(now_ms),
+            expires_ms=expires_ms,
+            broke_glass=broke_glass,
+            sessions_until_ms=sessions_until_ms,
+            since_ms=now_ms,
         )
 
         if not self.put(override, now_ms):
@@ -321,7 +340,12 @@ class Overrides(LwwMap[Override]):
         return latest_match(self.states(now_ms), region)
 
     def exclusion_reason(self, region: str, health: State, now_ms: int, service: str = "") -> str:
-        """Return why a region takes no new clients (of `service`); "" if it takes them."""
+        """Explain why a region takes no new clients, or no new clients of `service`.
+
+        Returns:
+            A reason for messages: "drain", "down", "unhealthy" or "weight 0". It is empty if the
+            region does take new clients.
+        """
         targets = [region, service_key(service, region)] if service else [region]
 
         states = self.states(now_ms)

@@ -88,7 +88,9 @@ class HealthCheck:
         ShortTime, doc("a check without a complete response after this time has failed")
     ] = 1.0
     rise: Annotated[Count, doc("successful checks in a row after which a server is up again")] = 2
-    fall: Annotated[Count, doc("failed checks in a row after which a server is down")] = 3
+    fall: Annotated[
+        Count, doc("failed checks after which a server is down; they need not be consecutive")
+    ] = 3
     # The scheme, host and port to check instead of the server's own address.
     url: Annotated[str, Internal()] = ""
     initial: Annotated[

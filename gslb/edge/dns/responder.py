@@ -198,7 +198,7 @@ class Responder:
         self._steered_answers = SteeredAnswers(world, locator, counters)
         self._load_plan(world.plan)
         self._zones.update(world.status.updates)
-        self._zones.resolved(world.status.aliases)
+        self._zones.set_external_addresses(world.status.aliases)
 
     def _load_plan(self, plan: Plan) -> None:
         self._zones = Zones(plan.zones.values(), plan.services.values())
@@ -247,7 +247,7 @@ class Responder:
         if world.status.updates is not previous.status.updates or not same_plan:
             self._forget(self._zones.update(world.status.updates))
         if world.status.aliases is not previous.status.aliases or not same_plan:
-            self._forget(self._zones.resolved(world.status.aliases))
+            self._forget(self._zones.set_external_addresses(world.status.aliases))
 
         self._world = world
 

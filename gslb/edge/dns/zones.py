@@ -101,7 +101,7 @@ class CompiledZone:
         # The names of dynamic records and their ancestors exist, too.
         self._dynamic_names = {suffix for name in updates.names for suffix in suffixes(name)}
 
-    def configured(self, name: bytes, kind: int) -> tuple[bytes, ...]:
+    def configured_rdatas(self, name: bytes, kind: int) -> tuple[bytes, ...]:
         """Return the rdatas of a record set in the image."""
         rrset = (self._image.get(name) or {}).get(kind)
         return rrset.rdatas if rrset is not None else ()
@@ -221,7 +221,11 @@ class Zones:
     """
 
     def __init__(self, zones: Iterable[Zone], services: Iterable[Service]) -> None:
-        """Raise ValueError for an image that can't be read."""
+        """Index the zones and their services.
+
+        Raises:
+            ValueError: If the compiled image of a zone can't be read.
+        """
         # Assign each service to the most specific zone that contains its name.
         origins = {wire_name(zone.origin): zone for zone in zones}
         steered: dict[bytes, dict[bytes, Service]] = {origin: {} for origin in origins}
@@ -264,7 +268,9 @@ class Zones:
             target = next_alias.rdatas[0].lower()
         return ""
 
-    def resolved(self, external_addresses: Mapping[str, RegionAddresses]) -> set[bytes]:
+    def set_external_addresses(
+        self, external_addresses: Mapping[str, RegionAddresses]
+    ) -> set[bytes]:
         """Set the addresses of ALIAS targets, and return the owners whose addresses changed."""
         changed = {
             owner

@@ -33,17 +33,31 @@ from gslb.tools.drill.report import (
     sources_returning,
 )
 
-# How long to wait until a demo cluster is ready.
+# A demo cluster must be ready within this time.
 READY_S = 30.0
-# How long clients run before the fault.
+
+# Clients run for at least BEFORE_S before the fault, and for up to BEFORE_MAX_S more if most of
+# their requests don't succeed yet.
 BEFORE_S = 2.0
-# How much longer they may need until most of their requests succeed.
 BEFORE_MAX_S = 5.0
-# How long to wait for the region to recover after the fault.
+
+# The region must recover within this time after the fault.
 RECOVER_MAX_S = 45.0
-POLL_INTERVAL_S = 0.1
-# The success rate over this time decides whether a drill is aborted.
+
+# The region has recovered when it is in all of the latest answers. Up to the maximum are examined,
+# and the minimum keeps a few lucky answers from ending the drill.
+RECOVERY_ANSWERS_MIN = 6
+RECOVERY_ANSWERS_MAX = 10
+
+# A drill's override and silence expire this long after its planned end, in case it is killed.
+EXPIRY_MARGIN_S = 60
+
+# The success rate over this time decides whether a drill is aborted. The message then names the
+# failures among the latest requests.
 SUCCESS_WINDOW_S = 3.0
+ABORT_REQUESTS_MAX = 1000
+
+POLL_INTERVAL_S = 0.1
 
 Progress = Callable[[str], None]
 
@@ -99,7 +113,10 @@ class LiveTarget:
         action = "drain" if self._spec.kind == "drain" else "down"
         try:
             self.edge.set_override(
-                self._spec.region, action, self._reason, int(self._spec.duration_s) + 60
+                self._spec.region,
+                action,
+                self._reason,
+                int(self._spec.duration_s) + EXPIRY_MARGIN_S,
             )
         except client.NodeRefused as error:
             if error.status != HTTPStatus.CONFLICT:
@@ -130,7 +147,7 @@ DrillTarget = DemoTarget | LiveTarget
 def _unmet_preconditions(
     status: DrilledEdgeStatus, target: DrillTarget, spec: DrillSpec
 ) -> list[str]:
-    """List what in a node's status prevents a drill.
+    """Return the reasons why a drill must not start, given a node's status.
 
     Alerts and the remaining capacity count only on a real cluster.
     """
@@ -211,7 +228,7 @@ def _silenced(target: DrillTarget, spec: DrillSpec) -> Iterator[None]:
     with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
         was_silenced = target.edge.are_all_alerts_silenced()
     if not was_silenced:
-        silence(spec.duration_s + RECOVER_MAX_S + 60)
+        silence(spec.duration_s + RECOVER_MAX_S + EXPIRY_MARGIN_S)
 
     try:
         yield
@@ -250,7 +267,7 @@ def run_drill(
             return ""
         return regions[spec.region].state if spec.region in regions else ""
 
-    aborted = ""
+    abort_reason = ""
     description = ""
     with _silenced(target, spec), contextlib.ExitStack() as stack:
         # Stop the clients even if the fault is refused.
@@ -269,12 +286,12 @@ def run_drill(
                 if target.live and since_s > SUCCESS_WINDOW_S:
                     success = clients.success(SUCCESS_WINDOW_S)
                 if success < spec.abort_below:
-                    reasons = "; ".join(failures(clients.requests[-1000:]))
-                    aborted = (
+                    reasons = "; ".join(failures(clients.requests[-ABORT_REQUESTS_MAX:]))
+                    abort_reason = (
                         f"aborted after {since_s:.1f} s: "
                         f"{success:.0%} of the requests were served: {reasons}"
                     )
-                    progress(aborted)
+                    progress(abort_reason)
                     break
                 time.sleep(POLL_INTERVAL_S)
         finally:
@@ -291,7 +308,7 @@ def run_drill(
         events = _events(target, started_unix_s - BEFORE_S)
 
     drill = replace(
-        _collect_records(clients, spec, started, ended, description, aborted),
+        _collect_records(clients, spec, started, ended, description, abort_reason),
         started_unix_s=started_unix_s,
         events=events,
     )
@@ -337,13 +354,13 @@ def _wait_for_recovery(clients: ClientSimulator, region: str, started: float, en
     )
 
     while time.monotonic() < deadline:
-        # Look at up to ten of the latest answers. At least six are needed, and all must agree.
-        recent = [
-            answer.region
-            for answer in clients.answers[-20:]
-            if answer.at > ended and answer.source in sources
-        ][-10:]
-        if len(recent) >= 6 and all(name == region for name in recent):
+        # Take more answers than needed, because those of other sources are skipped.
+        candidates = clients.answers[-2 * RECOVERY_ANSWERS_MAX :]
+        regions = [
+            answer.region for answer in candidates if answer.at > ended and answer.source in sources
+        ]
+        latest = regions[-RECOVERY_ANSWERS_MAX:]
+        if len(latest) >= RECOVERY_ANSWERS_MIN and all(name == region for name in latest):
             return
         time.sleep(POLL_INTERVAL_S)
 
@@ -354,7 +371,7 @@ def _collect_records(
     started: float,
     ended: float,
     description: str,
-    aborted: str,
+    abort_reason: str,
 ) -> Drill:
     """Collect the clients' records, with times relative to the injection of the fault."""
     answers = (replace(answer, at=answer.at - started) for answer in clients.answers)
@@ -367,7 +384,7 @@ def _collect_records(
         requests=sorted(requests, key=lambda request: request.at),
         states=[(at - started, state) for at, state in clients.states],
         description=description,
-        aborted=aborted,
+        aborted=abort_reason,
         notes=clients.environment.notes,
         is_host_fenced_in=clients.environment.is_host_fenced_in,
     )

@@ -63,7 +63,7 @@ class SecondaryViews:
                 then, the view of a zone that needs the name is None.
         """
         self._all_zones.update(updates)
-        self._all_zones.resolved(
+        self._all_zones.set_external_addresses(
             {name: target.addresses for name, target in inputs.aliases.items()}
         )
         with_views = dict(updates)

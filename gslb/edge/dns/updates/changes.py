@@ -150,7 +150,7 @@ class _PendingUpdate:
             WireError: The record would never be answered, or exceeds a limit.
         """
         _check_addition(self._zone, record)
-        if record.rdata not in self._zone.configured(record.owner, record.type):
+        if record.rdata not in self._zone.configured_rdatas(record.owner, record.type):
             self._values(record.owner, record.type)[record.rdata] = record.ttl_s
             self._changed[record.owner, record.type, record.rdata] = record.ttl_s
 
@@ -160,7 +160,7 @@ class _PendingUpdate:
         Raises:
             WireError: This would delete a record of the configuration.
         """
-        configured = self._zone.configured(owner, kind)
+        configured = self._zone.configured_rdatas(owner, kind)
         if rdata in configured or (configured and not rdata):
             raise WireError(f"{decode_name(owner)} has this record in the configuration", REFUSED)
 
@@ -177,7 +177,7 @@ class _PendingUpdate:
         }
         for owner, kind in grown:
             values = self._values(owner, kind)
-            _check_size(owner, kind, {*self._zone.configured(owner, kind), *values})
+            _check_size(owner, kind, {*self._zone.configured_rdatas(owner, kind), *values})
 
     def changes(self) -> list[Change]:
         """Return the final state of each value that was added or deleted."""

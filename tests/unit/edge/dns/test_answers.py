@@ -136,8 +136,11 @@ def test_an_alias_elsewhere_has_the_addresses_that_were_found_for_it(aliases):
         "cdn.example.net": RegionAddresses(("192.0.2.7",), (), 30),
         "host.sub.a": RegionAddresses(("192.0.2.8",)),
     }
-    assert aliases.resolved(resolved) == {encode_name("out.a."), encode_name("cut.a.")}
-    assert aliases.resolved(dict(resolved)) == set()
+    assert aliases.set_external_addresses(resolved) == {
+        encode_name("out.a."),
+        encode_name("cut.a."),
+    }
+    assert aliases.set_external_addresses(dict(resolved)) == set()
     assert [(rrset.ttl_s, rrset.rdatas) for rrset in ask(aliases, "out.a.").answer] == [
         (30, (bytes((192, 0, 2, 7)),))
     ]
@@ -150,7 +153,7 @@ def test_an_alias_may_leave_our_zones_by_a_cname():
         [zone_of("a", ("a", "ALIAS", "www.a."), ("www.a", "CNAME", "cdn.example.net."))], []
     )
     assert zones.external_targets == {encode_name("a."): "cdn.example.net"}
-    assert zones.resolved({"cdn.example.net": RegionAddresses(("192.0.2.7",))}) == {
+    assert zones.set_external_addresses({"cdn.example.net": RegionAddresses(("192.0.2.7",))}) == {
         encode_name("a.")
     }
     assert ask(zones, "a.").answer[0].rdatas == (bytes((192, 0, 2, 7)),)
