@@ -33,12 +33,31 @@ from gslb.tools.drill.report import (
     sources_returning,
 )
 
-READY_S = 30.0  # how long to wait until a demo cluster is ready
-BEFORE_S = 2.0  # how long clients run before the fault
-BEFORE_MAX_S = 5.0  # how much longer they may need until most requests succeed
-RECOVER_MAX_S = 45.0  # how long to wait for the region after the fault
+# A demo cluster must be ready within this time.
+READY_S = 30.0
+
+# Clients run for at least BEFORE_S before the fault, and for up to BEFORE_MAX_S more if most of
+# their requests don't succeed yet.
+BEFORE_S = 2.0
+BEFORE_MAX_S = 5.0
+
+# The region must recover within this time after the fault.
+RECOVER_MAX_S = 45.0
+
+# The region has recovered when it is in all of the latest answers. Up to the maximum are examined,
+# and the minimum keeps a few lucky answers from ending the drill.
+RECOVERY_ANSWERS_MIN = 6
+RECOVERY_ANSWERS_MAX = 10
+
+# A drill's override and silence expire this long after its planned end, in case it is killed.
+EXPIRY_MARGIN_S = 60
+
+# The success rate over this time decides whether a drill is aborted. The message then names the
+# failures among the latest requests.
+SUCCESS_WINDOW_S = 3.0
+ABORT_REQUESTS_MAX = 1000
+
 POLL_INTERVAL_S = 0.1
-SUCCESS_WINDOW_S = 3.0  # the success rate over this time decides whether a drill is aborted
 
 Progress = Callable[[str], None]
 
@@ -61,12 +80,16 @@ class LiveTarget:
             raise NodeError(
                 f"with --node no real fault is injected: --kind is {' or '.join(LIVE_KINDS)}"
             )
+
         self.plan = compile_plan(config, generation=1, region=None, geo=None)
         region_urls = {name: region.url for name, region in self.plan.regions.items()}
         self._spec = spec
-        self._reason = f"drill {secrets.token_hex(4)}"  # identifies the override of this drill
+        # The random reason identifies the override of this drill.
+        self._reason = f"drill {secrets.token_hex(4)}"
         self.edge = DrilledEdge(node)
         self.environment = make_environment(config, self.plan, spec, region_urls, node)
+
+        # Answers may contain the addresses of a region's host names, which only the edge knows.
         if any(region.names for region in self.plan.regions.values()):
             targets = self.edge.status().targets
             self.environment.addresses |= {
@@ -86,16 +109,23 @@ class LiveTarget:
         # Seconds have passed since the pre-checks, and a new override replaces an existing one.
         if active := _active_overrides(self.edge.status()):
             raise PreCheckFailed("; ".join(active))
+
         action = "drain" if self._spec.kind == "drain" else "down"
         try:
             self.edge.set_override(
-                self._spec.region, action, self._reason, int(self._spec.duration_s) + 60
+                self._spec.region,
+                action,
+                self._reason,
+                int(self._spec.duration_s) + EXPIRY_MARGIN_S,
             )
         except client.NodeRefused as error:
             if error.status != HTTPStatus.CONFLICT:
                 raise
-            rule = str(error).partition("; --break-glass")[0]  # a drill has no such option
+
+            # Cut off the advice to use --break-glass, because a drill has no such option.
+            rule = str(error).partition("; --break-glass")[0]
             raise PreCheckFailed(f"the edge refuses the override: {rule}") from error
+
         state = "draining" if self._spec.kind == "drain" else "down"
         return f"an override: {self._spec.region} is {state}"
 
@@ -117,7 +147,7 @@ DrillTarget = DemoTarget | LiveTarget
 def _unmet_preconditions(
     status: DrilledEdgeStatus, target: DrillTarget, spec: DrillSpec
 ) -> list[str]:
-    """List what in a node's status prevents a drill.
+    """Return the reasons why a drill must not start, given a node's status.
 
     Alerts and the remaining capacity count only on a real cluster.
     """
@@ -131,9 +161,12 @@ def _unmet_preconditions(
     if status.isolated:
         reasons.append("the node is isolated")
     reasons += _active_overrides(status)
+
     if not target.live:
         return reasons
     reasons += [f"an alert is active: {alert.rule} {alert.subject}" for alert in status.alerts]
+
+    # Unless every region has a capacity, they all count equally.
     regions = target.plan.regions
     lacks_capacity = any(not region.capacity for region in regions.values())
     weights = {name: 1.0 if lacks_capacity else region.capacity for name, region in regions.items()}
@@ -167,6 +200,7 @@ def _wait_until_ready(target: DrillTarget, spec: DrillSpec) -> None:
             reasons = _unmet_preconditions(target.edge.status(), target, spec)
         except (client.NodeUnreachable, client.NodeRefused) as error:
             reasons = [str(error)]
+
         if not reasons:
             try:
                 target.environment.locate(spec.region, target.edge)
@@ -175,6 +209,7 @@ def _wait_until_ready(target: DrillTarget, spec: DrillSpec) -> None:
                 reasons = [str(error)]
             else:
                 return
+
         if time.monotonic() >= deadline:
             raise PreCheckFailed("; ".join(reasons))
         time.sleep(0.2)
@@ -188,11 +223,13 @@ def _silenced(target: DrillTarget, spec: DrillSpec) -> Iterator[None]:
         with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
             target.edge.silence_all_alerts(for_s, f"a drill of {spec.region}")
 
+    # The silence expires by itself, in case the drill is killed before it can remove it.
     was_silenced = False
     with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
         was_silenced = target.edge.are_all_alerts_silenced()
     if not was_silenced:
-        silence(spec.duration_s + RECOVER_MAX_S + 60)
+        silence(spec.duration_s + RECOVER_MAX_S + EXPIRY_MARGIN_S)
+
     try:
         yield
     finally:
@@ -230,12 +267,15 @@ def run_drill(
             return ""
         return regions[spec.region].state if spec.region in regions else ""
 
-    aborted = ""
+    abort_reason = ""
     description = ""
     with _silenced(target, spec), contextlib.ExitStack() as stack:
-        stack.callback(clients.stop)  # also if the fault is refused
+        # Stop the clients even if the fault is refused.
+        stack.callback(clients.stop)
         clients.start(state)
         _wait_until_served(clients, spec)
+
+        # Keep the fault up for the whole duration, unless it hurts a real cluster too much.
         started = time.monotonic()
         try:
             description = target.inject()
@@ -246,25 +286,29 @@ def run_drill(
                 if target.live and since_s > SUCCESS_WINDOW_S:
                     success = clients.success(SUCCESS_WINDOW_S)
                 if success < spec.abort_below:
-                    reasons = "; ".join(failures(clients.requests[-1000:]))
-                    aborted = (
+                    reasons = "; ".join(failures(clients.requests[-ABORT_REQUESTS_MAX:]))
+                    abort_reason = (
                         f"aborted after {since_s:.1f} s: "
                         f"{success:.0%} of the requests were served: {reasons}"
                     )
-                    progress(aborted)
+                    progress(abort_reason)
                     break
                 time.sleep(POLL_INTERVAL_S)
         finally:
             ended = time.monotonic()
             target.heal()
+
         progress("the fault has ended; waiting until answers include the region again")
         _wait_for_recovery(clients, spec.region, started, ended)
         clients.stop()
+
+        # Convert the start of the fault to the edge's clock, which its events and dashboard use.
         now_s = _node_time(target)
         started_unix_s = now_s - (time.monotonic() - started)
         events = _events(target, started_unix_s - BEFORE_S)
+
     drill = replace(
-        _collect_records(clients, spec, started, ended, description, aborted),
+        _collect_records(clients, spec, started, ended, description, abort_reason),
         started_unix_s=started_unix_s,
         events=events,
     )
@@ -308,13 +352,15 @@ def _wait_for_recovery(clients: ClientSimulator, region: str, started: float, en
     sources = sources_returning(
         region, (answer for answer in clients.answers if answer.at < started)
     )
+
     while time.monotonic() < deadline:
-        recent = [
-            answer.region
-            for answer in clients.answers[-20:]
-            if answer.at > ended and answer.source in sources
-        ][-10:]
-        if len(recent) >= 6 and all(name == region for name in recent):
+        # Take more answers than needed, because those of other sources are skipped.
+        candidates = clients.answers[-2 * RECOVERY_ANSWERS_MAX :]
+        regions = [
+            answer.region for answer in candidates if answer.at > ended and answer.source in sources
+        ]
+        latest = regions[-RECOVERY_ANSWERS_MAX:]
+        if len(latest) >= RECOVERY_ANSWERS_MIN and all(name == region for name in latest):
             return
         time.sleep(POLL_INTERVAL_S)
 
@@ -325,7 +371,7 @@ def _collect_records(
     started: float,
     ended: float,
     description: str,
-    aborted: str,
+    abort_reason: str,
 ) -> Drill:
     """Collect the clients' records, with times relative to the injection of the fault."""
     answers = (replace(answer, at=answer.at - started) for answer in clients.answers)
@@ -338,7 +384,7 @@ def _collect_records(
         requests=sorted(requests, key=lambda request: request.at),
         states=[(at - started, state) for at, state in clients.states],
         description=description,
-        aborted=aborted,
+        aborted=abort_reason,
         notes=clients.environment.notes,
         is_host_fenced_in=clients.environment.is_host_fenced_in,
     )
@@ -360,6 +406,7 @@ def demo_drills(
             f"{spec.kind!r} is not a kind of drill here; known: {', '.join(DEMO_KINDS)}"
         )
     linux.require_linux()
+
     remaining = runs
     while remaining:
         runs_per_cluster = 1 if spec.kind == "redis-loss" else remaining
