@@ -25,6 +25,7 @@ async def time_limit(seconds: float) -> AsyncIterator[None]:
     left_s = seconds
     grace_s = seconds
     step_s = seconds / STEPS
+    timer: asyncio.TimerHandle
 
     def end_step(began: float) -> None:
         nonlocal left_s, grace_s, step_s, timer

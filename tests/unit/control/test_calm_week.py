@@ -27,6 +27,7 @@ from gslb.control.history.problems import (
     find_unusual,
     unusual_traffic_problems,
 )
+from gslb.control.monitors.agents import AgentMonitor
 from gslb.control.monitors.problems.checks import servers_down
 from gslb.control.monitors.region_monitor import RegionMonitor
 from gslb.control.monitors.server_monitor import ServerMonitor
@@ -209,7 +210,7 @@ class RegionNode:
             role="region", node=f"{name}/a", region=name, unix_s=lambda: shop.now
         )
         self.traffic = TrafficMonitor(context, self.plans, self.publisher, None, self.summary)
-        self.servers = ServerMonitor(self.publisher, None, {})
+        self.servers = ServerMonitor(self.publisher, AgentMonitor(), {})
         self.configure(replaced=False)
         self.problems = problem_list.ProblemList(
             context, self.plans, self.publisher, [self], UnreachableNodes(15.0), set
