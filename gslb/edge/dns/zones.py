@@ -209,7 +209,7 @@ class CompiledZone:
 class Zones:
     """All zones of a Plan, with an index that finds the zone of a name.
 
-    Two things change while a Plan is in use: `update` sets the dynamic records, and `resolved` sets
+    Two things change while a Plan is in use: `update` sets the dynamic records, and `set_external_addresses` sets
     the addresses of ALIAS targets. Both return the names whose cached answers must be dropped.
 
     Attributes:
