@@ -32,7 +32,7 @@ from gslb.tools.demo.clients import HttpReply, NoAnswer, get, query_dns
 from tests.simulation import disks
 from tests.simulation.event_loop import InlineThread, hash_by_creation, start_loop
 from tests.simulation.network import network
-from tests.simulation.processes import Process, clock, current_process
+from tests.simulation.processes import Host, Process, clock, current_process
 from tests.simulation.programs import (
     HTTP_PORT,
     REDIS_PORT,
@@ -47,6 +47,7 @@ from tests.simulation.trace import CLIENT_SUBNETS, FENCE_REGION, FENCED, NEAREST
 from tests.support.config_file import ConfigFile
 
 T = TypeVar("T")
+P = TypeVar("P", bound=Program)
 
 CLIENTS = "clients"  # the host on which the test itself runs
 RECEIVER = "webhook"
@@ -169,6 +170,12 @@ class Cluster:
             self.log(f"start {name}")
             self.programs[name].start()
 
+    def add(self, name: str, program: Callable[[Host], P], host_address: str = "") -> P:
+        """Give a host a program in place of its own, or add such a host. It doesn't start yet."""
+        added = program(network.hosts.get(name) or network.add_host(name, host_address))
+        self.programs[name] = added
+        return added
+
     def wait_ready(self) -> None:
         """Wait until every edge hears all nodes, and sees all regions up."""
 
@@ -258,6 +265,13 @@ class Cluster:
     def status(self, on: str = "edge-1") -> ClusterResponse:
         """Return what `gslb status` shows on the host of a node."""
         return client.parse(ClusterResponse, self.api("/cluster", on=on), on)
+
+    def metric(self, series: str, on: str = "edge-1") -> float | None:
+        """Return the value of a series with its labels, or None if the node doesn't have it."""
+        with self.on(on) as node:
+            lines = get(f"{admin_url(node)}/metrics").body.decode().splitlines()
+        values = (line.rpartition(" ") for line in lines)
+        return next((float(value) for name, _, value in values if name == series), None)
 
     def problems(self, on: str = "edge-1") -> set[tuple[str, str]]:
         """Return the rule and the component of each problem in `gslb status`."""
