@@ -141,7 +141,7 @@ def test_unknown_servers_are_bounded(monkeypatch):
     for number in range(20):
         session = replace(begun(stickiness), tag=number.to_bytes(8, "big"))
         assert stickiness.find(with_cookie(stickiness, session), state_of(), NOW) is SPILL
-        assert len(stickiness._unknown) <= 3
+        assert len(stickiness._unknown_tags) <= 3
 
 
 def test_failback():
