@@ -1,0 +1,146 @@
+"""Programs that a test can add to a cluster: applications, a DNS resolver and a server's agent."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import abstractmethod
+from functools import partial
+
+import dns.message
+import dns.rcode
+import dns.rdatatype
+import dns.rrset
+from aiohttp import web
+
+from tests.simulation.cluster import DNS_PORT
+from tests.simulation.processes import Host
+from tests.simulation.programs import HTTP_PORT, Program
+
+AGENT_PORT = 9999
+
+
+class Application(Program):
+    """An HTTP server whose responses a subclass makes."""
+
+    def __init__(self, host: Host, port: int = HTTP_PORT) -> None:
+        super().__init__(host)
+        self._port = port
+
+    async def main(self) -> None:
+        await self._listen(web.Server(self.respond, access_log=None), self._port)
+
+    @abstractmethod
+    async def respond(self, request: web.BaseRequest) -> web.StreamResponse: ...
+
+
+class VirtualHosts(Application):
+    """Serves any host name, and responds with the name of its own host.
+
+    Attributes:
+        statuses: The status of the responses by host name; 200 for all others.
+        visited: The host names for which `/page` was requested.
+    """
+
+    def __init__(self, host: Host, port: int = HTTP_PORT) -> None:
+        super().__init__(host, port)
+        self.statuses: dict[str, int] = {}
+        self.visited: set[str] = set()
+
+    async def respond(self, request: web.BaseRequest) -> web.StreamResponse:
+        name = request.host.partition(":")[0]
+        if request.path == "/page":
+            self.visited.add(name)
+        return web.Response(status=self.statuses.get(name, 200), text=self.host.name)
+
+
+class Shop(Application):
+    """Keeps its sessions in memory, and responds with the name of its host.
+
+    POST logs a user in. Other requests get 401 without a session. A WebSocket echoes each message.
+    """
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(host)
+        self._sessions: set[str] = set()
+
+    async def respond(self, request: web.BaseRequest) -> web.StreamResponse:
+        if "Upgrade" in request.headers:
+            return await self._echo(request)
+        response = web.Response(text=self.host.name, headers={"X-Host": request.host})
+        if request.method == "POST":
+            session = f"{self.host.name}-{len(self._sessions)}"
+            self._sessions.add(session)
+            response.set_cookie("SID", session)
+        elif request.path != "/health" and request.cookies.get("SID") not in self._sessions:
+            response.set_status(401)
+        return response
+
+    async def _echo(self, request: web.BaseRequest) -> web.StreamResponse:
+        websocket = web.WebSocketResponse()
+        await websocket.prepare(request)
+        async for message in websocket:
+            await websocket.send_str(f"{self.host.name}: {message.data}")
+        return websocket
+
+
+class Resolver(Program):
+    """A DNS resolver on UDP.
+
+    Attributes:
+        records: The TTL and the data of the records, by name and type.
+        rcode: That of all responses. They have records only with NOERROR.
+        delay_s: How long each response takes.
+    """
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(host)
+        self.records: dict[tuple[str, str], tuple[int, list[str]]] = {}
+        self.rcode = dns.rcode.NOERROR
+        self.delay_s = 0.0
+
+    async def main(self) -> None:
+        await asyncio.get_running_loop().create_datagram_endpoint(
+            partial(_ResolverSocket, self), (self.host.address, DNS_PORT)
+        )
+
+    def respond(self, packet: bytes) -> bytes:
+        query = dns.message.from_wire(packet)
+        [question] = query.question
+        name = question.name.to_text(omit_final_dot=True).lower()
+        is_alias = (name, "CNAME") in self.records
+        record_type = "CNAME" if is_alias else dns.rdatatype.to_text(question.rdtype)
+        response = dns.message.make_response(query)
+        response.set_rcode(self.rcode)
+        if self.rcode == dns.rcode.NOERROR and (name, record_type) in self.records:
+            ttl_s, data = self.records[name, record_type]
+            records = dns.rrset.from_text(question.name, ttl_s, "IN", record_type, *data)
+            response.answer.append(records)
+        return response.to_wire()
+
+
+class _ResolverSocket(asyncio.DatagramProtocol):
+    def __init__(self, resolver: Resolver) -> None:
+        self._resolver = resolver
+        self._transport: asyncio.DatagramTransport
+
+    def connection_made(self, transport: asyncio.DatagramTransport) -> None:
+        self._transport = transport
+
+    def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
+        send = partial(self._transport.sendto, self._resolver.respond(data), addr)
+        asyncio.get_running_loop().call_later(self._resolver.delay_s, send)
+
+
+class ServerWithAgent(VirtualHosts):
+    """Also runs a text agent as for HAProxy, which replies to the line "state" with `reply`."""
+
+    reply = "100% ready up"
+
+    async def main(self) -> None:
+        await super().main()
+        await asyncio.start_server(self._report, self.host.address, AGENT_PORT)
+
+    async def _report(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if await reader.readline() == b"state\n":
+            writer.write(f"{self.reply}\n".encode())
+        writer.close()

@@ -1,0 +1,166 @@
+"""Changes to the configuration, and questions to the nodes, that several simulated tests need."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from gslb.tools.demo.clients import query_dns
+from tests.simulation.cluster import DNS_PORT, Cluster, address
+from tests.simulation.programs import HTTP_PORT
+from tests.simulation.topology import LOCATIONS
+from tests.simulation.trace import CLIENT_SUBNETS, NEAREST
+
+BERLIN = CLIENT_SUBNETS["berlin"]
+NEW_YORK = CLIENT_SUBNETS["new-york"]
+MUMBAI = "103.21.124.0/24"
+FAILOVER_S = 3.0  # answers must leave a dead region within this time
+SPREAD_S = 1.5  # a report or an override reaches the other nodes within this time
+RETURN_S = 5.0  # with the `rise` of `configure`, a region is up again within this time
+
+
+# The configuration
+
+
+def configure(cluster: Cluster, *, has_redis: bool = True, **service: Any) -> None:
+    """Leave only the service NEAREST, with these settings, and let regions return sooner.
+
+    The edges get a front door. A cluster without Redis takes much less CPU time.
+    """
+    file = cluster.file("gslb.yaml")
+    settings = file.get()
+    settings["services"] = {NEAREST: {"regions": cluster.topology.regions, **service}}
+    settings["probe"]["rise"] = 2
+    settings["edge"]["frontdoor"] = {"listen": [f"0.0.0.0:{HTTP_PORT}"]}
+    if not has_redis:
+        settings["state"]["redis"] = []
+    file.write(settings)
+
+
+def alert_at_once(cluster: Cluster, *rules: str) -> None:
+    cluster.file("gslb.yaml").update("alerts", rules={rule: {"for": "0s"} for rule in rules})
+
+
+def use_other_balancer(cluster: Cluster, region: str, *targets: str, **settings: Any) -> None:
+    """Make it a region without gslb. By default, its first server plays its load balancer."""
+    targets = targets or (address(cluster.topology.servers_of(region)[0]),)
+    latitude, longitude, _ = LOCATIONS[region]
+    defaults = {
+        "region": region,
+        "location": {"latitude": latitude, "longitude": longitude},
+        "targets": targets,
+        "url": f"http://{targets[0]}",
+        "check": {"type": "http", "path": "/health"},
+    }
+    cluster.file(f"{region}.yaml").write(defaults | settings)
+    for name in cluster.topology.nodes_of(region):
+        cluster.nodes.pop(name, None)
+        cluster.programs.pop(name, None)
+
+
+# Starting
+
+
+def start(cluster: Cluster) -> None:
+    """Start all programs, and wait until every node sees all regions up."""
+
+    def is_ready(node: str) -> bool:
+        cluster.raise_crashes()
+        return set(region_states(cluster, node).values()) == {"up"}
+
+    cluster.start()
+    for node in cluster.nodes:
+        cluster.until(lambda node=node: is_ready(node), within_s=10, poll_s=1)
+
+
+def start_without_edge(cluster: Cluster) -> None:
+    """Start all programs except the edge, and wait until dublin serves requests."""
+    cluster.start(*(name for name in cluster.programs if name not in cluster.topology.edges))
+    wait_until_serving(cluster)
+
+
+def wait_until_serving(cluster: Cluster) -> None:
+    def is_serving() -> bool:
+        cluster.raise_crashes()
+        return cluster.get("dublin").status < 500
+
+    cluster.until(is_serving, within_s=5)
+
+
+# Commands
+
+
+def run(cluster: Cluster, *arguments: str, on: str = "edge-1", exit_code: int = 0) -> str:
+    """Run a command that must end with `exit_code`. Return all its output as one line."""
+    __tracebackhide__ = True
+    result = cluster.gslb(*arguments, on=on)
+    assert result.exit_code == exit_code, f"exit code {result.exit_code}: {result.output}"
+    return " ".join(result.output.split())
+
+
+def run_json(cluster: Cluster, *arguments: str, on: str = "edge-1") -> Any:
+    result = cluster.gslb(*arguments, "--json", on=on)
+    assert result.exit_code == 0, result.output
+    return json.loads(result.stdout)
+
+
+def reload(cluster: Cluster, *options: str, on: str = "edge-1", exit_code: int = 0) -> str:
+    """Copy the operator's configuration to one node, and reload it."""
+    __tracebackhide__ = True
+    cluster.deploy(on)
+    return run(cluster, "reload", *options, on=on, exit_code=exit_code)
+
+
+def explain(cluster: Cluster, client: str, service: str = NEAREST) -> Any:
+    return run_json(cluster, "explain", service, "--client", client)
+
+
+# What clients get
+
+
+def query(
+    name: str = NEAREST, subnet: str = BERLIN, record_type: str = "A", edge: str = "edge-1"
+) -> tuple[list[str], int, int]:
+    """Return the addresses in an edge's answer, their TTL, and the scope of the client subnet."""
+    return query_dns((address(edge), DNS_PORT), name, record_type, subnet)
+
+
+def dns_region(
+    cluster: Cluster, subnet: str = BERLIN, service: str = NEAREST, edge: str = "edge-1"
+) -> str:
+    [answer], _, _ = query(service, subnet, edge=edge)
+    [host] = (name for name in cluster.topology.hosts if address(name) == answer)
+    return cluster.topology.region_of(host)
+
+
+def dns_regions(cluster: Cluster, subnet: str = BERLIN) -> list[str]:
+    """Return the region that each edge answers with."""
+    return [dns_region(cluster, subnet, edge=edge) for edge in cluster.topology.edges]
+
+
+def redirect_region(cluster: Cluster, service: str = NEAREST) -> str:
+    """Return the region to which the front door redirects."""
+    reply = cluster.get("edge-1", host=service)
+    assert reply.status == 302, reply
+    return reply.headers["x-gslb-region"]
+
+
+# What nodes know
+
+
+def node_status(cluster: Cluster, on: str = "edge-1") -> Any:
+    return cluster.api("/status", on=on)
+
+
+def region_status(cluster: Cluster, region: str, on: str = "edge-1") -> Any:
+    return node_status(cluster, on)["regions"][region]
+
+
+def region_states(cluster: Cluster, on: str = "edge-1") -> dict[str, str]:
+    return {name: region["state"] for name, region in node_status(cluster, on)["regions"].items()}
+
+
+def alerts(cluster: Cluster, rule: str, on: str = "edge-1") -> dict[str, str]:
+    """Return the text of each alert of a rule that fires at a node, by its subject."""
+    firing = node_status(cluster, on)["alerts"]
+    return {alert["subject"]: alert["text"] for alert in firing if alert["rule"] == rule}

@@ -1,0 +1,96 @@
+"""Clients that still come to a region which is drained, or has lost its servers, are served."""
+
+import pytest
+
+from tests.simulation.applications import Shop
+from tests.simulation.helpers import SPREAD_S, configure, dns_region, node_status, run, start
+from tests.simulation.http_clients import Browser, SteadyClient, WebSocket, serving_region
+from tests.simulation.processes import clock
+
+SERVICE_RESTART = 1012  # the status code of a WebSocket
+
+
+@pytest.fixture
+def cluster(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    configure(cluster, has_redis=False, ttl={"min": "1s", "max": "1s"})
+    start(cluster)
+    return cluster
+
+
+@pytest.mark.slow
+def test_a_drained_region_forwards_its_clients_until_they_have_left(cluster):
+    client = SteadyClient(cluster, "dublin")
+    cluster.until(lambda: client.region == "dublin", within_s=1)
+    run(cluster, "drain", "dublin", "--reason", "new disks", on="dublin")
+    cluster.until(lambda: client.region == "virginia", within_s=1)
+    assert node_status(cluster, "dublin")["drain"]["reason"].startswith("new disks")
+    cluster.until(lambda: node_status(cluster, "dublin")["drain"]["region_failover"]["proxied"], 2)
+    assert "proxied to other regions" in run(cluster, "status", on="dublin")
+    client.stop()
+    assert not client.failures
+
+    assert "0 clients left" in run(cluster, "drain", "dublin", "--wait", "30s", on="dublin")
+    run(cluster, "undrain", "dublin", on="dublin")
+    assert serving_region(cluster, "dublin") == "dublin"
+    cluster.until(lambda: dns_region(cluster) == "dublin", within_s=5)
+    assert node_status(cluster, "dublin")["drain"] is None
+
+
+def test_a_region_whose_servers_are_killed_fails_no_request(cluster):
+    client = SteadyClient(cluster, "dublin")
+    cluster.until(lambda: client.region == "dublin", within_s=1)
+    cluster.kill("dublin-web-1")
+    cluster.until(lambda: client.region == "virginia", within_s=1)
+    cluster.until(lambda: dns_region(cluster) == "virginia", within_s=8)
+    cluster.start("dublin-web-1")
+    cluster.until(lambda: client.region == "dublin", within_s=10)
+    client.stop()
+    assert not client.failures
+
+
+@pytest.mark.slow
+def test_the_drain_of_a_server_cannot_be_waited_for(cluster):
+    arguments = "drain", "dublin/web/dublin-web-1", "--wait", "5s"
+    assert "gslb servers" in run(cluster, *arguments, on="dublin", exit_code=2)
+    assert node_status(cluster, "dublin")["overrides"] == []
+
+
+@pytest.mark.slow
+def test_a_drained_region_keeps_sessions_and_websockets_until_their_deadline(new_cluster):
+    cluster = new_cluster()
+    configure(cluster, has_redis=False)
+    for region in cluster.topology.regions:
+        pool = {"algorithm": "round_robin", "sticky": {"by": "cookie"}}
+        cluster.file(f"{region}.yaml").update("balancer/pools/web", **pool)
+    for server in cluster.topology.servers:
+        cluster.add(server, Shop)
+    start(cluster)
+    user = Browser(cluster)
+    user.visit("dublin")
+    home = user.server
+    assert home.startswith("dublin-")
+    websocket = WebSocket(cluster, "dublin", user.cookie_header)
+
+    run(cluster, "drain", "dublin", "--sessions-until", "10m", "--reason", "disks", on="dublin")
+    for _ in range(3):
+        assert serving_region(cluster, "dublin") == "virginia"  # for a client without a session
+        assert (user.visit("dublin"), user.server) == (1, home)
+        assert websocket.exchange("hello") == f"{home}: hello"
+        cluster.wait(1)
+    status = run(cluster, "status", on="dublin")
+    assert "sessions in use in the last 2 minutes: 1; they leave within" in status
+    # Waiting for the drain doesn't change its deadline.
+    waiting = run(cluster, "drain", "dublin", "--wait", "100ms", on="dublin", exit_code=1)
+    assert "they leave within" in waiting
+
+    run(cluster, "drain", "dublin", "--sessions-until", "3s", on="dublin")
+    started_s = clock.elapsed_s
+    assert websocket.wait_for_close() == SERVICE_RESTART
+    assert 2 < clock.elapsed_s - started_s < 3 + SPREAD_S
+    assert user.send("dublin").body.startswith(b"virginia-")
+    websocket = WebSocket(cluster, "dublin", user.cookie_header)
+    assert websocket.exchange("hello").startswith("virginia-")
+
+    run(cluster, "undrain", "dublin", on="dublin")
+    assert serving_region(cluster, "dublin") == "dublin"
