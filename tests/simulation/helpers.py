@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
+import socket
 from typing import Any
 
+import dns.message
+
 from gslb.tools.demo.clients import query_dns
-from tests.simulation.cluster import DNS_PORT, Cluster, address
+from tests.simulation.cluster import DNS_PORT, Cluster, address, admin_url
 from tests.simulation.programs import HTTP_PORT
 from tests.simulation.topology import LOCATIONS
 from tests.simulation.trace import CLIENT_SUBNETS, NEAREST
@@ -104,6 +107,12 @@ def run_json(cluster: Cluster, *arguments: str, on: str = "edge-1") -> Any:
     return json.loads(result.stdout)
 
 
+def node_report(cluster: Cluster, on: str = "edge-1") -> str:
+    """Return the output of `gslb status --node`, which has the details of one node."""
+    with cluster.on(on) as node:
+        return run(cluster, "status", "--node", admin_url(node), on=on)
+
+
 def reload(cluster: Cluster, *options: str, on: str = "edge-1", exit_code: int = 0) -> str:
     """Copy the operator's configuration to one node, and reload it."""
     __tracebackhide__ = True
@@ -123,6 +132,15 @@ def query(
 ) -> tuple[list[str], int, int]:
     """Return the addresses in an edge's answer, their TTL, and the scope of the client subnet."""
     return query_dns((address(edge), DNS_PORT), name, record_type, subnet)
+
+
+def exchange_dns(message: dns.message.Message, edge: str = "edge-1") -> dns.message.Message:
+    """Send any DNS message to an edge over UDP, and return the response."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        sock.settimeout(5)
+        sock.connect((address(edge), DNS_PORT))
+        sock.send(message.to_wire())
+        return dns.message.from_wire(sock.recv(65_535), message.keyring, message.mac)
 
 
 def dns_region(

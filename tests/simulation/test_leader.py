@@ -12,6 +12,7 @@ from tests.simulation.helpers import (
     FAILOVER_S,
     alert_at_once,
     configure,
+    node_report,
     node_status,
     query,
     region_status,
@@ -76,7 +77,7 @@ def test_the_name_follows_the_primary_and_stays_with_the_last_one(cluster):
         answer()
     promote(cluster, "virginia")
     assert not node_status(cluster)["services"]  # it is normal that a replica fails the check
-    assert "virginia is the leader" in run(cluster, "status")
+    assert "virginia is the leader" in node_report(cluster)
 
     set_primaries(cluster)
     assert_answer_stays(cluster, "virginia", 4)

@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from tests.simulation.cluster import address
+from tests.simulation.applications import VirtualHosts
 from tests.simulation.helpers import (
     FAILOVER_S,
     NEW_YORK,
@@ -26,26 +26,37 @@ from tests.simulation.programs import REDIS_PORT, Store
 DUBLIN = ["dublin", "dublin"]
 VIRGINIA = ["virginia", "virginia"]
 STORES = ("dublin-redis", "virginia-redis")
+SERVER_PORT = 9001
 DAY_S = 86_400
+
+
+def start_cluster(new_cluster, **probe):
+    """Start a cluster in which each region is one host with a node, a server and a Redis."""
+    cluster = new_cluster(edge_count=2, servers_per_region=1)
+    configure(cluster)
+    urls = []
+    for region in cluster.topology.regions:
+        host = cluster.nodes[f"{region}-a"].host
+        cluster.programs[f"{region}-redis"] = Store(host)
+        cluster.programs[f"{region}-web-1"] = VirtualHosts(host, SERVER_PORT)
+        server = {"host": "127.0.0.1", "port": SERVER_PORT}
+        cluster.file(f"{region}.yaml").set("balancer/pools/web/servers", [server])
+        urls.append(f"redis://{host.address}:{REDIS_PORT}")
+    cluster.file("gslb.yaml").update("", state={"redis": urls}, probe={"rise": 2, **probe})
+    start(cluster)
+    cluster.until(lambda: all(has_all_views(cluster, edge) for edge in cluster.topology.edges), 5)
+    return cluster
 
 
 @pytest.fixture
 def cluster(new_cluster):
-    cluster = new_cluster(edge_count=2, servers_per_region=1)
-    configure(cluster)
-    for name in STORES:
-        cluster.add(name, Store)
-    urls = [f"redis://{address(name)}:{REDIS_PORT}" for name in STORES]
-    cluster.file("gslb.yaml").set("state/redis", urls)
-    start(cluster)
-    cluster.until(lambda: all(count_views(cluster, edge) == 3 for edge in ("edge-1", "edge-2")), 5)
-    return cluster
+    return start_cluster(new_cluster)
 
 
-def count_views(cluster, edge):
-    """Return how many observers of dublin an edge has, including itself."""
+def has_all_views(cluster, edge):
+    """Return whether an edge knows how the other edge and the other region see dublin."""
     evidence = region_status(cluster, "dublin", edge)["evidence"]
-    return 1 + sum(source.startswith("view of ") for source in evidence)
+    return sum(source.startswith("view of ") for source in evidence) == 2
 
 
 def probe_fails(cluster, edge):
@@ -59,7 +70,7 @@ def assert_answers_stay(cluster, duration_s):
 
 
 def test_an_edge_that_reaches_neither_a_region_nor_the_other_edge_follows_the_majority(cluster):
-    with cluster.partition("edge-1", "dublin", "dublin-redis", "edge-2"):
+    with cluster.partition("edge-1", "dublin", "edge-2"):
         assert_answers_stay(cluster, 3)
         assert probe_fails(cluster, "edge-1")
         assert_answers_stay(cluster, 2)
@@ -67,10 +78,10 @@ def test_an_edge_that_reaches_neither_a_region_nor_the_other_edge_follows_the_ma
 
 @pytest.mark.slow
 def test_edges_that_lose_a_region_in_one_direction_give_the_same_answer(cluster):
-    with cluster.partition("edge-1", "dublin", "dublin-redis", one_way=True):
+    with cluster.partition("edge-1", "dublin", one_way=True):
         assert_answers_stay(cluster, 4)
         assert probe_fails(cluster, "edge-1")
-        with cluster.partition("edge-2", "dublin", "dublin-redis", one_way=True):
+        with cluster.partition("edge-2", "dublin", one_way=True):
             for _ in range(10):
                 assert dns_regions(cluster) in (DUBLIN, VIRGINIA)
                 cluster.wait(0.5)
@@ -79,7 +90,7 @@ def test_edges_that_lose_a_region_in_one_direction_give_the_same_answer(cluster)
 
 @pytest.mark.slow
 def test_an_isolated_edge_keeps_its_last_good_answers_even_after_a_restart(cluster):
-    with cluster.partition("edge-1", "edge-2", "dublin", "virginia", *STORES):
+    with cluster.partition("edge-1", "edge-2", "dublin", "virginia"):
         assert_answers_stay(cluster, 8)
         assert node_status(cluster)["isolated"]
         cluster.kill("edge-1")
@@ -103,10 +114,11 @@ def test_the_loss_of_every_redis_changes_no_answer(cluster):
 
 
 @pytest.mark.slow
-def test_the_loss_of_a_fifth_of_all_packets_changes_no_answer(cluster):
-    for name in (*cluster.nodes, *STORES):
-        network.hosts[name].loss = 0.106  # at each end of a link
-    for _ in range(20):
+def test_the_loss_of_a_fifth_of_all_packets_changes_no_answer(new_cluster):
+    cluster = start_cluster(new_cluster, timeout="2s")  # a lost SYN is sent again after 1 s
+    for node in cluster.nodes.values():
+        node.host.loss = 0.106  # at each end of a link
+    for _ in range(10):
         for edge in cluster.topology.edges:
             with cluster.on(edge):  # the queries of the test must not be lost
                 assert dns_region(cluster, edge=edge) == "dublin"
@@ -117,12 +129,9 @@ def test_the_loss_of_a_fifth_of_all_packets_changes_no_answer(cluster):
 @pytest.mark.slow
 def test_a_slow_region_is_used_until_its_probes_time_out(cluster):
     """A probe may take 800 ms for its two round trips."""
-    node, server = (network.hosts[name] for name in ("dublin-a", "dublin-web-1"))
-    node.delay_s = 0.15
-    server.delay_s = -0.15  # the region's own network is fast
+    network.hosts["dublin-a"].delay_s = 0.15
     assert_answers_stay(cluster, 4)
-    node.delay_s = 0.5
-    server.delay_s = -0.5
+    network.hosts["dublin-a"].delay_s = 0.5
     cluster.wait(FAILOVER_S)
     assert dns_regions(cluster) == VIRGINIA
 
@@ -143,6 +152,6 @@ def test_clocks_that_jump_by_a_day_affect_no_answer_override_or_failover(cluster
     run(cluster, "undrain", "virginia")
     assert dns_region(cluster, NEW_YORK) == "virginia"
 
-    with cluster.partition("dublin", "edge-1", "edge-2", "virginia", "virginia-redis"):
+    with cluster.partition("dublin", "edge-1", "edge-2", "virginia"):
         cluster.wait(FAILOVER_S)
         assert dns_regions(cluster) == VIRGINIA

@@ -91,8 +91,7 @@ def test_a_region_that_is_forced_up_is_used_although_it_is_down(cluster):
 
 
 def test_a_drain_ends_after_its_duration(cluster):
-    [result] = run_json(cluster, "drain", "dublin", "--for", "4s").values()
-    [override] = result["overrides"]
+    [override] = run_json(cluster, "drain", "dublin", "--for", "4s")["edge-1"]["overrides"]
     assert override["ends_in_s"] == pytest.approx(4, abs=0.1)
     cluster.wait(3.5)
     assert dns_region(cluster) == "virginia"

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.simulation.applications import Shop
-from tests.simulation.helpers import SPREAD_S, configure, dns_region, node_status, run, start
+from tests.simulation.helpers import SPREAD_S, configure, dns_region, node_report, node_status, run, start
 from tests.simulation.http_clients import Browser, SteadyClient, WebSocket, serving_region
 from tests.simulation.processes import clock
 
@@ -12,7 +12,7 @@ SERVICE_RESTART = 1012  # the status code of a WebSocket
 
 @pytest.fixture
 def cluster(new_cluster):
-    cluster = new_cluster(servers_per_region=1)
+    cluster = new_cluster()
     configure(cluster, has_redis=False, ttl={"min": "1s", "max": "1s"})
     start(cluster)
     return cluster
@@ -26,7 +26,7 @@ def test_a_drained_region_forwards_its_clients_until_they_have_left(cluster):
     cluster.until(lambda: client.region == "virginia", within_s=1)
     assert node_status(cluster, "dublin")["drain"]["reason"].startswith("new disks")
     cluster.until(lambda: node_status(cluster, "dublin")["drain"]["region_failover"]["proxied"], 2)
-    assert "proxied to other regions" in run(cluster, "status", on="dublin")
+    assert "proxied to other regions" in node_report(cluster, "dublin")
     client.stop()
     assert not client.failures
 
@@ -38,12 +38,14 @@ def test_a_drained_region_forwards_its_clients_until_they_have_left(cluster):
 
 
 def test_a_region_whose_servers_are_killed_fails_no_request(cluster):
+    """It needs two servers: a request that the only server has died with isn't sent elsewhere."""
+    servers = cluster.topology.servers_of("dublin")
     client = SteadyClient(cluster, "dublin")
     cluster.until(lambda: client.region == "dublin", within_s=1)
-    cluster.kill("dublin-web-1")
+    cluster.kill(*servers)
     cluster.until(lambda: client.region == "virginia", within_s=1)
     cluster.until(lambda: dns_region(cluster) == "virginia", within_s=8)
-    cluster.start("dublin-web-1")
+    cluster.start(*servers)
     cluster.until(lambda: client.region == "dublin", within_s=10)
     client.stop()
     assert not client.failures
@@ -78,7 +80,7 @@ def test_a_drained_region_keeps_sessions_and_websockets_until_their_deadline(new
         assert (user.visit("dublin"), user.server) == (1, home)
         assert websocket.exchange("hello") == f"{home}: hello"
         cluster.wait(1)
-    status = run(cluster, "status", on="dublin")
+    status = node_report(cluster, "dublin")
     assert "sessions in use in the last 2 minutes: 1; they leave within" in status
     # Waiting for the drain doesn't change its deadline.
     waiting = run(cluster, "drain", "dublin", "--wait", "100ms", on="dublin", exit_code=1)

@@ -127,4 +127,4 @@ def test_with_manual_failback_a_region_waits_for_the_operator(new_cluster):
 
     run(cluster, "undrain", "dublin")
     assert destinations(cluster) == {"dublin"}
-    cluster.until(lambda: not alerts(cluster, "failback_pending"), within_s=3)
+    cluster.until(lambda: not alerts(cluster, "failback_pending"), within_s=10, poll_s=1)

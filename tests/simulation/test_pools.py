@@ -1,0 +1,183 @@
+"""Which servers of a pool get requests: outlier ejection, panic mode, agents and discovery by DNS."""
+
+import dns.rcode
+import pytest
+
+from tests.simulation.applications import AGENT_PORT, Resolver, ServerWithAgent
+from tests.simulation.cluster import address
+from tests.simulation.helpers import (
+    configure,
+    node_status,
+    reload,
+    run,
+    start_without_edge,
+    wait_until_serving,
+)
+from tests.simulation.http_clients import SteadyClient, responding_servers
+from tests.simulation.programs import HTTP_PORT
+
+POOL = "balancer/pools/web"
+SRV_NAME = "_http._tcp.app.example.com"
+FIRST, SECOND, THIRD = "dublin-web-1", "dublin-web-2", "dublin-web-3"
+RETRY_S = 6.0  # after a failed lookup, the next one has ended within this time
+
+
+@pytest.fixture
+def cluster(new_cluster):
+    """A cluster with one region, which isn't started yet."""
+    cluster = new_cluster(region_count=1, servers_per_region=3)
+    configure(cluster, has_redis=False)
+    return cluster
+
+
+def status(cluster):
+    return node_status(cluster, "dublin")
+
+
+def test_only_one_of_three_servers_is_ejected_as_an_outlier(cluster):
+    outliers = {"consecutive_5xx": 4, "base_ejection": "2s"}
+    cluster.file("dublin.yaml").update(POOL, outliers=outliers)
+    start_without_edge(cluster)
+    cluster.servers[SECOND].status = cluster.servers[THIRD].status = 500
+    for _ in range(30):
+        cluster.get("dublin")
+    cluster.wait(1)
+    assert [breaker["state"] for breaker in status(cluster)["breakers"].values()] == ["ejected"]
+    cluster.servers[SECOND].status = cluster.servers[THIRD].status = 200
+    client = SteadyClient(cluster, "dublin")
+    cluster.until(lambda: not status(cluster)["breakers"], within_s=10)
+    client.stop()
+    assert cluster.metric('gslb_outlier_ejections_total{pool="web"}', on="dublin") == 1
+
+
+@pytest.mark.slow
+def test_in_panic_mode_all_servers_get_requests(cluster):
+    breaker = {"failures": 2, "open_for": "1h"}
+    cluster.file("dublin.yaml").update(POOL, breaker=breaker, panic_threshold="60%")
+    start_without_edge(cluster)
+    cluster.servers[SECOND].status = cluster.servers[THIRD].status = 500
+    for _ in range(12):
+        cluster.get("dublin")
+    cluster.wait(1)
+    assert status(cluster)["panic"]["web"] == {"panic": True, "available": 1, "total": 3}
+    assert cluster.metric('gslb_pool_panic{pool="web"}', on="dublin") == 1
+    assert {cluster.get("dublin").body.decode() for _ in range(6)} == {FIRST, SECOND, THIRD}
+
+
+@pytest.mark.slow
+def test_a_text_agent_drains_its_server_and_marks_it_down(cluster):
+    server = cluster.add(FIRST, ServerWithAgent)
+    agent = {"type": "text", "port": AGENT_PORT, "send": r"state\n", "interval": "200ms"}
+    cluster.file("dublin.yaml").update(POOL, agent=agent)
+    start_without_edge(cluster)
+    cluster.wait(1)
+    servers = status(cluster)["servers"]
+    assert servers[f"web/{FIRST}"]["agent"]["message"] == "100%"
+    # A server without an agent isn't failing.
+    assert "Connection refused" in servers[f"web/{SECOND}"]["agent"]["error"]
+    assert servers[f"web/{SECOND}"]["state"] == "up"
+
+    def after(reply):
+        server.reply = reply
+        cluster.wait(1)
+        return status(cluster)["servers"][f"web/{FIRST}"]
+
+    assert after("drain 0%")["state"] == "draining"
+    assert after("ready 0%")["state"] == "up"
+    down = after("100% down#no disk")
+    assert down["state"] == "down" and "no disk" in down["reason"]
+    assert after("up")["state"] == "up"
+
+
+# Discovery
+
+
+@pytest.fixture
+def resolver(cluster):
+    """Starts the region, which finds its first two servers in the SRV records of this resolver."""
+    resolver = cluster.add("resolver", Resolver)
+    discover = {
+        "name": SRV_NAME,
+        "type": "SRV",
+        "resolvers": [address("resolver")],
+        "min_interval": "1s",
+    }
+    cluster.file("dublin.yaml").remove(f"{POOL}/servers")
+    cluster.file("dublin.yaml").update(POOL, discover=discover)
+    publish(resolver, FIRST, SECOND)
+    start_without_edge(cluster)
+    wait_for_servers(cluster, FIRST, SECOND)
+    return resolver
+
+
+def publish(resolver, *servers):
+    records = [f"0 10 {HTTP_PORT} {server}.example.com." for server in servers]
+    resolver.records[SRV_NAME, "SRV"] = 1, records
+    for server in servers:
+        resolver.records[f"{server}.example.com", "A"] = 1, [address(server)]
+
+
+def wait_for_servers(cluster, *servers):
+    cluster.until(lambda: set(responding_servers(cluster)) == set(servers), within_s=4, poll_s=1)
+
+
+def discovery_problem(cluster):
+    return status(cluster)["discovery"]["web"]["problem"]
+
+
+def test_servers_come_and_go_with_their_dns_records(cluster, resolver):
+    publish(resolver, SECOND, THIRD)
+    wait_for_servers(cluster, SECOND, THIRD)
+    discovery = status(cluster)["discovery"]["web"]
+    assert set(discovery["servers"]) == {f"{address(name)}:{HTTP_PORT}" for name in (SECOND, THIRD)}
+    assert discovery["problem"] == ""
+    assert cluster.metric('gslb_discovery_servers{pool="web"}', on="dublin") == 2
+
+
+@pytest.mark.slow
+def test_discovered_servers_stay_while_dns_fails_even_after_a_restart(cluster, resolver):
+    for rcode in (dns.rcode.SERVFAIL, dns.rcode.NXDOMAIN):
+        resolver.rcode = rcode
+        cluster.until(lambda: discovery_problem(cluster), within_s=3, poll_s=1)
+        assert cluster.metric('gslb_discovery_ok{pool="web"}', on="dublin") == 0
+        assert set(responding_servers(cluster)) == {FIRST, SECOND}
+        resolver.rcode = dns.rcode.NOERROR
+        cluster.until(lambda: not discovery_problem(cluster), RETRY_S, poll_s=1)
+
+    resolver.rcode = dns.rcode.SERVFAIL
+    cluster.kill("dublin")
+    cluster.start("dublin")
+    wait_until_serving(cluster)
+    wait_for_servers(cluster, FIRST, SECOND)
+    cluster.until(lambda: "can't be resolved" in discovery_problem(cluster), within_s=3)
+
+
+@pytest.mark.slow
+def test_a_discovered_server_can_be_drained(cluster, resolver):
+    server = f"web/{address(FIRST)}:{HTTP_PORT}"
+    run(cluster, "servers", "drain", server, on="dublin")
+    assert set(responding_servers(cluster)) == {SECOND}
+    assert address(FIRST) in run(cluster, "servers", on="dublin")
+    run(cluster, "servers", "undrain", server, on="dublin")
+    wait_for_servers(cluster, FIRST, SECOND)
+
+
+@pytest.mark.slow
+def test_a_typo_in_the_name_takes_no_server_from_clients(cluster, resolver):
+    """This holds for a pool that has servers, and for a new one that has found none yet."""
+    file = cluster.file("dublin.yaml")
+    file.set(f"{POOL}/discover/name", "_htpp._tcp.app.example.com")
+    reload(cluster, on="dublin")
+    cluster.until(lambda: "_htpp" in discovery_problem(cluster), within_s=3)
+    assert set(responding_servers(cluster)) == {FIRST, SECOND}
+
+    file.add("balancer/pools/next", file.remove(POOL))
+    file.set("balancer/routes/0/pool", "next")
+    refusal = reload(cluster, on="dublin", exit_code=2)
+    assert "pool next in dublin: with this configuration, clients have no server: it has no" in refusal
+
+    file.set("balancer/pools/next/discover/name", SRV_NAME)
+    resolver.delay_s = 0.5  # the reload must wait for slow lookups before it judges the new pool
+    reload(cluster, on="dublin")
+    wait_for_servers(cluster, FIRST, SECOND)
+    assert status(cluster)["configuration"]["refused"] == ""
