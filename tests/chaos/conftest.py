@@ -16,23 +16,21 @@ REGIONS = ("eu-west", "us-east")
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory) -> Iterator[Hosts]:
     # drills measure how fast clients move
-    made = Hosts(tmp_path_factory.mktemp("chaos"), REGIONS, timeout="2s")
-    with network_of(made):
-        made.clocks = dict.fromkeys(("edge-1", "eu-west"), made.folder / "clock")
-        (made.folder / "clock").write_text("+0\n")
-        made.start_all()
-        until(lambda: made.answers() == BOTH_EU, 20, "the cluster is ready")
-        until(lambda: made.answers(NEW_YORK) == BOTH_US, 20, "clients in New York go to us-east")
+    hosts = Hosts(tmp_path_factory.mktemp("chaos"), REGIONS, timeout="2s")
+    with network_of(hosts):
+        hosts.start_all()
+        until(lambda: hosts.answers() == BOTH_EU, 20, "the cluster is ready")
+        until(lambda: hosts.answers(NEW_YORK) == BOTH_US, 20, "clients in New York go to us-east")
 
         def observers(edge: str) -> set[str]:
-            return set(re.findall(r"view of [\w-]+", made.status(edge)))
+            return set(re.findall(r"view of [\w-]+", hosts.status(edge)))
 
         until(
             lambda: all(len(observers(edge)) >= 3 for edge in ("edge-1", "edge-2")),
             15,
             "both edges see all views",
         )
-        yield made
+        yield hosts
 
 
 @pytest.fixture(autouse=True)

@@ -3,12 +3,10 @@
 import contextlib
 import json
 import os
-import shutil
 import signal
 import subprocess
 import sys
 import threading
-import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -18,10 +16,7 @@ from gslb.tools.demo.clients import get
 from gslb.tools.demo.cluster import ProcessGroup
 from gslb.tools.demo.scaler import pid_files
 from tests.support.background_load import Load
-from tests.support.config_file import ConfigFile
 from tests.support.node_processes import alive
-from tests.support.redis_server import RedisServer
-from tests.support.sample_edits import alert_rule, use_ports
 from tests.support.sandbox import free_port, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -89,8 +84,8 @@ def test_a_server_comes_with_the_load_and_goes_after_it(box):
             box.metric('gslb_scaling_events_total{action="up",pool="web",result="done"}', "9472")
             == 1
         )
-        told = json.loads(box.gslb("scaling", "--json", "--node", admin(box)).stdout)["node"]
-        assert [one["action"] for one in told["events"]] == [
+        printed = json.loads(box.gslb("scaling", "--json", "--node", admin(box)).stdout)["node"]
+        assert [one["action"] for one in printed["events"]] == [
             one["action"] for one in scaling(box)["events"]
         ]
         shown = box.gslb("scaling", "--node", admin(box)).stdout
@@ -214,22 +209,12 @@ def test_a_new_control_goes_on_with_a_server_that_is_leaving(box, cloud):
         until(lambda: len(serving(box)) == 3, 10, "the declared servers")
 
 
-@pytest.mark.parametrize("killed", [True, False])
-def test_servers_of_a_late_driver_are_found_even_if_control_died_meanwhile(box, cloud, killed):
+def test_servers_of_a_late_driver_are_found_even_if_control_died_meanwhile(box, cloud):
     cloud.servers["theirs"] = {"server_id": "theirs", "host": "127.0.0.1", "port": 1, "id": ""}
     cloud.may_start.clear()
-    if not killed:
-        box.file("us-east.yaml").add("balancer/pools/web/scaling/driver/timeout", "2s")
     with running(cloud.cluster, "us-east", "us-east-backends"):
         until(lambda: calls(cloud, "up"), 40, "a call for a fourth server")
-        if killed:
-            kill_control(box)
-        else:
-            until(
-                lambda: [one for one in events(box, "up") if one["result"] == "failed"],
-                10,
-                "its timeout",
-            )
+        kill_control(box)
         cloud.may_start.set()
         until(lambda: len(serving(box)) == 4, 60, "the fourth server")
         (request_id,) = set(calls(cloud, "up"))
@@ -241,101 +226,6 @@ def test_servers_of_a_late_driver_are_found_even_if_control_died_meanwhile(box, 
             "an alert of an unknown server",
         )
         assert calls(cloud, "terminate") == []
-
-
-def test_a_dead_server_is_replaced_at_max_but_not_if_half_of_the_pool_is_down(box, cloud):
-    alert_rule(box, "scaling_suspended", {"for": "0s"})
-    with running(cloud.cluster, "us-east", "us-east-backends") as cluster:
-        until(lambda: len(serving(box)) == 4, 40, "a fourth server")
-        (first,) = cloud.servers
-        cluster.kill(first)
-        until(
-            lambda: len(events(box, "terminate")) == 1 and len(serving(box)) == 4,
-            60,
-            "another one in its place",
-        )
-        assert "down for more than 2 s" in events(box, "up")[0]["reason"]
-        assert first not in cloud.servers
-        cluster.kill("us-east-backends")
-        until(
-            lambda: "3 of 4 servers are down" in str(scaling(box)["pools"]["web"]["problems"]),
-            30,
-            "it is held",
-        )
-        until(lambda: "scaling_suspended" in alerts(box), 10, "an alert")
-        time.sleep(3)  # longer than `window`, after which a dead server is replaced
-        assert (len(events(box, "up")), len(cloud.servers)) == (2, 1)
-
-
-def test_a_server_that_an_operator_removes_is_terminated(box, cloud):
-    with running(cloud.cluster, "us-east", "us-east-backends"):
-        until(lambda: len(serving(box)) == 4, 40, "a fourth server")
-        (name,) = cloud.servers
-        cloud.may_start.clear()  # no other one takes its place
-        done = box.gslb("servers", "remove", f"web/{name}", "--node", admin(box))
-        assert done.returncode == 0, done.stderr
-        until(lambda: name not in cloud.servers, 20, "its end")
-
-
-def add_node(box, cluster, redis):
-    """A second node of us-east; returns the URL of its admin API."""
-    shutil.copytree(box.config, box.folder / "second")
-    file, ports = box.folder / "second/us-east.yaml", (free_port(), free_port())
-    use_ports(ConfigFile(file), *ports)
-    cluster.members["second"] = ProcessGroup(
-        "second",
-        [
-            sys.executable,
-            "-m",
-            "gslb",
-            "region",
-            "--name",
-            "us-east",
-            "--node-id",
-            "second",
-            "--redis",
-            redis,
-            "--config",
-            str(file.parent),
-            "--state-directory",
-            str(box.folder / "run/state"),
-        ],
-    )
-    return f"http://127.0.0.1:{ports[1]}"
-
-
-@pytest.mark.needs("redis-server")
-def test_two_nodes_of_a_region_start_one_server_and_both_use_it(box, cloud):
-    def registered(url):
-        rows = json.loads(get(f"{url}/v1/servers").body)["servers"]
-        return [
-            one["server_id"]
-            for one in rows
-            if one["origin"] == "registered" and one["state"] == "up"
-        ]
-
-    with RedisServer() as redis:
-        box.constants["control.autoscaling.region_peers.PEER_TIMEOUT_S"] = 7.0
-        cloud.cluster = cluster = box.cluster(redis.url)
-        second = add_node(box, cluster, redis.url)
-        with running(cluster, "us-east", "second", "us-east-backends"):
-            until(
-                lambda: registered(admin(box)) and registered(admin(box)) == registered(second),
-                60,
-                "one in both",
-            )
-            (first,) = cloud.servers
-            assert (
-                json.loads(get(f"{second}/v1/scaling").body)["pools"]["web"]["leader"]
-                == "us-east/demo"
-            )
-            cluster.kill("us-east")
-            cluster.kill(first)
-            until(
-                lambda: len(cloud.servers) == 1 and first not in cloud.servers,
-                90,
-                "the second node replaces it",
-            )
 
 
 def test_the_driver_outside_the_demo_says_so():

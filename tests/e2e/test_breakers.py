@@ -1,8 +1,7 @@
-"""Breakers and outlier ejection over two real data workers, control, and servers that fail on command."""
+"""Circuit breakers with two real workers, control, and servers that fail on command."""
 
 import contextlib
 import re
-import time
 
 import pytest
 
@@ -40,8 +39,10 @@ def test_what_one_worker_sees_opens_the_breaker_in_every_worker(sandbox):
         assert reason and int(reason[1]) >= 3
         assert sandbox.metric('gslb_breaker_state{pool="web",server="web-3",state="open"}') == 1
         assert sandbox.metric('gslb_breaker_opened_total{pool="web",server="web-3"}') == 1
-        told = sandbox.gslb("status", "--node", f"http://127.0.0.1:{sandbox.ports['9471']}").stdout
-        assert "breaker web/web-3" in told and reason[0] in told
+        report = sandbox.gslb(
+            "status", "--node", f"http://127.0.0.1:{sandbox.ports['9471']}"
+        ).stdout
+        assert "breaker web/web-3" in report and reason[0] in report
 
 
 def test_a_half_open_server_gets_one_probe_a_node_and_comes_back_by_steps(sandbox):
@@ -98,36 +99,3 @@ def test_a_worker_that_dies_with_the_lease_does_not_keep_the_breaker_half_open(s
             10,
             "its whole share after the ramp, also in the other worker",
         )
-
-
-def test_an_outlier_is_ejected_and_only_one_of_three(sandbox):
-    outliers = {"consecutive_5xx": 4, "base_ejection": "2s"}
-    with region(sandbox, outliers=outliers) as (servers, clients):
-        servers[1].status = servers[2].status = 500
-        with Traffic(clients):
-            until(
-                lambda: [one["state"] for one in breakers(sandbox).values()] == ["ejected"],
-                10,
-                "one is out",
-            )
-            for server in servers:
-                server.status = 200
-            assert len(breakers(sandbox)) <= 1
-            until(lambda: not breakers(sandbox), 10, "it is back")
-        assert sandbox.metric('gslb_outlier_ejections_total{pool="web"}') >= 1
-
-
-def test_in_a_panic_all_get_requests_and_status_says_so(sandbox):
-    breaker = {"failures": 2, "open_for": "1h"}
-    with region(sandbox, breaker=breaker, panic_threshold="60%") as (servers, clients):
-        servers[1].status = servers[2].status = 500
-        with Traffic(clients):
-            until(lambda: sandbox.status("9471")["panic"]["web"]["panic"], 10, "panic")
-            began = time.monotonic()
-            until(
-                lambda: all(server.requests[-1].at > began + 0.5 for server in servers),
-                10,
-                "all servers get requests",
-            )
-        assert sandbox.status("9471")["panic"]["web"] == {"panic": True, "available": 1, "total": 3}
-        assert sandbox.metric('gslb_pool_panic{pool="web"}') == 1

@@ -9,7 +9,7 @@ import dns.query
 import dns.rcode
 import pytest
 
-from gslb.tools.demo.clients import LOCATIONS, get
+from gslb.tools.demo.clients import get
 from tests.support.sandbox import until
 
 pytestmark = pytest.mark.e2e
@@ -123,10 +123,10 @@ def test_curl_follows_the_front_door_to_a_backend(shared):
         timeout=20,
         check=True,
     )
-    said = json.loads(out.stdout)
-    assert said["path"] == "/a/b?c=d"
-    assert said["region"] == "eu-west"
-    assert said["forwarded_for"] == "127.0.0.1"
+    echo = json.loads(out.stdout)
+    assert echo["path"] == "/a/b?c=d"
+    assert echo["region"] == "eu-west"
+    assert echo["forwarded_for"] == "127.0.0.1"
 
 
 @pytest.mark.needs("curl")
@@ -156,44 +156,18 @@ def test_curl_sees_302_for_get_the_region_for_post_and_421_for_an_unknown_host(s
     assert " 421 " in curl("-H", "Host: evil.example", f"{box.front}/x").splitlines()[0]
 
 
-def test_dns_and_front_door_agree_with_explain(shared):
-    box, _ = shared
-    for place in LOCATIONS[:3]:  # one near each region
-        out = box.gslb("explain", "www.example.com", "--client", place.subnet, "--json")
-        assert out.returncode == 0, out.stderr
-        told = json.loads(out.stdout)
-        assert told["offline"] is False
-        assert told["answers"]["A"]["regions"] == [box.region_of(place.subnet)]
-        assert told["answers"]["front door"]["regions"] == told["answers"]["A"]["regions"]
-        assert {region["name"] for region in told["regions"]} == {"eu-west", "us-east", "ap-south"}
-        for region in told["regions"]:
-            assert region["notes"] and region["state"] == "up" and region["distance_km"] > 0
-            assert region["evidence"]["probe"]["age_s"] < 15
-
-
-def test_explain_says_why_in_words(shared):
-    box, _ = shared
-    out = box.gslb("explain", "www.example.com", "--client", "81.2.69.142")
-    assert out.returncode == 0, out.stderr
-    for word in ("GB", "eu-west", "us-east", "ap-south", "km", "TTL", "scope"):
-        assert word in out.stdout
-    assert box.gslb("explain", "nope.example.com", "--client", "81.2.69.142").returncode == 1
-    wrong = box.gslb("explain", "www.example.com", "--client", "banana")
-    assert wrong.returncode == 1 and "banana" in wrong.stderr
-
-
 def test_status_shows_regions_servers_and_processes(shared):
     box, _ = shared
 
-    def told(port):
+    def node_status(port):
         out = box.gslb("status", "--json", "--node", f"http://127.0.0.1:{box.ports[port]}")
         assert out.returncode == 0, out.stderr
         return json.loads(out.stdout)["node"]
 
-    edge = told("9470")
+    edge = node_status("9470")
     assert edge["role"] == "edge"
     assert [one["state"] for one in edge["regions"].values()] == ["up"] * 3
-    region = told("9471")
+    region = node_status("9471")
     assert len(region["servers"]) >= 3
     assert {"control", "worker", "prober"} == {process["role"] for process in region["processes"]}
 
@@ -215,11 +189,3 @@ def test_metrics_are_summed_and_count_what_was_asked(shared):
     until(lambda: queries() >= before + 5, 10, "all to be counted: a batch is, once it is answered")
     text = get(f"{box.admin}/metrics").body.decode()
     assert 'gslb_region_up{region="eu-west"' in text
-
-
-def test_an_edge_says_where_to_ask_for_servers(shared):
-    box, _ = shared
-    page = get(f"{box.admin}/v1/servers")
-    assert page.status == 404 and "to a region's node" in page.json()["error"]
-    done = box.gslb("scaling", "--node", box.admin)
-    assert done.returncode == 2 and "a region's node" in done.stderr

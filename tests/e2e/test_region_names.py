@@ -50,8 +50,8 @@ def port(small, authority) -> int:
 def failed_probes(small) -> int:
     lines = str(get(f"{small.admin}/metrics").body, "utf-8").splitlines()
     ours = (one for one in lines if one.startswith("gslb_health_checks_total{"))
-    found = [one for one in ours if "eu-west" in one and "failed" in one]
-    return int(float(found[0].rpartition(" ")[2])) if found else 0
+    samples = [one for one in ours if "eu-west" in one and "failed" in one]
+    return int(float(samples[0].rpartition(" ")[2])) if samples else 0
 
 
 def test_the_name_of_a_dead_region_leads_to_the_next_one(small, authority, port):

@@ -13,19 +13,19 @@ NAME = "route:any/all"
 def failing(sandbox):
     breaker = {"failures": 4, "open_for": "1s", "ramp": "0s"}
     sandbox.file("eu-west.yaml").add("balancer/routes/0/breaker", breaker)
-    with region(sandbox) as found:
-        yield sandbox, *found
+    with region(sandbox) as (servers, clients):
+        yield sandbox, servers, clients
 
 
 def test_it_opens_in_every_worker_and_closes_by_probes(failing):
     box, servers, clients = failing
-    for one in servers:
-        one.status = 500
+    for server in servers:
+        server.status = 500
 
     def answers_itself(client):
-        asked = sum(len(one.requests) for one in servers)
+        asked = sum(len(server.requests) for server in servers)
         statuses = {client.get().status for _ in range(3)}
-        return statuses == {503} and sum(len(one.requests) for one in servers) == asked
+        return statuses == {503} and sum(len(server.requests) for server in servers) == asked
 
     for _ in range(4):
         clients[0].get()
@@ -33,8 +33,8 @@ def test_it_opens_in_every_worker_and_closes_by_probes(failing):
     for client in clients:
         until(lambda client=client: answers_itself(client), 10, "no request reaches a server")
     assert box.metric('gslb_breaker_opened_total{pool="route:any",server="all"}') >= 1
-    for one in servers:
-        one.status = 200
+    for server in servers:
+        server.status = 200
     with Traffic(clients):
         until(lambda: NAME not in breakers(box), 20, "closed")
     until(

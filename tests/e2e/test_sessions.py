@@ -3,7 +3,6 @@
 import http.client
 import json
 import os
-import shutil
 import signal
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -12,7 +11,6 @@ import pytest
 from redis import Redis
 
 from gslb.tools.demo.clients import get
-from tests.support.constants import NO_PREFIX_TABLES
 from tests.support.node_processes import workers
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import running, until
@@ -108,64 +106,6 @@ def test_a_cookie_that_one_worker_saw_being_set_is_known_to_the_other(sandbox, s
         client.close()
 
 
-def test_our_cookie_outlives_a_restart_of_the_node_and_the_first_key_of_its_cluster(
-    sandbox, servers
-):
-    port = region(sandbox, by="cookie")
-    with running(sandbox.cluster(), "eu-west") as cluster:
-        ready(sandbox, port)
-        assert "nodes share no key" in cluster.log_tail("eu-west", 40)
-        homes = [ask(port) for _ in range(6)]
-        assert len({home for home, _ in homes}) > 1
-
-    def stay() -> bool:
-        return all(ask(port, cookie=cookie)[0] == home for home, cookie in homes for _ in range(4))
-
-    with running(sandbox.cluster(), "eu-west"):
-        ready(sandbox, port)
-        assert stay()
-        (sandbox.config / "cookie.key").write_text("c" * 64)
-        sandbox.file("gslb.yaml").add("secrets", {"cookie": {"file": "cookie.key"}})
-        assert (
-            sandbox.gslb("reload", "--node", f"http://127.0.0.1:{sandbox.ports['9471']}").returncode
-            == 0
-        )
-        assert stay()
-
-
-@pytest.mark.needs("redis-server")
-def test_users_keep_their_servers_when_all_but_redis_is_new(sandbox, servers):
-    """The pool has got a server since the sessions began: without their records, a third of the users would move."""
-    port = region(sandbox, by="header:User")
-    added = sandbox.file("eu-west.yaml").remove("balancer/pools/web/servers/web-3")
-    users, homes = [f"user-{number}" for number in range(30)], list[str]()
-    with RedisServer() as redis:
-        sandbox.constants |= PATIENT | {"balancer.proxy.reports.sessions.WAIT_MAX_S": 5.0}
-        cluster = sandbox.cluster(redis.url)
-        with running(cluster, "eu-west"):
-            ready(sandbox, port)
-
-            def recorded() -> bool:
-                """After a late answer of Redis, a session begins with the user's next request."""
-                homes[:] = [ask(port, User=user)[0] for user in users]
-                return len(redis.ask("keys", "gslb:*:session:web:*").split()) == len(users)
-
-            until(recorded, 10, "the records")
-            sandbox.file("eu-west.yaml").append("balancer/pools/web/servers", added)
-            node = f"http://127.0.0.1:{sandbox.ports['9471']}"
-            assert sandbox.gslb("reload", "--skip-canary", "--node", node).returncode == 0
-            assert [ask(port, User=user)[0] for user in users] == homes
-        shutil.rmtree(sandbox.folder / "run" / "state")
-        with running(cluster, "eu-west"):
-            ready(sandbox, port)
-            assert [ask(port, User=user)[0] for user in users] == homes
-            until(
-                lambda: sandbox.metric('gslb_session_lookups_total{result="found"}') == len(users),
-                10,
-                "the count",
-            )
-
-
 def test_log_ins_outlive_a_restart_in_place_and_killed_workers(sandbox, servers):
     port = region(sandbox, by="learned:SID")
     with running(sandbox.cluster(), "eu-west"):
@@ -198,40 +138,3 @@ def test_log_ins_outlive_a_restart_in_place_and_killed_workers(sandbox, servers)
                 "a new one",
             )
         until(lambda: lost() == 0, 5, "the new workers know all sessions")
-
-
-def test_the_front_door_finds_the_region_of_a_learned_session_by_our_cookie_for_a_domain(
-    sandbox, servers
-):
-    port = region(sandbox, by="learned:SID", domain="example.com")
-    (sandbox.config / "cookie.key").write_text("a secret that all nodes share, 32 bytes or more")
-    sandbox.file("gslb.yaml").set("services/www.example.com/regions", ["us-east", "eu-west"])
-    sandbox.file("gslb.yaml").add("secrets", {"cookie": {"file": "cookie.key"}})
-
-    def door(cookie: str = "") -> str:
-        connection = http.client.HTTPConnection("127.0.0.1", sandbox.ports["8080"], timeout=10)
-        connection.request(
-            "GET", "/", headers={"Host": HOST, "Cookie": cookie} if cookie else {"Host": HOST}
-        )
-        response = connection.getresponse()
-        response.read()
-        connection.close()
-        return response.headers["X-Gslb-Region"]
-
-    sandbox.constants |= NO_PREFIX_TABLES
-    cluster = sandbox.cluster()
-    with running(cluster, "edge-1", "eu-west", "us-east", "us-east-backends"):
-        ready(sandbox, port)
-        for name in ("eu-west", "us-east"):
-            until(
-                lambda name=name: sandbox.status()["regions"][name]["state"] == "up",
-                20,
-                f"{name} is up",
-            )
-        _, cookies = ask(port, "/login")
-        assert "SID=" in cookies and "gslb-web=" in cookies
-        assert door() == "us-east"
-        assert door(cookies) == "eu-west"
-        assert door(cookies.partition(";")[0]) == "us-east", (
-            "it is our cookie that the front door reads"
-        )

@@ -1,12 +1,13 @@
-"""Rules for networks and AS numbers, and corrections of locations, in the answers of a running edge."""
+"""Rules for networks and corrected locations, with the prefix tables that a child process builds.
+
+tests/simulation/test_steering.py has the other rules.
+"""
 
 import json
 
 import pytest
 
 from gslb.tools.demo.clients import query_dns
-from gslb.tools.geoip.mmdb import MmdbHeader, serialize
-from tests.support.mmdb_tree import tree_of
 from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e]
@@ -41,62 +42,7 @@ def test_rules_for_networks_and_corrected_locations(sandbox):
         )
         assert answers(sandbox, "141.20.0.0/28", "us-east") == 28
         out = sandbox.gslb("explain", "www.example.com", "--client", "141.20.0.9", "--json")
-        told = json.loads(out.stdout)
-        assert told["networks"] == ["141.20.0.0/28", BERLIN]
-        assert told["location"]["country"] == "IN"
-        assert told["answers"]["A"]["regions"] == ["us-east"]
-
-
-def test_internal_clients_get_internal_addresses(sandbox):
-    sandbox.file("gslb.yaml").add("geo/corrections", {"10.0.0.0/8": {"region": "ap-south"}})
-    internal = {"networks": ["10.0.0.0/9", "10.200.0.0/24"], "addresses": ["10.9.9.9"]}
-    sandbox.file("ap-south.yaml").add("internal", internal)
-    with running(sandbox.cluster(), "edge-1"):
-        until(
-            lambda: (
-                query_dns(sandbox.dns, "www.example.com", "A", "10.1.2.0/24")[0] == ["10.9.9.9"]
-            ),
-            20,
-            "the address",
-        )
-        assert query_dns(sandbox.dns, "www.example.com", "A", "10.1.2.0/24")[2] == 9
-        assert query_dns(sandbox.dns, "www.example.com", "A", "10.200.0.0/24")[::2] == (
-            ["10.9.9.9"],
-            24,
-        )
-        # a wider scope would contain internal clients
-        assert answers(sandbox, "10.200.1.0/24", "ap-south") == 24
-        told = json.loads(
-            sandbox.gslb("explain", "www.example.com", "--client", "10.1.2.3", "--json").stdout
-        )
-        assert "the client gets its internal addresses" in json.dumps(told)
-
-
-def test_rules_for_an_autonomous_system_outlive_a_damaged_database(sandbox):
-    file = sandbox.folder / "asn.mmdb"
-    records = [{"autonomous_system_number": 64496, "autonomous_system_organization": "Example Net"}]
-    tree = tree_of([(141 << 24 | 20 << 16, 16, 0)], 32)
-    file.write_bytes(serialize(tree, records, MmdbHeader("Test-ASN", "a test", 1), 4).content)
-    sandbox.file("gslb.yaml").add("geo/asn_database", file)
-    rule = {"asn": {"numbers": {"AS64496": ["ap-south"]}}}
-    sandbox.file("gslb.yaml").set("services/www.example.com/steering", [rule, "nearest"])
-    with running(sandbox.cluster(), "edge-1"):
-        until(lambda: answers(sandbox, "141.20.1.0/24", "ap-south") == 16, 20, "the rule's region")
-        assert answers(sandbox, "141.21.0.0/24", "eu-west")
-        told = json.loads(
-            sandbox.gslb("explain", "www.example.com", "--client", "141.20.1.9", "--json").stdout
-        )
-        assert (told["asn"], told["asn_organization"]) == (64496, "Example Net")
-
-        file.write_bytes(b"not a database")
-        until(
-            lambda: "asn.mmdb" in sandbox.status()["geo_problem"],
-            15,
-            "the damaged file to be reported",
-        )
-        until(
-            lambda: "geo_database" in [one["rule"] for one in sandbox.status()["alerts"]],
-            5,
-            "an alert",
-        )
-        assert answers(sandbox, "141.20.1.0/24", "ap-south") == 16
+        explanation = json.loads(out.stdout)
+        assert explanation["networks"] == ["141.20.0.0/28", BERLIN]
+        assert explanation["location"]["country"] == "IN"
+        assert explanation["answers"]["A"]["regions"] == ["us-east"]

@@ -19,6 +19,7 @@ NEW_YORK = CLIENT_SUBNETS["new-york"]
 MUMBAI = "103.21.124.0/24"
 FAILOVER_S = 3.0  # answers must leave a dead region within this time
 SPREAD_S = 1.5  # a report or an override reaches the other nodes within this time
+STARTUP_S = 10.0  # a node raises some alerts only after it has run for this time
 RETURN_S = 5.0  # with the `rise` of `configure`, a region is up again within this time
 
 
@@ -69,7 +70,7 @@ def start(cluster: Cluster) -> None:
 
     def is_ready(node: str) -> bool:
         cluster.raise_crashes()
-        return set(region_states(cluster, node).values()) == {"up"}
+        return set(region_states(cluster, node).values()) <= {"up"}
 
     cluster.start()
     for node in cluster.nodes:

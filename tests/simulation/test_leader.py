@@ -10,6 +10,7 @@ from gslb.tools.demo.clients import NoAnswer
 from tests.simulation.applications import VirtualHosts
 from tests.simulation.helpers import (
     FAILOVER_S,
+    STARTUP_S,
     alert_at_once,
     configure,
     node_report,
@@ -79,6 +80,7 @@ def test_the_name_follows_the_primary_and_stays_with_the_last_one(cluster):
     assert not node_status(cluster)["services"]  # it is normal that a replica fails the check
     assert "virginia is the leader" in node_report(cluster)
 
+    cluster.wait(STARTUP_S)
     set_primaries(cluster)
     assert_answer_stays(cluster, "virginia", 4)
     assert passing_regions(cluster) == []
@@ -104,6 +106,7 @@ def test_the_leader_cannot_be_drained_and_is_used_even_if_its_region_is_down(clu
 def test_with_two_primaries_the_answer_survives_a_restart_until_the_operator_decides(cluster):
     promote(cluster, "virginia")
     promote(cluster, "dublin")
+    cluster.wait(STARTUP_S)
     set_primaries(cluster, "dublin", "virginia")
     assert_answer_stays(cluster, "dublin", 4)
     assert is_firing(cluster, "several_leaders")

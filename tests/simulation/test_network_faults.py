@@ -39,7 +39,7 @@ def start_cluster(new_cluster, **probe):
         host = cluster.nodes[f"{region}-a"].host
         cluster.programs[f"{region}-redis"] = Store(host)
         cluster.programs[f"{region}-web-1"] = VirtualHosts(host, SERVER_PORT)
-        server = {"host": "127.0.0.1", "port": SERVER_PORT}
+        server = {"host": host.address, "port": SERVER_PORT}
         cluster.file(f"{region}.yaml").set("balancer/pools/web/servers", [server])
         urls.append(f"redis://{host.address}:{REDIS_PORT}")
     cluster.file("gslb.yaml").update("", state={"redis": urls}, probe={"rise": 2, **probe})

@@ -174,10 +174,13 @@ def test_a_typo_in_the_name_takes_no_server_from_clients(cluster, resolver):
     file.add("balancer/pools/next", file.remove(POOL))
     file.set("balancer/routes/0/pool", "next")
     refusal = reload(cluster, on="dublin", exit_code=2)
-    assert "pool next in dublin: with this configuration, clients have no server: it has no" in refusal
+    assert (
+        "pool next in dublin: with this configuration, clients have no server: it has no" in refusal
+    )
 
     file.set("balancer/pools/next/discover/name", SRV_NAME)
     resolver.delay_s = 0.5  # the reload must wait for slow lookups before it judges the new pool
     reload(cluster, on="dublin")
+    cluster.wait(2)  # the new pool has no server until its own lookups have ended
     wait_for_servers(cluster, FIRST, SECOND)
     assert status(cluster)["configuration"]["refused"] == ""

@@ -3,7 +3,15 @@
 import pytest
 
 from tests.simulation.applications import Shop
-from tests.simulation.helpers import SPREAD_S, configure, dns_region, node_report, node_status, run, start
+from tests.simulation.helpers import (
+    SPREAD_S,
+    configure,
+    dns_region,
+    node_report,
+    node_status,
+    run,
+    start,
+)
 from tests.simulation.http_clients import Browser, SteadyClient, WebSocket, serving_region
 from tests.simulation.processes import clock
 

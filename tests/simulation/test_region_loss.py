@@ -1,6 +1,6 @@
 """Where clients are sent when regions are lost, and when they return.
 
-tests/e2e/test_region_loss.py confirms the times of each kind of loss with real nodes.
+tests/e2e/test_region_loss.py has each kind of loss with real nodes.
 """
 
 import re
@@ -41,7 +41,7 @@ def reports_itself(cluster, region):
     [
         ("kill", "start", "dublin", FAILOVER_S),
         ("freeze", "thaw", "dublin", FAILOVER_S),
-        pytest.param("kill", "start", "dublin-web-1", 8, marks=pytest.mark.slow),
+        pytest.param("kill", "start", "dublin-web-1", 5, marks=pytest.mark.slow),
     ],
     ids=["killed", "frozen", "no server"],
 )

@@ -50,7 +50,9 @@ def call(cluster, method, path, body=None, *, over_tcp=False, token=""):
     connection = http.client.HTTPConnection("127.0.0.1", ADMIN_PORTS["region"], timeout=10)
     with cluster.on("dublin"), contextlib.closing(connection):
         if not over_tcp:
-            connection.sock = unix_socket.connect(cluster.api("/version", on="dublin")["socket"], 10)
+            connection.sock = unix_socket.connect(
+                cluster.api("/version", on="dublin")["socket"], 10
+            )
         connection.request(method, f"/v1{path}", data, headers)
         response = connection.getresponse()
         return response.status, json.load(response)
@@ -156,8 +158,8 @@ def test_a_removed_server_finishes_its_requests_and_no_client_notices(cluster):
         assert call(cluster, "POST", f"/servers/web/{name}/undrain")[0] == 200
     status, removed = call(cluster, "DELETE", "/servers/web/slow")
     assert (status, removed["removed"]) == (200, True)
-    server.paths.clear()
     wait_for_servers(cluster, *CONFIGURED)
+    server.paths.clear()
     idle.send_request("/")
     idle.read_until(b"dublin-web-")
     assert websocket.exchange("still here") == "slow: still here"
@@ -278,7 +280,13 @@ def test_an_invalid_request_gets_an_error_that_names_the_field(cluster):
         ("POST", "", valid | {"pool": "no"}, 400, "pool"),
         # These are gslb's own listeners.
         ("POST", "", valid | {"port": HTTP_PORT}, 400, "port"),
-        ("POST", "", valid | {"host": "::ffff:127.0.0.1", "port": ADMIN_PORTS["region"]}, 400, "port"),
+        (
+            "POST",
+            "",
+            valid | {"host": "::ffff:127.0.0.1", "port": ADMIN_PORTS["region"]},
+            400,
+            "port",
+        ),
         ("POST", "", valid | {"host": "localhost", "port": ADMIN_PORTS["region"]}, 400, "port"),
         ("POST", "", valid | {"host": "localhost", "port": ADMIN_PORTS["edge"]}, 400, "port"),
         ("POST", "", valid | {"server_id": FIRST}, 409, "host"),

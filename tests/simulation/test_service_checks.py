@@ -171,7 +171,9 @@ def test_the_apex_and_wildcards_are_steered_like_other_services(new_cluster):
     assert SHOPS in explanation and "status 503" in explanation
 
     cluster.kill("dublin-web-1")
-    cluster.until(lambda: cluster.get("dublin", "/page", host="c.shops.example.com").status == 200, 3)
+    cluster.until(
+        lambda: cluster.get("dublin", "/page", host="c.shops.example.com").status == 200, 3
+    )
     assert "c.shops.example.com" in virginia.visited
 
 

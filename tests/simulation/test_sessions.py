@@ -5,6 +5,7 @@ import shutil
 import pytest
 
 from tests.simulation.applications import Shop
+from tests.simulation.cluster import address
 from tests.simulation.helpers import (
     FAILOVER_S,
     RETURN_S,
@@ -22,6 +23,7 @@ from tests.simulation.helpers import (
 from tests.simulation.http_clients import Browser, request
 from tests.simulation.network import network
 from tests.simulation.processes import clock
+from tests.simulation.programs import REDIS_PORT, Store
 
 POOL = "balancer/pools/web"
 LATER_S = 8
@@ -65,6 +67,9 @@ def test_users_keep_their_servers_when_only_redis_remembers_them(new_cluster):
     """The pool gets another server, to which a third of the users would move without the records."""
     cluster = new_cluster(region_count=1, servers_per_region=3)
     configure(cluster)
+    # A request waits only 20 ms for a lookup, so this Redis runs on the node's host.
+    cluster.programs["redis"] = Store(cluster.nodes["dublin-a"].host)
+    cluster.file("gslb.yaml").set("state/redis", [f"redis://{address('dublin-a')}:{REDIS_PORT}"])
     file = cluster.file("dublin.yaml")
     file.add(f"{POOL}/sticky", {"by": "header:User"})
     third_server = file.remove(f"{POOL}/servers/dublin-web-3")
@@ -135,7 +140,9 @@ def test_only_the_loss_of_their_region_logs_users_out_and_failback_decides_about
         return {name: user.visit(*regions) for name, user in users.items()}
 
     def wait_for_dublin(state, within_s):
-        cluster.until(lambda: region_status(cluster, "dublin", "virginia")["state"] == state, within_s)
+        cluster.until(
+            lambda: region_status(cluster, "dublin", "virginia")["state"] == state, within_s
+        )
 
     assert logins("dublin", "virginia", "dublin", "virginia") == {"never": 1, "later": 1, "now": 1}
     forwarded = 'gslb_remote_session_requests_total{result="forwarded"}'

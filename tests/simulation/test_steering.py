@@ -10,6 +10,7 @@ from tests.simulation.cluster import address
 from tests.simulation.helpers import (
     BERLIN,
     SPREAD_S,
+    STARTUP_S,
     alert_at_once,
     alerts,
     configure,
@@ -65,7 +66,7 @@ def test_fenced_clients_stay_in_a_drained_region(fenced):
 def test_fenced_clients_stay_in_a_dead_region(fenced):
     fenced.kill("dublin")
     firing = 'gslb_alert_firing{rule="fence_down",subject="dublin"}'
-    fenced.until(lambda: fenced.metric(firing) == 1, within_s=5, poll_s=1)
+    fenced.until(lambda: fenced.metric(firing) == 1, STARTUP_S + 2, poll_s=1)
     assert (dns_region(fenced, BERLIN), dns_region(fenced, OXFORD)) == ("dublin", "virginia")
     with client_at(BRITISH_CLIENT):
         assert redirect_region(fenced) == "virginia"

@@ -19,14 +19,13 @@ class Region:
         self.admin = f"http://127.0.0.1:{box.ports['9471']}"
         self.spare = int(box.ports["9011"])
 
-    def ask(self, method, path, body=None, token=None, *, tcp=False):
-        data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-        fields = {"Authorization": f"Bearer {token}"} if token else {}
+    def ask(self, method, path, body=None):
+        data = None if body is None else json.dumps(body).encode()
         at_tcp = http.client.HTTPConnection("127.0.0.1", self.box.ports["9471"], timeout=10)
         with contextlib.closing(
-            at_tcp if tcp or method == "GET" else self.box.own_socket("9471")
+            at_tcp if method == "GET" else self.box.own_socket("9471")
         ) as connection:
-            connection.request(method, path, data, fields)
+            connection.request(method, path, data)
             reply = connection.getresponse()
             return reply.status, json.load(reply)
 
