@@ -46,7 +46,7 @@ def admin(box):
 
 
 def events(box, action):
-    return [one for one in scaling(box)["events"] if one["action"] == action]
+    return [event for event in scaling(box)["events"] if event["action"] == action]
 
 
 def serving(box):
@@ -85,8 +85,8 @@ def test_a_server_comes_with_the_load_and_goes_after_it(box):
             == 1
         )
         printed = json.loads(box.gslb("scaling", "--json", "--node", admin(box)).stdout)["node"]
-        assert [one["action"] for one in printed["events"]] == [
-            one["action"] for one in scaling(box)["events"]
+        assert [event["action"] for event in printed["events"]] == [
+            event["action"] for event in scaling(box)["events"]
         ]
         shown = box.gslb("scaling", "--node", admin(box)).stdout
         assert "3 of 3" in shown
@@ -116,7 +116,7 @@ class Cloud(BaseHTTPRequestHandler):
         if event["action"] == "up":
             cloud.may_start.wait()
         with cloud.lock:
-            request_ids = [one["id"] for one in cloud.servers.values()]
+            request_ids = [server["id"] for server in cloud.servers.values()]
             if event["action"] == "up" and event["id"] not in request_ids:
                 name = f"extra-{(port := free_port())}"
                 command = [
@@ -138,12 +138,12 @@ class Cloud(BaseHTTPRequestHandler):
                 name := event["server"]["server_id"], None
             ):
                 cloud.cluster.kill(name)
-            found = [
-                one
-                for one in cloud.servers.values()
-                if event["action"] == "list" or one["id"] == event["id"]
+            servers = [
+                server
+                for server in cloud.servers.values()
+                if event["action"] == "list" or server["id"] == event["id"]
             ]
-        body = json.dumps({"servers": found}).encode()
+        body = json.dumps({"servers": servers}).encode()
         with contextlib.suppress(OSError):  # nobody waits for a late answer
             self.send_response(200)
             self.send_header("Content-Length", str(len(body)))
@@ -185,13 +185,17 @@ def calls(cloud, action):
 
 def kill_control(box):
     os.kill(
-        next(one["pid"] for one in box.status("9472")["processes"] if one["role"] == "control"),
+        next(
+            process["pid"]
+            for process in box.status("9472")["processes"]
+            if process["role"] == "control"
+        ),
         signal.SIGKILL,
     )
 
 
 def alerts(box):
-    return {one["rule"]: one["text"] for one in box.status("9472")["alerts"]}
+    return {alert["rule"]: alert["text"] for alert in box.status("9472")["alerts"]}
 
 
 def test_a_new_control_goes_on_with_a_server_that_is_leaving(box, cloud):

@@ -166,7 +166,7 @@ def test_status_shows_regions_servers_and_processes(shared):
 
     edge = node_status("9470")
     assert edge["role"] == "edge"
-    assert [one["state"] for one in edge["regions"].values()] == ["up"] * 3
+    assert [region["state"] for region in edge["regions"].values()] == ["up"] * 3
     region = node_status("9471")
     assert len(region["servers"]) >= 3
     assert {"control", "worker", "prober"} == {process["role"] for process in region["processes"]}

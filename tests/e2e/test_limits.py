@@ -24,7 +24,9 @@ def ready(sandbox) -> int:
     port = sandbox.ports["8101"]
     until(lambda: get(f"http://127.0.0.1:{port}/", host=HOST).status == 200, 20, "eu-west")
     until(
-        lambda: all(one["ready"] for one in sandbox.status("9471")["processes"]), 20, "two workers"
+        lambda: all(process["ready"] for process in sandbox.status("9471")["processes"]),
+        20,
+        "two workers",
     )
     return port
 
@@ -45,7 +47,7 @@ def hammer(port: int) -> tuple[Counter[int], float]:
 def metric(sandbox, line: str) -> float:
     text = str(get(f"http://127.0.0.1:{sandbox.ports['9471']}/metrics").body, "utf-8")
     return next(
-        (float(one.rpartition(" ")[2]) for one in text.splitlines() if one.startswith(line + " ")),
+        (float(row.rpartition(" ")[2]) for row in text.splitlines() if row.startswith(line + " ")),
         0.0,
     )
 

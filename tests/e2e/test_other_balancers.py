@@ -29,7 +29,7 @@ def region_settings(name, latitude, longitude, address, port):
 
 
 def has_alert(small, rule):
-    return rule in [one["rule"] for one in small.status()["alerts"]]
+    return rule in [alert["rule"] for alert in small.status()["alerts"]]
 
 
 def test_regions_with_other_balancers(tmp_path):

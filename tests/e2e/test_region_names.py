@@ -49,8 +49,8 @@ def port(small, authority) -> int:
 
 def failed_probes(small) -> int:
     lines = str(get(f"{small.admin}/metrics").body, "utf-8").splitlines()
-    ours = (one for one in lines if one.startswith("gslb_health_checks_total{"))
-    samples = [one for one in ours if "eu-west" in one and "failed" in one]
+    ours = (line for line in lines if line.startswith("gslb_health_checks_total{"))
+    samples = [line for line in ours if "eu-west" in line and "failed" in line]
     return int(float(samples[0].rpartition(" ")[2])) if samples else 0
 
 

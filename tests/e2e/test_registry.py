@@ -92,7 +92,7 @@ def test_a_new_server_gets_no_request_before_it_has_passed_a_check(small):
         ready.ready = True
 
         def states():
-            return {one["state"] for one in region.box.status("9471")["servers"].values()}
+            return {server["state"] for server in region.box.status("9471")["servers"].values()}
 
         until(lambda: states() == {"up"}, 10, "all servers to be checked")
 
@@ -120,9 +120,9 @@ def test_a_new_server_gets_no_request_before_it_has_passed_a_check(small):
 
         def control():
             return next(
-                one["pid"]
-                for one in region.box.status("9471")["processes"]
-                if one["role"] == "control"
+                process["pid"]
+                for process in region.box.status("9471")["processes"]
+                if process["role"] == "control"
             )
 
         before, checks = control(), len(reloaded.paths)
@@ -152,11 +152,17 @@ def test_every_server_is_counted_and_its_history_kept(small):
         total = sum(seen.values()) + 1  # and the one that `wait` made
 
         def counted():
-            return {one["server_id"]: one for one in region.ask("GET", "/v1/servers")[1]["servers"]}
+            return {
+                server["server_id"]: server
+                for server in region.ask("GET", "/v1/servers")[1]["servers"]
+            }
 
         until(
             lambda: (
-                sum(one["total_requests"] - one["failed_requests"] for one in counted().values())
+                sum(
+                    server["total_requests"] - server["failed_requests"]
+                    for server in counted().values()
+                )
                 >= total
             ),
             10,

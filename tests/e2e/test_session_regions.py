@@ -114,7 +114,7 @@ def shops(sandbox):
 
 def test_a_region_with_a_new_name_keeps_its_users_and_its_drain(sandbox, shops):
     def states(port: str) -> dict[str, str]:
-        return {name: one["state"] for name, one in sandbox.status(port)["regions"].items()}
+        return {name: region["state"] for name, region in sandbox.status(port)["regions"].items()}
 
     without_ap_south(sandbox)
     sandbox.constants |= NO_PREFIX_TABLES

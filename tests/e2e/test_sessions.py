@@ -78,7 +78,9 @@ def region(sandbox, **sticky: str) -> int:
 def ready(sandbox, port: int) -> None:
     until(lambda: get(f"http://127.0.0.1:{port}/", host=HOST).status == 200, 20, "eu-west")
     until(
-        lambda: all(one["ready"] for one in sandbox.status("9471")["processes"]), 20, "two workers"
+        lambda: all(process["ready"] for process in sandbox.status("9471")["processes"]),
+        20,
+        "two workers",
     )
 
 
