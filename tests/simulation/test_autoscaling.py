@@ -12,6 +12,8 @@ from tests.simulation.helpers import alert_at_once, alerts, configure, run, star
 from tests.simulation.http_clients import responding_servers
 from tests.simulation.programs import HTTP_PORT, Server
 
+pytestmark = pytest.mark.slow
+
 WINDOW_S = 2  # a server is replaced after it has been down for this time
 
 
@@ -93,7 +95,6 @@ def wait_until_used(cluster, server, within_s, node="dublin"):
     cluster.until(lambda: server in responding_servers(cluster, node, count=4), within_s, poll_s=2)
 
 
-@pytest.mark.slow
 def test_a_server_that_starts_after_the_timeout_of_the_driver_is_found(new_cluster):
     cluster, cloud = prepare(new_cluster, timeout="2s")
     cloud.servers["theirs"] = {"server_id": "theirs", "host": "192.0.2.1", "port": 1, "id": ""}
@@ -129,7 +130,6 @@ def test_a_dead_server_is_replaced_even_at_max_unless_half_of_the_pool_is_down(n
     assert list(cloud.servers) == ["extra-2"]
 
 
-@pytest.mark.slow
 def test_a_server_that_an_operator_removes_is_terminated(new_cluster):
     cluster, cloud = prepare(new_cluster)
     start_without_edge(cluster)
@@ -139,7 +139,6 @@ def test_a_server_that_an_operator_removes_is_terminated(new_cluster):
     cluster.until(lambda: not cloud.servers, within_s=20)
 
 
-@pytest.mark.slow
 def test_two_nodes_share_one_new_server_and_the_second_takes_over_from_the_first(new_cluster):
     cluster, cloud = prepare(new_cluster, nodes_per_region=2)
     start_without_edge(cluster)

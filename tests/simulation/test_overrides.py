@@ -90,6 +90,7 @@ def test_a_region_that_is_forced_up_is_used_although_it_is_down(cluster):
     cluster.until(lambda: region_status(cluster, "dublin")["state"] == "up", within_s=10)
 
 
+@pytest.mark.slow
 def test_a_drain_ends_after_its_duration(cluster):
     [override] = run_json(cluster, "drain", "dublin", "--for", "4s")["edge-1"]["overrides"]
     assert override["ends_in_s"] == pytest.approx(4, abs=0.1)

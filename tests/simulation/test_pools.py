@@ -34,6 +34,7 @@ def status(cluster):
     return node_status(cluster, "dublin")
 
 
+@pytest.mark.slow
 def test_only_one_of_three_servers_is_ejected_as_an_outlier(cluster):
     outliers = {"consecutive_5xx": 4, "base_ejection": "2s"}
     cluster.file("dublin.yaml").update(POOL, outliers=outliers)
@@ -181,6 +182,6 @@ def test_a_typo_in_the_name_takes_no_server_from_clients(cluster, resolver):
     file.set("balancer/pools/next/discover/name", SRV_NAME)
     resolver.delay_s = 0.5  # the reload must wait for slow lookups before it judges the new pool
     reload(cluster, on="dublin")
-    cluster.wait(2)  # the new pool has no server until its own lookups have ended
+    cluster.wait(3)  # the new pool has no server until its own lookups have ended
     wait_for_servers(cluster, FIRST, SECOND)
     assert status(cluster)["configuration"]["refused"] == ""

@@ -43,6 +43,7 @@ def share_cookie_key(cluster):
     cluster.file("gslb.yaml").add("secrets", {"cookie": {"file": "cookie.key"}})
 
 
+@pytest.mark.slow
 def test_a_cookie_survives_a_restart_of_the_node_and_the_first_key_of_the_cluster(new_cluster):
     cluster = new_cluster()
     configure(cluster, has_redis=False)

@@ -106,6 +106,7 @@ def resolver(cluster):
     return resolver
 
 
+@pytest.mark.slow
 def test_answers_have_only_those_addresses_of_a_host_name_that_are_up(cluster, resolver):
     alive, dead = address("virginia-web-2"), address("clients")
     resolver.records[BALANCER_NAME, "A"] = 6, [alive, dead]
