@@ -5,7 +5,6 @@ from __future__ import annotations
 import socket
 import struct
 import threading
-import time
 from typing import Self
 
 import dns.flags
@@ -22,7 +21,6 @@ class DnsServer:
         self.records: dict[tuple[str, str], tuple[int, list[str]]] = {}
         self.rcode = dns.rcode.NOERROR
         self.silent = False
-        self.delay_s = 0.0  # before each answer
         self.udp_max = 1232
         self.queries: list[tuple[str, str, str]] = []
 
@@ -68,7 +66,6 @@ class DnsServer:
         self.queries.append((name, kind, transport))
         if self.silent:
             return None
-        time.sleep(self.delay_s)
         reply = dns.message.make_response(query)
         reply.set_rcode(self.rcode)
         kind = "CNAME" if (name, "CNAME") in self.records else kind
