@@ -3,15 +3,13 @@
 The edges are alone with their Redis: with a third node, most clocks would agree.
 """
 
-import base64
 import re
 
-import dns.message
 import dns.rcode
 import dns.tsig
-import dns.update
 import pytest
 
+from tests.simulation.dynamic_updates import CHALLENGE, allow_updates, new_update, txt_records
 from tests.simulation.helpers import (
     SPREAD_S,
     configure,
@@ -28,8 +26,6 @@ from tests.simulation.processes import clock
 pytestmark = pytest.mark.slow
 
 EDGES = ("edge-1", "edge-2")
-CHALLENGE = "_acme-challenge.example.com"
-KEY = dns.tsig.Key("certbot", b"0123456789abcdef0123456789abcdef")
 LIFETIME_S = 600
 HOUR_S = 3600
 
@@ -40,23 +36,17 @@ def cluster(new_cluster):
     configure(cluster)
     for region in cluster.topology.regions:
         use_other_balancer(cluster, region)
-    cluster.file("certbot.key").path.write_bytes(base64.b64encode(KEY.secret))
-    key = {"key": "certbot", "secret": {"file": "certbot.key"}, "lifetime": f"{LIFETIME_S}s"}
-    cluster.file("gslb.yaml").add("zones/example.com/updates", [key])
+    allow_updates(cluster)
+    cluster.file("gslb.yaml").add("zones/example.com/updates/0/lifetime", f"{LIFETIME_S}s")
     start(cluster)
     cluster.wait(SPREAD_S)
     return cluster
 
 
 def add_record(text, edge="edge-1"):
-    update = dns.update.UpdateMessage("example.com", keyring=KEY)
-    update.add(f"{CHALLENGE}.", 60, "TXT", text)
+    update = new_update()
+    update.add(CHALLENGE, 60, "TXT", text)
     assert exchange_dns(update, edge).rcode() == dns.rcode.NOERROR
-
-
-def records(edge):
-    response = exchange_dns(dns.message.make_query(CHALLENGE, "TXT"), edge)
-    return sorted(record.strings[0].decode() for rrset in response.answer for record in rrset)
 
 
 def set_clock(cluster, error_s):
@@ -96,14 +86,14 @@ def test_drains_and_acme_records_end_on_time_whatever_one_clock_shows(cluster):
     for error_s in (HOUR_S, -2 * HOUR_S):
         set_clock(cluster, error_s)
         assert dns_regions(cluster) == ["virginia"] * 2
-        assert records("edge-1") == records("edge-2") == ["one"]
+        assert txt_records("edge-1") == txt_records("edge-2") == ["one"]
         assert_drain_ends_at(cluster, end_s)
 
     with pytest.raises(dns.tsig.PeerBadTime):
         add_record("two", "edge-2")
     add_record("two")
     cluster.wait(SPREAD_S)
-    assert records("edge-1") == records("edge-2") == ["one", "two"]
+    assert txt_records("edge-1") == txt_records("edge-2") == ["one", "two"]
 
     assert_drain_ends_at(cluster, drain(cluster, 240, on="edge-2"))
     drain(cluster, 2)
@@ -112,4 +102,6 @@ def test_drains_and_acme_records_end_on_time_whatever_one_clock_shows(cluster):
     cluster.kill(*EDGES)
     cluster.wait(LIFETIME_S - 20)
     cluster.start(*EDGES)
-    cluster.until(lambda: records("edge-1") == records("edge-2") == [], within_s=20, poll_s=1)
+    cluster.until(
+        lambda: txt_records("edge-1") == txt_records("edge-2") == [], within_s=20, poll_s=1
+    )

@@ -1,7 +1,6 @@
 """Changes to the sample configuration of a sandbox that several tests need."""
 
 from tests.support.certificates import Issued
-from tests.support.config_file import ConfigFile
 from tests.support.sandbox import Sandbox
 
 
@@ -55,9 +54,3 @@ def serve_https(box: Sandbox, region: str, issued: Issued) -> None:
     [address] = file.get("balancer/listen")
     file.set("url", f"https://{address}")
     file.set("balancer/listen", [{"address": address, "tls": {"certificates": [issued.pair]}}])
-
-
-def use_ports(file: ConfigFile, port: int, admin_port: int) -> None:
-    """For the copy of a region's file with which a second node runs on this host."""
-    file.set("url", f"http://127.0.0.1:{port}")
-    file.update("balancer", listen=[f"127.0.0.1:{port}"], admin=f"127.0.0.1:{admin_port}")

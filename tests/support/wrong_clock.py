@@ -5,11 +5,7 @@ on a busy machine, threads then took all CPU time, and control stopped for secon
 """
 
 import os
-import subprocess
 from pathlib import Path
-from typing import Any
-
-from gslb.tools.demo.cluster import Cluster
 
 FOLDER = Path(__file__).parent / "clock_site"
 
@@ -24,17 +20,3 @@ def with_clock_site() -> dict[str, str]:
 def clock_environment(offset: Path) -> dict[str, str]:
     """What the process needs in its environment. The offset in this file, such as +1h, counts as soon as it changes."""
     return with_clock_site() | {"GSLB_TEST_CLOCK": str(offset)}
-
-
-def set_clock_of(cluster: Cluster, node: str, offset: Path) -> None:
-    """Lets this node start with such a clock, which is still right."""
-    offset.write_text("+0\n")
-    launch = cluster.launch
-
-    def start(
-        command: list[str], *, env: dict[str, str], **options: Any
-    ) -> subprocess.Popen[bytes]:
-        own = clock_environment(offset) if {"--name", node} <= {*command} else {}
-        return launch(command, env=env | own, **options)
-
-    cluster.launch = start
