@@ -182,6 +182,6 @@ def test_a_typo_in_the_name_takes_no_server_from_clients(cluster, resolver):
     file.set("balancer/pools/next/discover/name", SRV_NAME)
     resolver.delay_s = 0.5  # the reload must wait for slow lookups before it judges the new pool
     reload(cluster, on="dublin")
-    cluster.wait(3)  # the new pool has no server until its own lookups have ended
-    wait_for_servers(cluster, FIRST, SECOND)
+    # No request fails while the new pool's own lookups are running.
+    assert set(responding_servers(cluster)) == {FIRST, SECOND}
     assert status(cluster)["configuration"]["refused"] == ""

@@ -34,7 +34,7 @@ from gslb.control.plans.problems import geo_database_unusable, restart_needed
 from gslb.control.plans.recent_networks import RecentNetworkCollector
 from gslb.errors import ConfigError, ConfigProblem, UnknownName
 from gslb.http.probe_token import probe_tokens
-from gslb.model import UNIX, Balancer, GeoSource, Plan, Pool, Server, ServerKey
+from gslb.model import UNIX, Balancer, Discovery, GeoSource, Plan, Pool, Server, ServerKey
 from gslb.model.answer_sample import AnswersResponse
 from gslb.model.problems import Problem
 from gslb.model.units import host_port
@@ -120,6 +120,7 @@ class Plans(Component):
 
         self.registry_rows: Rows = rows
         self.discovered_servers: Mapping[str, Sequence[Server]] = {}
+        self._initial_servers: Mapping[Discovery, Sequence[Server]] = {}
         self.weight_factors: Mapping[ServerKey, float] = {}
         self._configured_pools: Mapping[str, Pool] = {}
         self.declared_pools: Mapping[str, Pool] = {}
@@ -184,6 +185,13 @@ class Plans(Component):
         """Replace the rows of the server registry, and build a new Plan."""
         self.registry_rows = rows
         self._rebuild_pools()
+
+    def set_initial_servers(self, servers: Mapping[Discovery, Sequence[Server]]) -> None:
+        """Remember what the check before a reload has discovered, by the rule of discovery.
+
+        A new pool starts with these servers. Otherwise it would have none until its first lookup.
+        """
+        self._initial_servers = servers
 
     def set_discovered_servers(self, servers: Mapping[str, Sequence[Server]]) -> None:
         """Replace the servers that were discovered by DNS, and build a new Plan."""
@@ -263,7 +271,13 @@ class Plans(Component):
         """Add discovered and registered servers, weights, and the slots of metrics to a Plan."""
         if plan.balancer is not None:
             self._configured_pools = plan.balancer.pools
-            self.declared_pools = with_discovered(self._configured_pools, self.discovered_servers)
+            initial = {
+                name: self._initial_servers[pool.discovery]
+                for name, pool in self._configured_pools.items()
+                if pool.discovery and pool.discovery in self._initial_servers
+            }
+            discovered = {**initial, **self.discovered_servers}
+            self.declared_pools = with_discovered(self._configured_pools, discovered)
             balancer, excluded = self._merge_registry(plan.balancer, self.declared_pools)
             if excluded and excluded != self._excluded_servers:
                 log.error(

@@ -83,11 +83,16 @@ class ServerPreCheck:
         new = await self._plans.draft(config)
         dead = self._dead_pools()
         unchanged = set(map(_check_inputs, _pools(old)))
-        changed = [
-            await _with_discovered(pool)
-            for pool in _pools(new)
-            if _check_inputs(pool) not in unchanged
-        ]
+        changed = []
+        initial_servers = {}
+        for drafted in _pools(new):
+            if _check_inputs(drafted) not in unchanged:
+                pool = await _with_discovered(drafted)
+                changed.append(pool)
+                if pool.discovery is not None and not drafted.servers:
+                    initial_servers[pool.discovery] = pool.servers
+        self._plans.set_initial_servers(initial_servers)
+
         failing = dict.fromkeys(dead - {pool.name for pool in changed}, "its servers are down")
         return await self._find_lost_pools(
             old, dead, new, failing | await self._probe_pools(changed)
