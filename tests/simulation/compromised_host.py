@@ -46,7 +46,9 @@ def use_node_keys(cluster: Cluster) -> None:
     file = cluster.file("gslb.yaml")
     secrets = file.get().get("secrets", {})
     secrets |= {"cluster": {"env": "CLUSTER_KEY"}, "node": {"env": KEY_VARIABLE}}
-    file.update("", secrets=secrets, node_keys={name: [pair.public] for name, pair in pairs.items()})
+    file.update(
+        "", secrets=secrets, node_keys={name: [pair.public] for name, pair in pairs.items()}
+    )
     for node in cluster.nodes.values():
         node.environment[KEY_VARIABLE] = pairs[node.node_id.name].private
         node.environment["CLUSTER_KEY"] = CLUSTER_KEY
@@ -151,7 +153,9 @@ class CompromisedHost:
 
     # Random attacks
 
-    async def forge(self, node_count: int, is_over: Callable[[], bool], chance: random.Random) -> None:
+    async def forge(
+        self, node_count: int, is_over: Callable[[], bool], chance: random.Random
+    ) -> None:
         """Send random reports, events and traffic until `is_over`, and then leave.
 
         With the shared key, a host may sign as any node and set any override, by design. It then

@@ -344,7 +344,9 @@ class Alerts:
     def dump(self, now: float) -> list[SavedAlert]:
         """Return the alerts that have fired, for `restore` after a restart."""
         return [
-            SavedAlert(*key, alert.text, alert.level, now - alert.began, (*sorted(alert.observers),))
+            SavedAlert(
+                *key, alert.text, alert.level, now - alert.began, (*sorted(alert.observers),)
+            )
             for key, alert in self._alerts.items()
             if alert.state is not AlertState.PENDING
         ]

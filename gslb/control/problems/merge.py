@@ -179,7 +179,12 @@ def merge(
     keys_by_region: dict[str, set[Key]] = {}
     for node in sorted(
         reports,
-        key=lambda name: (name != own_node, not reports[name].is_recent, is_region_node(name), name),
+        key=lambda name: (
+            name != own_node,
+            not reports[name].is_recent,
+            is_region_node(name),
+            name,
+        ),
     ):
         report = reports[node]
         for problem in report.problems:
