@@ -46,6 +46,7 @@ def test_a_restarted_node_does_not_resolve_a_new_incident_with_the_end_of_an_old
     assert cluster.notified("region_down") == [FIRING, RESOLVED, FIRING]
 
 
+@pytest.mark.slow
 def test_a_restarted_node_does_not_fire_an_alert_that_was_resolved_without_it(new_cluster):
     cluster = kill_dublin(new_cluster, edge_count=2)
     cluster.wait(2)
@@ -57,6 +58,7 @@ def test_a_restarted_node_does_not_fire_an_alert_that_was_resolved_without_it(ne
     assert cluster.notified("region_down") == [FIRING, RESOLVED]
 
 
+@pytest.mark.slow
 def test_a_dead_region_that_is_forced_up_is_not_resolved(new_cluster):
     cluster = kill_dublin(new_cluster)
     forced = cluster.gslb("force", "up", "dublin", "--for", "10s", "--break-glass")
@@ -75,6 +77,7 @@ def test_a_dead_region_is_not_resolved_while_no_edge_observes_it(new_cluster):
     wait_for(cluster, "region_down", FIRING, RESOLVED)
 
 
+@pytest.mark.slow
 def test_an_edge_that_starts_without_redis_resolves_no_problem_of_a_region(new_cluster):
     cluster = start(new_cluster, {"servers_down": {"for": "1s"}, "region_down": {"enabled": False}})
     cluster.kill("dublin-web-1")

@@ -67,6 +67,7 @@ def test_a_real_problem_is_no_symptom_of_a_forged_one(new_cluster):
     cluster.until(lambda: cluster.notified("capacity_short") == [("firing", "cluster")], 5)
 
 
+@pytest.mark.slow
 def test_a_forged_start_does_not_keep_a_real_problem_pending(new_cluster):
     cluster, host = start(new_cluster, {"capacity_short": {"for": "5s", "below": "90%"}})
     cluster.kill("virginia")
@@ -99,6 +100,7 @@ def test_invented_nodes_that_crash_cause_few_problems(new_cluster):
     assert len(cluster.problems()) == 10
 
 
+@pytest.mark.slow
 def test_invented_nodes_do_not_outvote_the_others_on_the_configuration(new_cluster):
     cluster, host = start(new_cluster)
     for node in range(5):
