@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 
+from tests.simulation import invariant_alerts
 from tests.simulation.scenario import FATAL, PLANNED, WARM_UP_S, Action, Scenario, Step
 from tests.simulation.topology import STORE
 from tests.simulation.trace import FENCE_REGION, FENCED, FENCED_CLIENT, LEADER, Answer, Trace
@@ -71,16 +72,6 @@ def cluster_converges(_: Scenario, trace: Trace) -> Iterator[str]:
     yield from trace.unsettled
 
 
-def resolved_follows_firing(_: Scenario, trace: Trace) -> Iterator[str]:
-    """A receiver never gets "resolved" for an alert that it hasn't heard of."""
-    fired = set()
-    for notification in trace.notifications:
-        if notification.status == "firing":
-            fired.add(notification.fingerprint)
-        elif notification.fingerprint not in fired:
-            yield f"never fired: {notification}"
-
-
 def planned_work_is_unnoticed(scenario: Scenario, trace: Trace) -> Iterator[str]:
     """Until the first fault, no alert is sent and no request fails."""
     faults = (step for step in scenario.steps if step.action not in PLANNED)
@@ -106,7 +97,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     answers_leave_dead_regions,
     healthy_regions_stay,
     cluster_converges,
-    resolved_follows_firing,
+    *invariant_alerts.INVARIANTS,
     planned_work_is_unnoticed,
 )
 

@@ -34,6 +34,7 @@ class Action(StrEnum):
     FILL_DISK = "fill_disk"  # the node can't write its state files and databases
     BAD_DEPLOY = "bad_deploy"  # the region's servers pass their checks, but respond with `amount`
     SPLIT_BRAIN = "split_brain"  # the region's database claims to be the primary, too
+    COMPROMISE = "compromise"  # `amount` invented nodes of the region report anything
 
     # Overrides of a region or a server.
     DRAIN = "drain"
@@ -72,6 +73,7 @@ class Feature(StrEnum):
     LEADER = "leader"  # a service with `leader`; the first server of each region is its database
     STICKY = "sticky"  # the pools have sticky sessions
     FRONT_DOOR = "front_door"  # each city has another visitor, who uses the front door of edge-1
+    NODE_KEYS = "node_keys"  # each edge and region signs with a key of its own
 
 
 @dataclass(frozen=True, slots=True)
@@ -235,6 +237,8 @@ def _random_fault(chance: random.Random, topology: Topology, at_s: float, for_s:
             return replace(step, host=region, amount=chance.choice((404, 500)))
         case Action.SPLIT_BRAIN:
             return replace(step, host=region)
+        case Action.COMPROMISE:
+            return replace(step, host=region, amount=chance.choice((1, 2, 6)))
         case _:
             return step
 

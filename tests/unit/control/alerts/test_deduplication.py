@@ -128,7 +128,7 @@ def test_a_receiver_hears_what_it_does_not_know():
         return [(one.status, one.level, one.repeated) for one in found]
 
     assert due(RESOLVED, 0.0) == [], "it never heard that it fires"
-    assert due(replace(LOST, ended_unix_s=1.0), 0.5) == [], "it is gone again"
+    assert due(replace(LOST, repeated=True), 0.5) == [], "nobody sees its problem now"
     assert due(ticket, 1.0) == [("firing", "ticket", False)]
     assert due(LOST, 2.0) == [("firing", "page", False)], "it is worse now"
     assert due(ticket, 3.0) == due(LOST, 100.0) == []
@@ -137,6 +137,22 @@ def test_a_receiver_hears_what_it_does_not_know():
     assert due(RESOLVED, 103.0) == [("resolved", "page", False)]
     assert due(RESOLVED, 500.0) == []
     assert not node.awaits_resolution(RESOLVED)
+
+
+def test_the_end_of_an_old_incident_does_not_resolve_a_new_one():
+    node = AlertDeduplicator("edge-1", is_edge=True)
+    rows = NOTIFICATIONS.parse([["ops f00d", "page", 100.0]])
+    node.receive_report("edge-2", rows, 100.0, 100.0, is_edge=True)
+    assert node.due("ops", [RESOLVED], 1e6, 101.0, 101.0) == []
+    ended = replace(RESOLVED, ended_unix_s=102.0)
+    assert node.due("ops", [ended], 1e6, 132.0, 132.0) == [ended]
+
+
+def test_many_resolved_alerts_do_not_displace_one_that_is_firing():
+    node = AlertDeduplicator("edge-1", is_edge=True)
+    node.mark_sent("ops", [LOST], 0.0)
+    node.mark_sent("ops", [replace(RESOLVED, fingerprint=str(n)) for n in range(SENT_MAX)], 1.0)
+    assert node.awaits_resolution(LOST)
 
 
 def test_a_receiver_that_fails_gets_it_again_after_a_while():

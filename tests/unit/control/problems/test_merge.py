@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from gslb.control.problems.merge import (
     BYTES_MAX,
     OLDEST_S,
+    REGION_PROBLEMS_MAX,
     ClusterProblem,
     NodeProblems,
     from_rows,
@@ -60,12 +61,21 @@ def test_what_a_silent_node_said_counts_while_nobody_else_could_know():
 
 def test_a_node_of_a_region_says_nothing_about_others():
     lies = [
-        replace(REDIS, rule="region_down", component=component)
+        replace(REDIS, rule="error_rate", component=component)
         for component in ("us", "eu", "api@us", "eu/a us", "us/b")
     ]
     assert {component for _, component in merged("edge1", edge1=[], eu_a=lies)} == {"eu"}
     assert len(merged("edge1", edge1=[], edge2=lies)) == len(lies)
     assert len(merged("eu/a", eu_a=lies)) == len(lies), "its own list is its own"
+
+
+def test_the_nodes_of_a_region_share_a_limit():
+    def problems(name):
+        return [replace(REDIS, component=f"{name}-{number}") for number in range(ROWS_MAX)]
+
+    invented = {f"eu_{number}": problems(number) for number in range(64)}
+    known = merged("edge1", edge1=[], us_a=problems("us"), **invented)
+    assert len(known) == REGION_PROBLEMS_MAX + ROWS_MAX
 
 
 def test_a_report_has_the_worst_problems_and_is_small():
