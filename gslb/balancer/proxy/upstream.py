@@ -35,21 +35,25 @@ from gslb.http.socket_reader import LONG_READ_BYTES, SocketReader
 from gslb.model import Connections, ServerTls
 
 INTERIM_RESPONSES_MAX = 16
+
+# Number of completed TLS handshakes to remember for each server. The connector uses them to tell a
+# server that is working through a burst of handshakes from one that has stopped responding.
 HANDSHAKES_KEPT = 32
 
-# After a server has closed an idle connection just when it was used, requests that can't be
-# repeated use new connections for this long.
+# A server may close an idle connection while a request is on its way. There's no way to know
+# whether it processed that request. After this happens, requests that aren't safe to repeat avoid
+# the server's idle connections for this many seconds.
 UNSAFE_S = 10.0
 
 # Response heads that are longer than this aren't cached for the next response.
 CACHED_HEAD_BYTES_MAX = 4_096
 STATUS_END = len("HTTP/1.1 200")
 
-# Reading from one side is paused when this much waits to be written to the other. One read of
-# uvloop has up to 256 KiB.
+# High-water mark of the write buffer. When the buffer grows beyond it, reading from the other side
+# is paused. It matches the size of the largest read in uvloop, 256 KiB.
 WRITE_BUFFER_HIGH_BYTES = 262_144
 
-# At most this much of a body is compressed in one turn. It takes gzip 1 to 2 ms.
+# Maximum number of bytes to compress in one turn of the event loop. This takes 1 to 2 ms with gzip.
 COMPRESS_BYTES_MAX = 16_384
 
 # This value of `Upstream.keep_until` marks a connection that belongs to one client (see
@@ -64,7 +68,11 @@ IDLE, WAITING, HEAD, BODY, CLOSED = range(5)
 
 
 class ResponseReceiver(Protocol):
-    """What an Upstream needs from the request that it serves. See UpstreamRequest."""
+    """The request that an Upstream serves. `UpstreamRequest` implements this interface.
+
+    For a plain response that arrives in one piece, the upstream writes it to `writer` and calls
+    only `response_done`. Otherwise, it calls the response callbacks that apply, in the order below.
+    """
 
     runtime: Runtime
     writer: ResponseWriter
@@ -73,25 +81,68 @@ class ResponseReceiver(Protocol):
     inspects_response: bool
     deadline: float
 
-    # Backpressure on the request's body.
-    def pause_body(self) -> None: ...
-    def resume_body(self) -> None: ...
+    # Backpressure on the request's body
 
-    # The response, in this order.
-    def take_load_report(self, value: bytes) -> None: ...
-    def retries_status(self, status: int) -> bool: ...
-    def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None: ...
-    def response_head(self, data: bytes, head: ResponseHead, length: int) -> None: ...
-    def response_started(self) -> None: ...
-    def response_done(self, status_line: bytes) -> None: ...
+    def pause_body(self) -> None:
+        """Called when the write buffer is full because the server reads too slowly."""
 
-    # Failures.
-    def upstream_lost(self, stale: bool, unread: bool) -> None: ...
-    def upstream_refused(self, connections: ServerConnections) -> None: ...
-    def upstream_failed(self, error: HttpError) -> None: ...
-    def response_truncated(self, fault: str) -> None: ...
-    def count_failure(self, kind: str) -> None: ...
-    def mark_paced(self) -> None: ...
+    def resume_body(self) -> None:
+        """Called when the write buffer has drained."""
+
+    # The response
+
+    def take_load_report(self, value: bytes) -> None:
+        """Called with the value of the load report header, if the response has one."""
+
+    def retries_status(self, status: int) -> bool:
+        """Called for a status above 400. Return True to discard the response."""
+
+    def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None:
+        """Called for a 101 response, instead of the three callbacks below.
+
+        Raises:
+            HttpError: If the client didn't request an upgrade.
+        """
+
+    def response_head(self, data: bytes, head: ResponseHead, length: int) -> None:
+        """Called to forward a final head, unless it is plain and was forwarded unchanged.
+
+        `length` is the size of the body in bytes, CHUNKED, or UNTIL_CLOSE.
+        """
+
+    def response_started(self) -> None:
+        """Called after the final head is written. From then on, the request cannot be retried."""
+
+    def response_done(self, status_line: bytes) -> None:
+        """Called when the response is complete and the connection has been released.
+
+        `status_line` starts with the version and the status code. More data may follow.
+        """
+
+    # Failures
+
+    def upstream_lost(self, stale: bool, unread: bool) -> None:
+        """Called when the connection is lost before the final head is complete.
+
+        Args:
+            stale: Whether the connection was reused and no response data was received.
+            unread: Whether it was reset, which suggests that the server didn't read the request.
+        """
+
+    def upstream_refused(self, connections: ServerConnections) -> None:
+        """Called when an HTTP/2 server refuses the stream without processing the request."""
+
+    def upstream_failed(self, error: HttpError) -> None:
+        """Called when the response head is invalid. The connection is already closed."""
+
+    def response_truncated(self, fault: str) -> None:
+        """Called when the body is invalid or incomplete. `fault` describes why, for the log."""
+
+    def count_failure(self, kind: str) -> None:
+        """Record a failure for the statistics. See `FailedRequest.kind`."""
+
+    def mark_paced(self) -> None:
+        """Record that the client, rather than the server, may have caused a delay or a failure."""
 
 
 class ConnectionWaiter(Protocol):
@@ -120,18 +171,18 @@ class ServerConnections:
         protocol: The version of HTTP. With HTTP/2, each Upstream is a stream.
 
     Attributes:
-        idle: The idle connections in order of use. The last one is used first, so that few stay in
-            use.
+        idle: The idle connections in order of use. The most recent one is reused first, which
+            lets surplus connections time out.
         private: The idle connections that belong to one client each, in order of use.
         shared: The HTTP/2 connections that take new requests. `http2/connection.py` manages them.
         open: The number of connections: idle, busy and connecting.
         waiting: The requests that wait for a new connection, with their `attempt`.
         alternative: The connections to the same server by another protocol. See `choose`.
         http2_missing_until: When to try HTTP/2 again, if it is optional and the server lacks it.
-        streams_max: How many streams the server takes on one connection; 0 if that is unknown.
-        handshakes: When the last TLS handshakes began and ended.
+        streams_max: The server's limit of concurrent streams per connection; 0 if unknown.
+        handshakes: The start and end times of the most recent TLS handshakes.
         patience_s: How long a request waits for a connection before it tries another server.
-        unsafe_until: Until then, the server may close idle connections just when they are used.
+        unsafe_until: When requests that aren't safe to repeat may use idle connections again.
         warm_from: The earliest time to open spare connections again.
         tls_log_due: The earliest time to log another failed handshake.
     """
@@ -174,6 +225,7 @@ class ServerConnections:
         addresses: tuple[str, ...] = (),
         protocol: UpstreamProtocol = UpstreamProtocol.HTTP1,
     ) -> None:
+        # The server and its settings.
         self.host = host
         self.port = port
         self.tls = tls
@@ -185,6 +237,7 @@ class ServerConnections:
         self.http2 = protocol is not UpstreamProtocol.HTTP1
         self.idle_max = 0 if proxy_protocol else rule.idle
 
+        # The state of the pool: its connections, and the requests that are waiting for one.
         self.idle: list[Upstream] = []
         self.private: dict[Upstream, None] = {}
         self.shared: list[asyncio.Protocol] = []
@@ -192,9 +245,12 @@ class ServerConnections:
         self.waiting: OrderedDict[ConnectionWaiter, int] = OrderedDict()
         self.retired = False
 
+        # Protocol selection: the other pool for this server, and its support for HTTP/2.
         self.alternative: ServerConnections | None = None
         self.http2_missing_until = 0.0
         self.streams_max = 0
+
+        # Timing, which adapts to how the server has behaved recently.
         self.handshakes: deque[tuple[float, float]] = deque(maxlen=HANDSHAKES_KEPT)
         self.patience_s = rule.slow_s
         self.unsafe_until = 0.0
@@ -235,14 +291,14 @@ class ServerConnections:
             self.idle.append(upstream)
 
             # Defer the handover, because the previous request is still finishing, and this turn of
-            # the event loop may be long already.
+            # the event loop may already be long.
             if self.waiting:
                 get_scheduler().transfers.submit(self._serve_waiting)
 
     def _serve_waiting(self) -> None:
         """Give an idle connection to the first request that is still connecting and can use it.
 
-        Thanks to this, a burst of requests needs far fewer handshakes.
+        This saves many handshakes during a burst of requests.
         """
         while self.waiting and self.idle:
             request, attempt = self.waiting.popitem(last=False)
@@ -257,7 +313,7 @@ class ServerConnections:
                     return
 
     def _keep_private(self, upstream: Upstream) -> None:
-        """Keep a connection for its client. If there are too many, close the one idle longest."""
+        """Keep a connection for its client. If there are too many, close the oldest idle one."""
         self.private[upstream] = None
         if len(self.private) > self.rule.idle:
             next(iter(self.private)).abort()
@@ -398,9 +454,9 @@ class Upstream(SocketReader, asyncio.Protocol):
                 end = "within the response" if complete else "without the close_notify of TLS"
                 request.response_truncated(f"the connection was closed {end}")
         else:
-            # If a reused connection ends without any response, the server has probably closed it as
-            # idle just when the request was sent. This may happen again, so requests that can't be
-            # repeated avoid idle connections for a while.
+            # If a reused connection ends without any response, the server probably closed it for
+            # being idle while the request was in flight. This may happen again, so requests that
+            # aren't safe to repeat avoid idle connections for a while.
             stale = not self.fresh and not self.response_begun
             if stale:
                 self.connections.unsafe_until = request.runtime.now + UNSAFE_S
@@ -638,7 +694,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         """Finish a complete response. `extra` is true if the server has sent more data after it."""
         request.writer.end_body()
 
-        # Reuse the connection only if both sides certainly agree on where the next message begins.
+        # Reuse the connection only if it's certain where the next message begins on both sides.
         # That isn't the case after surplus data, an unfinished request, or malformed chunks.
         reusable = self.reusable and not (
             extra or request.body_left or (self.chunks and not self.chunks.is_clean)

@@ -91,6 +91,8 @@ class CompiledZone:
         """Serve these dynamic records in addition to those of the image."""
         self.updates = updates
         zone = self._zone
+
+        # The serial depends on the updates, so rebuild both forms of the SOA record.
         self._soa = soa_record(zone, self.origin, zone.soa_serial(updates))
         self.negative = RRset(self.origin, SOA, min(zone.ttl_s, zone.minimum_s), self._soa.rdatas)
 
@@ -107,14 +109,22 @@ class CompiledZone:
         return rrset.rdatas if rrset is not None else ()
 
     def types(self, name: bytes) -> AbstractSet[int]:
-        """Return the record types of exactly this name."""
+        """Return the record types that exist at `name`, without expanding wildcards.
+
+        A steered name always has A and AAAA. The set is empty if the name doesn't exist.
+        """
         node = self.get(name)
         if node is None:
             return frozenset()
         return node.rrsets.keys() | ({A, AAAA} if node.service is not None else set())
 
     def get(self, name: bytes) -> Node | None:
-        """Return the node of exactly this name, or None if it doesn't exist."""
+        """Look up `name` without expanding wildcards. To answer a query, use `node` instead.
+
+        Returns:
+            The configured and dynamic records of the name, and its service. None if it has neither,
+            unless it is an ancestor of a configured name.
+        """
         rrsets = self._find(name)
         if name == self.origin:
             rrsets = {**(rrsets or {}), SOA: self._soa}
@@ -144,10 +154,13 @@ class CompiledZone:
         return merged
 
     def node(self, name: bytes) -> Node | None:
-        """Return the node of `name`, or else the wildcard of its closest encloser, or None.
+        """Look up `name`, falling back to the wildcard that covers it (RFC 4592 §3.3.1).
 
-        See RFC 4592 §3.3.1. Names that exist only through dynamic updates don't count as enclosers:
-        a record for `_acme-challenge.www` must not take `www` out of the wildcard that serves it.
+        Unlike in the RFC, a name that exists only because of dynamic updates doesn't hide a
+        wildcard. Otherwise, adding `_acme-challenge.www` would stop `*` from matching `www`.
+
+        Returns:
+            The node that answers for the name, or None if the answer is NXDOMAIN.
         """
         exact = self.get(name)
         if exact is not None:
@@ -167,10 +180,13 @@ class CompiledZone:
         return name in self._image or name in self._service_names
 
     def hidden_wildcard_names(self) -> list[bytes]:
-        """List the names that another server needs as wildcard copies, to answer like `node`.
+        """Return the names at which a zone transfer must include a copy of the wildcard.
 
-        By RFC 4592, a dynamic record at `_acme-challenge.www` takes `www` and all names below it
-        out of the wildcard.
+        Secondaries follow RFC 4592 strictly. For them, a dynamic record at `_acme-challenge.www`
+        creates `www`, so `*` no longer matches `www` or any name below it. Copying the wildcard's
+        records to names such as `www` and `*.www` makes them give the same answers as `node`.
+
+        The caller skips the names that no wildcard covers.
         """
         dynamic = sorted(name for name in self._dynamic_names if name.endswith(self.origin))
         names: list[bytes] = []
@@ -184,9 +200,13 @@ class CompiledZone:
         ]
 
     def cut(self, name: bytes) -> RRset | None:
-        """Return the NS set at or above `name`, or the DNAME above it, if there is one.
+        """Find the delegation or the DNAME record that takes precedence over records at `name`.
 
-        In both cases, the zone doesn't answer for the name from its own records.
+        A delegation applies to its owner and all names below it. A DNAME record applies only to the
+        names below its owner. If several apply, the one closest to the origin wins.
+
+        Returns:
+            The NS or DNAME record set, or None if the zone answers from its own records.
         """
         # Walk up from the name to the origin. A cut hides those below it, so the last one wins.
         topmost = None
@@ -209,8 +229,9 @@ class CompiledZone:
 class Zones:
     """All zones of a Plan, with an index that finds the zone of a name.
 
-    Two things change while a Plan is in use: `update` sets the dynamic records, and `set_external_addresses` sets
-    the addresses of ALIAS targets. Both return the names whose cached answers must be dropped.
+    Two things change while a Plan is in use: `update` sets the dynamic records, and
+    `set_external_addresses` sets the addresses of ALIAS targets. Both return the names whose cached
+    answers must be dropped.
 
     Attributes:
         by_origin: The zones, by their names in wire form.
@@ -283,18 +304,28 @@ class Zones:
     def update(self, updates: Mapping[str, ZoneUpdates]) -> set[bytes]:
         """Set the dynamic records by zone, and return the names whose answers may have changed."""
         changed = set()
-        for name in {**self._updates, **updates}:
-            new = updates.get(name, NO_UPDATES)
-            if new is self._updates.get(name):
+
+        # Include the zones of the previous call: one that is missing now loses its dynamic records.
+        for zone_name in {**self._updates, **updates}:
+            # An unchanged zone usually comes with the same object. Skip it without comparing.
+            zone_updates = updates.get(zone_name, NO_UPDATES)
+            if zone_updates is self._updates.get(zone_name):
                 continue
-            zone = self.by_origin.get(wire_name(name))
-            if zone is not None and zone.updates != new:
-                old = zone.updates.names
+
+            # Ignore zones that aren't in this Plan, and those that already serve these updates.
+            zone = self.by_origin.get(wire_name(zone_name))
+            if zone is not None and zone.updates != zone_updates:
+                # The origin holds the SOA record, whose serial depends on the updates.
                 changed.add(zone.origin)
-                for owner in old.keys() | new.names.keys():
-                    if old.get(owner) != new.names.get(owner):
+
+                # Collect the names whose records were added, modified, or removed.
+                old_records = zone.updates.names
+                for owner in old_records.keys() | zone_updates.names.keys():
+                    if old_records.get(owner) != zone_updates.names.get(owner):
                         changed.add(owner)
-                zone.update(new)
+
+                zone.update(zone_updates)
+
         self._updates = updates
 
         # Any ALIAS record may lead to one of the changed names, so treat them all as changed.
