@@ -63,7 +63,9 @@ SERVICES = {
     f"{pool}.example.com": Service(f"{pool}.example.com", tuple(REGION_PLANS.values()), ())
     for pool in POOLS
 }
-CONFIG = SimpleNamespace(alerts=AlertsSection(), regions=REGIONS)
+CONFIG = SimpleNamespace(
+    alerts=AlertsSection(), regions=REGIONS, edges={}, services={}, balancers={}
+)
 RULES = alert_rules(CONFIG)
 
 # Its week, which begins on Monday at 00:00 UTC
