@@ -526,7 +526,7 @@ GUARDS = [
     Guard(
         12,
         "gslb/health/overrides.py",
-        "wildcard_matcher(part)  # raises here",
+        "wildcard_matcher(part)",
         "str(part)  # raises here",
         "tests/unit/health/test_overrides.py -k wildcards",
     ),
