@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 
+from tests.simulation.invariant_verdict import verdicts_are_true
 from tests.simulation.scenario import FATAL, PLANNED, WARM_UP_S, Action, Scenario, Step
 from tests.simulation.topology import STORE
 from tests.simulation.trace import FENCE_REGION, FENCED, FENCED_CLIENT, LEADER, Answer, Trace
@@ -106,6 +107,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     answers_leave_dead_regions,
     healthy_regions_stay,
     cluster_converges,
+    verdicts_are_true,
     resolved_follows_firing,
     planned_work_is_unnoticed,
 )

@@ -17,6 +17,7 @@ from gslb.admin.client import NodeRefused, NodeUnreachable
 from tests.simulation.clients import start_clients
 from tests.simulation.cluster import Cluster, address
 from tests.simulation.faults import PRIMARY_PATH, database_of, injected, set_primary
+from tests.simulation.invariant_verdict import observe_verdicts
 from tests.simulation.operations import Activity, Operator
 from tests.simulation.processes import clock
 from tests.simulation.programs import HTTP_PORT
@@ -43,7 +44,9 @@ CANARY_S = 15  # shorter than the default, to save time
 # it wants to sleep. It may use commands and the API. Nothing else is observed or operated while it
 # blocks, so it should skip the nodes for which `cluster.is_running` is false.
 Observer = Callable[[Cluster, Scenario], Iterator[float]]
-OBSERVERS: list[Observer] = []
+OBSERVERS: list[Observer] = [
+    observe_verdicts,
+]
 
 
 def simulate(scenario: Scenario, folder: Path) -> Trace:

@@ -80,6 +80,22 @@ class Notification:
     level: str = "page"
 
 
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """What `gslb status` has said about clients on a node.
+
+    Attributes:
+        unknown: The regions and hosts of which it has said that it doesn't know.
+    """
+
+    at_s: float
+    node: str
+    ok: bool
+    level: str
+    text: str
+    unknown: tuple[str, ...]
+
+
 @dataclass(slots=True)
 class Trace:
     """The observations of one run, each in the order of their arrival.
@@ -95,6 +111,7 @@ class Trace:
     commands: list[Command] = field(default_factory=list)
     answers: list[Answer] = field(default_factory=list)
     visits: list[Visit] = field(default_factory=list)
+    verdicts: list[Verdict] = field(default_factory=list)
     notifications: list[Notification] = field(default_factory=list)
     log: list[str] = field(default_factory=list)
     exceptions: list[str] = field(default_factory=list)

@@ -1,0 +1,120 @@
+"""Invariant 3: the verdict of `gslb status` agrees with what the clients got, or says "unknown"."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Iterator, Sequence
+
+from gslb.admin.client import NodeRefused, NodeUnreachable
+from gslb.control.status.cluster_responses import ClusterResponse
+from tests.simulation.cluster import Cluster
+from tests.simulation.processes import clock
+from tests.simulation.scenario import Scenario
+from tests.simulation.trace import Trace, Verdict, Visit
+
+SAMPLE_S = 3.0
+# Responses are counted for a minute, and a node's report of them is up to 20 s old. Before that
+# report is renewed, the node may have been frozen for another minute.
+MEMORY_S = 60.0 + 20.0 + 60.0
+# How long most requests must have failed before the status has to know. Error responses need a
+# report with a significant number of them. A node counts as unreachable after 10 s.
+ERRORS_KNOWN_S = 36.0
+SILENCE_KNOWN_S = 15.0
+PARTS = 3  # the requests must have failed in each part of that time
+NEARBY_S = 15.0  # a verdict on health is compared with the requests this long before and after it
+
+_NO_IMPACT = re.compile(r"|No client impact|No impact on clients was measured")
+_ERRORS = re.compile(
+    r"[^:]+?(?P<where> in .+)?: (?P<share>all|[\d.]+ % of the) requests "
+    r"(?P<kind>fail|get a 4xx status)(, mostly from \w+)?"
+)
+_NO_REGION = re.compile(r"No healthy region is left for (?P<service>\S+)( in .+)?")
+_NO_EDGE = "No edge is reporting, so DNS queries may get no answer"
+
+
+def observe_verdicts(cluster: Cluster, _: Scenario) -> Iterator[float]:
+    """Ask the running nodes in turn for the status of the cluster."""
+    for node in itertools.cycle(cluster.nodes):
+        yield SAMPLE_S
+        if not cluster.is_running(node):
+            continue
+        try:
+            status = cluster.status(node)
+        except (NodeRefused, NodeUnreachable):
+            continue
+        cluster.trace.verdicts.append(verdict_of(status))
+
+
+def verdict_of(status: ClusterResponse) -> Verdict:
+    """Return what a status that has just been received says about clients."""
+    impact = status.impact
+    admitted = " ".join(impact.unknown)
+    names = [region.name for region in status.regions] + [row.node for row in status.missing]
+    # A long list of names is cut, and a node without Redis knows nothing of the others.
+    unknown = [name for name in names if name in admitted or " more" in admitted]
+    if status.isolation_reason:
+        unknown.append("edge-1")
+    hosts = tuple(name.replace("/", "-") for name in unknown)
+    return Verdict(clock.elapsed_s, status.node, status.ok, impact.level, impact.text, hosts)
+
+
+def verdicts_are_true(_: Scenario, trace: Trace) -> Iterator[str]:
+    """The status neither hides nor invents an impact on clients."""
+    for verdict in trace.verdicts:
+        for contradiction in (*_hidden(verdict, trace.visits), *_invented(verdict, trace.visits)):
+            yield f"{contradiction}: {verdict}"
+
+
+def _hidden(verdict: Verdict, visits: Sequence[Visit]) -> Iterator[str]:
+    if verdict.level != "ok":
+        if verdict.ok or verdict.text == "No client impact":
+            yield "the parts of the verdict differ"
+        return
+    recent = _between(visits, verdict.at_s - ERRORS_KNOWN_S, verdict.at_s)
+    for node in sorted({visit.node for visit in recent}):
+        at_node = [visit for visit in recent if visit.node == node]
+        if {node, at_node[0].region} & set(verdict.unknown):
+            continue
+        if _mostly(at_node, range(400, 600), verdict.at_s, ERRORS_KNOWN_S):
+            yield f"most requests to {node} have got errors for {ERRORS_KNOWN_S:g} s"
+        if _mostly(at_node, range(1), verdict.at_s, SILENCE_KNOWN_S):
+            yield f"most requests to {node} have got no response for {SILENCE_KNOWN_S:g} s"
+
+
+def _mostly(visits: Sequence[Visit], statuses: range, until_s: float, for_s: float) -> bool:
+    """Return whether most requests in each part of a time had one of these statuses."""
+    part_s = for_s / PARTS
+    for number in range(PARTS):
+        part = _between(visits, until_s - (number + 1) * part_s, until_s - number * part_s)
+        if 2 * sum(visit.status in statuses for visit in part) <= len(part):
+            return False
+    return True
+
+
+def _invented(verdict: Verdict, visits: Sequence[Visit]) -> Iterator[str]:
+    at_s = verdict.at_s
+    if errors := _ERRORS.fullmatch(verdict.text):
+        statuses = range(500, 600) if errors["kind"] == "fail" else range(400, 500)
+        # A visitor may have given up before the error was sent.
+        recent = _between(visits, at_s - MEMORY_S, at_s)
+        if not any(visit.status in statuses or not visit.status for visit in recent):
+            yield "no request got such a response"
+        is_total = errors["share"] == "all" and not errors["where"]
+        if is_total and any(
+            visit.status == 200 for visit in _between(visits, at_s - 40, at_s - 20)
+        ):
+            yield "some requests have succeeded"
+    elif stranded := _NO_REGION.fullmatch(verdict.text):
+        nearby = _between(visits, at_s - NEARBY_S, at_s + NEARBY_S)
+        statuses_seen = {visit.status for visit in nearby if visit.service == stranded["service"]}
+        if verdict.level == "page" and statuses_seen == {200}:
+            yield "all of its requests have succeeded"
+    elif verdict.level == "page" or not (
+        _NO_IMPACT.fullmatch(verdict.text) or verdict.text == _NO_EDGE
+    ):
+        yield "nothing that clients got supports this claim"
+
+
+def _between(visits: Sequence[Visit], from_s: float, to_s: float) -> list[Visit]:
+    return [visit for visit in visits if from_s < visit.at_s <= to_s]
