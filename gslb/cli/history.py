@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import math
 import os
 import shutil
 import sys
 import textwrap
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 from pathlib import Path
 
@@ -18,8 +19,15 @@ from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, node_urls, show
 from gslb.cli.options import node_options
 from gslb.cli.status_screen import cut
 from gslb.control.history.entries import grouped
-from gslb.control.history.models import READ_MAX, EventResponse, HistoryResponse
+from gslb.control.history.models import (
+    READ_MAX,
+    EventResponse,
+    HistoryResponse,
+    PastOverride,
+    PastProblem,
+)
 from gslb.control.history.period import period
+from gslb.control.history.summary import Interval
 from gslb.errors import GslbError
 
 LINES_MAX = 100  # event lines shown without --from
@@ -113,23 +121,32 @@ def _print(response: HistoryResponse, limit: int) -> None:
 def _summary(response: HistoryResponse) -> Iterator[str]:
     """Yield the lines about client impact, problems and overrides."""
     yield from _client_impact(response)
-    problems = [
-        f"{_format_interval(problem.from_unix_s, problem.to_unix_s)}  {problem.text}"
-        for problem in response.problems
-    ]
-    overrides = [
-        f"{_format_interval(override.from_unix_s, override.to_unix_s)}  "
-        f"{override.action} {override.target} by {override.author}: {override.reason}"
-        for override in response.overrides
-    ]
-    for title, lines in (("Problems:", problems), ("Overrides:", overrides)):
-        if lines:
-            yield title
-        for line in lines[:SUMMARY_MAX]:
-            yield f"  {line}"
-        if len(lines) > SUMMARY_MAX:
-            yield f"  … and {len(lines) - SUMMARY_MAX} more"
+    yield from _section("Problems:", response.problems, lambda problem: problem.text)
+    yield from _section("Overrides:", response.overrides, _describe_override)
     yield ""
+
+
+def _section(
+    title: str, intervals: Sequence[Interval], describe: Callable[[Interval], str]
+) -> Iterator[str]:
+    """Yield a title and the lines of the SUMMARY_MAX worst intervals, oldest first."""
+    if intervals:
+        yield title
+    worst = sorted(intervals, key=_severity, reverse=True)[:SUMMARY_MAX]
+    for interval in sorted(worst, key=lambda interval: interval.from_unix_s):
+        yield f"  {_format_interval(interval.from_unix_s, interval.to_unix_s)}  {describe(interval)}"
+    if len(intervals) > SUMMARY_MAX:
+        yield f"  … and {len(intervals) - SUMMARY_MAX} more"
+
+
+def _severity(interval: PastProblem | PastOverride) -> tuple[bool, float]:
+    """Rank pages above all else, and then by duration. What hasn't ended counts as the longest."""
+    is_page = isinstance(interval, PastProblem) and interval.level == "page"
+    return is_page, (interval.to_unix_s or math.inf) - interval.from_unix_s
+
+
+def _describe_override(override: PastOverride) -> str:
+    return f"{override.action} {override.target} by {override.author}: {override.reason}"
 
 
 def _client_impact(response: HistoryResponse) -> Iterator[str]:
@@ -145,7 +162,7 @@ def _client_impact(response: HistoryResponse) -> Iterator[str]:
         yield f"… and {len(failures) - SUMMARY_MAX} more services"
     if traffic.counted_from_unix_s is None:
         yield "Client impact is unknown: no requests were counted in this time range."
-    elif not failures and any(problem.level == "page" for problem in response.problems):
+    elif not failures and response.problems:
         yield (
             "No requests failed in a region. Requests that reached no region were not counted: "
             "see the problems."

@@ -14,7 +14,7 @@ from datetime import datetime, tzinfo
 from gslb.control.history.entries import SHARED_KINDS
 from gslb.control.history.models import EventResponse
 from gslb.control.status.cluster_responses import ClusterOutlier, ClusterResponse, TrafficAnomaly
-from gslb.control.status.cluster_view import names, percent
+from gslb.control.status.impact import names, percent
 from gslb.health.overrides import WEIGHT
 from gslb.model.units import rough_duration
 

@@ -297,6 +297,7 @@ class Components:
             events,
             self.presence,
         )
+        self._alerts.known_impact = self._cluster.known_impact
         self._history = History(
             context,
             plans,

@@ -7,10 +7,10 @@ from typing import Any
 
 from gslb.control.history.models import EventResponse
 from gslb.control.problems.merge import ClusterProblem
+from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, RegionFacts
 from gslb.control.status.cluster_responses import ClusterNodeState, ClusterOverride
-from gslb.control.status.cluster_view import ClusterFacts, NodeFacts, RegionFacts
 from gslb.control.status.component import node_report
-from gslb.model import State
+from gslb.model import Location, Region, Service, State, Status
 from gslb.model.alerts import AlertLevel
 from tests.support.reports import report_with
 
@@ -62,6 +62,11 @@ def override(**changes: Any) -> ClusterOverride:
     return replace(drain, **changes)
 
 
+def services(count: int) -> list[Service]:
+    regions = tuple(Region(name, Location(0, 0), (), (), "") for name in ("eu-west", "us-east"))
+    return [Service(f"service-{number}", regions, ()) for number in range(count)]
+
+
 def facts(**changes: Any) -> ClusterFacts:
     """Two regions, an edge, and nothing wrong."""
     nodes = {"edge-1": node(), "eu-west/a": node("eu-west"), "us-east/a": node("us-east")}
@@ -73,7 +78,8 @@ def facts(**changes: Any) -> ClusterFacts:
         "nodes": nodes,
         "edges": ["edge-1"],
         "regions": regions,
-        "services": 3,
+        "services": services(3),
+        "status": Status(),
         "problems": [],
         "overrides": [],
         "events": [],
@@ -113,7 +119,7 @@ def large(nodes: int = 73, unreachable_each: int = 10) -> ClusterFacts:
     return facts(
         nodes=reports,
         regions={name: RegionFacts(State.UP, is_managed=True) for name in names},
-        services=300,
+        services=services(300),
         problems=[
             problem(
                 text.format(number),

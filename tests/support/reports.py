@@ -146,6 +146,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             "servers": 10,
             "others_not_up": 1,
             "failing": [[f"www.{region}.test", 100.0, 0.04, int(unix_s) - 60, [["GB", 0.7]]]],
+            "client_errors": [[f"www.{region}.test", 100.0, 0.3, int(unix_s) - 60, []]],
             "worst": [["web/web-1", "slow", 3.0, 0.01]],
         },
         "unusual": [["www.example.com", "requests_per_s", 12.0, 800.0, 790.0]],

@@ -99,11 +99,14 @@ function replaceIfChanged(parent, element) {
   else if (!element.isEqualNode(parent.firstChild)) parent.replaceChildren(element);
 }
 
-const clientsAffected = (level) => !["ok", "unknown"].includes(level);
+// The impact on clients if there is one, or else the worst problem if it pages.
+const worstNews = ({ impact, problems }) =>
+  [impact, ...problems].find(({ level }) => level === "page");
 
-function titleStatus({ level, text }) {
-  if (clientsAffected(level)) return `✕ ${text}`;
-  return level === "ok" ? "✓ healthy" : "? unknown";
+function titleStatus(cluster) {
+  const worst = worstNews(cluster);
+  if (worst) return `✕ ${worst.component ?? worst.text}`;
+  return cluster.ok ? "✓ healthy" : "? unknown";
 }
 
 // The banner above the view, or null. The overview has the same information in its heading.
@@ -116,15 +119,16 @@ function alarm(viewName) {
       `${state.cluster.node} is not responding: showing data from ${clock(state.unreachableSince)}`,
     );
   }
-  const { level, text, since_unix_s } = state.cluster.impact;
-  if (!clientsAffected(level) || viewName === "overview") return null;
+  const worst = worstNews(state.cluster);
+  if (!worst || viewName === "overview") return null;
+  const { text, since_unix_s } = worst;
   const since = since_unix_s ? `, since ${clock(since_unix_s * 1000)}` : "";
-  return h(`a.alarm.is-${level}`, { href: "#overview" }, icon(level), `${text}${since}`);
+  return h("a.alarm.is-page", { href: "#overview" }, icon("page"), `${text}${since}`);
 }
 
 function updateHeader() {
   const { name } = currentRoute();
-  document.title = `${titleStatus(state.cluster.impact)} – gslb`;
+  document.title = `${titleStatus(state.cluster)} – gslb`;
   for (const link of document.querySelectorAll("#head nav a")) {
     link.ariaCurrent = link.hash === `#${name}` ? "page" : null;
   }

@@ -81,6 +81,8 @@ class AlertManager(Component):
         self._ignored = 0  # problems without an alert, at the last tick
         self._ticks = 0
         context.directory.restore("alerts", self._restore)
+        # Returns how clients are affected. The status provides it, and is created later.
+        self.known_impact: Callable[[], str] = lambda: ""
 
     def _restore(self, saved: JsonObject) -> None:
         """Pass each part of the state file to its owner, which validates it."""
@@ -126,6 +128,7 @@ class AlertManager(Component):
                 text,
                 level=level,
                 rule=event.rule,
+                alert_level=event.level,
                 **extra,
             )
         firing = self._alerts.firing(now, unix_s)
@@ -146,8 +149,8 @@ class AlertManager(Component):
         if events or self._ticks % SAVE_EVERY_TICKS == 0:
             self._save()
 
-    def end_times(self) -> Mapping[Key, float]:
-        """Return when the problems of the ending alerts ended, in Unix time."""
+    def end_times(self) -> Mapping[Key, float | None]:
+        """Return the alerts that have fired, each with the Unix time of its end, or None."""
         return self._alerts.end_times(time.monotonic(), self._context.unix_s())
 
     def _notify(
@@ -195,6 +198,13 @@ class AlertManager(Component):
 
     def _notification(self, events: Sequence[AlertEvent]) -> Notification:
         dashboard_url = self._plans.config.admin.url or ""
+        impact = self.known_impact()
+        events = [
+            replace(event, clients=impact)
+            if event.status == "firing" and event.level == "page"
+            else event
+            for event in events
+        ]
         return Notification(
             cluster=self._plans.config.cluster,
             node=self._context.node,

@@ -50,7 +50,7 @@ class AlertEvent:
         repeated: Whether this is a reminder of an alert that is still firing.
         started_unix_s: When the problem began.
         ended_unix_s: When the problem ended; 0 while it lasts.
-        clients: The impact on clients, as in Problem.
+        clients: For a page that fires: the impact on clients in the whole cluster, if known.
         command: The command to run next, as in Problem.
         link: The URL of the problem's start on the dashboard; "" without `admin.url`.
     """

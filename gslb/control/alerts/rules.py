@@ -197,12 +197,12 @@ class Alerts:
         self.ignored = len(problems) - len(admitted)
         return admitted
 
-    def end_times(self, now: float, unix_s: float) -> dict[Key, float]:
-        """Return when the problems of the ending alerts ended, in Unix time."""
+    def end_times(self, now: float, unix_s: float) -> dict[Key, float | None]:
+        """Return the alerts that have fired, each with the Unix time of its end, or None."""
         return {
-            key: unix_s - (now - alert.since)
+            key: unix_s - (now - alert.since) if alert.state is AlertState.ENDING else None
             for key, alert in self._alerts.items()
-            if alert.state is AlertState.ENDING
+            if alert.state is not AlertState.PENDING
         }
 
     def firing(self, now: float, unix_s: float) -> list[AlertEvent]:

@@ -4,19 +4,16 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
 from functools import partial
 
 from gslb.admin.handlers import Operations
-from gslb.config.compile.plan import alert_rules
 from gslb.control.history.client_move_events import ClientMoves
-from gslb.control.history.entries import KEEP_S
+from gslb.control.history.entries import KEEP_S, Entry
 from gslb.control.history.event_history import EventHistory
 from gslb.control.history.models import (
     READ_MAX,
     EventsQuery,
     HistoryResponse,
-    PastProblem,
     PeriodQuery,
     PeriodTraffic,
     TimelineResponse,
@@ -55,7 +52,7 @@ class History(Component):
         traffic: Traffic | None,
         events: EventHistory,
         recent_traffic: Callable[[], Sequence[Moment]],
-        alert_ends: Callable[[], Mapping[Key, float]],
+        alert_ends: Callable[[], Mapping[Key, float | None]],
     ) -> None:
         """Create the components that store the traffic. `components` lists all of them.
 
@@ -67,7 +64,7 @@ class History(Component):
             traffic: The traffic of a region node, or None at an edge.
             events: The events of all nodes.
             recent_traffic: Returns the cluster's traffic in the last half hour, oldest first.
-            alert_ends: Returns the Unix times at which the problems of unresolved alerts ended.
+            alert_ends: Returns the unresolved alerts; see `past_problems`.
         """
         self._context = context
         self._plans = plans
@@ -114,10 +111,8 @@ class History(Component):
         subject = query.subject
         from_s, to_s = period(query.begin or "1d", query.end, now_s)
         events = await self.events.find(from_s, to_s, query)
-        problems = await self._find_problems(from_s, to_s, subject)
-        override_events, _ = await self.events.select(
-            from_s - KEEP_S, to_s, subject, READ_MAX, ("override",)
-        )
+        alerts = await self._events_around("alert", from_s, to_s, subject)
+        override_events = await self._events_around("override", from_s, to_s, subject)
         traffic = await self._summarize_traffic(from_s, to_s, subject, now_s)
         return HistoryResponse(
             events=events.events,
@@ -130,7 +125,7 @@ class History(Component):
                 or self._hours.storage_error
             ),
             traffic=traffic,
-            problems=problems,
+            problems=past_problems(alerts, from_s, to_s, self._alert_ends()),
             overrides=past_overrides(override_events, from_s, to_s, self._signer.senders),
             external_regions=[
                 region
@@ -139,19 +134,14 @@ class History(Component):
             ],
         )
 
-    async def _find_problems(self, from_s: float, to_s: float, subject: str) -> list[PastProblem]:
-        """Return the problems of a time range, with the current level of their rules."""
-        alerts, _ = await self.events.select(from_s - KEEP_S, to_s, subject, READ_MAX, ("alert",))
-        rules = alert_rules(self._plans.config)
-        alert_ends = self._alert_ends()
-        return [
-            replace(
-                problem,
-                level=rules[problem.rule].level if problem.rule in rules else None,
-                to_unix_s=problem.to_unix_s or alert_ends.get((problem.rule, problem.component)),
-            )
-            for problem in past_problems(alerts, from_s, to_s, self._plans.config.alerts.repeat)
-        ]
+    async def _events_around(
+        self, kind: str, from_s: float, to_s: float, subject: str
+    ) -> list[Entry]:
+        """Return the events of one kind that may begin or end something in a time range."""
+        earlier, _ = await self.events.select(from_s - KEEP_S, to_s, subject, READ_MAX, (kind,))
+        # This is a query of its own, so that newer events don't displace those of the range.
+        later, _ = await self.events.select(to_s, to_s + KEEP_S, subject, READ_MAX, (kind,))
+        return earlier + later
 
     async def _get_timeline(self, query: PeriodQuery) -> TimelineResponse:
         now_s = self._context.unix_s()

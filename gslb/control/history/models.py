@@ -10,6 +10,7 @@ from annotated_types import Ge, Le
 
 from gslb.admin.request_schema import QueryModel, YesNo
 from gslb.common.report_fields import Entries, Label, Quantity, ReportField, Row, declare_field
+from gslb.model.alerts import AlertLevel
 from gslb.model.keys import doc
 
 EVENTS_DEFAULT = 1_000  # events in a response if the request has no `limit`
@@ -102,7 +103,7 @@ class PastProblem:
     rule: str
     component: Annotated[str, doc("the affected region, service, server or node")]
     text: str
-    level: Annotated[str | None, doc("`page` or `ticket`; null if the rule is unknown")] = None
+    level: Annotated[AlertLevel, doc("the worst level with which the alert has fired")]
     from_unix_s: float
     to_unix_s: Annotated[float | None, doc("null if the problem hasn't ended")] = None
 

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterable, Sequence
-from dataclasses import replace
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from datetime import datetime
+from statistics import median_high
 from typing import TypeVar
 
 from gslb.control.history.entries import Entry
 from gslb.control.history.models import PastOverride, PastProblem, ServiceImpact, ServiceTotals
 from gslb.control.history.sums import FAILED, P95_US, REQUESTS, Sums, added
+from gslb.control.problems.merge import Key
 from gslb.model.identifiers import NodeId, OverrideTarget, is_region_node
 from gslb.store.senders import Senders
 
@@ -21,8 +23,6 @@ Interval = TypeVar("Interval", PastProblem, PastOverride)
 FAILED_SHARE = 0.01
 FAILED_MIN = 5
 REGION_SHARE = 0.8  # a region is named if it has this share of a service's failed requests
-# An alert that isn't repeated within this multiple of `alerts.repeat` has ended: its node is down.
-REPEAT_FACTOR = 1.1
 
 
 def failures(rows: Iterable[Sums], span_s: int) -> list[ServiceImpact]:
@@ -120,54 +120,73 @@ def _request_counts(rows: Sequence[Sums], region: str) -> dict[str, tuple[int, i
     return {name: row for name, row in zip(sums.labels.services, numbers, strict=True) if row[0]}
 
 
+@dataclass(slots=True)
+class _Episode:
+    """The events of all nodes for one occurrence of an alert.
+
+    Attributes:
+        firing: The events with which it has fired, oldest first.
+        ends_s: When the problem has ended, by the node that has resolved the alert.
+    """
+
+    firing: list[Entry] = field(default_factory=list)
+    ends_s: dict[str, float] = field(default_factory=dict)
+
+
 def past_problems(
-    alerts: Iterable[Entry], from_s: float, to_s: float, repeat_s: float
+    alerts: Iterable[Entry], from_s: float, to_s: float, unresolved: Mapping[Key, float | None]
 ) -> list[PastProblem]:
-    """Return the problems in a time range, oldest first. One lasts while any node sends its alert.
+    """Return the problems in a time range, oldest first.
 
     Args:
-        alerts: The events of alerts, including those before the range.
+        alerts: The events of alerts, including those before and after the range.
         from_s: The start of the range, in Unix time.
         to_s: Its end.
-        repeat_s: The interval at which a firing alert is repeated.
+        unresolved: The alerts that this node hasn't resolved, each with the time at which its
+            problem has ended, or None if it lasts. A missing event doesn't show that a problem
+            lasts, because a node may die before it resolves an alert.
     """
-    problems: list[PastProblem] = []
-    # By rule and component: when each node last sent the alert, and the index of the last problem.
-    firing: dict[tuple[str, str], dict[str, float]] = {}
-    latest: dict[tuple[str, str], int] = {}
-    timeout_s = REPEAT_FACTOR * repeat_s
-
-    def end(key: tuple[str, str], at_s: float) -> None:
-        if key in latest and problems[latest[key]].to_unix_s is None:
-            problems[latest[key]] = replace(problems[latest[key]], to_unix_s=at_s)
-
-    for event in sorted(alerts, key=lambda event: (event.at_ms, event.count)):
-        at_s = event.at_ms / 1000
-        rule = event.details.get("rule", "")
-        key = (rule, event.subject)
-        previous = firing.get(key, {})
-        nodes = {node: sent_s for node, sent_s in previous.items() if at_s - sent_s < timeout_s}
-        if previous and not nodes:
-            end(key, max(previous.values()))
-        if event.state == "resolved":
-            nodes.pop(event.node, None)
-            if not nodes:
-                end(key, _unix_s(event.details.get("ended_at", "")) or at_s)
-        else:
-            text = event.text.partition(": ")[2] or event.text
-            if nodes:
-                problems[latest[key]] = replace(problems[latest[key]], text=text)
+    problems = []
+    for key, episodes in _episodes(alerts).items():
+        for episode in episodes:
+            newest = episode.firing[-1]
+            end_s: float | None
+            if episode is episodes[-1] and key in unresolved:
+                end_s = unresolved[key]
             else:
-                latest[key] = len(problems)
-                problems.append(
-                    PastProblem(rule=rule, component=event.subject, text=text, from_unix_s=at_s)
+                # The median, so that neither a node that was stopped nor a compromised one decides.
+                end_s = median_high(episode.ends_s.values() or [newest.at_ms / 1000])
+            levels = {event.details.get("alert_level") for event in episode.firing}
+            problems.append(
+                PastProblem(
+                    rule=key[0],
+                    component=key[1],
+                    text=newest.text.partition(": ")[2] or newest.text,
+                    level="page" if "page" in levels else "ticket",
+                    from_unix_s=episode.firing[0].at_ms / 1000,
+                    to_unix_s=end_s,
                 )
-            nodes[event.node] = at_s
-        firing[key] = nodes
-    for key, nodes in firing.items():
-        if nodes and max(nodes.values()) < from_s - timeout_s:
-            end(key, max(nodes.values()))
+            )
+    problems.sort(key=lambda problem: problem.from_unix_s)
     return _overlapping(problems, from_s, to_s)
+
+
+def _episodes(alerts: Iterable[Entry]) -> dict[Key, list[_Episode]]:
+    """Group the events of each alert. One that fires after it was resolved has a new episode."""
+    by_key: dict[Key, list[_Episode]] = {}
+    fired_in: dict[tuple[Key, str], _Episode] = {}  # by alert and node, until the node resolves it
+    for event in sorted(alerts, key=lambda event: (event.at_ms, event.count)):
+        key = (event.details.get("rule", ""), event.subject)
+        if event.state != "resolved":
+            episodes = by_key.setdefault(key, [])
+            if not episodes or episodes[-1].ends_s:
+                episodes.append(_Episode())
+            episodes[-1].firing.append(event)
+            fired_in[key, event.node] = episodes[-1]
+        elif episode := fired_in.pop((key, event.node), None):
+            ended_s = _unix_s(event.details.get("ended_at", ""))
+            episode.ends_s[event.node] = ended_s or event.at_ms / 1000
+    return by_key
 
 
 def past_overrides(
@@ -178,7 +197,7 @@ def past_overrides(
     A command sends an override to several nodes, and each records an event. It is listed once.
 
     Args:
-        events: The events of overrides, including those before the range.
+        events: The events of overrides, including those before and after the range.
         from_s: The start of the range, in Unix time.
         to_s: Its end.
         senders: If they have their own keys, a region node's overrides count only in its region.

@@ -12,13 +12,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from operator import sub
-from typing import NamedTuple
 
 from gslb.balancer.failed_requests import NEARLY_ALL, FailedRequest, common_path
 from gslb.balancer.routing.pool_services import services_of_pools
 from gslb.balancer.server_stats import PoolCounters
 from gslb.control.monitors.problems.pools import (
     dominant_client,
+    has_new_client_errors,
     is_failing,
     pool_problems,
     shared_status,
@@ -70,17 +70,6 @@ COUNTRIES_MAX = 3
 RecentTraffic = tuple[TrafficSample, TrafficSample, Mapping[str, PoolCounters]]
 
 
-class _PoolFailures(NamedTuple):
-    """The request rate of a failing pool, and the share of these requests that failed."""
-
-    requests_per_s: float
-    failed_share: float
-
-    @property
-    def failures_per_s(self) -> float:
-        return self.requests_per_s * self.failed_share
-
-
 class TrafficMonitor(Component):
     """Finds the slow and failing servers of a region node by comparing those of each pool.
 
@@ -114,8 +103,8 @@ class TrafficMonitor(Component):
         self._failures = deque[tuple[float, FailedRequest, int]](maxlen=KINDS_MAX)
         self._faults: dict[tuple[str, str], ServerFault] = {}
         self._problems: list[Problem] = []
-        # When the requests to each pool began to fail, in Unix seconds.
-        self._failing_since: dict[str, int] = {}
+        # By class of status and by pool: when these errors began, in Unix seconds.
+        self._errors_since: dict[str, dict[str, int]] = {}
         self._services: Mapping[str, str] = {}  # by pool
         self._report: TrafficReport | None = None
         self._last_sample: TrafficSample | None = None  # the start of the next rates
@@ -211,17 +200,18 @@ class TrafficMonitor(Component):
     def _build_report(self, old: TrafficSample, new: TrafficSample) -> TrafficReport:
         """Return the traffic summary that `report` sends to the other nodes."""
         window_s = max(new.at - old.at, COMPARE_S)
-        failing: dict[str, _PoolFailures] = {}
+        failing = {}  # by pool: the requests with a 5xx status, and all requests
+        rejecting = {}  # the same with a 4xx status
         for name, current in new.pools.items():
             previous = old.pools.get(name, PoolSample())
-            count = current.requests - previous.requests
+            requests = current.requests - previous.requests
             failed = current.failed - previous.failed
-            if is_failing(failed, count):
-                failing[name] = _PoolFailures(count / window_s, failed / count)
-        self._failing_since = {
-            name: self._failing_since.get(name, int(self._context.unix_s())) for name in failing
-        }
-        worst_pools = sorted(failing, key=lambda name: -failing[name].failures_per_s)
+            if is_failing(failed, requests):
+                failing[name] = failed, requests
+            client_errors = current.client_errors - previous.client_errors
+            usual_share = previous.client_errors / max(1, previous.requests)
+            if has_new_client_errors(client_errors, requests, usual_share):
+                rejecting[name] = client_errors, requests
         worst_faults = sorted(
             self._faults.values(),
             key=lambda fault: -fault.outlier.value / max(fault.outlier.usual, 0.001),
@@ -236,16 +226,8 @@ class TrafficMonitor(Component):
             times=list(response_times(last, new)),
             services=tuple(busiest_services(last, new, SERVICES_MAX)),
             servers=sum(len(counters.servers) for counters in self._samples[-1].values()),
-            failing=tuple(
-                FailingService(
-                    service=self._services.get(name, name),
-                    requests_per_s=round(failing[name].requests_per_s, 1),
-                    failed_share=round(failing[name].failed_share, 4),
-                    since_unix_s=self._failing_since[name],
-                    countries=self._countries(name),
-                )
-                for name in worst_pools[:ROWS_MAX]
-            ),
+            failing=self._error_rows("5xx", failing, window_s),
+            client_errors=self._error_rows("4xx", rejecting, window_s),
             worst=tuple(
                 OutlierServer(
                     server=fault.server,
@@ -255,6 +237,31 @@ class TrafficMonitor(Component):
                 )
                 for fault in worst_faults[:ROWS_MAX]
             ),
+        )
+
+    def _error_rows(
+        self, status: str, pools: Mapping[str, tuple[int, int]], window_s: float
+    ) -> tuple[FailingService, ...]:
+        """Return the rows of the pools with the most errors, and remember when these began.
+
+        Args:
+            status: "4xx" or "5xx". The clients are only known for the latter.
+            pools: The number of errors and of all requests, by pool.
+            window_s: The time in which they were counted.
+        """
+        known = self._errors_since.get(status, {})
+        since = {name: known.get(name, int(self._context.unix_s())) for name in pools}
+        self._errors_since[status] = since
+        worst = sorted(pools.items(), key=lambda item: item[1], reverse=True)[:ROWS_MAX]
+        return tuple(
+            FailingService(
+                service=self._services.get(name, name),
+                requests_per_s=round(requests / window_s, 1),
+                failed_share=round(errors / max(errors, requests), 4),
+                since_unix_s=since[name],
+                countries=self._countries(name) if status == "5xx" else (),
+            )
+            for name, (errors, requests) in worst
         )
 
     def report(self) -> Mapping[str, object]:

@@ -26,6 +26,7 @@ from gslb.config.compile.plan import compile_plan, needs_restart
 from gslb.config.files.accepted import STATE_FILE, Accepted
 from gslb.config.files.texts import PackedTexts
 from gslb.config.schema.config import Config
+from gslb.control.plans.changed_settings import changed_settings
 from gslb.control.plans.geo_database_copy import GeoDatabaseCopies
 from gslb.control.plans.models import PlanStatus
 from gslb.control.plans.plan_comparison import sample_answers
@@ -33,6 +34,7 @@ from gslb.control.plans.pools import Rows, merge, with_discovered, with_weights
 from gslb.control.plans.problems import geo_database_unusable, restart_needed
 from gslb.control.plans.recent_networks import RecentNetworkCollector
 from gslb.errors import ConfigError, ConfigProblem, UnknownName
+from gslb.health.quorum import some_names
 from gslb.http.probe_token import probe_tokens
 from gslb.model import UNIX, Balancer, GeoSource, Plan, Pool, Server, ServerKey
 from gslb.model.answer_sample import AnswersResponse
@@ -339,9 +341,10 @@ class Plans(Component):
         """Open the GeoIP files of `config` as they are now, for the next Plan."""
         await asyncio.to_thread(self.geo.open, config.geo.database, config.geo.asn_database)
 
-    async def apply(self, config: Config, accepted: Accepted) -> ReloadResult:
-        """Apply `config`, whose texts are in `accepted`, and return the result of the reload."""
+    async def apply(self, config: Config, accepted: Accepted, author: str = "") -> ReloadResult:
+        """Apply `config`, whose texts are in `accepted`, for the operator `author` if known."""
         plan = self._compile(config)
+        previous = self.config
         self.config = config
         self._set_plan(plan)
         self._publisher.keep(CONFIG, config)
@@ -353,14 +356,16 @@ class Plans(Component):
         notes = [f"{key} changed" for key in self.needs_restart_for(config)]
         for note in notes:
             log.warning("a reload can't change this: restart the node", extra={"reason": note})
-        text = f"the configuration is applied, as plan {self.plan.generation}"
+        changed = await asyncio.to_thread(changed_settings, previous, config)
         emit(
             log,
             "configuration",
             str(self._context.config_directory),
             "applied",
-            text,
+            "the configuration is applied",
+            author=author,
             level=logging.INFO,
+            reason=f"changed {some_names(changed)}" if changed else "no setting has changed",
         )
         return ReloadResult(self.plan.generation, notes)
 

@@ -102,6 +102,7 @@ class Reloads(Component):
         self._header = context.scoreboard.rows[0].header
         self._directory = str(context.config_directory)
         self.refused = ""
+        self._author = ""  # of the last reload, whose configuration may be applied much later
         self._reload_counts = {"ok": 0, "refused": 0}
         # The reload that is queued, but hasn't begun to read the files yet.
         self._next: asyncio.Task[ReloadResult] | None = None
@@ -200,6 +201,7 @@ class Reloads(Component):
         is_new = texts.version != self.plans.accepted.current.version
         confirmation = next((request for request in requests if request.accept), None)
         confirmed = confirmation is not None
+        self._author = next((request.author for request in requests if request.author), "")
         if confirmation is None:
             await self._run_prechecks(config, texts, is_new=is_new)
         elif is_new:
@@ -239,7 +241,7 @@ class Reloads(Component):
             self._precheck.watch(config.reload.canary, confirmed=confirmed)
         self._was_isolated = self._regions.health.isolated
         self._reload_counts["ok"] += 1
-        return await self.plans.apply(config, accepted)
+        return await self.plans.apply(config, accepted, self._author)
 
     def _record_refusal(self, summary: str, reason: str) -> None:
         """Count and log a refused configuration. `/status` shows `summary`, the log `reason`."""

@@ -48,11 +48,13 @@ class PoolCells:
     Attributes:
         requests: The cells that count its requests.
         failed: Those of them that count failures.
+        client_errors: Those of them that count responses with a 4xx status.
         times: The first cell of each histogram of durations.
     """
 
     requests: list[int] = field(default_factory=list)
     failed: list[int] = field(default_factory=list)
+    client_errors: list[int] = field(default_factory=list)
     times: list[int] = field(default_factory=list)
 
 
@@ -160,7 +162,10 @@ class Traffic:
                     *(summed(rows, first_cell, len(TIMES) + 2) for first_cell in cells.times),
                 ]
                 pools[name] = PoolSample(
-                    requests, total(cells.failed), array("q", map(sum, zip(*times, strict=True)))
+                    requests,
+                    total(cells.failed),
+                    array("q", map(sum, zip(*times, strict=True))),
+                    total(cells.client_errors),
                 )
         services = {}
         for name, results in self._service_cells.items():
@@ -182,6 +187,8 @@ class Traffic:
                     self._pool_cells[pool].requests.append(cell)
                     if result in failures:
                         self._pool_cells[pool].failed.append(cell)
+                    elif result == "4xx":
+                        self._pool_cells[pool].client_errors.append(cell)
                 elif not pool.startswith(FAILOVER_POOL):
                     # Requests to a failover pool are counted by the region that serves them.
                     self._removed_pool_cells.append(cell)

@@ -15,7 +15,7 @@ from gslb.control.problems.merge import ClusterProblem
 from gslb.model import State
 from gslb.model.keys import doc
 
-ImpactLevel = Literal["page", "ticket", "unknown", "ok"]
+ImpactLevel = Literal["page", "unknown", "ok"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,8 +25,8 @@ class ClientImpact:
     level: Annotated[
         ImpactLevel,
         doc(
-            "`page` or `ticket` if clients are affected; `unknown` if a region that may have "
-            "clients neither reports nor passes its health check; otherwise `ok`"
+            "`page` if clients are affected; `unknown` if they may be, but this can't be measured; "
+            "`ok` if nothing indicates it"
         ),
     ]
     text: Annotated[str, doc("the worst impact; empty if no node counts requests")]
@@ -70,14 +70,6 @@ class ClusterRegion(RequestStats):
     weight: Annotated[float, doc("the share of its clients that it gets")] = 1.0
 
 
-@dataclass(frozen=True, slots=True)
-class FailureOrigin:
-    """The share of a service's failed requests that comes from one country."""
-
-    country: str
-    share: float
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterServiceErrors:
     """A service whose requests fail, summed over the nodes that report this."""
@@ -87,7 +79,7 @@ class ClusterServiceErrors:
     requests_per_s: float
     failed_share: float
     since_unix_s: float
-    countries: Annotated[Sequence[FailureOrigin], doc("largest first")]
+    country: Annotated[str | None, doc("the origin of most failed requests, if there is one")]
 
 
 @dataclass(frozen=True, slots=True)
@@ -226,7 +218,7 @@ class ClusterResponse:
 
     node: Annotated[str, doc("the node that responds")]
     at: Annotated[float, doc("its Unix time")]
-    ok: Annotated[bool, doc("clients are not affected, and no problem has the level `page`")]
+    ok: Annotated[bool, doc("the impact has the level `ok`, so no problem is a `page`")]
     impact: ClientImpact
     failing: Annotated[Sequence[ClusterServiceErrors], doc("worst first")]
     problems: Annotated[Sequence[ClusterProblem], doc("without their symptoms; worst first")]

@@ -21,6 +21,7 @@ from gslb.control.nodes.models import SUMMARY
 from gslb.control.nodes.presence import NodePresence
 from gslb.control.plans.component import Plans
 from gslb.control.problems.component import REPORT_TIMEOUT_S, ProblemList
+from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, NodeReport, RegionFacts
 from gslb.control.status.cluster_responses import (
     ClusterNodesResponse,
     ClusterNodeState,
@@ -28,21 +29,18 @@ from gslb.control.status.cluster_responses import (
     ClusterResponse,
 )
 from gslb.control.status.cluster_view import (
-    ClusterFacts,
-    NodeFacts,
-    NodeReport,
-    RegionFacts,
     cluster_view,
     moment_of,
     node_table,
 )
+from gslb.control.status.impact import client_impact
 from gslb.control.status.models import HEALTH_TEXT_MAX, OVERRIDDEN_HEALTH, QUERY_RATE
 from gslb.control.sync.store_sync import StoreSync
 from gslb.control.traffic.models import TRAFFIC
 from gslb.health.overrides import Override, Overrides
 from gslb.health.quorum import SelfReportState
 from gslb.health.region_reports import REGION_STATE
-from gslb.model import State
+from gslb.model import State, Status
 from gslb.model.identifiers import NodeId, OverrideTarget
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -129,8 +127,14 @@ class ClusterMonitor(Component):
             events = None
         return cluster_view(self._facts(events, time.monotonic()))
 
+    def known_impact(self) -> str:
+        """Return how clients are affected, or "" if there is no evidence that they are."""
+        impact = client_impact(self._facts([], time.monotonic()))
+        return impact.text if impact.level == "page" else ""
+
     def _facts(self, events: Sequence[EventResponse] | None, now: float) -> ClusterFacts:
-        config = self._plans.config
+        plan = self._plans.plan
+        status = with_own_region(plan, self._publisher.status)
         now_ms = self._context.now_ms()
         active = self._overrides.active(now_ms)
         return ClusterFacts(
@@ -138,9 +142,10 @@ class ClusterMonitor(Component):
             now_s=self._context.unix_s(),
             isolation_reason=self._isolation_reason(),
             nodes=self._nodes(now),
-            edges=config.edges.keys(),
-            regions=self._region_facts(),
-            services=len(config.services),
+            edges=self._plans.config.edges.keys(),
+            regions=self._region_facts(status),
+            services=[service for service in plan.services.values() if not service.home],
+            status=status,
             events=events,
             overrides=[self._describe_override(override, now_ms) for override in active],
             problems=self._problems.problems,
@@ -205,12 +210,11 @@ class ClusterMonitor(Component):
 
     # Health
 
-    def _region_facts(self) -> dict[str, RegionFacts]:
+    def _region_facts(self, status: Status) -> dict[str, RegionFacts]:
         """Return the regions as this node sees them. A node doesn't check its own region."""
         regions = {}
         plan = self._plans.plan
         balancers = self._plans.config.balancers
-        statuses = with_own_region(plan, self._publisher.status).regions
         for name in plan.regions:
             default = State.UP if name == self._context.region else State.UNKNOWN
             override = self._overrides.of_region(name, self._context.now_ms())
@@ -221,7 +225,7 @@ class ClusterMonitor(Component):
             else:
                 state = State.DRAINING
             regions[name] = RegionFacts(
-                state, name in balancers, plan.regions[name], statuses.get(name)
+                state, name in balancers, plan.regions[name], status.regions.get(name)
             )
         return regions
 

@@ -114,6 +114,8 @@ class TrafficReport:
         services: The busiest services.
         servers: The number of servers in the region.
         others_not_up: The number of servers that are not up, apart from those in `worst`.
+        failing: The services with 5xx responses.
+        client_errors: The services with more 4xx responses than usual.
     """
 
     requests_per_s: OrDefault[Quantity | None] = None
@@ -125,6 +127,7 @@ class TrafficReport:
     servers: OrDefault[Count] = 0
     others_not_up: OrDefault[Count] = 0
     failing: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
+    client_errors: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
     worst: OrDefault[Annotated[tuple[Row[OutlierServer], ...], Entries(ROWS_MAX)]] = ()
 
     def to_payload(self) -> dict[str, object]:

@@ -31,11 +31,13 @@ class PoolSample:
         failed: The requests with a 5xx status, or the connections without a server.
         times: The cells of the histogram: a count for each bucket of TIMES, one for longer times,
             and the sum of all times in microseconds.
+        client_errors: The requests with a 4xx status.
     """
 
     requests: int = 0
     failed: int = 0
     times: Sequence[int] = (0,) * (len(TIMES) + 2)
+    client_errors: int = 0
 
 
 class ServiceSample(NamedTuple):

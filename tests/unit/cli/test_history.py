@@ -137,3 +137,20 @@ def test_it_begins_with_what_clients_noticed(summary):
         "Client impact is unknown for ap-south: served by an external load balancer.",
         "",
     ]
+
+
+def test_the_worst_problems_are_listed_rather_than_the_oldest(summary):
+    def problem(text, at_s, for_s, level="ticket"):
+        return PastProblem(
+            rule="r",
+            component="c",
+            text=text,
+            level=level,
+            from_unix_s=at_s,
+            to_unix_s=at_s + for_s,
+        )
+
+    problems = [problem("brief", at_s, 60) for at_s in range(1000, 1010)]
+    problems += [problem("long", 2000, 3600), problem("outage", 3000, 5, "page")]
+    *_, long, outage, more, _ = summary(problems=problems)
+    assert (long.split()[-1], outage.split()[-1], more) == ("long", "outage", "  … and 2 more")

@@ -7,10 +7,21 @@ import pytest
 
 from gslb.cli.status_screen import LINES_MAX, StatusScreen, change_key
 from gslb.common.json_documents import from_json, to_json
+from gslb.control.status.cluster_facts import RegionFacts
 from gslb.control.status.cluster_responses import ClusterResponse
-from gslb.control.status.cluster_view import RegionFacts, cluster_view
+from gslb.control.status.cluster_view import cluster_view
 from gslb.model import State
-from tests.support.cluster_facts import FAILS, NOW_S, event, facts, large, node, override, problem
+from tests.support.cluster_facts import (
+    FAILS,
+    NOW_S,
+    event,
+    facts,
+    large,
+    node,
+    override,
+    problem,
+    services,
+)
 from tests.support.cpu_time import grows_too_fast
 
 
@@ -78,7 +89,7 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
         )
     ) == [
         "www in eu-west: 4 % of the requests fail, mostly from GB, since 03:02.",
-        "The error rate at eu-west/b is unknown: no recent report.",
+        "The error rate at eu-west/b and edge-9 is unknown: no recent report.",
         "",
         "Problems",
         "  page    web-1 in eu-west takes 3.1 s, its peers 0.042 s; since 04:02",
@@ -138,7 +149,9 @@ def test_long_names_are_never_cut():
 
 def test_the_change_key_ignores_measurements():
     first = cluster_view(facts())
-    assert change_key(cluster_view(facts(now_s=NOW_S + 60, services=4))) == change_key(first)
+    assert change_key(cluster_view(facts(now_s=NOW_S + 60, services=services(4)))) == change_key(
+        first
+    )
     for changes in (
         {"problems": [problem("a")]},
         {"overrides": [override()]},

@@ -15,6 +15,8 @@ from gslb.model.problems import Problem
 # A service is reported as failing from this share and this number of failed requests in a minute.
 FAILING_SHARE = 0.005
 FAILING_MIN = 5
+# Every site has 4xx responses. Their share must rise by this much to be reported.
+CLIENT_ERRORS_RISE = 0.1
 # A fault is shared if at least the share MOST_SERVERS of the servers fail, and none fails more than
 # UNEVEN times as often as their average.
 MOST_SERVERS = 0.75
@@ -95,6 +97,11 @@ def is_significant(bad_requests: float, rate: float, rate_min: float) -> bool:
 def is_failing(failed: int, requests: int) -> bool:
     """Return whether enough of a minute's requests failed to report their service as failing."""
     return failed >= FAILING_MIN and failed > FAILING_SHARE * requests
+
+
+def has_new_client_errors(errors: int, requests: int, usual_share: float) -> bool:
+    """Return whether clearly more of a minute's requests got a 4xx status than usual."""
+    return errors - usual_share * requests >= max(BAD_MIN, CLIENT_ERRORS_RISE * requests)
 
 
 def dominant_client(failures: Counter[str]) -> str:

@@ -288,3 +288,5 @@ def test_a_problem_has_ended_before_its_alert_is_resolved():
     for now, problems in ((0.0, [LOST]), (6.0, [LOST]), (7.0, [])):
         alerts.update(problems, RULES, now)
     assert alerts.end_times(10.0, 1010.0) == {LOST.key: 1007.0}
+    alerts.update([LOST], RULES, 11.0)
+    assert alerts.end_times(11.0, 1011.0) == {LOST.key: None}

@@ -62,7 +62,14 @@ def test_the_traffic_by_region_and_service():
 
 def alert(at_s, state="firing", node="edge-1", subject="eu-west"):
     return entry(
-        at_s, "alert", subject, state, f"alert {state}: {subject} is down", node, rule="region_down"
+        at_s,
+        "alert",
+        subject,
+        state,
+        f"alert {state}: {subject} is down",
+        node,
+        rule="region_down",
+        alert_level="page",
     )
 
 
@@ -73,18 +80,18 @@ def test_a_problem_lasts_until_no_node_sends_it():
         alert(1300, "resolved"),
         alert(1400, "resolved", "edge-2"),
     ]
-    (found,) = past_problems(events[::-1], 1350, 1360, HOUR)
+    (found,) = past_problems(events[::-1], 1350, 1360, {})
     assert to_json(found) == {
-        "level": None,
+        "level": "page",
         "rule": "region_down",
         "component": "eu-west",
         "from_unix_s": 1000,
         "to_unix_s": 1400,
         "text": "eu-west is down",
     }
-    assert past_problems(events, 1401, 2000, HOUR) == []
-    assert past_problems(events, 0, 999, HOUR) == []
-    assert [one.from_unix_s for one in past_problems([*events, alert(2000)], 0, 3000, HOUR)] == [
+    assert past_problems(events, 1401, 2000, {}) == []
+    assert past_problems(events, 0, 999, {}) == []
+    assert [one.from_unix_s for one in past_problems([*events, alert(2000)], 0, 3000, {})] == [
         1000,
         2000,
     ]
@@ -95,19 +102,27 @@ def test_a_problem_ends_when_it_was_over_not_when_its_alert_was_resolved():
     resolved = replace(
         resolved, details={**resolved.details, "ended_at": "1970-01-01T00:23:20.000Z"}
     )
-    assert past_problems([alert(1000), resolved], 0, 2000, HOUR)[0].to_unix_s == 1400
+    assert past_problems([alert(1000), resolved], 0, 2000, {})[0].to_unix_s == 1400
 
 
-def test_a_problem_ends_if_the_node_that_saw_it_is_down():
-    events = [alert(1000), alert(1000 + HOUR)]
-    assert past_problems(events, 2 * HOUR, 2 * HOUR, HOUR)[0].to_unix_s is None
-    assert past_problems(events, 4 * HOUR, 5 * HOUR, HOUR) == []
-    assert [
-        one.from_unix_s for one in past_problems([*events, alert(6 * HOUR)], 0, 7 * HOUR, HOUR)
-    ] == [
-        1000,
-        6 * HOUR,
-    ]
+def test_a_problem_lasts_exactly_as_long_as_this_node_has_its_alert():
+    def ends(events, unresolved):
+        return [one.to_unix_s for one in past_problems(events, 0, 99 * HOUR, unresolved)]
+
+    key = ("region_down", "eu-west")
+    assert ends([alert(1000)], {key: None}) == [None]
+    assert past_problems([alert(1000)], 98 * HOUR, 99 * HOUR, {key: None}), "no event repeats it"
+    assert ends([alert(1000)], {key: 1200}) == [1200]
+    assert ends([alert(1000), alert(1001, node="dead"), alert(1300, "resolved")], {}) == [1300]
+    assert ends([alert(1000), alert(1300, "resolved"), alert(2000)], {key: None}) == [1300, None]
+
+
+@pytest.mark.parametrize("odd_end_s", [1001, 9000])
+def test_one_node_does_not_decide_when_a_problem_has_ended(odd_end_s):
+    ends = {"edge-1": 1300, "edge-2": 1300, "eu/a": odd_end_s}
+    events = [alert(1000, node=node) for node in ends]
+    events += [alert(end_s, "resolved", node) for node, end_s in ends.items()]
+    assert [one.to_unix_s for one in past_problems(events, 0, 9999, {})] == [1300]
 
 
 def override(at_s, state="drain", subject="eu-west", author="ada", node="edge-1", **details):

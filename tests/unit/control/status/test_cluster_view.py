@@ -5,12 +5,12 @@ import math
 import pytest
 
 from gslb.common.json_documents import to_json
+from gslb.control.status.cluster_facts import RegionFacts
 from gslb.control.status.cluster_view import (
-    RegionFacts,
     cluster_view,
-    names,
     node_table,
 )
+from gslb.control.status.impact import names
 from gslb.control.traffic.models import SERVICES_MAX
 from gslb.model import State
 from tests.support.cluster_facts import FAILS, NOW_S, event, facts, node, problem
@@ -33,7 +33,7 @@ def failing(*rows, **more):
 def test_problems_without_client_impact():
     assert impact() == (["No client impact"], "ok", True)
     assert impact(problems=[problem("the disk is full")])[1:] == ("ok", True)
-    assert impact(problems=[problem("only one edge is left", "page")])[1:] == ("ok", False)
+    assert impact(problems=[problem("only one edge is left", "page")])[1:] == ("unknown", False)
 
 
 def test_failing_requests_are_summed_over_all_nodes_the_worst_service_first():
@@ -58,19 +58,23 @@ def test_failing_requests_are_summed_over_all_nodes_the_worst_service_first():
     assert impact(nodes=everywhere)[0] == ["www: 4 % of the requests fail, mostly from GB"]
 
 
-def test_without_an_edge_no_client_gets_an_answer():
+def test_without_reports_of_an_edge_the_impact_is_unknown():
     dead = {
         "edge-1": node(state="unreachable", at_s=NOW_S - 60),
         "eu-west/a": node("eu-west"),
         "us-east/a": node("us-east"),
     }
-    assert impact(nodes=dead, node="eu-west/a") == (["No edge answers DNS queries"], "page", False)
+    said = [
+        "No edge is reporting, so DNS queries may get no answer",
+        "The error rate at edge-1 is unknown: no recent report",
+    ]
+    assert impact(nodes=dead, node="eu-west/a") == (said, "unknown", False)
     assert impact(nodes=dead, node="eu-west/a", isolation_reason="Redis is unreachable")[1] == "ok"
 
 
 def test_gaps_in_the_data_are_named():
     regions = facts().regions | {"ap-south": RegionFacts(State.UP, is_managed=False)}
-    nothing = "No client impact where requests are counted"
+    nothing = "No impact on clients was measured"
     unknown = "Health checks pass for ap-south; the error rate is unknown: an external load balancer is in use"
     assert impact(regions=regions) == ([nothing, unknown], "ok", True)
     regions["ap-south"] = RegionFacts(State.DOWN, is_managed=False)

@@ -3,7 +3,11 @@
 import pytest
 
 from gslb.config.schema.alerts import RulesSection
-from gslb.control.monitors.problems.pools import is_significant, pool_problems
+from gslb.control.monitors.problems.pools import (
+    has_new_client_errors,
+    is_significant,
+    pool_problems,
+)
 from gslb.control.traffic.models import RequestStatistics, TrafficSummary
 
 
@@ -49,3 +53,11 @@ def test_failures_and_latency_are_reported_with_their_figures():
     ]
     [text] = texts(p95=30.0, p99=30.0)
     assert text.startswith("pool web is slow at {nodes}: p9") and text.endswith(" is 30.00 s")
+
+
+@pytest.mark.parametrize(
+    ("errors", "requests", "usual_share", "is_new"),
+    [(432, 911, 0.02, True), (330, 1000, 0.3, False), (50, 1000, 0.0, False), (9, 10, 0.0, False)],
+)
+def test_only_a_clear_rise_of_4xx_responses_is_reported(errors, requests, usual_share, is_new):
+    assert has_new_client_errors(errors, requests, usual_share) is is_new

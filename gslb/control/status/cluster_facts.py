@@ -1,0 +1,106 @@
+"""What one node knows about the cluster. cluster_view.py and impact.py draw the conclusions."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from gslb.control.history.models import EventResponse, UnusualRow
+from gslb.control.problems.merge import ClusterProblem
+from gslb.control.status.cluster_responses import ClusterNodeState, ClusterOverride
+from gslb.control.traffic.models import TrafficReport
+from gslb.model import Region, RegionStatus, Service, State, Status
+
+
+@dataclass(frozen=True, slots=True)
+class NodeReport:
+    """The fields of a node's report that the status needs. None means not reported.
+
+    Attributes:
+        overridden_health: The result of the health check of each target that has an override.
+    """
+
+    version: str | None = None
+    queries_per_s: float | None = None
+    traffic: TrafficReport | None = None
+    unusual: Sequence[UnusualRow] = ()
+    overridden_health: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class NodeFacts:
+    """A node that has reported recently.
+
+    Attributes:
+        region: Its region, or "" for an edge.
+        at_s: The Unix time of its last report.
+        state: Whether it is still reporting.
+        report: Its last report.
+    """
+
+    region: str
+    at_s: float
+    state: ClusterNodeState
+    report: NodeReport
+
+    @property
+    def is_reporting(self) -> bool:
+        return self.state is ClusterNodeState.UP
+
+
+@dataclass(frozen=True, slots=True)
+class RegionFacts:
+    """The state of a region.
+
+    Attributes:
+        state: The result of its health checks, or DRAINING if an override drains it.
+        is_managed: Whether gslb nodes serve it, rather than another load balancer.
+        region: Its configuration.
+        status: The status that steering uses, or None if there is none yet.
+    """
+
+    state: State
+    is_managed: bool
+    region: Region | None = None
+    status: RegionStatus | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterFacts:
+    """What one node knows about the cluster.
+
+    Attributes:
+        node: The name of this node.
+        now_s: The current Unix time.
+        isolation_reason: Why this node receives no reports, or "" if it does.
+        nodes: The nodes that have reported recently, including this one.
+        edges: The configured edges.
+        regions: The configured regions.
+        services: The configured services, without the names of regions.
+        status: The health of regions and services, as steering uses it.
+        problems: The problems of all nodes, worst first. See ProblemList.
+        overrides: The active overrides.
+        events: Rows of the history, or None if it can't be read.
+    """
+
+    node: str
+    now_s: float
+    isolation_reason: str
+    nodes: Mapping[str, NodeFacts]
+    edges: Collection[str]
+    regions: Mapping[str, RegionFacts]
+    services: Collection[Service]
+    status: Status
+    problems: Sequence[ClusterProblem]
+    overrides: Sequence[ClusterOverride]
+    events: Sequence[EventResponse] | None
+
+    def traffic_reports(self) -> Iterator[tuple[str, str, TrafficReport]]:
+        """Yield the name, region and traffic of each region node that reports its traffic."""
+        for name, node in self.nodes.items():
+            if node.region and node.is_reporting and node.report.traffic is not None:
+                yield name, node.region, node.report.traffic
+
+    def counted_regions(self) -> set[str]:
+        """Return the regions in which at least one node reports its traffic."""
+        return {region for _, region, _ in self.traffic_reports()}

@@ -1,0 +1,239 @@
+"""Decides what the status, the dashboard and the alerts say about the impact on clients.
+
+There are two kinds of evidence: the responses that region nodes have counted, and the health by
+which steering chooses regions. The rule of a problem is no evidence: a region that is down may have
+no clients, and a service whose check fails may still serve all of them. Where evidence is missing,
+the result says so.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Sequence
+
+from gslb.control.status.cluster_facts import ClusterFacts
+from gslb.control.status.cluster_responses import (
+    ClientImpact,
+    ClusterNodeState,
+    ClusterServiceErrors,
+    ImpactLevel,
+)
+from gslb.control.traffic.models import FailingService, TrafficReport
+from gslb.model import Service, State
+from gslb.steering.restrictions import fenced_groups, follows_leader
+
+NAMES_MAX = 3  # in one sentence
+_HEALTH_TEXTS = {
+    State.UP: "Health checks pass for {}",
+    State.DRAINING: "An override drains {}",
+    State.DOWN: "Health checks fail for {}",
+    State.UNKNOWN: "Health checks have no result for {} yet",
+}
+
+
+def client_impact(facts: ClusterFacts) -> ClientImpact:
+    """Return the worst impact for which there is evidence, and the gaps in that evidence."""
+    unknown = _describe_gaps(facts)
+
+    def of_errors(
+        level: ImpactLevel, services: Sequence[ClusterServiceErrors], predicate: str
+    ) -> ClientImpact:
+        return ClientImpact(
+            level=level,
+            text=_describe_errors(services[0], predicate),
+            since_unix_s=services[0].since_unix_s,
+            others=len(services) - 1,
+            unknown=unknown,
+        )
+
+    if failing := failing_services(facts):
+        return of_errors("page", failing, "fail")
+    if stranded := _stranded_clients(facts):
+        return ClientImpact(
+            # A node without the reports of others may be the only one that can't reach a region.
+            level="unknown" if facts.isolation_reason else "page",
+            text=f"No healthy region is left for {stranded[0]}",
+            others=len(stranded) - 1,
+            unknown=unknown,
+        )
+    if facts.edges and set(facts.edges) == set(_silent_edges(facts)):
+        text = "No edge is reporting, so DNS queries may get no answer"
+        return ClientImpact(level="unknown", text=text, unknown=unknown)
+    # A 4xx status may be the fault of a deployment, or of the clients themselves.
+    if rejecting := _summed_errors(facts, lambda traffic: traffic.client_errors):
+        return of_errors("unknown", rejecting, "get a 4xx status")
+    return _without_evidence(facts, unknown)
+
+
+def _without_evidence(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpact:
+    """Return the result if no impact was found. Problems may have one that isn't counted."""
+    counted = facts.counted_regions()
+    may_be_affected = any(problem.level == "page" for problem in facts.problems) or any(
+        region.state in {State.DOWN, State.UNKNOWN}
+        for name, region in facts.regions.items()
+        if name not in counted
+    )
+    if not counted:
+        text = ""
+    elif unknown or facts.problems:
+        text = "No impact on clients was measured"
+    else:
+        text = "No client impact"
+    return ClientImpact(level="unknown" if may_be_affected else "ok", text=text, unknown=unknown)
+
+
+# Counted responses
+
+
+def failing_services(facts: ClusterFacts) -> list[ClusterServiceErrors]:
+    """Return the services whose requests fail, worst first."""
+    return _summed_errors(facts, lambda traffic: traffic.failing)
+
+
+def _summed_errors(
+    facts: ClusterFacts, rows_of: Callable[[TrafficReport], Sequence[FailingService]]
+) -> list[ClusterServiceErrors]:
+    """Add up one kind of errors over the nodes that report it, by service and worst first."""
+    by_service: dict[str, dict[str, FailingService]] = {}
+    for node, _, traffic in facts.traffic_reports():
+        for row in rows_of(traffic):
+            # The product of two tiny numbers can be 0, and it becomes a divisor.
+            if row.requests_per_s * row.failed_share:
+                by_service.setdefault(row.service, {})[node] = row
+    services = []
+    for service, by_node in by_service.items():
+        rows = by_node.values()
+        requests_per_s = sum(row.requests_per_s for row in rows)
+        failed_per_s = sum(row.requests_per_s * row.failed_share for row in rows)
+        services.append(
+            ClusterServiceErrors(
+                service=service,
+                where=_describe_nodes(by_node, facts),
+                requests_per_s=round(requests_per_s, 3),
+                failed_share=failed_per_s / requests_per_s,
+                since_unix_s=min(facts.now_s, *(row.since_unix_s or facts.now_s for row in rows)),
+                country=_main_country(rows, failed_per_s),
+            )
+        )
+    return sorted(services, key=lambda errors: -errors.requests_per_s * errors.failed_share)
+
+
+def _main_country(rows: Collection[FailingService], failed_per_s: float) -> str | None:
+    """Return the country from which more than half of the failed requests come, if any."""
+    rates = defaultdict[str, float](float)
+    for row in rows:
+        for origin in row.countries:
+            rates[origin.country] += origin.share * row.requests_per_s * row.failed_share
+    return next((country for country, rate in rates.items() if rate > failed_per_s / 2), None)
+
+
+def _describe_nodes(nodes: Collection[str], facts: ClusterFacts) -> str:
+    """Name some region nodes, as whole regions where possible. Return "" for the whole cluster."""
+    partial_regions = {
+        node.region
+        for name, node in facts.nodes.items()
+        if name not in nodes and node.state is not ClusterNodeState.STOPPED
+    }
+    labels = {
+        name if facts.nodes[name].region in partial_regions else facts.nodes[name].region
+        for name in nodes
+    }
+    return "" if labels == set(facts.regions) else names(sorted(labels))
+
+
+def _describe_errors(errors: ClusterServiceErrors, predicate: str) -> str:
+    """Return a text such as `www in eu-west: 4 % of the requests fail, mostly from GB`."""
+    where = f" in {errors.where}" if errors.where else ""
+    share = "all" if errors.failed_share > 0.995 else f"{percent(errors.failed_share)} of the"
+    origin = f", mostly from {errors.country}" if errors.country else ""
+    return f"{errors.service}{where}: {share} requests {predicate}{origin}"
+
+
+# Steering
+
+
+def _stranded_clients(facts: ClusterFacts) -> list[str]:
+    """Name the groups of clients that can only be sent to regions that are down.
+
+    A region whose requests are counted doesn't count as down: its responses are better evidence.
+    The health of regions says nothing about a service that follows a leader.
+    """
+    counted = facts.counted_regions()
+
+    def are_down(service: Service, regions: Collection[str]) -> bool:
+        statuses = (facts.status.of(service.name, region) for region in regions)
+        return counted.isdisjoint(regions) and all(
+            status is not None and status.state is State.DOWN for status in statuses
+        )
+
+    whole_services = []
+    fenced = []
+    for service in facts.services:
+        if follows_leader(service.chain):
+            continue
+        if are_down(service, [region.name for region in service.regions]):
+            whole_services.append(service.name)
+            continue
+        for regions, locations in fenced_groups(service).items():
+            if are_down(service, regions):
+                fenced.append(f"{service.name} in {names(locations)}")
+    return whole_services + fenced
+
+
+# Gaps in the evidence
+
+
+def _silent_edges(facts: ClusterFacts) -> list[str]:
+    """Return the configured edges that don't report, although this node would hear them."""
+    if facts.isolation_reason:
+        return []
+    reporting = {name for name, node in facts.nodes.items() if node.is_reporting}
+    return [edge for edge in facts.edges if edge not in reporting]
+
+
+def _describe_gaps(facts: ClusterFacts) -> list[str]:
+    """Return sentences that say where requests may fail without being counted."""
+    by_template: dict[str, list[str]] = {}
+    for name, template in _gaps(facts):
+        by_template.setdefault(template, []).append(name)
+    return [template.format(names(group)) for template, group in by_template.items()]
+
+
+def _gaps(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
+    """Yield each region or node without data, and an explanation with `{}` for its name."""
+    counted = facts.counted_regions()
+    reporting = {node.region for node in facts.nodes.values() if node.is_reporting}
+    for name, region in facts.regions.items():
+        if name in counted:
+            continue
+        if not region.is_managed:
+            reason = "an external load balancer is in use"
+        elif name in reporting:
+            reason = "no node has reported traffic yet"
+        else:
+            reason = facts.isolation_reason or "no node is reporting"
+        yield name, f"{_HEALTH_TEXTS[region.state]}; the error rate is unknown: {reason}"
+    unreachable = [
+        name
+        for name, node in sorted(facts.nodes.items())
+        if node.state is ClusterNodeState.UNREACHABLE and node.region in counted
+    ]
+    for name in (*unreachable, *_silent_edges(facts)):
+        yield name, "The error rate at {} is unknown: no recent report"
+
+
+# Texts
+
+
+def names(items: Sequence[str], limit: int = NAMES_MAX) -> str:
+    """Join names into a phrase of at most `limit` parts, such as `a, b and 3 more`."""
+    if not items:
+        return ""
+    leading = min(limit, len(items)) - 1
+    last = f"{len(items) - leading} more" if leading < len(items) - 1 else items[-1]
+    return f"{', '.join(items[:leading])} and {last}" if leading > 0 else last
+
+
+def percent(share: float) -> str:
+    """Format a share as a percentage, such as `4 %` or `0.03 %`."""
+    return f"{100 * share:.0f} %" if share >= 0.01 else f"{100 * share:.1g} %"
