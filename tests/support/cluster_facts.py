@@ -62,6 +62,10 @@ def override(**changes: Any) -> ClusterOverride:
     return replace(drain, **changes)
 
 
+def region_facts(state: State = State.UP, *, is_managed: bool = True) -> RegionFacts:
+    return RegionFacts(state, is_managed, Region("", Location(0, 0), (), (), ""))
+
+
 def services(count: int) -> list[Service]:
     regions = tuple(Region(name, Location(0, 0), (), (), "") for name in ("eu-west", "us-east"))
     return [Service(f"service-{number}", regions, ()) for number in range(count)]
@@ -70,7 +74,7 @@ def services(count: int) -> list[Service]:
 def facts(**changes: Any) -> ClusterFacts:
     """Two regions, an edge, and nothing wrong."""
     nodes = {"edge-1": node(), "eu-west/a": node("eu-west"), "us-east/a": node("us-east")}
-    regions = {name: RegionFacts(State.UP, is_managed=True) for name in ("eu-west", "us-east")}
+    regions = {name: region_facts() for name in ("eu-west", "us-east")}
     given: dict[str, Any] = {
         "node": "edge-1",
         "now_s": NOW_S,
@@ -118,7 +122,7 @@ def large(nodes: int = 73, unreachable_each: int = 10) -> ClusterFacts:
     text = "web-{} in region-1 takes 3 s, its peers 0.01 s; nearly all of them are for /checkout"
     return facts(
         nodes=reports,
-        regions={name: RegionFacts(State.UP, is_managed=True) for name in names},
+        regions={name: region_facts() for name in names},
         services=services(300),
         problems=[
             problem(

@@ -303,7 +303,7 @@ def _summarize_moves(clients: list[tuple[str, Regions, Regions]]) -> tuple[Move,
     moved: dict[tuple[str, str], dict[str, float]] = {}
     for country, before, after in clients:
         if before != after:
-            for pair, part in _moved_parts(before or (NO_REGION,), after or (NO_REGION,)).items():
+            for pair, part in moved_parts(before or (NO_REGION,), after or (NO_REGION,)).items():
                 by_country = moved.setdefault(pair, {})
                 by_country[country] = by_country.get(country, 0.0) + part
     moves = []
@@ -314,7 +314,7 @@ def _summarize_moves(clients: list[tuple[str, Regions, Regions]]) -> tuple[Move,
     return tuple(sorted(moves, key=lambda move: -move.share))
 
 
-def _moved_parts(before: Regions, after: Regions) -> dict[tuple[str, str], float]:
+def moved_parts(before: Regions, after: Regions) -> dict[tuple[str, str], float]:
     """Return the shares of one client's requests that move, by old and new region.
 
     The client gets each of its regions in turn.

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from gslb.control.comparison.answers import Regions, locate, regions_of
+from gslb.control.comparison.comparison import moved_parts
 from gslb.health.quorum import some_names
 from gslb.model import Plan, Status
 from gslb.steering.geo.locate import Locator
@@ -106,13 +107,11 @@ def client_moves(
         old_answers = regions_of(service, units, networks, before)
         new_answers = regions_of(service, units, networks, after)
         for network, old, new in zip(networks, old_answers, new_answers, strict=True):
-            old_shares = _shares(old)
-            new_shares = _shares(new)
-            clients_before[service.name].update(old_shares)
-            clients_after[service.name].update(new_shares)
+            clients_before[service.name].update(_shares(old))
+            clients_after[service.name].update(_shares(new))
             if old != new:
                 country = network.location.country if network.location else ""
-                for pair, part in _moves(old_shares, new_shares).items():
+                for pair, part in moved_parts(old or ("",), new or ("",)).items():
                     countries = moved.setdefault(pair, Counter())
                     countries[country] += part  # type: ignore[assignment]  # fractions of clients
                     services.setdefault(pair, set()).add(service.name)
@@ -122,26 +121,6 @@ def client_moves(
 def _shares(regions: Regions) -> Mapping[str, float]:
     """Return the share of a client's answers that has each region ("" is none)."""
     return {name: count / max(1, len(regions)) for name, count in Counter(regions or ("",)).items()}
-
-
-def _moves(before: Mapping[str, float], after: Mapping[str, float]) -> dict[tuple[str, str], float]:
-    """Return the shares of one client that move, by old and new region."""
-    losses = {
-        name: share - after.get(name, 0.0)
-        for name, share in before.items()
-        if share > after.get(name, 0.0)
-    }
-    gains = {
-        name: share - before.get(name, 0.0)
-        for name, share in after.items()
-        if share > before.get(name, 0.0)
-    }
-    total = sum(gains.values())
-    return {
-        (old, new): loss * gain / total
-        for old, loss in losses.items()
-        for new, gain in gains.items()
-    }
 
 
 def _summarize(

@@ -188,14 +188,7 @@ def decode(data: bytes, node: str, signer: Signer, now_ms: int) -> list[Entry]:
 
     A timestamp in the future is replaced with `now_ms`.
     """
-    name = f"{EVENTS}:{node}"
-    if len(data) > BATCH_MAX_BYTES or not NODE_NAME.fullmatch(node):
-        return []
-    if not signer.senders.lists("region" if is_region_node(node) else "view", node):
-        return []
-    if signer.required and not (
-        signer.is_signed(name, data) and signer.is_signed_by_sender(name, data)
-    ):
+    if len(data) > BATCH_MAX_BYTES or not is_authentic(EVENTS, node, data, signer):
         return []
     try:
         body = json.loads(data)
@@ -213,6 +206,17 @@ def decode(data: bytes, node: str, signer: Signer, now_ms: int) -> list[Entry]:
         return []
     entries = [_parse_entry(origin, row, now_ms) for row in rows[:BATCH_EVENTS_MAX]]
     return [entry for entry in entries if entry is not None]
+
+
+def is_authentic(kind: str, node: str, data: bytes, signer: Signer) -> bool:
+    """Return whether a node of this cluster has signed a message with events or traffic."""
+    name = f"{kind}:{node}"
+    role = "region" if is_region_node(node) else "view"
+    if not NODE_NAME.fullmatch(node) or not signer.senders.lists(role, node):
+        return False
+    return not signer.required or (
+        signer.is_signed(name, data) and signer.is_signed_by_sender(name, data)
+    )
 
 
 def may_send_for(node: str, origin: str, senders: Senders) -> bool:

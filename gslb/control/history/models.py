@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 from annotated_types import Ge, Le
 
@@ -182,20 +182,24 @@ class HistoryStatus:
 # Reports
 
 
-@dataclass(frozen=True, slots=True)
-class UnusualRow:
-    """Unusual traffic of a service in the sender's region. See Unusual in problems.py."""
+class Unusual(NamedTuple):
+    """A metric of a service that has an unusual value in the sender's region.
+
+    Attributes:
+        metric: The name of a field of ServiceTraffic, in problems.py.
+        week_ago: In the first week, this is the value a day ago. On the first day it is None.
+    """
 
     service: Label
     metric: Label
     now: Quantity
-    hour_ago: Quantity | None
+    hour_ago: Quantity
     week_ago: Quantity | None
 
 
-UNUSUAL: ReportField[tuple[UnusualRow, ...]] = declare_field(
+UNUSUAL: ReportField[tuple[Unusual, ...]] = declare_field(
     "unusual",
-    Annotated[tuple[Row[UnusualRow], ...], Entries(UNUSUAL_MAX)],
+    Annotated[tuple[Row[Unusual], ...], Entries(UNUSUAL_MAX)],
     default=(),
     from_any_region=True,
 )

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import median
-from typing import NamedTuple
 
+from gslb.control.history.models import Unusual
 from gslb.model.problems import Problem
 
 REQUESTS_MIN_SHARE = 0.25  # a smaller share of the usual requests is unusual
@@ -49,21 +49,6 @@ class RegionTraffic:
 
     nodes: frozenset[str] = frozenset()
     services: Mapping[str, ServiceTraffic] = field(default_factory=dict)
-
-
-class Unusual(NamedTuple):
-    """A metric of a service that has an unusual value.
-
-    Attributes:
-        metric: The name of a field of ServiceTraffic.
-        a_week_ago: In the first week, this is the value a day ago. On the first day it is None.
-    """
-
-    service: str
-    metric: str
-    now: float
-    an_hour_ago: float
-    a_week_ago: float | None
 
 
 def find_unusual(
@@ -109,7 +94,7 @@ def find_unusual(
 
 
 def _rank(finding: Unusual) -> tuple[int, float, str]:
-    return _METRICS.index(finding.metric), -abs(finding.now - finding.an_hour_ago), finding.service
+    return _METRICS.index(finding.metric), -abs(finding.now - finding.hour_ago), finding.service
 
 
 def _typical(minutes: Sequence[RegionTraffic], name: str) -> ServiceTraffic:
@@ -160,8 +145,8 @@ def unusual_traffic_problems(region: str, findings: Sequence[Unusual]) -> Iterab
 
 def _text(region: str, finding: Unusual) -> str:
     now = _format_value(finding.metric, finding.now)
-    hour = _format_value(finding.metric, finding.an_hour_ago)
-    week = _format_value(finding.metric, finding.a_week_ago)
+    hour = _format_value(finding.metric, finding.hour_ago)
+    week = _format_value(finding.metric, finding.week_ago)
     before = f"an hour ago {hour}"
     if week:
         before += f", a week ago {week}"

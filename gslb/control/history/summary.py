@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from gslb.control.history.entries import Entry
 from gslb.control.history.models import PastOverride, PastProblem, ServiceImpact, ServiceTotals
-from gslb.control.history.sums import FAILED, P95_US, REQUESTS, Sums, added
+from gslb.control.history.sums import FAILED, REQUESTS, Sums, added, region_traffic
 from gslb.control.problems.merge import Key
 from gslb.model.identifiers import NodeId, OverrideTarget, is_region_node
 from gslb.store.senders import Senders
@@ -77,47 +77,25 @@ def totals(rows: Iterable[Sums]) -> list[ServiceTotals]:
     for row in rows:
         region = NodeId.parse(row.node).name if is_region_node(row.node) else ""
         by_region.setdefault(region, []).append(row)
-    shares = _client_shares(by_region.pop("", []))
+    answers = added(by_region.pop("", []), "", 0)
+    edge_rows = [] if answers is None else [answers]
     table = []
-    for region in sorted(by_region.keys() | shares.keys()):
-        counts = _request_counts(by_region.get(region, []), region)
-        for name in sorted(counts.keys() | shares.get(region, {}).keys()):
-            requests, failed, p95_us = counts.get(name, (0, 0, 0))
-            table.append(
-                ServiceTotals(
-                    region=region,
-                    service=name,
-                    requests=requests,
-                    failed=failed,
-                    p95_s=p95_us / 1e6,
-                    client_share=shares.get(region, {}).get(name),
-                )
+    for region in sorted({*by_region, *(name for row in edge_rows for name in row.labels.columns)}):
+        # With a span of one second, the rates are the totals.
+        traffic = region_traffic([*by_region.get(region, ()), *edge_rows], region, span_s=1)
+        table += [
+            ServiceTotals(
+                region=region,
+                service=name,
+                requests=round(service.requests_per_s),
+                failed=round(service.requests_per_s * service.failed_share),
+                p95_s=round(service.p95_s, 6),
+                client_share=round(service.client_share, 4) or None,
             )
+            for name, service in sorted(traffic.services.items())
+            if service.requests_per_s or service.client_share
+        ]
     return table
-
-
-def _client_shares(edge_rows: Sequence[Sums]) -> dict[str, dict[str, float]]:
-    """Return the shares of the DNS answers, by region and service."""
-    answers = added(edge_rows, "", 0)
-    shares: dict[str, dict[str, float]] = {}
-    if answers is not None:
-        for region, counts in zip(answers.labels.columns, answers.counts, strict=True):
-            service_totals = map(sum, zip(*answers.counts, strict=True))
-            services = zip(answers.labels.services, counts, service_totals, strict=True)
-            shares[region] = {
-                name: round(count / total, 4) for name, count, total in services if count
-            }
-    return shares
-
-
-def _request_counts(rows: Sequence[Sums], region: str) -> dict[str, tuple[int, int, int]]:
-    """Return the requests, the failed requests and the p95 in µs of each service with requests."""
-    sums = added(rows, str(NodeId(region, "all")), 0)
-    if sums is None:
-        return {}
-    columns = dict(zip(sums.labels.columns, sums.counts, strict=True))
-    numbers = zip(columns[REQUESTS], columns[FAILED], columns[P95_US], strict=True)
-    return {name: row for name, row in zip(sums.labels.services, numbers, strict=True) if row[0]}
 
 
 @dataclass(slots=True)

@@ -21,7 +21,7 @@ from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from gslb.common.text import one_line
-from gslb.control.history.entries import AHEAD_MAX_MS, BATCH_MAX_BYTES, NAME_MAX
+from gslb.control.history.entries import AHEAD_MAX_MS, BATCH_MAX_BYTES, NAME_MAX, is_authentic
 from gslb.control.history.problems import RegionTraffic, ServiceTraffic
 from gslb.control.traffic.latency import (
     BUCKETS,
@@ -36,7 +36,7 @@ from gslb.control.traffic.latency import (
 from gslb.model.identifiers import NodeId, is_region_node
 from gslb.model.regions import REGIONS_MAX
 from gslb.store.signatures import Signer
-from gslb.store.store import NODE_NAME, NUMBER_MAX
+from gslb.store.store import NUMBER_MAX
 
 REQUESTS = "requests"
 FAILED = "failed"
@@ -173,15 +173,8 @@ def _round(number: int, digits: int) -> int:
 
 def decode(kind: str, data: bytes, node: str, signer: Signer, now_ms: int) -> SumRow | None:
     """Validate a row that `node` has signed. Return None if it is invalid or from the future."""
-    name = f"{kind}:{node}"
     text = _decompress(data)
-    if not NODE_NAME.fullmatch(node) or not signer.senders.lists(
-        "region" if is_region_node(node) else "view", node
-    ):
-        return None
-    if signer.required and not (
-        signer.is_signed(name, text) and signer.is_signed_by_sender(name, text)
-    ):
+    if not is_authentic(kind, node, text, signer):
         return None
     try:
         body = json.loads(text)

@@ -7,10 +7,9 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 
-from gslb.control.history.models import UNUSUAL, UNUSUAL_MAX
+from gslb.control.history.models import UNUSUAL, UNUSUAL_MAX, Unusual
 from gslb.control.history.problems import (
     RegionTraffic,
-    Unusual,
     find_unusual,
     unusual_traffic_problems,
 )

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from gslb.control.history.models import EventResponse, UnusualRow
+from gslb.control.history.models import EventResponse, Unusual
 from gslb.control.problems.merge import ClusterProblem
 from gslb.control.status.cluster_responses import ClusterNodeState, ClusterOverride
 from gslb.control.traffic.models import TrafficReport
-from gslb.model import Region, RegionStatus, Service, State, Status
+from gslb.model import Region, Service, State, Status
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +23,7 @@ class NodeReport:
     version: str | None = None
     queries_per_s: float | None = None
     traffic: TrafficReport | None = None
-    unusual: Sequence[UnusualRow] = ()
+    unusual: Sequence[Unusual] = ()
     overridden_health: Mapping[str, str] = field(default_factory=dict)
 
 
@@ -56,13 +56,11 @@ class RegionFacts:
         state: The result of its health checks, or DRAINING if an override drains it.
         is_managed: Whether gslb nodes serve it, rather than another load balancer.
         region: Its configuration.
-        status: The status that steering uses, or None if there is none yet.
     """
 
     state: State
     is_managed: bool
-    region: Region | None = None
-    status: RegionStatus | None = None
+    region: Region
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

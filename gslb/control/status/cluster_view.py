@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
+from gslb.common.json_documents import json_fields
 from gslb.control.history.entries import newest_changes
 from gslb.control.history.timeline import Moment
 from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, NodeReport, RegionFacts
@@ -31,6 +32,7 @@ from gslb.control.status.cluster_responses import (
 from gslb.control.status.impact import client_impact, failing_services
 from gslb.control.traffic.latency import Histogram, merge, p95_of
 from gslb.control.traffic.models import SERVICES_MAX, ServiceRate, TrafficReport
+from gslb.model import RegionStatus
 from gslb.model.identifiers import OverrideTarget, ServerKey
 
 EVENTS_MAX = 10
@@ -53,12 +55,7 @@ def cluster_view(facts: ClusterFacts) -> ClusterResponse:
         problems=facts.problems,
         overrides=facts.overrides,
         regions=[_region_row(facts, name, region) for name, region in facts.regions.items()],
-        totals=ClusterTotals(
-            requests_per_s=stats.requests_per_s,
-            failed_share=stats.failed_share,
-            p95_s=stats.p95_s,
-            queries_per_s=_queries_per_s(facts),
-        ),
+        totals=ClusterTotals(**json_fields(stats), queries_per_s=_queries_per_s(facts)),
         services=ClusterServiceSummary(
             count=len(facts.services) if facts.counted_regions() else 0,
             unusual=_anomalies(facts),
@@ -83,32 +80,21 @@ def _region_row(facts: ClusterFacts, name: str, region: RegionFacts) -> ClusterR
     stats = _request_stats(
         traffic for _, node_region, traffic in facts.traffic_reports() if node_region == name
     )
-    row = ClusterRegion(
+    status = facts.status.regions.get(name) or RegionStatus(region.state)
+    location = region.region.location
+    return ClusterRegion(
         name=name,
-        state=region.state,
+        state=status.state,
+        reason=status.reason,
+        forced=status.forced,
+        weight=status.share,
         is_managed=region.is_managed,
-        requests_per_s=stats.requests_per_s,
-        failed_share=stats.failed_share,
-        p95_s=stats.p95_s,
+        country=location.country,
+        latitude=location.latitude,
+        longitude=location.longitude,
+        capacity=region.region.capacity or None,
+        **json_fields(stats),
     )
-    if region.region is not None:
-        location = region.region.location
-        row = replace(
-            row,
-            country=location.country,
-            latitude=location.latitude,
-            longitude=location.longitude,
-            capacity=region.region.capacity or None,
-        )
-    if region.status is not None:
-        row = replace(
-            row,
-            state=region.status.state,
-            reason=region.status.reason,
-            forced=region.status.forced,
-            weight=region.status.share,
-        )
-    return row
 
 
 def _request_stats(reports: Iterable[TrafficReport]) -> RequestStats:
@@ -236,15 +222,8 @@ def _anomalies(facts: ClusterFacts) -> list[TrafficAnomaly]:
         if not node.region or not node.is_reporting:
             continue
         for row in node.report.unusual:
-            anomaly = TrafficAnomaly(
-                service=row.service,
-                region=node.region,
-                metric=row.metric,
-                now=row.now,
-                hour_ago=row.hour_ago,
-                week_ago=row.week_ago,
-            )
-            anomalies.setdefault((anomaly.service, anomaly.region, anomaly.metric), anomaly)
+            anomaly = TrafficAnomaly(region=node.region, **row._asdict())
+            anomalies.setdefault((row.service, node.region, row.metric), anomaly)
     return sorted(anomalies.values(), key=_change, reverse=True)
 
 
@@ -311,9 +290,7 @@ def _node_row(name: str, node: NodeFacts) -> ClusterNode:
         last_seen_unix_s=round(node.at_s, 3) or None,
         version=node.report.version,
         queries_per_s=node.report.queries_per_s if node.is_reporting else None,
-        requests_per_s=stats.requests_per_s,
-        failed_share=stats.failed_share,
-        p95_s=stats.p95_s,
+        **json_fields(stats),
     )
 
 

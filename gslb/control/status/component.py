@@ -40,7 +40,7 @@ from gslb.control.traffic.models import TRAFFIC
 from gslb.health.overrides import Override, Overrides
 from gslb.health.quorum import SelfReportState
 from gslb.health.region_reports import REGION_STATE
-from gslb.model import State, Status
+from gslb.model import State
 from gslb.model.identifiers import NodeId, OverrideTarget
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -134,7 +134,6 @@ class ClusterMonitor(Component):
 
     def _facts(self, events: Sequence[EventResponse] | None, now: float) -> ClusterFacts:
         plan = self._plans.plan
-        status = with_own_region(plan, self._publisher.status)
         now_ms = self._context.now_ms()
         active = self._overrides.active(now_ms)
         return ClusterFacts(
@@ -143,9 +142,9 @@ class ClusterMonitor(Component):
             isolation_reason=self._isolation_reason(),
             nodes=self._nodes(now),
             edges=self._plans.config.edges.keys(),
-            regions=self._region_facts(status),
+            regions=self._region_facts(),
             services=[service for service in plan.services.values() if not service.home],
-            status=status,
+            status=with_own_region(plan, self._publisher.status),
             events=events,
             overrides=[self._describe_override(override, now_ms) for override in active],
             problems=self._problems.problems,
@@ -210,7 +209,7 @@ class ClusterMonitor(Component):
 
     # Health
 
-    def _region_facts(self, status: Status) -> dict[str, RegionFacts]:
+    def _region_facts(self) -> dict[str, RegionFacts]:
         """Return the regions as this node sees them. A node doesn't check its own region."""
         regions = {}
         plan = self._plans.plan
@@ -224,9 +223,7 @@ class ClusterMonitor(Component):
                 state, _ = self._by_health(name) or (default, "")
             else:
                 state = State.DRAINING
-            regions[name] = RegionFacts(
-                state, name in balancers, plan.regions[name], status.regions.get(name)
-            )
+            regions[name] = RegionFacts(state, name in balancers, plan.regions[name])
         return regions
 
     def _by_health(self, region: str) -> tuple[State, str] | None:

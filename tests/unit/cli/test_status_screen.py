@@ -7,7 +7,6 @@ import pytest
 
 from gslb.cli.status_screen import LINES_MAX, StatusScreen, change_key
 from gslb.common.json_documents import from_json, to_json
-from gslb.control.status.cluster_facts import RegionFacts
 from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.control.status.cluster_view import cluster_view
 from gslb.model import State
@@ -20,6 +19,7 @@ from tests.support.cluster_facts import (
     node,
     override,
     problem,
+    region_facts,
     services,
 )
 from tests.support.cpu_time import grows_too_fast
@@ -136,7 +136,7 @@ def test_the_time_grows_with_the_nodes():
 
 def test_long_names_are_never_cut():
     name = ".".join(["a" * 60] * 4)
-    regions = {name: RegionFacts(State.DOWN, is_managed=False)}
+    regions = {name: region_facts(State.DOWN, is_managed=False)}
     shown = lines(
         facts(
             regions=regions,

@@ -5,10 +5,10 @@ import random
 
 import pytest
 
+from gslb.control.history.models import Unusual
 from gslb.control.history.problems import (
     RegionTraffic,
     ServiceTraffic,
-    Unusual,
     find_unusual,
     unusual_traffic_problems,
 )

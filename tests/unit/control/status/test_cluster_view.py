@@ -5,7 +5,6 @@ import math
 import pytest
 
 from gslb.common.json_documents import to_json
-from gslb.control.status.cluster_facts import RegionFacts
 from gslb.control.status.cluster_view import (
     cluster_view,
     node_table,
@@ -13,7 +12,7 @@ from gslb.control.status.cluster_view import (
 from gslb.control.status.impact import names
 from gslb.control.traffic.models import SERVICES_MAX
 from gslb.model import State
-from tests.support.cluster_facts import FAILS, NOW_S, event, facts, node, problem
+from tests.support.cluster_facts import FAILS, NOW_S, event, facts, node, problem, region_facts
 
 
 def view(given):
@@ -73,11 +72,11 @@ def test_without_reports_of_an_edge_the_impact_is_unknown():
 
 
 def test_gaps_in_the_data_are_named():
-    regions = facts().regions | {"ap-south": RegionFacts(State.UP, is_managed=False)}
+    regions = facts().regions | {"ap-south": region_facts(State.UP, is_managed=False)}
     nothing = "No impact on clients was measured"
     unknown = "Health checks pass for ap-south; the error rate is unknown: an external load balancer is in use"
     assert impact(regions=regions) == ([nothing, unknown], "ok", True)
-    regions["ap-south"] = RegionFacts(State.DOWN, is_managed=False)
+    regions["ap-south"] = region_facts(State.DOWN, is_managed=False)
     assert impact(regions=regions)[1:] == ("unknown", False)
     unreachable = facts().nodes | {
         "us-east/a": node("us-east", "unreachable"),
@@ -116,7 +115,7 @@ def test_missing_nodes():
         "edge-2": node(state="stopped", at_s=NOW_S - 30),
         "edge-old": node(state="stopped"),  # not in the files any more
     }
-    regions = facts().regions | {"ap-south": RegionFacts(State.UP, is_managed=True)}
+    regions = facts().regions | {"ap-south": region_facts(State.UP, is_managed=True)}
     found = view(facts(nodes=nodes, regions=regions, edges=["edge-1", "edge-2", "edge-9"]))
     assert [(one["node"], one["state"]) for one in found["missing"]] == [
         ("edge-2", "stopped"),
