@@ -88,7 +88,7 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
             ],
         )
     ) == [
-        "www in eu-west: 4 % of the requests fail, mostly from GB, since 03:02.",
+        "www in eu-west/a: 4 % of the requests fail, mostly from GB, since 03:02.",
         "The error rate at eu-west/b and edge-9 is unknown: no recent report.",
         "",
         "Problems",

@@ -11,7 +11,9 @@ from tests.support.config_file import ConfigFile
 
 def test_only_the_keys_that_differ_are_named(tmp_path):
     folder = tmp_path / "regions"
-    shutil.copytree(Path(gslb.__file__).parents[1] / "regions", folder)
+    root = Path(gslb.__file__).parents[1]
+    shutil.copytree(root / "regions", folder)
+    (tmp_path / "data").symlink_to(root / "data")
     old = load(folder, environment={})
     assert changed_settings(old, load(folder, environment={})) == []
     ConfigFile(folder / "eu-west.yaml").update("balancer", workers=7)
