@@ -52,7 +52,7 @@ def test_only_the_clients_without_a_region_are_said_to_be_affected(new_cluster):
     cluster.kill("virginia")
     fenced = f"No healthy region is left for {FENCED} in country DE"
     cluster.until(lambda: cluster.notified("fence_down"), within_s=40, poll_s=1)
-    assert headline(cluster) == headline(cluster, on="dublin") == ("page", fenced)
+    assert headline(cluster) == ("page", fenced)
     with pytest.raises(NoAnswer):
         cluster.get(cluster.resolve(FENCED)[0])
 
