@@ -56,7 +56,11 @@ def verdict_of(status: ClusterResponse) -> Verdict:
     if status.isolation_reason:
         unknown.append("edge-1")
     hosts = tuple(name.replace("/", "-") for name in unknown)
-    return Verdict(clock.elapsed_s, status.node, status.ok, impact.level, impact.text, hosts)
+    praised = " ".join(text for text in impact.unknown if text.startswith("Health checks pass"))
+    passing = tuple(region.name for region in status.regions if region.name in praised)
+    return Verdict(
+        clock.elapsed_s, status.node, status.ok, impact.level, impact.text, hosts, passing
+    )
 
 
 def verdicts_are_true(_: Scenario, trace: Trace) -> Iterator[str]:
@@ -94,6 +98,10 @@ def _mostly(visits: Sequence[Visit], statuses: range, until_s: float, for_s: flo
 
 def _invented(verdict: Verdict, visits: Sequence[Visit]) -> Iterator[str]:
     at_s = verdict.at_s
+    for region in verdict.passing:
+        at_region = [visit for visit in visits if visit.region == region]
+        if _mostly(at_region, range(1), at_s, SILENCE_KNOWN_S):
+            yield f"{region} is called healthy, but doesn't respond"
     if errors := _ERRORS.fullmatch(verdict.text):
         statuses = range(500, 600) if errors["kind"] == "fail" else range(400, 500)
         # A visitor may have given up before the error was sent.

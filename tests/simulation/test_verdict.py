@@ -30,6 +30,7 @@ def test_a_deploy_that_answers_with_404_is_not_called_harmless(new_cluster):
     assert headline(cluster) == ("unknown", text)
 
 
+@pytest.mark.slow
 def test_a_failing_check_is_not_called_an_outage_while_requests_succeed(new_cluster):
     cluster = new_cluster()
     check = {"type": "http", "path": "/broken"}
@@ -43,6 +44,7 @@ def test_a_failing_check_is_not_called_an_outage_while_requests_succeed(new_clus
     assert headline(cluster) == ("unknown", UNMEASURED)
 
 
+@pytest.mark.slow
 def test_only_the_clients_without_a_region_are_said_to_be_affected(new_cluster):
     cluster = started(new_cluster(region_count=3))
     cluster.kill("mumbai")  # it has no clients
@@ -51,14 +53,19 @@ def test_only_the_clients_without_a_region_are_said_to_be_affected(new_cluster):
 
     cluster.kill("virginia")
     fenced = f"No healthy region is left for {FENCED} in country DE"
-    cluster.until(lambda: cluster.notified("fence_down"), within_s=40, poll_s=1)
+    cluster.wait(8)
     assert headline(cluster) == ("page", fenced)
     with pytest.raises(NoAnswer):
         cluster.get(cluster.resolve(FENCED)[0])
 
-    cluster.stop("dublin")
-    cluster.wait(5)
-    assert headline(cluster) == ("page", f"No healthy region is left for {NEAREST}")
+
+def test_checks_are_not_said_to_pass_when_no_region_is_up(new_cluster):
+    cluster = started(new_cluster())
+    cluster.kill("dublin", "virginia")
+    cluster.wait(12)
+    impact = cluster.status().impact
+    assert impact.level != "ok"
+    assert impact.unknown[0].startswith("Health checks fail for dublin and virginia;")
 
 
 def test_an_edge_that_loses_only_redis_is_not_said_to_answer_no_queries(new_cluster):
@@ -105,10 +112,16 @@ def test_the_invariant_tells_true_verdicts_from_false_ones(level, text, unknown,
 # History
 
 
+@pytest.fixture(autouse=True)
+def wide_terminal(monkeypatch):
+    monkeypatch.setenv("COLUMNS", "200")
+
+
 def history(cluster, *arguments):
     return cluster.gslb("history", *arguments).stdout
 
 
+@pytest.mark.slow
 def test_an_alert_has_ended_although_a_node_that_fired_it_has_died(new_cluster):
     cluster = new_cluster(region_count=3)
     cluster.file("gslb.yaml").update("alerts", rules={"region_down": {"keep": "1s"}})

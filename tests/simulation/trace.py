@@ -87,6 +87,7 @@ class Verdict:
 
     Attributes:
         unknown: The regions and hosts of which it has said that it doesn't know.
+        passing: The regions of which it has said that their health checks pass.
     """
 
     at_s: float
@@ -95,6 +96,7 @@ class Verdict:
     level: str
     text: str
     unknown: tuple[str, ...]
+    passing: tuple[str, ...] = ()
 
 
 @dataclass(slots=True)

@@ -212,14 +212,17 @@ class ClusterMonitor(Component):
     def _region_facts(self) -> dict[str, RegionFacts]:
         """Return the regions as this node sees them. A node doesn't check its own region."""
         regions = {}
+        health = self._regions.health
         plan = self._plans.plan
         balancers = self._plans.config.balancers
         for name in plan.regions:
             default = State.UP if name == self._context.region else State.UNKNOWN
             override = self._overrides.of_region(name, self._context.now_ms())
-            if override is None:
-                state = self._regions.health.evaluated.get(name, default)
-            elif override.action == "up":
+            # While too many regions fail at once, steering keeps states that the checks contradict.
+            is_kept = health.isolated or name in health.mass_failure.held
+            if override is None and not is_kept:
+                state = health.evaluated.get(name, default)
+            elif override is None or override.action == "up":
                 state, _ = self._by_health(name) or (default, "")
             else:
                 state = State.DRAINING

@@ -8,6 +8,7 @@ import pytest
 from gslb.config.load import load
 from gslb.control.alerts.api import SilenceRequest
 from gslb.control.alerts.component import REMIND_S, AlertManager
+from gslb.control.alerts.models import AlertEvent
 from gslb.control.problems.component import ProblemList
 from gslb.model.problems import Problem
 from gslb.store.directory import StateDirectory
@@ -225,3 +226,12 @@ async def test_others_soon_hear_what_else_is_known_of_a_new_problem(make, monkey
         told.add(text)
         assert now - float(text.split()[0]) <= max(1.0, min(30.0, now / 2))
     assert len(told) < 20, "each change of a report wakes all nodes"
+
+
+async def test_only_a_page_that_fires_carries_the_impact_on_clients(make):
+    alerts = make().alerts
+    alerts.known_impact = lambda: "www: all requests fail"
+    kinds = (("firing", "page"), ("firing", "ticket"), ("resolved", "page"))
+    events = [AlertEvent(status, "rule", "eu", "", level, "f00d", 1.0) for status, level in kinds]
+    sent = alerts._notification(events).alerts
+    assert [event.clients for event in sent] == ["www: all requests fail", "", ""]
