@@ -87,7 +87,13 @@ def _hidden(verdict: Verdict, visits: Sequence[Visit]) -> Iterator[str]:
 
 
 def _mostly(visits: Sequence[Visit], statuses: range, until_s: float, for_s: float) -> bool:
-    """Return whether most requests in each part of a time had one of these statuses."""
+    """Return whether most requests in each part of a time had one of these statuses.
+
+    The last one must have had it, too: the status needn't mention what has ended.
+    """
+    recent = _between(visits, until_s - for_s, until_s)
+    if not recent or recent[-1].status not in statuses:
+        return False
     part_s = for_s / PARTS
     for number in range(PARTS):
         part = _between(visits, until_s - (number + 1) * part_s, until_s - number * part_s)
@@ -115,9 +121,12 @@ def _invented(verdict: Verdict, visits: Sequence[Visit]) -> Iterator[str]:
             yield "some requests have succeeded"
     elif stranded := _NO_REGION.fullmatch(verdict.text):
         nearby = _between(visits, at_s - NEARBY_S, at_s + NEARBY_S)
-        statuses_seen = {visit.status for visit in nearby if visit.service == stranded["service"]}
-        if verdict.level == "page" and statuses_seen == {200}:
-            yield "all of its requests have succeeded"
+        of_service = [visit for visit in nearby if visit.service == stranded["service"]]
+        is_served = all(
+            visit.status == 200 and visit.region not in verdict.unknown for visit in of_service
+        )
+        if verdict.level == "page" or (of_service and is_served):
+            yield "its regions may serve it, or are known to"
     elif verdict.level == "page" or not (
         _NO_IMPACT.fullmatch(verdict.text) or verdict.text == _NO_EDGE
     ):

@@ -45,7 +45,7 @@ def test_a_failing_check_is_not_called_an_outage_while_requests_succeed(new_clus
 
 
 @pytest.mark.slow
-def test_only_the_clients_without_a_region_are_said_to_be_affected(new_cluster):
+def test_only_the_clients_without_a_region_are_named(new_cluster):
     cluster = started(new_cluster(region_count=3))
     cluster.kill("mumbai")  # it has no clients
     cluster.wait(5)
@@ -54,7 +54,7 @@ def test_only_the_clients_without_a_region_are_said_to_be_affected(new_cluster):
     cluster.kill("virginia")
     fenced = f"No healthy region is left for {FENCED} in country DE"
     cluster.wait(8)
-    assert headline(cluster) == ("page", fenced)
+    assert headline(cluster) == ("unknown", fenced)
     with pytest.raises(NoAnswer):
         cluster.get(cluster.resolve(FENCED)[0])
 
@@ -96,8 +96,8 @@ def test_a_node_that_counts_only_its_own_requests_does_not_speak_for_all(new_clu
         ("unknown", UNMEASURED, (), 500, True),
         ("page", "www: all requests fail", (), 500, True),
         ("page", "www in dublin: 4 % of the requests fail", (), 200, False),
-        ("page", f"No healthy region is left for {NEAREST}", (), 0, True),
-        ("page", f"No healthy region is left for {NEAREST}", (), 200, False),
+        ("unknown", f"No healthy region is left for {NEAREST}", (), 0, True),
+        ("unknown", f"No healthy region is left for {NEAREST}", (), 200, False),
         ("page", "Clients of dublin are sent to other regions", (), 200, False),
     ],
 )

@@ -49,13 +49,9 @@ def client_impact(facts: ClusterFacts) -> ClientImpact:
     if failing := failing_services(facts):
         return of_errors("page", failing, "fail")
     if stranded := _stranded_clients(facts):
-        return ClientImpact(
-            # A node without the reports of others may be the only one that can't reach a region.
-            level="unknown" if facts.isolation_reason else "page",
-            text=f"No healthy region is left for {stranded[0]}",
-            others=len(stranded) - 1,
-            unknown=unknown,
-        )
+        # A region that is cut off from the cluster may still be reached by its clients.
+        text = f"No healthy region is left for {stranded[0]}"
+        return ClientImpact(level="unknown", text=text, others=len(stranded) - 1, unknown=unknown)
     if facts.edges and set(facts.edges) == set(_silent_edges(facts)):
         text = "No edge is reporting, so DNS queries may get no answer"
         return ClientImpact(level="unknown", text=text, unknown=unknown)
