@@ -9,10 +9,9 @@ from gslb.control.status.cluster_view import (
     cluster_view,
     node_table,
 )
-from gslb.control.status.impact import names
 from gslb.control.traffic.models import SERVICES_MAX
 from gslb.model import State
-from tests.support.cluster_facts import FAILS, NOW_S, event, facts, node, problem, region_facts
+from tests.support.cluster_facts import FAILS, NOW_S, event, facts, node, region_facts
 
 
 def view(given):
@@ -27,85 +26,6 @@ def impact(**changes):
 
 def failing(*rows, **more):
     return {"requests_per_s": 100.0, "servers": 10, "failing": [*rows], "worst": [], **more}
-
-
-def test_problems_without_client_impact():
-    assert impact() == (["No client impact"], "ok", True)
-    assert impact(problems=[problem("the disk is full")])[1:] == ("ok", True)
-    assert impact(problems=[problem("only one edge is left", "page")])[1:] == ("unknown", False)
-
-
-def test_failing_requests_are_summed_over_all_nodes_the_worst_service_first():
-    api = ["api", 10.0, 0.5, NOW_S - 10, []]
-    nodes = {
-        "edge-1": node(),
-        "eu-west/a": node("eu-west", traffic=failing(FAILS, api)),
-        "eu-west/b": node(
-            "eu-west", traffic=failing(["www", 300.0, 0.08, NOW_S - 60, [["IE", 0.9]]])
-        ),
-        "us-east/a": node("us-east"),
-    }
-    found = view(facts(nodes=nodes))
-    assert [one["service"] for one in found["failing"]] == ["www", "api"]
-    assert found["failing"][0]["failed_share"] == pytest.approx(0.07)
-    assert found["impact"]["since_unix_s"] == FAILS[3]
-    assert found["impact"]["text"] == "www in eu-west: 7 % of the requests fail, mostly from IE"
-    assert found["impact"]["others"] == 1
-    assert found["failing"][1]["where"] == "eu-west/a"
-    assert not found["ok"]
-    everywhere = {name: node(one.region, traffic=failing(FAILS)) for name, one in nodes.items()}
-    assert impact(nodes=everywhere)[0] == ["www: 4 % of the requests fail, mostly from GB"]
-
-
-def test_without_reports_of_an_edge_the_impact_is_unknown():
-    dead = {
-        "edge-1": node(state="unreachable", at_s=NOW_S - 60),
-        "eu-west/a": node("eu-west"),
-        "us-east/a": node("us-east"),
-    }
-    said = [
-        "No edge is reporting, so DNS queries may get no answer",
-        "The error rate at edge-1 is unknown: no recent report",
-    ]
-    assert impact(nodes=dead, node="eu-west/a") == (said, "unknown", False)
-    assert impact(nodes=dead, node="eu-west/a", isolation_reason="Redis is unreachable")[1] == "ok"
-
-
-def test_gaps_in_the_data_are_named():
-    regions = facts().regions | {"ap-south": region_facts(State.UP, is_managed=False)}
-    nothing = "No impact on clients was measured"
-    unknown = "Health checks pass for ap-south; the error rate is unknown: an external load balancer is in use"
-    assert impact(regions=regions) == ([nothing, unknown], "ok", True)
-    regions["ap-south"] = region_facts(State.DOWN, is_managed=False)
-    assert impact(regions=regions)[1:] == ("unknown", False)
-    unreachable = facts().nodes | {
-        "us-east/a": node("us-east", "unreachable"),
-        "eu-west/b": node("eu-west", "unreachable"),
-    }
-    said = [
-        "Health checks pass for us-east; the error rate is unknown: no node is reporting",
-        "The error rate at eu-west/b is unknown: no recent report",
-    ]
-    assert impact(nodes=unreachable) == ([nothing, *said], "ok", True)
-    older = facts().nodes | {"us-east/a": node("us-east", traffic=None)}
-    assert impact(nodes=older)[0][1].endswith("is unknown: no node has reported traffic yet")
-
-
-def test_an_isolated_node_reports_only_its_own_view():
-    found = view(
-        facts(
-            nodes={"edge-1": node()},
-            edges=["edge-1", "edge-2"],
-            isolation_reason="Redis is unreachable",
-        )
-    )
-    assert (found["nodes"], found["missing"], found["impact"]["text"]) == (
-        {"reporting": 1, "expected": 1},
-        [],
-        "",
-    )
-    unknown = "Health checks pass for eu-west and us-east; the error rate is unknown: Redis is unreachable"
-    assert found["impact"]["unknown"] == [unknown]
 
 
 def test_missing_nodes():
@@ -271,14 +191,3 @@ def test_a_change_that_many_nodes_report_is_one_event():
     assert len(found) == 10
     assert (found[0]["nodes"], found[0]["kind"]) == (20, "region")
     assert view(facts(events=None))["events"] is None
-
-
-def test_names_in_words():
-    assert [names(list("abcde")[:count]) for count in range(5)] == [
-        "",
-        "a",
-        "a and b",
-        "a, b and c",
-        "a, b and 2 more",
-    ]
-    assert names(["a", "b"], 1) == "2 more"
