@@ -80,13 +80,13 @@ class ReportType(Generic[T_co]):
     """
 
     def __init__(self, annotation: Any, *, default: T_co) -> None:
-        self._annotation = annotation
+        self.annotation = annotation
         self._default_result = Validated(default)
 
     @cached_property
     def _adapter(self) -> TypeAdapter[T_co]:
         # Built on first use, so that importing a feature stays cheap.
-        return TypeAdapter(self._annotation)
+        return TypeAdapter(self.annotation)
 
     def validate(self, value: object) -> Validated[T_co]:
         """Validate a value from `json.loads`. An invalid one counts as one dropped entry."""

@@ -4,6 +4,8 @@ import pytest
 
 from gslb.tools.demo.clients import NoAnswer
 from tests.simulation.invariant_verdict import verdicts_are_true
+from tests.simulation.scenario import Scenario
+from tests.simulation.topology import Topology
 from tests.simulation.trace import FENCED, NEAREST, Trace, Verdict, Visit
 
 UNMEASURED = "No impact on clients was measured"
@@ -106,7 +108,7 @@ def test_the_invariant_tells_true_verdicts_from_false_ones(level, text, unknown,
         visits=[Visit(at_s, "berlin", "dublin", status, node="dublin-a") for at_s in range(60)],
         verdicts=[Verdict(50.0, "edge-1", level == "ok", level, text, unknown)],
     )
-    assert (not list(verdicts_are_true(None, trace))) is is_true
+    assert (not list(verdicts_are_true(Scenario(1, Topology()), trace))) is is_true
 
 
 # History
