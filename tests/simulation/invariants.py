@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 
 from tests.simulation import invariant_alerts
+from tests.simulation.invariant_verdict import verdicts_are_true
 from tests.simulation.scenario import FATAL, PLANNED, WARM_UP_S, Action, Scenario, Step
 from tests.simulation.topology import STORE
 from tests.simulation.trace import FENCE_REGION, FENCED, FENCED_CLIENT, LEADER, Answer, Trace
@@ -97,6 +98,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     answers_leave_dead_regions,
     healthy_regions_stay,
     cluster_converges,
+    verdicts_are_true,
     *invariant_alerts.INVARIANTS,
     planned_work_is_unnoticed,
 )

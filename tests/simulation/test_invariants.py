@@ -7,7 +7,7 @@ import pytest
 from tests.simulation.invariants import INVARIANTS, violations
 from tests.simulation.scenario import Action, Scenario, Step, generate
 from tests.simulation.topology import Topology
-from tests.simulation.trace import FENCED, NEAREST, Answer, Notification, Trace, Visit
+from tests.simulation.trace import FENCED, NEAREST, Answer, Notification, Trace, Verdict, Visit
 
 KILL_REGION = Step(Action.KILL, "dublin", at_s=20, for_s=30)
 COMPROMISE = Step(Action.COMPROMISE, "dublin", at_s=20, for_s=30)
@@ -26,6 +26,10 @@ WRONG = {
     "answers_leave_dead_regions": (KILL_REGION, Trace(answers=[LATE])),
     "healthy_regions_stay": (KILL_STORE, Trace(answers=[USUAL, MOVED])),
     "cluster_converges": (KILL_REGION, Trace(unsettled=["edge-1 sees dublin down"])),
+    "verdicts_are_true": (
+        KILL_REGION,
+        Trace(verdicts=[Verdict(25.0, "edge-1", False, "page", "www: all requests fail", ())]),
+    ),
     "resolved_follows_firing": (KILL_REGION, Trace(notifications=[RESOLVED])),
     "nothing_is_resolved_while_its_fault_lasts": (
         KILL_REGION,

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 from annotated_types import Ge, Le
 
 from gslb.admin.request_schema import QueryModel, YesNo
 from gslb.common.report_fields import Entries, Label, Quantity, ReportField, Row, declare_field
+from gslb.model.alerts import AlertLevel
 from gslb.model.keys import doc
 
 EVENTS_DEFAULT = 1_000  # events in a response if the request has no `limit`
@@ -102,7 +103,7 @@ class PastProblem:
     rule: str
     component: Annotated[str, doc("the affected region, service, server or node")]
     text: str
-    level: Annotated[str | None, doc("`page` or `ticket`; null if the rule is unknown")] = None
+    level: Annotated[AlertLevel, doc("the worst level with which the alert has fired")]
     from_unix_s: float
     to_unix_s: Annotated[float | None, doc("null if the problem hasn't ended")] = None
 
@@ -181,20 +182,24 @@ class HistoryStatus:
 # Reports
 
 
-@dataclass(frozen=True, slots=True)
-class UnusualRow:
-    """Unusual traffic of a service in the sender's region. See Unusual in problems.py."""
+class Unusual(NamedTuple):
+    """A metric of a service that has an unusual value in the sender's region.
+
+    Attributes:
+        metric: The name of a field of ServiceTraffic, in problems.py.
+        week_ago: In the first week, this is the value a day ago. On the first day it is None.
+    """
 
     service: Label
     metric: Label
     now: Quantity
-    hour_ago: Quantity | None
+    hour_ago: Quantity
     week_ago: Quantity | None
 
 
-UNUSUAL: ReportField[tuple[UnusualRow, ...]] = declare_field(
+UNUSUAL: ReportField[tuple[Unusual, ...]] = declare_field(
     "unusual",
-    Annotated[tuple[Row[UnusualRow], ...], Entries(UNUSUAL_MAX)],
+    Annotated[tuple[Row[Unusual], ...], Entries(UNUSUAL_MAX)],
     default=(),
     from_any_region=True,
 )
