@@ -527,7 +527,7 @@ GUARDS = [
         12,
         "gslb/health/overrides.py",
         "wildcard_matcher(part)",
-        "str(part)  # raises here",
+        "str(part)",
         "tests/unit/health/test_overrides.py -k wildcards",
     ),
     Guard(
