@@ -4,107 +4,170 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import re
 import socket
+from collections.abc import Sequence
 
 import dns.edns
 import dns.message
 import dns.rcode
 
 from tests.simulation.cluster import DNS_PORT, Cluster, address
-from tests.simulation.processes import clock
+from tests.simulation.network import network
+from tests.simulation.processes import Process, clock
 from tests.simulation.programs import HTTP_PORT
-from tests.simulation.trace import CLIENT_SUBNETS, FENCED, NEAREST, Answer, Trace, Visit
+from tests.simulation.scenario import Feature
+from tests.simulation.trace import (
+    CLIENT_SUBNETS,
+    FENCED,
+    FENCED_CLIENT,
+    LEADER,
+    NEAREST,
+    Answer,
+    Visit,
+)
 
 QUERY_INTERVAL_S = 0.25
 VISIT_INTERVAL_S = 1.0
 TIMEOUT_S = 2.0
 ID_BYTES = 2
+FRONT_DOOR = "edge-1"
+_SET_COOKIE = re.compile(r"\r\nset-cookie: *([^;\r]+)", re.IGNORECASE)
+
+Question = tuple[str, str]  # a service and a client
+
+
+def start_clients(cluster: Cluster, features: Sequence[Feature]) -> list[asyncio.Task[None]]:
+    """Start the resolver, and the visitors on a host in the subnet of each city."""
+    visited = [*((NEAREST, city) for city in CLIENT_SUBNETS), (FENCED, FENCED_CLIENT)]
+    questions = list(visited)
+    if Feature.LEADER in features:
+        questions.append((LEADER, FENCED_CLIENT))
+    resolver = Resolver(cluster, questions)
+    tasks = [asyncio.create_task(resolver.run())]
+    hosts = {
+        city: network.add_host(city, subnet.replace(".0/24", ".7"))
+        for city, subnet in CLIENT_SUBNETS.items()
+    }
+    for service, city in visited:
+        visitors = [Visitor(cluster, service, city, resolver)]
+        if Feature.FRONT_DOOR in features and city == FENCED_CLIENT:
+            visitors.append(Visitor(cluster, service, city, resolver=None))
+        tasks += [Process(hosts[city]).start(visitor.run()) for visitor in visitors]
+    return tasks
 
 
 class Resolver(asyncio.DatagramProtocol):
-    """Queries every edge for every service and client, four times a second."""
+    """Sends every question to every edge, four times a second."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, questions: Sequence[Question]) -> None:
         self._cluster = cluster
-        self._pending: dict[bytes, tuple[float, str, str, str]] = {}
-        self._parsed: dict[bytes, tuple[str, tuple[str, ...], int]] = {}
-        self.newest: dict[tuple[str, str], Answer] = {}  # by service and client
+        self._queries = {question: _query(*question) for question in questions}
+        self._hosts = {host.address: name for name, host in network.hosts.items()}
+        self._pending: dict[bytes, tuple[float, str, Question]] = {}
+        self._parsed: dict[bytes, tuple[str, tuple[str, ...], int, tuple[str, ...]]] = {}
+        self.newest: dict[Question, Answer] = {}
 
     async def run(self) -> None:
         loop = asyncio.get_running_loop()
         transport, _ = await loop.create_datagram_endpoint(
             lambda: self, local_addr=("0.0.0.0", 0), family=socket.AF_INET
         )
-        queries = {
-            (service, client): _query(service, subnet)
-            for service in (NEAREST, FENCED)
-            for client, subnet in CLIENT_SUBNETS.items()
-        }
         edges = self._cluster.topology.edges
         ids = itertools.cycle(range(1 << 16))
         while True:
-            for edge, (service, client) in itertools.product(edges, queries):
+            for edge, question in itertools.product(edges, self._queries):
                 query_id = next(ids).to_bytes(ID_BYTES)
-                self._pending[query_id] = (clock.elapsed_s, edge, service, client)
-                transport.sendto(query_id + queries[service, client], (address(edge), DNS_PORT))
+                self._pending[query_id] = (clock.elapsed_s, edge, question)
+                transport.sendto(query_id + self._queries[question], (address(edge), DNS_PORT))
             await asyncio.sleep(QUERY_INTERVAL_S)
 
     def datagram_received(self, data: bytes, _source: object) -> None:
-        sent_s, edge, service, client = self._pending.pop(data[:ID_BYTES])
+        sent_s, edge, question = self._pending.pop(data[:ID_BYTES])
         if clock.elapsed_s - sent_s > TIMEOUT_S:
             return
-        answer = Answer(sent_s, edge, service, client, *self._parse(data))
+        answer = Answer(sent_s, edge, *question, *self._parse(data))
         self._cluster.trace.answers.append(answer)
-        self.newest[service, client] = answer
+        self.newest[question] = answer
 
-    def _parse(self, wire: bytes) -> tuple[str, tuple[str, ...], int]:
-        """Return the rcode, the regions and the TTL. Parsing takes longer than answering."""
+    def _parse(self, wire: bytes) -> tuple[str, tuple[str, ...], int, tuple[str, ...]]:
+        """Return the last fields of an Answer. Parsing takes longer than answering."""
         key = wire[ID_BYTES:]
         if key not in self._parsed:
             message = dns.message.from_wire(wire)
-            addresses = [record.address for rrset in message.answer for record in rrset]
-            regions = tuple(sorted({self._cluster.region_at(text) for text in addresses}))
+            hosts = tuple(self._hosts[item.address] for rrset in message.answer for item in rrset)
+            regions = tuple(sorted(set(map(self._cluster.topology.region_of, hosts))))
             ttl_s = min((rrset.ttl for rrset in message.answer), default=0)
-            self._parsed[key] = dns.rcode.to_text(message.rcode()), regions, ttl_s
+            self._parsed[key] = dns.rcode.to_text(message.rcode()), regions, ttl_s, hosts
         return self._parsed[key]
 
 
-def _query(service: str, subnet: str) -> bytes:
+def _query(service: str, city: str) -> bytes:
     """Return a query without its ID."""
-    option = dns.edns.ECSOption.from_text(subnet)
+    option = dns.edns.ECSOption.from_text(CLIENT_SUBNETS[city])
     return dns.message.make_query(service, "A", options=[option]).to_wire()[ID_BYTES:]
 
 
-async def visit(client: str, resolver: Resolver, trace: Trace) -> None:
-    """Request a page every second, from the region of an answer that is cached for its TTL."""
-    cached: Answer | None = None
-    while True:
-        await asyncio.sleep(VISIT_INTERVAL_S)
-        if cached is None or clock.elapsed_s >= cached.at_s + cached.ttl_s:
-            cached = resolver.newest.get((NEAREST, client))
-        if cached is None or not cached.regions:
-            continue
-        region = cached.regions[0]
-        status, _ = await _request(address(f"{region}-a"), HTTP_PORT, "GET /", {"Host": NEAREST})
-        trace.visits.append(Visit(clock.elapsed_s, client, region, status))
+class Visitor:
+    """A browser that requests a page every second. It keeps cookies, and answers for their TTL.
 
+    Args:
+        cluster: Its trace gets the visits.
+        service: The name that it visits.
+        city: Where it is.
+        resolver: Its resolver; None if it uses the front door.
+    """
 
-async def _request(
-    host: str, port: int, line: str, headers: dict[str, str], body: bytes = b""
-) -> tuple[int, bytes]:
-    """Return the status and the body of the response; the status 0 if there is none in time."""
-    fields = headers | {"Content-Length": str(len(body)), "Connection": "close"}
-    head = "".join(f"{name}: {value}\r\n" for name, value in fields.items())
-    try:
-        async with asyncio.timeout(TIMEOUT_S):
-            reader, writer = await asyncio.open_connection(host, port)
+    def __init__(
+        self, cluster: Cluster, service: str, city: str, resolver: Resolver | None
+    ) -> None:
+        self._cluster = cluster
+        self._service = service
+        self._city = city
+        self._resolver = resolver
+        self._cached: Answer | None = None
+        self._cookie = ""
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(VISIT_INTERVAL_S)
+            if nodes := self._resolve():
+                await self._visit(nodes)
+
+    def _resolve(self) -> Sequence[str]:
+        if self._resolver is None:
+            return [FRONT_DOOR]
+        if self._cached is None or clock.elapsed_s >= self._cached.at_s + self._cached.ttl_s:
+            self._cached = self._resolver.newest.get((self._service, self._city))
+        return () if self._cached is None else self._cached.hosts
+
+    async def _visit(self, nodes: Sequence[str]) -> None:
+        """Request the page. If a connection is refused, the next address is tried."""
+        response = ""
+        for node in nodes:
             try:
-                writer.write(f"{line} HTTP/1.1\r\n{head}\r\n".encode() + body)
-                response = await reader.read()
-            finally:
-                writer.close()
-    except OSError:
-        return 0, b""
-    if not response:
-        return 0, b""
-    return int(response.split(maxsplit=2)[1]), response.partition(b"\r\n\r\n")[2]
+                async with asyncio.timeout(TIMEOUT_S):
+                    response = await self._request(node)
+            except ConnectionRefusedError:
+                continue
+            except OSError:
+                pass
+            break
+        head, _, body = response.partition("\r\n\r\n")
+        if cookie := _SET_COOKIE.search(head):
+            self._cookie = cookie[1]
+        status = int(head.split()[1]) if head else 0
+        server = body if body in self._cluster.servers else ""
+        region = self._cluster.topology.region_of(node)
+        visit = Visit(clock.elapsed_s, self._city, region, status, server, node, self._service)
+        self._cluster.trace.visits.append(visit)
+
+    async def _request(self, node: str) -> str:
+        cookie = f"Cookie: {self._cookie}\r\n" if self._cookie else ""
+        request = f"GET / HTTP/1.1\r\nHost: {self._service}\r\n{cookie}Connection: close\r\n\r\n"
+        reader, writer = await asyncio.open_connection(address(node), HTTP_PORT)
+        try:
+            writer.write(request.encode())
+            return (await reader.read()).decode()
+        finally:
+            writer.close()

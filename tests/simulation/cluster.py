@@ -29,6 +29,7 @@ from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.model.identifiers import NodeId
 from gslb.runtime import sockets
 from gslb.tools.demo.clients import HttpReply, NoAnswer, get, query_dns
+from tests.simulation import disks
 from tests.simulation.event_loop import InlineThread, hash_by_creation, start_loop
 from tests.simulation.network import network
 from tests.simulation.processes import Process, clock, current_process
@@ -57,7 +58,8 @@ READY_S = 30.0
 
 def prepare() -> None:
     """Replace the parts of gslb and fakeredis that depend on the real machine."""
-    host_resources.measure = lambda *_: []
+    disks.install()
+    host_resources.measure = lambda *_: [disks.measure()]
     # A child process builds these tables. Until it has finished, an edge uses the GeoIP database.
     prefix_table_builder.build = lambda _: asyncio.get_running_loop().create_future()
     sockets.local_addresses = lambda _: [current_process.get().host.address]
@@ -202,6 +204,11 @@ class Cluster:
         for name in self.topology.expand(*names):
             self.log(f"thaw {name}")
             self.programs[name].process.thaw()
+
+    def is_running(self, name: str) -> bool:
+        """Return whether the program of a host is started, and not frozen."""
+        program = self.programs[name]
+        return program.is_started and not program.process.is_frozen
 
     def raise_crashes(self) -> None:
         """Raise the exception that has ended a program, if there is one."""

@@ -131,7 +131,6 @@ def install() -> None:
     time.thread_time = lambda: 0.0
     socket.socket = SimulatedSocket
     select.poll = SimulatedPoll
-    os.fsync = lambda _: None
     _seed_everything_from_random()
     _hold_callbacks_of_stopped_processes()
     hash_by_creation(asyncio.BaseProtocol)
@@ -154,7 +153,11 @@ def _hold_callbacks_of_stopped_processes() -> None:
 
     def run_or_hold(handle: asyncio.Handle) -> None:
         process = _process_of(handle)
-        if process is None or process.is_running:
+        if process is None:
+            run(handle)
+        elif process.is_running:
+            if process.host.callback_s:
+                process.charge_callback()
             run(handle)
         else:
             process.hold(handle)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from tests.simulation.scenario import FATAL, PLANNED, Action, Scenario, Step
+from tests.simulation.scenario import FATAL, PLANNED, WARM_UP_S, Action, Scenario, Step
 from tests.simulation.topology import STORE
-from tests.simulation.trace import FENCE_REGION, FENCED, FENCED_CLIENT, Answer, Trace
+from tests.simulation.trace import FENCE_REGION, FENCED, FENCED_CLIENT, LEADER, Answer, Trace
 
 FAILOVER_S = 3.0
 # After a fault of its own, an edge needs this long to have fresh evidence again.
@@ -21,7 +21,7 @@ Invariant = Callable[[Scenario, Trace], Iterator[str]]
 def answers_have_addresses(_: Scenario, trace: Trace) -> Iterator[str]:
     """Health never turns a name into an error or an empty answer (rules 1, 6 and 9)."""
     for answer in trace.answers:
-        if answer.rcode != "NOERROR" or not answer.regions:
+        if answer.service != LEADER and (answer.rcode != "NOERROR" or not answer.regions):
             yield f"no address: {answer}"
 
 
@@ -38,6 +38,8 @@ def answers_leave_dead_regions(scenario: Scenario, trace: Trace) -> Iterator[str
         if step.action not in FATAL or step.host not in scenario.topology.regions:
             continue
         for answer in trace.answers:
+            if answer.service == LEADER:
+                continue
             is_late = step.at_s + FAILOVER_S < answer.at_s < step.until_s
             if is_late and step.host in answer.regions and _can_fail_over(scenario, step, answer):
                 yield f"{answer.at_s - step.at_s:.2f} s after '{step}': {answer}"
@@ -87,7 +89,7 @@ def planned_work_is_unnoticed(scenario: Scenario, trace: Trace) -> Iterator[str]
         if notification.at_s < first_fault_s:
             yield f"an alert without a fault: {notification}"
     for visit in trace.visits:
-        if visit.at_s < first_fault_s and visit.status != 200:
+        if WARM_UP_S < visit.at_s < first_fault_s and visit.status != 200:
             yield f"a failed request without a fault: {visit}"
 
 
@@ -96,6 +98,7 @@ def no_exceptions(_: Scenario, trace: Trace) -> Iterator[str]:
     yield from trace.exceptions
 
 
+# An invariant that needs more than the trace has also has an observer: see simulation.py.
 INVARIANTS: tuple[Invariant, ...] = (
     no_exceptions,
     answers_have_addresses,
@@ -118,7 +121,9 @@ class Violation:
 
 
 def violations(scenario: Scenario, trace: Trace) -> list[Violation]:
-    """Check all invariants."""
+    """Check all invariants. They get the scenario with its steps as they were really played."""
+    if trace.steps:
+        scenario = replace(scenario, steps=tuple(sorted(trace.steps, key=lambda step: step.at_s)))
     examples = {invariant.__name__: list(invariant(scenario, trace)) for invariant in INVARIANTS}
     return [Violation(name, texts[0], len(texts)) for name, texts in examples.items() if texts]
 

@@ -56,8 +56,8 @@ class Network:
         self.descriptors = itertools.count(FIRST_DESCRIPTOR)
         self._by_address: dict[str, Host] = {}
 
-    def add_host(self, name: str) -> Host:
-        host = Host(name, f"10.0.0.{len(self.hosts) + 1}")
+    def add_host(self, name: str, address: str = "") -> Host:
+        host = Host(name, address or f"10.0.0.{len(self.hosts) + 1}")
         self.hosts[name] = host
         self._by_address[host.address] = host
         return host

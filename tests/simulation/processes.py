@@ -24,6 +24,9 @@ class Host:
         clock_error_s: How far its time of day is ahead.
         loss: The share of its packets that is lost, in each direction.
         delay_s: How much longer its packets take, in each direction.
+        callback_s: How long each callback of its programs takes. An overloaded host has 0.01 or so.
+        busy_s: The time that such callbacks have taken so far.
+        is_disk_full: Whether writes to its disk fail.
     """
 
     name: str
@@ -31,14 +34,20 @@ class Host:
     clock_error_s: float = 0.0
     loss: float = 0.0
     delay_s: float = 0.0
+    callback_s: float = 0.0
+    busy_s: float = 0.0
+    is_disk_full: bool = False
 
 
 class Process:
-    """A program on a host. Its callbacks are held back while it is frozen, or after its death."""
+    """A program on a host. Its callbacks are held back while it is frozen, busy or dead."""
 
     def __init__(self, host: Host) -> None:
         self.host = host
         self.is_running = True
+        self.is_frozen = False
+        self._is_dead = False
+        self._work_s = 0.0  # how long the callbacks of its last turn take on a slow host
         self._held: list[asyncio.Handle] = []
         self._tasks_at_death: set[asyncio.Task[Any]] = set()
 
@@ -52,15 +61,38 @@ class Process:
         self._held.append(handle)
 
     def freeze(self) -> None:
+        self.is_frozen = True
         self.is_running = False
 
     def thaw(self) -> None:
+        self.is_frozen = False
+        self._resume()
+
+    def charge_callback(self) -> None:
+        """Count a callback on a slow host. After this turn, the process pauses for all of them."""
+        if not self._work_s:
+            asyncio.get_running_loop().call_soon(self._pause, context=contextvars.Context())
+        self._work_s += self.host.callback_s
+        self.host.busy_s += self.host.callback_s
+
+    def _pause(self) -> None:
+        self.is_running = False
+        asyncio.get_running_loop().call_later(self._work_s, self._end_pause)
+
+    def _end_pause(self) -> None:
+        self._work_s = 0.0
+        self._resume()
+
+    def _resume(self) -> None:
+        if self.is_frozen or self._is_dead or self._work_s:
+            return
         self.is_running = True
         for handle in self._held:
             asyncio.get_running_loop()._add_callback(handle)
         self._held.clear()
 
     def kill(self) -> None:
+        self._is_dead = True
         self.is_running = False
         # Python would run the `finally` clauses of a task that nothing refers to.
         self._tasks_at_death = asyncio.all_tasks()

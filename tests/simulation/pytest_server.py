@@ -40,8 +40,8 @@ class Fixtures:
 
         clusters = []
 
-        def new_cluster(**size):
-            clusters.append(Cluster(Topology(**size), tmp_path))
+        def new_cluster(seed=1, **size):
+            clusters.append(Cluster(Topology(**size), tmp_path, seed))
             return clusters[0]
 
         yield new_cluster

@@ -12,11 +12,16 @@ from tests.simulation.topology import STORE, Topology
 
 WARM_UP_S = 20.0  # no random step begins earlier, so that all nodes have seen each other
 LARGE_SHARE = 0.03  # of random scenarios have 6 edges and 12 regions
+FEATURE_SHARE = 0.3  # of random scenarios have each feature
+OPERATION_SHARE = 0.4  # of random steps are operations
+EXPIRES = "expires"  # the variant of an override that ends by `--for`, not by a command
+BAD_CONFIGURATIONS = ("invalid", "check", "moves")  # see operations.py
 
 
 class Action(StrEnum):
     """What a step does to its host. It is undone at the end of the step."""
 
+    # Faults. A region stands for all its nodes.
     KILL = "kill"  # SIGKILL; the process is started again afterwards
     FREEZE = "freeze"  # SIGSTOP; the kernel still accepts connections
     ISOLATE = "isolate"  # no packet reaches or leaves the host
@@ -25,17 +30,62 @@ class Action(StrEnum):
     LOSE = "lose"  # the share `amount` of the host's packets is lost
     DELAY = "delay"  # the host's packets take `amount` seconds longer
     SET_CLOCK = "set_clock"  # the host's time of day jumps by `amount` seconds
-    DRAIN = "drain"  # an operator drains the region
+    SLOW = "slow"  # each callback on the host takes `amount` seconds
+    FILL_DISK = "fill_disk"  # the node can't write its state files and databases
+    BAD_DEPLOY = "bad_deploy"  # the region's servers pass their checks, but respond with `amount`
+    SPLIT_BRAIN = "split_brain"  # the region's database claims to be the primary, too
+
+    # Overrides of a region or a server.
+    DRAIN = "drain"
+    FORCE_DOWN = "force_down"
+    FORCE_UP = "force_up"
+    WEIGHT = "weight"  # `amount` is the percentage
+
+    # Changes of the configuration. They have no host.
+    RELOAD = "reload"  # a harmless change, which stays; it ends when no node waits for a canary
+    ROLLBACK = "rollback"  # the same, but it is rolled back at the end
+    BAD_RELOAD = "bad_reload"  # a change that nodes must refuse; the files are restored at the end
+
+    # Maintenance. It takes as long as it needs.
     RESTART = "restart"  # SIGTERM; the node is started again as soon as it has stopped
+    DEPLOY_NODES = "deploy_nodes"  # the region is drained, and all its nodes are restarted
+    DEPLOY_SERVERS = "deploy_servers"  # each server of the region is drained and restarted
+    SWITCHOVER = "switchover"  # no database is the primary, and afterwards that of this region
 
 
-PLANNED = frozenset({Action.DRAIN, Action.RESTART})
+OVERRIDES = frozenset({Action.DRAIN, Action.FORCE_DOWN, Action.FORCE_UP, Action.WEIGHT})
+RELOADS = frozenset({Action.RELOAD, Action.ROLLBACK, Action.BAD_RELOAD})
+MAINTENANCE = frozenset(
+    {Action.RESTART, Action.DEPLOY_NODES, Action.DEPLOY_SERVERS, Action.SWITCHOVER}
+)
+OPERATIONS = OVERRIDES | RELOADS | MAINTENANCE
+FAULTS = frozenset(Action) - OPERATIONS
+PLANNED = OPERATIONS - {Action.BAD_RELOAD}
 FATAL = frozenset({Action.KILL, Action.FREEZE, Action.ISOLATE})
+OF_DATABASE = frozenset({Action.SWITCHOVER, Action.SPLIT_BRAIN})
+
+
+class Feature(StrEnum):
+    """A part of the configuration that only some scenarios have."""
+
+    LEADER = "leader"  # a service with `leader`; the first server of each region is its database
+    STICKY = "sticky"  # the pools have sticky sessions
+    FRONT_DOOR = "front_door"  # each city has another visitor, who uses the front door of edge-1
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A fault or an operation. Times are virtual seconds since the start of the cluster."""
+    """A fault or an operation. Times are virtual seconds since the start of the cluster.
+
+    A step waits while another one uses the same thing, such as the process of a host, so it may
+    begin and end later than planned. Invariants get the steps as they were really played.
+
+    Attributes:
+        host: A node, a server, the store or a whole region.
+        variant: EXPIRES or "" for an override; one of BAD_CONFIGURATIONS for a bad reload.
+        on: The node on whose host the operator runs the commands, when it is running.
+        accepted: False for a played operation whose first command has failed.
+    """
 
     action: Action
     host: str
@@ -43,6 +93,9 @@ class Step:
     for_s: float
     peer: str = ""
     amount: float = 0.0
+    variant: str = ""
+    on: str = "edge-1"
+    accepted: bool = True
 
     @property
     def until_s(self) -> float:
@@ -56,9 +109,16 @@ class Step:
         return self.at_s <= to_s and from_s <= self.until_s
 
     def __str__(self) -> str:
-        peer = f" and {self.peer}" if self.peer else ""
-        amount = f" by {self.amount:g}" if self.amount else ""
-        return f"{self.at_s:g} s to {self.until_s:g} s: {self.action} {self.host}{peer}{amount}"
+        parts = [
+            f"{self.at_s:.1f} s to {self.until_s:.1f} s: {self.action}",
+            self.host,
+            f"and {self.peer}" if self.peer else "",
+            f"by {self.amount:g}" if self.amount else "",
+            f"({self.variant})" if self.variant else "",
+            f"on {self.on}" if self.action in OVERRIDES else "",
+            "" if self.accepted else "(refused)",
+        ]
+        return " ".join(filter(None, parts))
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,70 +132,132 @@ class Scenario:
     seed: int
     topology: Topology
     steps: tuple[Step, ...] = ()
+    features: tuple[Feature, ...] = ()
 
     @property
     def last_step_ends_s(self) -> float:
         return max((step.until_s for step in self.steps), default=WARM_UP_S)
 
     def to_json(self) -> str:
-        return json.dumps(asdict(self))
+        fields = asdict(self)
+        defaults = asdict(Step(None, None, None, None)).items()
+        fields["steps"] = [
+            {name: value for name, value in step.items() if (name, value) not in defaults}
+            for step in fields["steps"]
+        ]
+        return json.dumps(fields)
 
     @classmethod
     def from_json(cls, text: str) -> Scenario:
         fields = json.loads(text)
         steps = [Step(**step | {"action": Action(step["action"])}) for step in fields["steps"]]
-        return cls(fields["seed"], Topology(**fields["topology"]), tuple(steps))
+        features = map(Feature, fields.get("features", ()))
+        return cls(fields["seed"], Topology(**fields["topology"]), tuple(steps), tuple(features))
 
     def simplifications(self) -> Iterator[Scenario]:
-        """Yield the scenarios that have one step, one edge or one region less."""
-        for step in self.steps:
-            yield replace(self, steps=tuple(other for other in self.steps if other is not step))
+        """Yield the scenarios that have one step, feature, edge, region or node less."""
+        candidates = [replace(self, steps=_without(self.steps, step)) for step in self.steps]
+        candidates += [
+            replace(self, features=_without(self.features, feature)) for feature in self.features
+        ]
+        for size, minimum in (("edge_count", 1), ("region_count", 2), ("nodes_per_region", 1)):
+            count = getattr(self.topology, size)
+            if count > minimum:
+                smaller = replace(self.topology, **{size: count - 1})
+                candidates.append(replace(self, topology=smaller))
+        return (
+            candidate for candidate in candidates if all(map(candidate.allows, candidate.steps))
+        )
+
+    def allows(self, step: Step) -> bool:
+        """Return whether the cluster has all that a step needs."""
         topology = self.topology
-        smaller = []
-        if topology.edge_count > 1:
-            smaller.append(replace(topology, edge_count=topology.edge_count - 1))
-        if topology.region_count > 2:
-            smaller.append(replace(topology, region_count=topology.region_count - 1))
-        for candidate in smaller:
-            if all(step.hosts <= {*candidate.hosts, *candidate.regions} for step in self.steps):
-                yield replace(self, topology=candidate)
+        if not {*step.hosts, step.on} <= {*topology.hosts, *topology.regions}:
+            return False
+        if step.action is Action.RESTART and step.host not in topology.edges:
+            return topology.nodes_per_region > 1  # otherwise it would be an outage
+        return step.action not in OF_DATABASE or Feature.LEADER in self.features
+
+
+def _without(items: tuple, unwanted: object) -> tuple:
+    return tuple(item for item in items if item is not unwanted)
+
+
+# Random scenarios
 
 
 def generate(seed: int) -> Scenario:
-    """Return the random scenario of a seed. A host has at most one step at a time."""
+    """Return the random scenario of a seed."""
     chance = random.Random(seed)
     if chance.random() < LARGE_SHARE:
-        cluster = Topology(edge_count=6, region_count=12)
+        topology = Topology(edge_count=6, region_count=12)
     else:
-        cluster = Topology(chance.randint(1, 3), chance.randint(2, 4))
+        topology = Topology(chance.randint(1, 3), chance.randint(2, 4), chance.choice((1, 1, 2)))
+    features = tuple(feature for feature in Feature if chance.random() < FEATURE_SHARE)
+    scenario = Scenario(seed, topology, (), features)
+    count = chance.randint(1, 6)
     steps: list[Step] = []
-    for _ in range(chance.randint(1, 5)):
-        step = _random_step(chance, cluster)
-        same_host = (other for other in steps if other.host == step.host)
-        if not any(other.overlaps(step.at_s, step.until_s) for other in same_host):
+    while len(steps) < count:
+        at_s = round(WARM_UP_S + chance.uniform(0, 60), 1)
+        for_s = round(chance.choice((2, 10, 40)) * chance.uniform(0.5, 1.5), 1)
+        choose = _random_operation if chance.random() < OPERATION_SHARE else _random_fault
+        step = choose(chance, topology, at_s, for_s)
+        if scenario.allows(step):
             steps.append(step)
-    return Scenario(seed, cluster, tuple(sorted(steps, key=lambda step: step.at_s)))
+    return replace(scenario, steps=tuple(sorted(steps, key=lambda step: step.at_s)))
 
 
-def _random_step(chance: random.Random, cluster: Topology) -> Step:
-    action = chance.choice([*Action, *sorted(FATAL)])
-    at_s = round(WARM_UP_S + chance.uniform(0, 60), 1)
-    for_s = round(chance.choice((2, 10, 60)) * chance.uniform(0.5, 1.5), 1)
-    nodes = [*cluster.edges, *cluster.regions]
-    host = chance.choice([*nodes, *cluster.regions, STORE, chance.choice(cluster.servers)])
+def _random_fault(chance: random.Random, topology: Topology, at_s: float, for_s: float) -> Step:
+    action = chance.choice([*sorted(FAULTS), *sorted(FATAL), Action.KILL])
+    region = chance.choice(topology.regions)
+    node = chance.choice(topology.nodes)
+    edge = chance.choice(topology.edges)
+    host = chance.choice([region, region, node, edge, STORE, chance.choice(topology.servers)])
+    step = Step(action, host, at_s, for_s)
     match action:
         case Action.PARTITION | Action.BLOCK:
-            peer = chance.choice([other for other in (*nodes, STORE) if other != host])
-            return Step(action, host, at_s, for_s, peer=peer)
+            candidates = (*topology.edges, *topology.regions, STORE)
+            own = topology.expand(host)[0]
+            peers = [peer for peer in candidates if own not in topology.expand(peer)]
+            return replace(step, peer=chance.choice(peers))
         case Action.LOSE:
-            return Step(action, host, at_s, for_s, amount=chance.choice((0.01, 0.1, 0.5)))
+            return replace(step, amount=chance.choice((0.01, 0.1, 0.5)))
         case Action.DELAY:
-            return Step(action, host, at_s, for_s, amount=chance.choice((0.05, 0.2, 1.0)))
+            return replace(step, amount=chance.choice((0.05, 0.2, 1.0)))
         case Action.SET_CLOCK:
-            return Step(action, host, at_s, for_s, amount=chance.choice((-86_400, -30, 30, 3600)))
-        case Action.DRAIN:
-            return Step(action, chance.choice(cluster.regions), at_s, for_s)
-        case Action.RESTART:
-            return Step(action, chance.choice(cluster.edges), at_s, for_s=10.0)
+            return replace(step, amount=chance.choice((-86_400, -30, 30, 3600)))
+        case Action.SLOW:
+            return replace(step, host=node, amount=chance.choice((0.002, 0.01, 0.05)))
+        case Action.FILL_DISK:
+            return replace(step, host=node)
+        case Action.BAD_DEPLOY:
+            return replace(step, host=region, amount=chance.choice((404, 500)))
+        case Action.SPLIT_BRAIN:
+            return replace(step, host=region)
         case _:
-            return Step(action, host, at_s, for_s)
+            return step
+
+
+def _random_operation(chance: random.Random, topology: Topology, at_s: float, for_s: float) -> Step:
+    action = chance.choice([*sorted(OPERATIONS), Action.DRAIN, Action.SWITCHOVER])
+    region = chance.choice(topology.regions)
+    step = Step(action, region, at_s, for_s)
+    if action in OVERRIDES:
+        # Never the second server: nothing keeps an operator from taking out a region's last one.
+        target = chance.choice([region, region, topology.servers_of(region)[0]])
+        on = chance.choice([*topology.edges, topology.nodes_of(region)[0]])
+        amount = chance.choice((0, 25, 50)) if action is Action.WEIGHT else 0
+        return replace(
+            step, host=target, on=on, amount=amount, variant=chance.choice(("", EXPIRES))
+        )
+    match action:
+        case Action.RELOAD | Action.ROLLBACK:
+            return replace(step, host="")
+        case Action.BAD_RELOAD:
+            return replace(step, host="", variant=chance.choice(BAD_CONFIGURATIONS))
+        case Action.RESTART:
+            return replace(step, host=chance.choice(topology.nodes), for_s=10.0)
+        case Action.SWITCHOVER:
+            return replace(step, for_s=chance.choice((0.0, 3.0)))
+        case _:
+            return replace(step, for_s=0.0)

@@ -1,23 +1,49 @@
-"""Plays one scenario, and returns what was observed."""
+"""Plays one scenario, and returns what was observed.
+
+Faults and clients are tasks in the event loop. Commands block, so the operator and the observers
+are activities: generators that the driver runs in turn, outside the event loop.
+"""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-from collections.abc import AsyncIterator
+import heapq
+import itertools
+from collections.abc import Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
 
 from gslb.admin.client import NodeRefused, NodeUnreachable
-from tests.simulation.clients import Resolver, visit
-from tests.simulation.cluster import Cluster
-from tests.simulation.network import network
+from tests.simulation.clients import start_clients
+from tests.simulation.cluster import Cluster, address
+from tests.simulation.faults import PRIMARY_PATH, database_of, injected, set_primary
+from tests.simulation.operations import Activity, Operator
 from tests.simulation.processes import clock
-from tests.simulation.scenario import Action, Scenario, Step
-from tests.simulation.trace import CLIENT_SUBNETS, Trace
+from tests.simulation.programs import HTTP_PORT
+from tests.simulation.scenario import (
+    FAULTS,
+    OF_DATABASE,
+    OVERRIDES,
+    RELOADS,
+    Action,
+    Feature,
+    Scenario,
+    Step,
+)
+from tests.simulation.trace import FIRST_LEADER, LEADER, Trace
 
 POLL_S = 5.0
+BUSY_POLL_S = 0.25
 CALM_S = 15.0  # how long nothing must be wrong before a run ends; some alerts come with a delay
+STEPS_MAX_S = 1800.0  # a node waits up to ten minutes for a canary
 SETTLE_MAX_S = 1200.0  # a flapping region is reported for several minutes
+CANARY_S = 15  # shorter than the default, to save time
+
+# An observer is a generator that adds what it sees to `cluster.trace`, and yields how many seconds
+# it wants to sleep. It may use commands and the API. Nothing else is observed or operated while it
+# blocks, so it should skip the nodes for which `cluster.is_running` is false.
+Observer = Callable[[Cluster, Scenario], Iterator[float]]
+OBSERVERS: list[Observer] = []
 
 
 def simulate(scenario: Scenario, folder: Path) -> Trace:
@@ -25,107 +51,147 @@ def simulate(scenario: Scenario, folder: Path) -> Trace:
 
     The process can't be used for anything else afterwards, and should end with `os._exit`.
     """
-    return Simulation(scenario, folder).run()
+    return Simulation(scenario, Cluster(scenario.topology, folder, scenario.seed)).run()
 
 
 class Simulation:
     """One run: starts the cluster and its clients, plays the steps, and waits until all is calm."""
 
-    def __init__(self, scenario: Scenario, folder: Path) -> None:
+    def __init__(self, scenario: Scenario, cluster: Cluster) -> None:
         self._scenario = scenario
-        self._cluster = Cluster(scenario.topology, folder, scenario.seed)
-        self._trace = self._cluster.trace
+        self._cluster = cluster
+        self._trace = cluster.trace
+        self._operator = Operator(cluster)
+        self._tasks: list[asyncio.Task[None]] = []
+        self._in_use: set[tuple[str, str]] = set()  # see `_needs`
 
     def run(self) -> Trace:
         cluster = self._cluster
+        scenario = self._scenario
+        _configure(cluster, scenario.features)
         cluster.start()
-        resolver = Resolver(cluster)
-        background = [resolver.run()]
-        background += [visit(name, resolver, self._trace) for name in CLIENT_SUBNETS]
-        steps = self._scenario.steps
-        background += [self._play(step) for step in steps if step.action is not Action.DRAIN]
-        tasks = [asyncio.create_task(coroutine) for coroutine in background]
-        self._play_drains()
-        cluster.wait(self._scenario.last_step_ends_s - clock.elapsed_s)
-        self._settle()
-        cluster.raise_crashes()
-        for task in tasks:
-            if task.done():
-                task.result()  # raises what has ended it
+        self._tasks += start_clients(cluster, scenario.features)
+        activities = [observe(cluster, scenario) for observe in OBSERVERS]
+        for step in scenario.steps:
+            if step.action in FAULTS:
+                self._tasks.append(asyncio.create_task(self._inject(step)))
+            else:
+                activities.append(self._operate(step))
+        self._drive(self._finish(), activities)
         self._trace.duration_s = clock.elapsed_s
         return self._trace
 
+    def _drive(self, main: Iterator[float], others: list[Iterator[float]]) -> None:
+        """Run each activity when its sleep is over, until the main one ends."""
+        order = itertools.count()
+        sleeping = [(0.0, next(order), activity) for activity in (main, *others)]
+        while True:
+            due_s, _, activity = heapq.heappop(sleeping)
+            self._cluster.wait(max(0.0, due_s - clock.elapsed_s))
+            self._raise_crashes()
+            sleep_s = next(activity, None)
+            if sleep_s is not None:
+                heapq.heappush(sleeping, (clock.elapsed_s + sleep_s, next(order), activity))
+            elif activity is main:
+                return
+
+    def _raise_crashes(self) -> None:
+        self._cluster.raise_crashes()
+        for task in self._tasks:
+            if task.done():
+                task.result()
+
     # Steps
 
-    async def _play(self, step: Step) -> None:
+    async def _inject(self, step: Step) -> None:
         await asyncio.sleep(step.at_s)
+        while not self._try_to_begin(step):
+            await asyncio.sleep(BUSY_POLL_S)
+        began_s = clock.elapsed_s
+        with injected(self._cluster, step):
+            await asyncio.sleep(step.for_s)
+        self._end(step, began_s, accepted=True)
+
+    def _operate(self, step: Step) -> Activity[None]:
+        yield step.at_s - clock.elapsed_s
+        while not (self._cluster.is_running(step.on) and self._try_to_begin(step)):
+            yield BUSY_POLL_S
+        began_s = clock.elapsed_s
+        accepted = yield from self._operator.play(step)
+        self._end(step, began_s, accepted=accepted)
+
+    def _try_to_begin(self, step: Step) -> bool:
+        needs = self._needs(step)
+        if needs & self._in_use:
+            return False
+        self._in_use |= needs
         self._cluster.log(f"begins: {step}")
-        async with self._applied(step):
-            await asyncio.sleep(step.until_s - clock.elapsed_s)
-        self._cluster.log(f"ends: {step}")
+        return True
 
-    @contextlib.asynccontextmanager
-    async def _applied(self, step: Step) -> AsyncIterator[None]:
-        cluster = self._cluster
-        [name] = cluster.topology.expand(step.host)
-        host = network.hosts[name]
+    def _end(self, step: Step, began_s: float, *, accepted: bool) -> None:
+        self._in_use -= self._needs(step)
+        played = replace(step, at_s=began_s, for_s=clock.elapsed_s - began_s, accepted=accepted)
+        self._trace.steps.append(played)
+        self._cluster.log(f"ends: {played}")
+
+    def _needs(self, step: Step) -> set[tuple[str, str]]:
+        """Return what no other step may use at the same time, each as a kind and a name."""
+        topology = self._scenario.topology
+        hosts = topology.expand(step.host)
+        processes = {("process", host) for host in hosts}
+        if step.action in RELOADS:
+            return {("configuration", "")}
+        if step.action in OF_DATABASE:
+            return {("database", "")}
+        if step.action in OVERRIDES:
+            return {("weight" if step.action is Action.WEIGHT else "state", step.host)}
         match step.action:
-            case Action.KILL:
-                cluster.kill(name)
-                yield
-                cluster.start(name)
-            case Action.FREEZE:
-                cluster.freeze(name)
-                yield
-                cluster.thaw(name)
-            case Action.ISOLATE:
-                with cluster.partition(name):
-                    yield
-            case Action.PARTITION | Action.BLOCK:
-                with cluster.partition(name, step.peer, one_way=step.action is Action.BLOCK):
-                    yield
-            case Action.LOSE:
-                host.loss = step.amount
-                yield
-                host.loss = 0.0
-            case Action.DELAY:
-                host.delay_s = step.amount
-                yield
-                host.delay_s = 0.0
-            case Action.SET_CLOCK:
-                host.clock_error_s = step.amount
-                yield
-                host.clock_error_s = 0.0
-            case Action.RESTART:
-                await cluster.nodes[name].stop()
-                cluster.start(name)
-                yield
-
-    def _play_drains(self) -> None:
-        """Send overrides to all edges and to the region, as `gslb drain` does. They may refuse."""
-        overrides = []
-        for step in self._scenario.steps:
-            if step.action is Action.DRAIN:
-                overrides += [(step.at_s, step.host, "drain"), (step.until_s, step.host, "auto")]
-        for at_s, region, action in sorted(overrides):
-            self._cluster.wait(at_s - clock.elapsed_s)
-            body = {"target": region, "action": action, "reason": "maintenance"}
-            for node in (*self._scenario.topology.edges, region):
-                try:
-                    self._cluster.api("/overrides", on=node, method="POST", body=body)
-                except (NodeRefused, NodeUnreachable) as error:
-                    self._cluster.log(f"{action} {region} at {node}: {error}")
+            case Action.KILL | Action.FREEZE:
+                return processes
+            case Action.RESTART:  # one edge, and one node of each region, at a time
+                return {*processes, ("restart", topology.region_of(step.host))}
+            case Action.DEPLOY_NODES:
+                return {*processes, ("state", step.host)}
+            case Action.DEPLOY_SERVERS:
+                kinds = ("process", "state", "weight")
+                return set(itertools.product(kinds, topology.servers_of(step.host)))
+            case Action.ISOLATE | Action.PARTITION | Action.BLOCK:
+                return set()
+            case _:
+                return {(step.action, host) for host in hosts}
 
     # The end
 
-    def _settle(self) -> None:
+    def _finish(self) -> Activity[None]:
+        """Wait for the end of all steps, and then until nothing is wrong any more."""
+        yield self._scenario.last_step_ends_s
+        while len(self._trace.steps) < len(self._scenario.steps):
+            assert clock.elapsed_s < STEPS_MAX_S, "\n".join(["a step hangs:", *self._trace.log])
+            yield 1.0
         deadline_s = clock.elapsed_s + SETTLE_MAX_S
         calm_since_s = clock.elapsed_s
+        may_reload = self._has_fault_during_reload()
         while clock.elapsed_s < calm_since_s + CALM_S and clock.elapsed_s < deadline_s:
-            self._cluster.wait(POLL_S)
+            yield POLL_S
+            if may_reload and any(
+                state.refused for state in self._operator.configurations().values()
+            ):
+                may_reload = False
+                yield from self._reload_again()
             self._trace.unsettled = self._find_leftovers()
             if self._trace.unsettled:
                 calm_since_s = clock.elapsed_s
+
+    def _has_fault_during_reload(self) -> bool:
+        """Whether a node may rightly have refused a configuration, because its canary has failed."""
+        actions = {step.action for step in self._scenario.steps}
+        return bool(actions & RELOADS) and bool(actions & FAULTS)
+
+    def _reload_again(self) -> Activity[None]:
+        """Follow the advice of the problem `config_refused`."""
+        step = Step(Action.RELOAD, "", clock.elapsed_s, 0.0)
+        accepted = yield from self._operator.reload_everywhere()
+        self._end(step, step.at_s, accepted=accepted)
 
     def _find_leftovers(self) -> list[str]:
         leftovers = [f"still firing: {notification}" for notification in self._trace.firing]
@@ -140,4 +206,35 @@ class Simulation:
             ]
             not_up = [region for region in status.regions if region.state != "up"]
             leftovers += [f"{node} sees {region.name} {region.state}" for region in not_up]
+            leftovers += [f"{node} has {override}" for override in status.overrides]
+        if not leftovers and any(step.action in RELOADS for step in self._scenario.steps):
+            states = self._operator.configurations()
+            if len(set(map(repr, states.values()))) > 1:
+                leftovers.append(f"the configurations differ: {states}")
         return leftovers
+
+
+def _configure(cluster: Cluster, features: tuple[Feature, ...]) -> None:
+    """Add the features of a scenario to the operator's configuration."""
+    regions = cluster.topology.regions
+    settings = cluster.file("gslb.yaml").get()
+    settings["reload"] = {"canary": f"{CANARY_S}s"}
+    settings["secrets"] = {"cookie": {"env": "COOKIE_KEY"}}
+    for node in cluster.nodes.values():
+        node.environment["COOKIE_KEY"] = "0123456789abcdef" * 4
+    if Feature.FRONT_DOOR in features:
+        settings["edge"]["frontdoor"] = {"listen": [f"0.0.0.0:{HTTP_PORT}"], "mode": "proxy"}
+    if Feature.LEADER in features:
+        check = {"type": "http", "url": f"http://{LEADER}", "path": PRIMARY_PATH, "expect": 200}
+        settings["services"][LEADER] = {
+            "regions": regions,
+            "steering": ["leader"],
+            "addresses": {region: [address(database_of(cluster, region))] for region in regions},
+            "check": check | {"rise": 2, "rise_max": 2},
+        }
+        for region in regions:
+            set_primary(cluster, region, is_now=region == FIRST_LEADER)
+    cluster.file("gslb.yaml").write(settings)
+    if Feature.STICKY in features:
+        for region in regions:
+            cluster.file(f"{region}.yaml").update("balancer/pools/web", sticky={"by": "cookie"})

@@ -60,6 +60,10 @@ class Topology:
     def hosts(self) -> list[str]:
         return [*self.nodes, *self.servers, STORE]
 
+    def region_of(self, name: str) -> str:
+        """Return the region of a node or a server, or the region itself; "" for other hosts."""
+        return next((region for region in self.regions if f"{name}-".startswith(f"{region}-")), "")
+
     def expand(self, *names: str) -> list[str]:
         """Return the hosts with these names. The name of a region stands for its nodes."""
         hosts = []

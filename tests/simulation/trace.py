@@ -5,9 +5,13 @@ from __future__ import annotations
 import hashlib
 from dataclasses import dataclass, field
 
+from tests.simulation.scenario import Step
+
 # The services of a simulated cluster. Clients in Germany may get only FENCE_REGION for FENCED.
 NEAREST = "www.example.com"
 FENCED = "bank.example.com"
+LEADER = "db.example.com"  # only with Feature.LEADER
+FIRST_LEADER = "virginia"
 FENCED_CLIENT = "berlin"
 FENCE_REGION = "virginia"
 CLIENT_SUBNETS = {"berlin": "141.20.0.0/24", "new-york": "128.112.0.0/24"}
@@ -15,7 +19,11 @@ CLIENT_SUBNETS = {"berlin": "141.20.0.0/24", "new-york": "128.112.0.0/24"}
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """A DNS response. `at_s` is when the query was sent: the edge answered no earlier."""
+    """A DNS response. `at_s` is when the query was sent: the edge answered no earlier.
+
+    Attributes:
+        hosts: The hosts whose addresses it has, in their order. They are in `regions`.
+    """
 
     at_s: float
     edge: str
@@ -24,16 +32,39 @@ class Answer:
     rcode: str
     regions: tuple[str, ...]
     ttl_s: int
+    hosts: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Visit:
-    """An HTTP request of a client with a DNS cache. `status` is 0 without a response."""
+    """An HTTP request of a client with a DNS cache and cookies. `at_s` is when it ended.
+
+    Attributes:
+        region: The region that it was sent to; "" if it was sent to a front door.
+        status: That of the response; 0 without one.
+        server: The server that has responded; "" if none has.
+        node: The node that it was sent to.
+    """
 
     at_s: float
     client: str
     region: str
     status: int
+    server: str = ""
+    node: str = ""
+    service: str = NEAREST
+
+
+@dataclass(frozen=True, slots=True)
+class Command:
+    """A command of gslb that the operator has run on the host of a node."""
+
+    at_s: float
+    until_s: float
+    node: str
+    arguments: tuple[str, ...]
+    exit_code: int
+    output: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,11 +85,14 @@ class Trace:
     """The observations of one run, each in the order of their arrival.
 
     Attributes:
+        steps: The steps of the scenario as they were really played, in the order of their ends.
         log: The log lines of all nodes, and the steps of the scenario.
         exceptions: The tracebacks that nodes have logged.
         unsettled: What was still wrong when the run ended.
     """
 
+    steps: list[Step] = field(default_factory=list)
+    commands: list[Command] = field(default_factory=list)
     answers: list[Answer] = field(default_factory=list)
     visits: list[Visit] = field(default_factory=list)
     notifications: list[Notification] = field(default_factory=list)

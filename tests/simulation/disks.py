@@ -1,0 +1,54 @@
+"""Full disks. The files of simulated hosts are real, but writes fail while `Host.is_disk_full`."""
+
+from __future__ import annotations
+
+import errno
+import os
+import sqlite3
+from functools import partial
+from typing import Any
+
+from gslb.health.resources import Supply
+from tests.simulation.processes import current_process
+
+STATE_DIRECTORY = "/var/lib/gslb"  # as it is reported; the real path differs from run to run
+DISK_BYTES = 100 << 30
+BLOCK_BYTES = 4096
+INODES = 1 << 20
+
+
+def install() -> None:
+    """Replace the functions with which a program learns that its disk is full."""
+    os.fsync = _fsync
+    os.statvfs = _statvfs
+    sqlite3.connect = partial(sqlite3.connect, factory=_Database)
+
+
+def measure() -> Supply:
+    """Return the free space on the disk of a node's state directory."""
+    return Supply("disk", STATE_DIRECTORY, _free_bytes(), DISK_BYTES)
+
+
+def _free_bytes() -> int:
+    process = current_process.get()
+    return 0 if process is not None and process.host.is_disk_full else DISK_BYTES
+
+
+def _fsync(_descriptor: int) -> None:
+    if not _free_bytes():
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+
+def _statvfs(_path: object) -> os.statvfs_result:
+    free = _free_bytes() // BLOCK_BYTES
+    blocks = (BLOCK_BYTES, BLOCK_BYTES, DISK_BYTES // BLOCK_BYTES, free, free)
+    return os.statvfs_result((*blocks, INODES, INODES, INODES, 0, 255))
+
+
+class _Database(sqlite3.Connection):
+    def execute(self, statement: str, *parameters: Any) -> sqlite3.Cursor:
+        if statement == "COMMIT" and not _free_bytes():
+            error = sqlite3.OperationalError("database or disk is full")
+            error.sqlite_errorcode = sqlite3.SQLITE_FULL
+            raise error
+        return super().execute(statement, *parameters)

@@ -1,0 +1,93 @@
+"""Plays scenarios one after another, and shrinks those that violate an invariant."""
+
+from __future__ import annotations
+
+import argparse
+import itertools
+import json
+import sys
+import time
+from collections.abc import Iterator
+from dataclasses import asdict
+from functools import partial
+
+from tests.simulation.invariants import Violation, violations
+from tests.simulation.launcher import SimulationCrashed, run_forked
+from tests.simulation.scenario import FAULTS, Action, Scenario, generate
+from tests.simulation.simulation import simulate
+from tests.simulation.trace import Trace
+
+real_clock = time.perf_counter  # the simulation doesn't replace this one
+
+
+def run(scenario: Scenario) -> Trace:
+    """Play a scenario in a child process."""
+    try:
+        return run_forked(partial(simulate, scenario))
+    except SimulationCrashed:
+        sys.exit(f"the simulation has crashed: {scenario.to_json()}")
+
+
+def shrink(scenario: Scenario, invariant: str) -> Scenario:
+    """Return a scenario that still violates this invariant, and can't be simplified further."""
+    for simpler in scenario.simplifications():
+        if any(violation.invariant == invariant for violation in violations(simpler, run(simpler))):
+            return shrink(simpler, invariant)
+    return scenario
+
+
+def scenarios(options: argparse.Namespace) -> Iterator[Scenario]:
+    if options.scenario:
+        return map(Scenario.from_json, options.scenario)
+    if options.minutes is None:
+        return iter([generate(options.seed)])
+    deadline = real_clock() + 60 * options.minutes
+    seeds = itertools.takewhile(lambda _: real_clock() < deadline, itertools.count(options.seed))
+    return map(generate, seeds)
+
+
+def print_result(scenario: Scenario, trace: Trace, violated: list[Violation]) -> None:
+    print(
+        f"seed {scenario.seed}: {scenario.topology.edge_count} edges, "
+        f"{scenario.topology.region_count} regions of {scenario.topology.nodes_per_region}, "
+        f"{''.join(f'{feature}, ' for feature in scenario.features)}"
+        f"{len(scenario.steps)} steps, {trace.duration_s:.0f} s, digest {trace.digest}: "
+        + ("FAILED" if violated else "ok")
+    )
+    if violated:
+        for step in sorted(trace.steps, key=lambda step: step.at_s):
+            print(f"    {step}")
+    for violation in violated:
+        print(f"    {violation.invariant}, {violation.count} times: {violation.example}")
+
+
+def search(options: argparse.Namespace) -> int:
+    """Play the scenarios that the options ask for, and return the exit code."""
+    count = 0
+    failed = 0
+    actions: list[Action] = []
+    simulated_s = 0.0
+    for scenario in scenarios(options):
+        trace = run(scenario)
+        violated = violations(scenario, trace)
+        count += 1
+        failed += bool(violated)
+        actions += [step.action for step in trace.steps]
+        simulated_s += trace.duration_s
+        if options.json:
+            result = {"digest": trace.digest, "violations": [*map(asdict, violated)]}
+            print(json.dumps(result | asdict(trace)))
+            continue
+        if options.log:
+            print("\n".join(trace.log))
+        print_result(scenario, trace, violated)
+        if violated and not options.no_shrink:
+            shortest = shrink(scenario, violated[0].invariant)
+            print(f"    shrunk to: --scenario '{shortest.to_json()}'")
+    if not options.json:
+        faults = sum(action in FAULTS for action in actions)
+        print(
+            f"{failed} of {count} scenarios failed; {simulated_s / 3600:.2f} simulated hours, "
+            f"{faults} faults, {len(actions) - faults} operations"
+        )
+    return 1 if failed else 0
