@@ -1,4 +1,4 @@
-"""One definition of a key is enough: its name in the files, its type, its default, its meaning."""
+"""One definition of a configuration key gives its name, type, default and description."""
 
 import re
 from dataclasses import dataclass
@@ -54,4 +54,4 @@ def test_null_is_the_value_for_none():
 def test_everything_else_is_refused(text, kind):
     with pytest.raises(ValidationError) as refused:
         read(text)
-    assert [one["type"] for one in refused.value.errors()] == [kind]
+    assert [error["type"] for error in refused.value.errors()] == [kind]

@@ -1,4 +1,4 @@
-"""Listeners from the words of the files."""
+"""The configuration of listeners."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -66,8 +66,14 @@ def door(name: str) -> str:
 
 
 def test_tls_to_servers(tmp_path):
-    words = "retries: {attempts: 3}\n      tls: {ca: ca.pem, certificate: a.pem, key: a.key}\n      proxy_protocol: v2"
-    config = loaded(tmp_path, {"west.yaml": changed("west.yaml", "retries: {attempts: 3}", words)})
+    settings = (
+        "retries: {attempts: 3}\n"
+        "      tls: {ca: ca.pem, certificate: a.pem, key: a.key}\n"
+        "      proxy_protocol: v2"
+    )
+    config = loaded(
+        tmp_path, {"west.yaml": changed("west.yaml", "retries: {attempts: 3}", settings)}
+    )
     balancer = compile_plan(config, generation=1, region="west", geo=None).balancer
     ca, certificate, key = (str(tmp_path / name) for name in ("ca.pem", "a.pem", "a.key"))
     tls = balancer.pools["web"].tls
@@ -78,17 +84,18 @@ def test_tls_to_servers(tmp_path):
 
 
 def test_what_a_reload_can_change(tmp_path):
-    one, other = Listener("127.0.0.1:1"), Listener("127.0.0.1:1", ListenTls(()))
+    first = Listener("127.0.0.1:1")
+    second = Listener("127.0.0.1:1", ListenTls(()))
 
     def fixed(listener: Listener) -> dict:
         settings = region_settings(loaded(tmp_path), "west")
         return replace(settings, listeners=(listener,)).fixed()
 
-    assert fixed(one) != fixed(other)
-    assert fixed(other) == fixed(Listener("127.0.0.1:1", ListenTls((KeyPair("a", "b"),), "1.3")))
-    assert fixed(one) != fixed(Listener("127.0.0.1:1", proxy_networks=("10.0.0.0/8",)))
-    assert fixed(one) != fixed(replace(one, http2=True))
-    assert fixed(other) == fixed(replace(other, http2=True))
+    assert fixed(first) != fixed(second)
+    assert fixed(second) == fixed(Listener("127.0.0.1:1", ListenTls((KeyPair("a", "b"),), "1.3")))
+    assert fixed(first) != fixed(Listener("127.0.0.1:1", proxy_networks=("10.0.0.0/8",)))
+    assert fixed(first) != fixed(replace(first, http2=True))
+    assert fixed(second) == fixed(replace(second, http2=True))
 
 
 @pytest.mark.parametrize(
@@ -139,7 +146,7 @@ def test_what_a_reload_can_change(tmp_path):
         ('{address: "unix:/run/a", mode: "999"}', "is not a file mode", '"660"'),
     ],
 )
-def test_mistakes_are_told_with_file_line_and_remedy(tmp_path, listen, message, remedy):
+def test_mistakes_are_reported_with_file_line_and_remedy(tmp_path, listen, message, remedy):
     text = changed("west.yaml", SHORT, f"listen:\n    - {listen}")
     [problem] = problems(tmp_path, {"west.yaml": text})
     assert problem.file.endswith("west.yaml") and problem.line == 9
@@ -155,21 +162,21 @@ def test_two_listeners_want_the_same_place(tmp_path):
 
 
 def test_a_certificate_without_its_key(tmp_path):
-    words = "retries: {attempts: 3}\n      tls: {certificate: a.pem}"
+    settings = "retries: {attempts: 3}\n      tls: {certificate: a.pem}"
     [problem] = problems(
-        tmp_path, {"west.yaml": changed("west.yaml", "retries: {attempts: 3}", words)}
+        tmp_path, {"west.yaml": changed("west.yaml", "retries: {attempts: 3}", settings)}
     )
     assert "belong together" in problem.message
 
 
 @pytest.mark.parametrize(
-    ("words", "route", "remedy"),
+    ("settings", "route", "remedy"),
     [
         ("\n      proxy_protocol: v2", "", "remove proxy_protocol"),
         ("", ", mirror: {pool: web}", "without http2"),
     ],
 )
-def test_what_a_pool_with_http_2_cant_do(tmp_path, words, route, remedy):
-    text = changed("west.yaml", "retries: {attempts: 3}", f"http2: true{words}")
+def test_what_a_pool_with_http_2_cant_do(tmp_path, settings, route, remedy):
+    text = changed("west.yaml", "retries: {attempts: 3}", f"http2: true{settings}")
     [problem] = problems(tmp_path, {"west.yaml": text.replace("pool: api", f"pool: api{route}")})
     assert remedy in problem.remedy

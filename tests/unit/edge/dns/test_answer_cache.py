@@ -23,15 +23,17 @@ def answer(reply, *addresses: bytes) -> CachedAnswer:
 
 
 def test_an_answers_tail_is_its_records(reply):
-    one, two = answer(reply, bytes(4)), answer(reply, bytes(4), bytes([1] * 4))
-    assert len(two.tail) == len(one.tail) + 16  # pointer, type, class, TTL, length and an address
-    assert one.tail[:2] == b"\xc0\x0c"
+    first = answer(reply, bytes(4))
+    second = answer(reply, bytes(4), bytes([1] * 4))
+    # pointer, type, class, TTL, length and an address
+    assert len(second.tail) == len(first.tail) + 16
+    assert first.tail[:2] == b"\xc0\x0c"
 
 
 def test_turns_go_round_by_key(reply):
     steered = SteeredName(reply, NAME)
     turns = [answer(reply, bytes([n] * 4)) for n in range(3)]
-    steered.keep("a", turns)
+    steered.store_answers("a", turns)
     seen = [steered.answer("a") for _ in range(6)]
     assert sorted(map(id, seen)) == sorted(map(id, turns * 2))
     assert seen[:3] == seen[3:]
@@ -40,11 +42,12 @@ def test_turns_go_round_by_key(reply):
 
 def test_forgetting_keeps_where_clients_are(reply):
     steered = SteeredName(reply, NAME)
-    steered.keys["4.4.4.4"], steered.blocks[b"\4\4"] = 1, (1, b"\x08")
+    steered.keys["4.4.4.4"] = 1
+    steered.blocks[b"\4\4"] = (1, b"\x08")
     steered.ready[1] = answer(reply, bytes(4))
     steered.rotations[2] = (answer(reply, bytes(4)),)
     steered.hashed.add(1)
-    steered.forget()
+    steered.clear_answers()
     assert not (steered.ready or steered.rotations or steered.hashed)
     assert steered.keys == {"4.4.4.4": 1}
     assert steered.blocks == {b"\4\4": (1, b"\x08")}

@@ -1,4 +1,4 @@
-"""The writer of MaxMind DB files, judged by MaxMind's own readers."""
+"""The writer of MaxMind DB files, checked against MaxMind's own readers."""
 
 import ipaddress
 
@@ -52,7 +52,7 @@ def expected(networks, bits, address):
 @given(
     networks4=networks_of(32),
     networks6=networks_of(128).map(
-        lambda them: [(first | 1 << 127, size, record) for first, size, record in them]
+        lambda networks: [(first | 1 << 127, size, record) for first, size, record in networks]
     ),
     probes=st.lists(st.integers(0, 2**128 - 1), max_size=10),
 )
@@ -71,9 +71,9 @@ def test_every_prefix_set_is_read_back_exactly(tmp_path_factory, networks4, netw
                 for first, size, _ in networks
                 for offset in (0, 2 ** (bits - size) - 1, -1)
             }
-            asked = edges | {first + 2 ** (bits - size) for first, size, _ in networks}
-            asked |= {probe >> 128 - bits for probe in probes}
-            for address in asked:
+            addresses = edges | {first + 2 ** (bits - size) for first, size, _ in networks}
+            addresses |= {probe >> 128 - bits for probe in probes}
+            for address in addresses:
                 if not 0 <= address < 2**bits or (bits == 128 and address < 2**32):
                     continue
                 record = expected(networks, bits, address)
@@ -149,7 +149,9 @@ def test_equal_branches_and_parts_are_stored_once():
 @pytest.mark.parametrize("offset", [0, 2047, 2048, 526335, 526336, 2**27 + 526335, 2**27 + 526336])
 def test_pointers_of_every_length_say_where_they_lead(offset):
     pointer = mmdb._pointer(offset)
-    size, high, low = pointer[0] >> 3 & 3, pointer[0] & 7, int.from_bytes(pointer[1:])
+    size = pointer[0] >> 3 & 3
+    high = pointer[0] & 7
+    low = int.from_bytes(pointer[1:])
     assert pointer[0] >> 5 == 1
     assert len(pointer) == size + 2
     assert [high << 8 | low, (high << 16 | low) + 2048, (high << 24 | low) + 526336, low][
