@@ -277,9 +277,10 @@ class Cluster:
         addresses, _, _ = query_dns((address(edge), DNS_PORT), service, "A", CLIENT_SUBNETS[city])
         return sorted({self.region_at(answered) for answered in addresses})
 
-    def region_at(self, node_address: str) -> str:
-        nodes = self.nodes.values()
-        return next(node.node_id.name for node in nodes if node.host.address == node_address)
+    def region_at(self, host_address: str) -> str:
+        """Return the region of the node or the server that has an address."""
+        name = next(name for name, host in network.hosts.items() if host.address == host_address)
+        return self.topology.region_of(name)
 
     def get(self, name: str, path: str = "/", **options: Any) -> HttpReply:
         """Send a request to a host, or to the first node of a region."""

@@ -164,7 +164,12 @@ class Store(Program):
     """A Redis without persistence."""
 
     async def main(self) -> None:
-        await self._listen(partial(FakeRedisProtocol, fakeredis.FakeServer()), REDIS_PORT)
+        self._server = fakeredis.FakeServer()
+        await self._listen(partial(FakeRedisProtocol, self._server), REDIS_PORT)
+
+    def client(self) -> fakeredis.FakeRedis:
+        """Return a client that bypasses the network."""
+        return fakeredis.FakeRedis(server=self._server)
 
 
 class Receiver(Program):

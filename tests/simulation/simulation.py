@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -68,7 +68,7 @@ class Simulation:
     def run(self) -> Trace:
         cluster = self._cluster
         scenario = self._scenario
-        _configure(cluster, scenario.features)
+        configure(cluster, scenario.features)
         cluster.start()
         self._tasks += start_clients(cluster, scenario.features)
         activities = [observe(cluster, scenario) for observe in OBSERVERS]
@@ -214,7 +214,7 @@ class Simulation:
         return leftovers
 
 
-def _configure(cluster: Cluster, features: tuple[Feature, ...]) -> None:
+def configure(cluster: Cluster, features: Collection[Feature]) -> None:
     """Add the features of a scenario to the operator's configuration."""
     regions = cluster.topology.regions
     settings = cluster.file("gslb.yaml").get()

@@ -1,0 +1,399 @@
+"""Invariants about where clients are sent. The rules are those of gslb/ARCHITECTURE.md.
+
+Most of them hold only while certain faults are absent. `Faults` answers such questions.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from dataclasses import replace
+
+from tests.simulation.scenario import (
+    FATAL,
+    FAULTS,
+    OF_DATABASE,
+    OVERRIDES,
+    WARM_UP_S,
+    Action,
+    Feature,
+    Scenario,
+    Step,
+)
+from tests.simulation.topology import STORE
+from tests.simulation.trace import (
+    FENCE_REGION,
+    FENCED,
+    FENCED_CLIENT,
+    FIRST_LEADER,
+    LEADER,
+    Answer,
+    Trace,
+    Visit,
+)
+
+FAILOVER_S = 3.0
+FRESH_S = 3.0  # the last view of an observer counts for this long
+SPREAD_S = 2.0  # an override reaches all nodes, also those that wait for a retransmission
+SWITCH_S = 5.0  # three failed checks of the old leader, and two good ones of the new one
+SILENCE_MAX_S = 1.0  # between two answers of an edge; it gets four queries a second
+# After a fault of its own or of the store, a node needs this long to have fresh evidence again.
+NODE_RECOVERY_S = 15.0
+# After a fault, a region needs this long to be healthy again, also if it has been flapping.
+REGION_RECOVERY_S = 120.0
+
+LINKS = frozenset({Action.PARTITION, Action.BLOCK})
+DEGRADING = frozenset({Action.LOSE, Action.DELAY, Action.SLOW})
+RESTARTS = frozenset({Action.RESTART, Action.DEPLOY_NODES})
+# The steps that keep a host from sending or receiving reports.
+DISCONNECTING = FATAL | LINKS | DEGRADING | RESTARTS
+# The steps after which a region may rightly get fewer clients.
+WEAKENING = (DISCONNECTING | OVERRIDES | {Action.BAD_DEPLOY, Action.DEPLOY_SERVERS}) - {
+    Action.FORCE_UP
+}
+
+
+class Faults:
+    """Says which parts of the cluster the steps of a scenario have affected, and when."""
+
+    def __init__(self, scenario: Scenario) -> None:
+        self.topology = scenario.topology
+        self.steps = [step for step in scenario.steps if step.accepted]
+
+    def vantage(self, host: str) -> str:
+        """Return the region of a host, or else the host itself."""
+        return self.topology.region_of(host) or host
+
+    def involves(self, step: Step, name: str) -> bool:
+        """Return whether a step names this edge, the store, this region or one of its hosts."""
+        return any(self.vantage(host) == name for host in step.hosts)
+
+    def during(self, actions: frozenset[Action], from_s: float, to_s: float) -> list[Step]:
+        return [s for s in self.steps if s.action in actions and s.overlaps(from_s, to_s)]
+
+    def is_connected(self, name: str, from_s: float, to_s: float) -> bool:
+        """Return whether an edge, a region or the store was undisturbed, and had recovered."""
+        steps = self.during(DISCONNECTING, from_s - NODE_RECOVERY_S, to_s)
+        return not any(self.involves(step, name) for step in steps)
+
+    def is_healthy(self, region: str, edge: str, at_s: float) -> bool:
+        """Return whether an edge has no reason to send fewer clients to a region."""
+        doubters = set()  # the observers that may reach other regions, but not this one
+        blind = set()
+        for step in self.steps:
+            if step.action not in WEAKENING or not step.at_s <= at_s <= self._felt_until_s(step):
+                continue
+            vantages = set(map(self.vantage, step.hosts))
+            is_of_server = step.host in self.topology.servers
+            if step.action in LINKS and not is_of_server:
+                if region in vantages:
+                    doubters |= vantages - {region, STORE}
+            elif region in vantages:
+                return False
+            elif step.action in DEGRADING and not is_of_server:
+                doubters |= vantages - {STORE}
+            elif step.action is Action.ISOLATE and not is_of_server:
+                blind |= vantages - {STORE}
+        if not doubters:
+            return True
+        # One observer is outvoted by the region's self-report, which needs the store (rule 5).
+        return len(doubters | blind) == 1 and self._shares_store({edge, region}, at_s)
+
+    def _shares_store(self, names: set[str], at_s: float) -> bool:
+        for step in self.during(DISCONNECTING, at_s - REGION_RECOVERY_S, at_s):
+            vantages = set(map(self.vantage, step.hosts))
+            if step.action in LINKS:
+                if STORE in vantages and vantages & names:
+                    return False
+            elif vantages & {STORE, *names}:
+                return False
+        return True
+
+    def _felt_until_s(self, step: Step) -> float:
+        """Return until when a step may affect answers."""
+        if step.action not in OVERRIDES:
+            return step.until_s + REGION_RECOVERY_S
+        if step.host not in self.topology.regions:  # the region's share grows back in steps
+            return step.until_s + REGION_RECOVERY_S
+        # A node that is disconnected learns only afterwards that the override was removed.
+        until_s = step.until_s + SPREAD_S
+        for other in self.steps:
+            recovered_s = other.until_s + NODE_RECOVERY_S
+            if other.action in DISCONNECTING and other.at_s <= until_s < recovered_s:
+                until_s = recovered_s
+        return until_s
+
+    def has_alternative(self, region: str, answer: Answer) -> bool:
+        """Return whether another region is permitted for the client of an answer, and healthy."""
+        regions = [FENCE_REGION] if _is_fenced(answer) else self.topology.regions
+        others = (other for other in regions if other != region)
+        return any(self.is_healthy(other, answer.edge, answer.at_s) for other in others)
+
+
+def _is_fenced(request: Answer | Visit) -> bool:
+    return (request.service, request.client) == (FENCED, FENCED_CLIENT)
+
+
+def _steered(trace: Trace) -> Iterator[Answer]:
+    """Yield the answers that depend on the health of regions."""
+    return (answer for answer in trace.answers if answer.service != LEADER)
+
+
+def answers_have_addresses(_: Scenario, trace: Trace) -> Iterator[str]:
+    """Health never turns a name into an error or an empty answer (rules 1, 6 and 9)."""
+    for answer in _steered(trace):
+        if answer.rcode != "NOERROR" or not answer.regions:
+            yield f"no address: {answer}"
+
+
+def edges_keep_answering(scenario: Scenario, trace: Trace) -> Iterator[str]:
+    """No fault of another host, no full disk and no reload stops an edge (rules 9 and 12)."""
+    faults = Faults(scenario)
+    for edge in scenario.topology.edges:
+        times = [answer.at_s for answer in trace.answers if answer.edge == edge]
+        for before_s, after_s in itertools.pairwise([*sorted(times), trace.duration_s]):
+            if after_s - before_s <= SILENCE_MAX_S or before_s < WARM_UP_S:
+                continue
+            # Each step of its own may have left it silent, and it waits for its first probes.
+            own = faults.during(DISCONNECTING - LINKS, after_s - FAILOVER_S, after_s)
+            if not any(step.host == edge for step in own):
+                yield f"{edge} gave no answer from {before_s:.2f} s to {after_s:.2f} s"
+
+
+def fences_hold(scenario: Scenario, trace: Trace) -> Iterator[str]:
+    """A client inside a fence never gets a region outside it, or a server there (rule 16)."""
+    for answer in trace.answers:
+        if _is_fenced(answer) and set(answer.regions) - {FENCE_REGION}:
+            yield f"outside the fence: {answer}"
+    for visit in trace.visits:
+        if _is_fenced(visit) and scenario.topology.region_of(visit.server) not in {
+            "",
+            FENCE_REGION,
+        }:
+            yield f"outside the fence: {visit}"
+
+
+def answers_leave_dead_regions(scenario: Scenario, trace: Trace) -> Iterator[str]:
+    """An edge with fresh evidence leaves a dead region in time, if there is an alternative."""
+    faults = Faults(scenario)
+    for death in _deaths(faults):
+        deadline_s = _failover_deadline_s(faults, death)
+        for answer in _steered(trace):
+            if (
+                deadline_s < answer.at_s < death.until_s
+                and death.host in answer.regions
+                and _can_fail_over(faults, death, answer)
+            ):
+                yield f"{answer.at_s - death.at_s:.2f} s after '{death}': {answer}"
+
+
+def _deaths(faults: Faults) -> Iterator[Step]:
+    """Yield a step for each time in which all nodes of a region were dead."""
+    topology = faults.topology
+    fatal = [step for step in faults.steps if step.action in FATAL]
+    for region in topology.regions:
+        by_node = [
+            [step for step in fatal if node in topology.expand(step.host)]
+            for node in topology.nodes_of(region)
+        ]
+        for steps in itertools.product(*by_node):
+            last = max(steps, key=lambda step: step.at_s)
+            for_s = min(step.until_s for step in steps) - last.at_s
+            if for_s > 0:
+                yield replace(last, host=region, for_s=for_s)
+
+
+def _failover_deadline_s(faults: Faults, death: Step) -> float:
+    """Return when answers must have left a region.
+
+    An observer that fails before it has reported the death has voted "up" for the last time.
+    """
+    deadline_s = death.at_s + FAILOVER_S
+    for step in faults.during(DISCONNECTING, death.at_s - FRESH_S, death.at_s + FAILOVER_S):
+        if step.at_s != death.at_s:
+            deadline_s = max(deadline_s, step.at_s + FRESH_S + SILENCE_MAX_S)
+    return deadline_s
+
+
+def _can_fail_over(faults: Faults, death: Step, answer: Answer) -> bool:
+    """Return whether the edge has fresh evidence of a death, and an alternative."""
+    for step in faults.steps:
+        if step.action is Action.FORCE_UP and step.host == death.host:
+            if step.overlaps(answer.at_s - REGION_RECOVERY_S, answer.at_s):
+                return False
+        elif step.action in DEGRADING and step.overlaps(death.at_s - FRESH_S, answer.at_s):
+            # The votes of a slow observer are late, and may keep the others from a majority.
+            if answer.at_s < death.at_s + NODE_RECOVERY_S:
+                return False
+        elif step.action in FATAL and abs(step.at_s - death.at_s) < FAILOVER_S:
+            # If several regions fail together, `probe.hold` delays the failover on purpose.
+            if faults.topology.region_of(step.host) not in {"", death.host}:
+                return False
+    is_connected = faults.is_connected(answer.edge, death.at_s, answer.at_s)
+    return is_connected and faults.has_alternative(death.host, answer)
+
+
+def healthy_regions_stay(scenario: Scenario, trace: Trace) -> Iterator[str]:
+    """Clients get their usual region while it is healthy.
+
+    So neither the loss of the store, nor that of an edge or its network, nor a single observer, nor
+    a wrong clock, a full disk or a bad configuration moves them (rules 2, 3, 4, 5, 9 and 12).
+    """
+    faults = Faults(scenario)
+    usual: dict[tuple[str, str], tuple[str, ...]] = {}
+    for answer in _steered(trace):
+        question = answer.service, answer.client
+        if answer.at_s < WARM_UP_S:
+            usual[question] = answer.regions
+        elif answer.regions != usual.get(question, answer.regions):
+            [region] = usual[question]
+            if faults.is_healthy(region, answer.edge, answer.at_s):
+                yield f"{region} was healthy: {answer}"
+
+
+def overrides_hold(scenario: Scenario, trace: Trace) -> Iterator[str]:
+    """An edge that has an override applies it until its end, whatever fails (rules 4 and 8)."""
+    faults = Faults(scenario)
+    for step in faults.steps:
+        takes_out = step.action in {Action.DRAIN, Action.FORCE_DOWN, Action.DEPLOY_NODES} or (
+            step.action is Action.WEIGHT and not step.amount
+        )
+        if not takes_out or step.host not in scenario.topology.regions:
+            continue
+        from_s, until_s = _active_time(step, trace)
+        for answer in _steered(trace):
+            if (
+                from_s < answer.at_s < until_s - SILENCE_MAX_S
+                and step.host in answer.regions
+                and _has_override(faults, step, answer.edge, from_s, answer.at_s)
+                and faults.has_alternative(step.host, answer)
+            ):
+                yield f"despite '{step}': {answer}"
+
+
+def _active_time(step: Step, trace: Trace) -> tuple[float, float]:
+    """Return when the command of an override ended, and when it expired or its removal began."""
+    first, *later = (
+        command
+        for command in trace.commands
+        if step.host in command.arguments
+        and step.at_s <= command.at_s <= step.until_s
+        and ("weight" in command.arguments) == (step.action is Action.WEIGHT)
+    )
+    expiry_s = step.until_s - (first.until_s - first.at_s)
+    return first.until_s, min((command.at_s for command in later), default=expiry_s)
+
+
+def _has_override(faults: Faults, step: Step, edge: str, set_s: float, at_s: float) -> bool:
+    """Return whether an edge must have an override that was set at `set_s`."""
+    own = [other for other in faults.steps if other.host == edge]
+    if any(other.action is Action.FILL_DISK for other in own):
+        if any(other.action in {Action.KILL, Action.RESTART} for other in own):
+            return False  # it may not have been saved
+    if edge == step.on:
+        return True
+    path = (faults.vantage(step.on), STORE, edge)
+    arrival_s = set_s + SPREAD_S
+    return at_s > arrival_s and all(faults.is_connected(name, set_s, arrival_s) for name in path)
+
+
+def leaders_are_followed(scenario: Scenario, trace: Trace) -> Iterator[str]:
+    """A `leader` service is answered only with its single leader (rule 17).
+
+    An edge may keep a former leader while it has no evidence of the new one.
+    """
+    faults = Faults(scenario)
+    switchovers = [step for step in faults.steps if step.action is Action.SWITCHOVER]
+    for answer in trace.answers:
+        if answer.service != LEADER or answer.at_s < WARM_UP_S:
+            continue
+        done = [step for step in switchovers if step.until_s <= answer.at_s + SILENCE_MAX_S]
+        leaders = [FIRST_LEADER, *(step.host for step in done)]
+        if done and _has_seen(faults, done[-1], answer):
+            leaders = leaders[-1:]
+        leaders += _apparent_leaders(faults, answer)
+        if len(answer.regions) != 1 or answer.regions[0] not in leaders:
+            yield f"the leader is {' or '.join(leaders)}: {answer}"
+
+
+def _has_seen(faults: Faults, switchover: Step, answer: Answer) -> bool:
+    """Return whether an edge must know the result of a switchover."""
+    since_s = switchover.at_s - NODE_RECOVERY_S
+    disturbing = DISCONNECTING | OF_DATABASE | {Action.DEPLOY_SERVERS}
+    steps = faults.during(disturbing, since_s, switchover.until_s + SWITCH_S)
+    is_saved = not faults.during(frozenset({Action.FILL_DISK}), since_s, answer.at_s)
+    return answer.at_s > switchover.until_s + SWITCH_S and steps == [switchover] and is_saved
+
+
+def _apparent_leaders(faults: Faults, answer: Answer) -> Iterator[str]:
+    """Yield each second primary that was the only reachable one, or that an override chose."""
+    for split in faults.during(frozenset({Action.SPLIT_BRAIN}), 0.0, answer.at_s + SILENCE_MAX_S):
+        for step in faults.steps:
+            is_of_database = step.action is Action.DEPLOY_SERVERS or (
+                step.action in DISCONNECTING and step.host in faults.topology.servers
+            )
+            is_unreliable = step.action in DEGRADING
+            is_chosen = step.action is Action.FORCE_DOWN
+            is_switching = step.action is Action.SWITCHOVER
+            if (is_of_database or is_unreliable or is_chosen or is_switching) and step.overlaps(
+                split.at_s - SWITCH_S, split.until_s + SWITCH_S
+            ):
+                yield split.host
+                break
+
+
+def requests_succeed(scenario: Scenario, trace: Trace) -> Iterator[str]:
+    """A request fails only after a fault of a region, or of the front door that it was sent to.
+
+    So the store, other edges, clocks, disks and the operator's commands fail none (rule 12).
+    """
+    faults = Faults(scenario)
+    harmful = (DISCONNECTING & FAULTS) | {Action.BAD_DEPLOY}
+    for visit in trace.visits:
+        if visit.status == 200 or visit.at_s < WARM_UP_S:
+            continue
+        since_s = visit.at_s - REGION_RECOVERY_S
+        in_regions = (
+            step
+            for step in faults.during(harmful, since_s, visit.at_s)
+            if any(map(scenario.topology.region_of, step.hosts))
+        )
+        is_front_door = visit.node in scenario.topology.edges
+        if is_front_door and not faults.is_connected(visit.node, visit.at_s, visit.at_s):
+            continue
+        if not any(in_regions):
+            yield f"failed: {visit}"
+
+
+def sessions_stay(scenario: Scenario, trace: Trace) -> Iterator[str]:
+    """A sticky session keeps its server while that is usable, also through drains and reloads."""
+    if Feature.STICKY not in scenario.features:
+        return
+    faults = Faults(scenario)
+    moving = DISCONNECTING | {Action.FORCE_DOWN, Action.DEPLOY_SERVERS, Action.SET_CLOCK}
+    servers: dict[tuple[str, str, bool], str] = {}
+    for visit in trace.visits:
+        if not visit.server:
+            continue
+        visitor = visit.service, visit.client, visit.node in scenario.topology.edges
+        previous = servers.get(visitor, visit.server)
+        servers[visitor] = visit.server
+        if previous == visit.server or visit.at_s < WARM_UP_S:
+            continue
+        steps = faults.during(moving, visit.at_s - REGION_RECOVERY_S, visit.at_s)
+        # The region that forwards a request counts, too: it may not reach the session's region.
+        if not any(scenario.topology.region_of(host) for step in steps for host in step.hosts):
+            yield f"moved from {previous}: {visit}"
+
+
+STEERING_INVARIANTS = (
+    answers_have_addresses,
+    edges_keep_answering,
+    fences_hold,
+    answers_leave_dead_regions,
+    healthy_regions_stay,
+    overrides_hold,
+    leaders_are_followed,
+    requests_succeed,
+    sessions_stay,
+)

@@ -1,0 +1,284 @@
+"""The rules of "What must never happen" (gslb/ARCHITECTURE.md), each in a whole cluster.
+
+The number in a test's name is that of its rule. tests/repo/test_guards.py names these tests:
+`make guards` shows that each fails without the code that guarantees its rule.
+"""
+
+import contextlib
+import http.client
+import shutil
+
+import pytest
+
+from gslb.tools.demo.clients import NoAnswer, query_dns
+from tests.simulation.cluster import DNS_PORT, address
+from tests.simulation.faults import set_primary
+from tests.simulation.network import network
+from tests.simulation.processes import Process, current_process
+from tests.simulation.scenario import Feature
+from tests.simulation.simulation import configure
+from tests.simulation.trace import FENCED, LEADER, NEAREST
+
+DUBLIN_SERVERS = ("dublin-web-1", "dublin-web-2")
+VIRGINIA_SERVERS = ("virginia-web-1", "virginia-web-2")
+
+
+def started(cluster, *features, **probe):
+    """Start a cluster with these features and these settings of its probes."""
+    configure(cluster, features)
+    cluster.file("gslb.yaml").update("probe", **probe)
+    cluster.start()
+    cluster.wait_ready()
+    return cluster
+
+
+def answered(cluster, for_s, service=NEAREST, **options):
+    """Return the regions in all answers during this time; "" stands for an empty answer."""
+    regions = set()
+    for _ in range(int(for_s * 4)):
+        regions.update(cluster.resolve(service, **options) or [""])
+        cluster.wait(0.25)
+    return regions
+
+
+def until_answered(cluster, region, within_s, service=NEAREST, **options):
+    cluster.until(lambda: cluster.resolve(service, **options) == [region], within_s)
+
+
+def restart(cluster, edge):
+    """Kill an edge and start it again. Return when it answers."""
+    cluster.kill(edge)
+    cluster.start(edge)
+    cluster.until(lambda: cluster.resolve(edge=edge), within_s=5, poll_s=0.05)
+
+
+def state_file(cluster, edge, name):
+    return cluster.nodes[edge].state_directory / edge / name
+
+
+@contextlib.contextmanager
+def in_berlin():
+    """Send the requests of a block from a host in Berlin."""
+    host = network.hosts.get("berlin") or network.add_host("berlin", "141.20.0.7")
+    token = current_process.set(Process(host))
+    yield
+    current_process.reset(token)
+
+
+def test_1_a_region_whose_addresses_all_fail_keeps_them(new_cluster):
+    cluster = started(new_cluster(nodes_per_region=2))
+    cluster.kill("virginia")
+    assert answered(cluster, 4, FENCED) == {"virginia"}
+
+
+def test_1_a_client_for_which_no_region_has_room_is_answered(new_cluster):
+    cluster = started(new_cluster(servers_per_region=3))
+    cluster.kill(*DUBLIN_SERVERS, *VIRGINIA_SERVERS)
+    cluster.until(lambda: all("50%" in region.reason for region in cluster.status().regions), 15)
+    for number in range(32):
+        subnet = f"141.20.{number}.0/24"
+        addresses, _, _ = query_dns((address("edge-1"), DNS_PORT), NEAREST, "A", subnet)
+        assert addresses
+
+
+def test_2_an_edge_without_a_network_keeps_its_last_answers(new_cluster):
+    cluster = started(new_cluster(), hold="1s")
+    cluster.kill("dublin")
+    until_answered(cluster, "virginia", within_s=3)
+    with cluster.partition("edge-1", "virginia", "dublin", "redis"):
+        assert answered(cluster, 8) == {"virginia"}
+
+
+def test_2_an_edge_that_reaches_no_region_has_no_vote(new_cluster):
+    cluster = started(new_cluster(edge_count=2))
+    with cluster.partition("edge-1", "dublin", "virginia"):
+        cluster.wait(4)
+        with cluster.partition("dublin", "edge-2", "redis"):
+            assert answered(cluster, 6, edge="edge-2") == {"dublin"}
+
+
+def test_2_no_region_is_left_while_none_responds_although_all_observers_agree(new_cluster):
+    cluster = started(new_cluster())
+    with cluster.partition("edge-1", "dublin", "virginia"), cluster.partition("dublin", "virginia"):
+        cluster.wait(5)
+        assert cluster.resolve() == ["dublin"]
+        assert cluster.resolve(city="new-york") == ["virginia"]
+
+
+def test_3_old_reports_do_not_keep_a_dead_region_up(new_cluster):
+    cluster = started(new_cluster())
+    cluster.kill("redis")
+    assert answered(cluster, 4) == {"dublin"}
+    cluster.kill("dublin")
+    until_answered(cluster, "virginia", within_s=3)
+
+
+def test_3_a_report_that_stays_in_the_store_is_not_fresh(new_cluster):
+    cluster = new_cluster()
+    for node in cluster.nodes.values():
+        node.cluster_key = ""  # with signatures, the check for replays would do the same
+    started(cluster)
+    with cluster.partition("virginia", "redis"):
+        cluster.wait(4)
+        cluster.kill("dublin")
+        until_answered(cluster, "virginia", within_s=3)
+
+
+def test_4_a_node_that_has_lost_its_state_is_heard_despite_its_old_report(new_cluster):
+    cluster = started(new_cluster(edge_count=2))
+    cluster.kill("edge-2")
+    shutil.rmtree(cluster.nodes["edge-2"].state_directory)
+    network.hosts["edge-2"].clock_error_s = -30  # its incarnation starts at the time of day
+    cluster.start("edge-2")
+    cluster.wait(2)
+    assert cluster.gslb("drain", "dublin", on="edge-2").exit_code == 0
+    until_answered(cluster, "virginia", within_s=2)
+
+
+def test_4_a_damaged_state_file_is_not_used(new_cluster):
+    cluster = started(new_cluster())
+    assert cluster.gslb("weight", "dublin", "100%").exit_code == 0
+    cluster.kill("redis")
+    path = state_file(cluster, "edge-1", "overrides")
+    path.write_bytes(path.read_bytes().replace(b"weight:100", b"weight:0"))
+    restart(cluster, "edge-1")
+    assert answered(cluster, 1) == {"dublin"}
+
+
+def test_5_an_edge_that_alone_cannot_reach_a_region_keeps_answering_it(new_cluster):
+    cluster = started(new_cluster())
+    with cluster.partition("edge-1", "dublin"):
+        assert answered(cluster, 5) == {"dublin"}
+
+
+def test_5_a_region_without_servers_is_left_before_its_probes_decide(new_cluster):
+    cluster = started(new_cluster(), fall=100, spill="0%")
+    cluster.kill(*DUBLIN_SERVERS)
+    until_answered(cluster, "virginia", within_s=8)
+
+
+def test_5_the_nodes_of_a_region_have_one_vote_which_is_their_best_view(new_cluster):
+    cluster = started(new_cluster(nodes_per_region=2))
+    with cluster.partition("dublin", "edge-1", "redis", "virginia-b"):
+        assert answered(cluster, 6) == {"dublin"}
+
+
+def test_6_clients_get_answers_when_all_regions_are_down(new_cluster):
+    cluster = started(new_cluster())
+    cluster.kill(*DUBLIN_SERVERS, *VIRGINIA_SERVERS)
+    cluster.until(lambda: all(region.state == "down" for region in cluster.status().regions), 10)
+    assert cluster.resolve()
+
+
+def test_7_a_server_that_fails_gets_as_many_checks_as_a_healthy_one(new_cluster):
+    cluster = new_cluster()
+    failing, healthy = (cluster.servers[name] for name in DUBLIN_SERVERS)
+    failing.statuses["/health"] = 503
+    cluster.start("dublin", *DUBLIN_SERVERS)
+    cluster.wait(10)
+    failing.requests.clear()
+    healthy.requests.clear()
+    cluster.wait(20)
+    assert len(failing.requests) == pytest.approx(len(healthy.requests), abs=2)
+
+
+def test_8_an_override_needs_no_other_node_and_survives_a_restart(new_cluster):
+    cluster = started(new_cluster())
+    cluster.kill("redis")
+    assert cluster.gslb("drain", "dublin").exit_code == 0
+    assert cluster.resolve() == ["virginia"]
+    restart(cluster, "edge-1")
+    assert answered(cluster, 2) == {"virginia"}
+
+
+def test_8_an_edge_whose_clock_is_behind_can_remove_an_override(new_cluster):
+    cluster = new_cluster(edge_count=2)
+    network.hosts["edge-2"].clock_error_s = -3600
+    started(cluster)
+    assert cluster.gslb("drain", "dublin").exit_code == 0
+    until_answered(cluster, "virginia", within_s=2, edge="edge-2")
+    assert cluster.gslb("undrain", "dublin", on="edge-2").exit_code == 0
+    until_answered(cluster, "dublin", within_s=2)
+
+
+def test_9_an_edge_that_starts_without_a_network_answers_as_before(new_cluster):
+    cluster = started(new_cluster())
+    cluster.kill("dublin")
+    until_answered(cluster, "virginia", within_s=3)
+    cluster.wait(2)
+    with cluster.partition("edge-1", "virginia", "dublin", "redis"):
+        restart(cluster, "edge-1")
+        assert answered(cluster, 4) == {"virginia"}
+
+
+def test_13_a_report_with_another_key_changes_nothing(new_cluster):
+    cluster = new_cluster(edge_count=2)
+    cluster.nodes["edge-2"].cluster_key = "x" * 64
+    cluster.start()
+    cluster.wait(2)
+    assert cluster.gslb("drain", "dublin", on="edge-2").exit_code == 0
+    assert answered(cluster, 2) == {"dublin"}
+
+
+def test_13_an_old_report_that_is_written_again_changes_nothing(new_cluster):
+    cluster = started(new_cluster())
+    cluster.kill(*DUBLIN_SERVERS)
+    until_answered(cluster, "virginia", within_s=10)
+    key = "gslb:simulated:region:dublin/a"
+    store = cluster.programs["redis"]
+    without_servers = store.client().get(key)
+    cluster.start(*DUBLIN_SERVERS)
+    until_answered(cluster, "dublin", within_s=30)
+    # Only the probes can contradict the old report, and they fail.
+    with cluster.partition("dublin", "redis", "edge-1"):
+        cluster.kill("edge-1")
+        cluster.wait(1)
+        store.client().set(key, without_servers, keepttl=True)
+        cluster.start("edge-1")
+        cluster.until(cluster.resolve, within_s=5, poll_s=0.05)
+        assert answered(cluster, 2) == {"dublin"}
+
+
+def test_16_a_fenced_client_keeps_its_region_when_that_has_no_servers(new_cluster):
+    cluster = started(new_cluster(), Feature.FRONT_DOOR)
+    cluster.kill(*VIRGINIA_SERVERS)
+    until_answered(cluster, "dublin", within_s=10, service=FENCED, city="new-york")
+    assert cluster.resolve(FENCED) == ["virginia"]
+    assert cluster.get("virginia", host=FENCED).status == 200
+    with in_berlin():
+        assert cluster.get("virginia", host=FENCED).status == 503
+        assert cluster.get("edge-1", host=FENCED).status >= 500
+
+
+def test_16_a_session_outside_the_fence_is_not_followed(new_cluster):
+    cluster = started(new_cluster(), Feature.STICKY)
+
+    def visit(node, cookie=""):
+        connection = http.client.HTTPConnection(address(node))
+        connection.request("GET", "/", headers={"Host": FENCED, "Cookie": cookie})
+        return connection.getresponse()
+
+    cookie = visit("dublin-a").getheader("Set-Cookie").partition(";")[0]
+    assert visit("virginia-a", cookie).read().startswith(b"dublin")
+    with in_berlin():
+        assert visit("virginia-a", cookie).read().startswith(b"virginia")
+
+
+def test_17_a_second_primary_gets_no_clients_even_after_a_restart(new_cluster):
+    cluster = started(new_cluster(), Feature.LEADER)
+    set_primary(cluster, "dublin", is_now=True)
+    assert answered(cluster, 4, LEADER) == {"virginia"}
+    restart(cluster, "edge-1")
+    assert answered(cluster, 2, LEADER) == {"virginia"}
+    set_primary(cluster, "virginia", is_now=False)
+    until_answered(cluster, "dublin", within_s=5, service=LEADER)
+
+
+def test_17_an_edge_that_never_saw_a_single_leader_answers_servfail(new_cluster):
+    cluster = new_cluster()
+    configure(cluster, [Feature.LEADER])
+    set_primary(cluster, "dublin", is_now=True)
+    cluster.start()
+    cluster.wait_ready()
+    with pytest.raises(NoAnswer, match="SERVFAIL"):
+        cluster.resolve(LEADER)
