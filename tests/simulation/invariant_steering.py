@@ -6,7 +6,7 @@ Most of them hold only while certain faults are absent. `Faults` answers such qu
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 from dataclasses import replace
 
 from tests.simulation.scenario import (
@@ -68,8 +68,8 @@ class Faults:
         """Return whether a step names this edge, the store, this region or one of its hosts."""
         return any(self.vantage(host) == name for host in step.hosts)
 
-    def during(self, actions: frozenset[Action], from_s: float, to_s: float) -> list[Step]:
-        return [s for s in self.steps if s.action in actions and s.overlaps(from_s, to_s)]
+    def during(self, actions: Set[Action], from_s: float, to_s: float) -> list[Step]:
+        return [step for step in self.steps if step.action in actions and step.overlaps(from_s, to_s)]
 
     def is_connected(self, name: str, from_s: float, to_s: float) -> bool:
         """Return whether an edge, a region or the store was undisturbed, and had recovered."""
@@ -217,18 +217,17 @@ def _failover_deadline_s(faults: Faults, death: Step) -> float:
 
 def _can_fail_over(faults: Faults, death: Step, answer: Answer) -> bool:
     """Return whether the edge has fresh evidence of a death, and an alternative."""
-    for step in faults.steps:
-        if step.action is Action.FORCE_UP and step.host == death.host:
-            if step.overlaps(answer.at_s - REGION_RECOVERY_S, answer.at_s):
-                return False
-        elif step.action in DEGRADING and step.overlaps(death.at_s - FRESH_S, answer.at_s):
-            # The votes of a slow observer are late, and may keep the others from a majority.
-            if answer.at_s < death.at_s + NODE_RECOVERY_S:
-                return False
-        elif step.action in FATAL and abs(step.at_s - death.at_s) < FAILOVER_S:
-            # If several regions fail together, `probe.hold` delays the failover on purpose.
-            if faults.topology.region_of(step.host) not in {"", death.host}:
-                return False
+    forced_up = faults.during({Action.FORCE_UP}, answer.at_s - REGION_RECOVERY_S, answer.at_s)
+    if any(step.host == death.host for step in forced_up):
+        return False
+    # The votes of a slow observer are late, and may keep the others from a majority.
+    is_recent = answer.at_s < death.at_s + NODE_RECOVERY_S
+    if is_recent and faults.during(DEGRADING, death.at_s - FRESH_S, answer.at_s):
+        return False
+    # If several regions fail together, `probe.hold` delays the failover on purpose.
+    for other in _deaths(faults):
+        if other.host != death.host and abs(other.at_s - death.at_s) < FAILOVER_S:
+            return False
     is_connected = faults.is_connected(answer.edge, death.at_s, answer.at_s)
     return is_connected and faults.has_alternative(death.host, answer)
 
@@ -286,10 +285,9 @@ def _active_time(step: Step, trace: Trace) -> tuple[float, float]:
 
 def _has_override(faults: Faults, step: Step, edge: str, set_s: float, at_s: float) -> bool:
     """Return whether an edge must have an override that was set at `set_s`."""
-    own = [other for other in faults.steps if other.host == edge]
-    if any(other.action is Action.FILL_DISK for other in own):
-        if any(other.action in {Action.KILL, Action.RESTART} for other in own):
-            return False  # it may not have been saved
+    own = {other.action for other in faults.steps if other.host == edge}
+    if Action.FILL_DISK in own and own & {Action.KILL, Action.RESTART}:
+        return False  # it may not have been saved
     if edge == step.on:
         return True
     path = (faults.vantage(step.on), STORE, edge)
@@ -321,13 +319,13 @@ def _has_seen(faults: Faults, switchover: Step, answer: Answer) -> bool:
     since_s = switchover.at_s - NODE_RECOVERY_S
     disturbing = DISCONNECTING | OF_DATABASE | {Action.DEPLOY_SERVERS}
     steps = faults.during(disturbing, since_s, switchover.until_s + SWITCH_S)
-    is_saved = not faults.during(frozenset({Action.FILL_DISK}), since_s, answer.at_s)
+    is_saved = not faults.during({Action.FILL_DISK}, since_s, answer.at_s)
     return answer.at_s > switchover.until_s + SWITCH_S and steps == [switchover] and is_saved
 
 
 def _apparent_leaders(faults: Faults, answer: Answer) -> Iterator[str]:
     """Yield each second primary that was the only reachable one, or that an override chose."""
-    for split in faults.during(frozenset({Action.SPLIT_BRAIN}), 0.0, answer.at_s + SILENCE_MAX_S):
+    for split in faults.during({Action.SPLIT_BRAIN}, 0.0, answer.at_s + SILENCE_MAX_S):
         for step in faults.steps:
             is_of_database = step.action is Action.DEPLOY_SERVERS or (
                 step.action in DISCONNECTING and step.host in faults.topology.servers

@@ -85,8 +85,9 @@ def test_2_an_edge_without_a_network_keeps_its_last_answers(new_cluster):
     cluster = started(new_cluster(), hold="1s")
     cluster.kill("dublin")
     until_answered(cluster, "virginia", within_s=3)
+    cluster.wait(4)
     with cluster.partition("edge-1", "virginia", "dublin", "redis"):
-        assert answered(cluster, 8) == {"virginia"}
+        assert answered(cluster, 14) == {"virginia"}
 
 
 def test_2_an_edge_that_reaches_no_region_has_no_vote(new_cluster):
@@ -251,7 +252,7 @@ def test_16_a_fenced_client_keeps_its_region_when_that_has_no_servers(new_cluste
 
 
 def test_16_a_session_outside_the_fence_is_not_followed(new_cluster):
-    cluster = started(new_cluster(), Feature.STICKY)
+    started(new_cluster(), Feature.STICKY)
 
     def visit(node, cookie=""):
         connection = http.client.HTTPConnection(address(node))
