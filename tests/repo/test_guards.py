@@ -5,6 +5,8 @@ replacement, and the tests that must then fail. If the text isn't in the file an
 same, and name it here.
 """
 
+import compileall
+import py_compile
 import shutil
 import subprocess
 import sys
@@ -16,6 +18,7 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 RULES = range(1, 18)  # the numbers of that list
 FENCE_PROPERTY = "tests/io/steering/test_fence_property.py"
+SIMULATED_TESTS = "tests/simulation/test_rules.py"
 LEADER_TESTS = "tests/unit/control/monitors/test_leader_monitor.py"
 
 
@@ -26,6 +29,9 @@ class Guard:
     text: str
     replacement: str
     tests: str
+    simulated: str = (
+        ""  # the beginning of the name of a test in SIMULATED_TESTS that must fail, too
+    )
 
     def __str__(self) -> str:
         return f"{self.rule} {Path(self.file).stem} {' '.join(self.text.split())[:40]}"
@@ -53,6 +59,7 @@ GUARDS = [
         "return remaining or pool,",
         "return remaining,",
         "tests/unit/steering/test_engine.py",
+        simulated="test_1_a_client_for_which",
     ),
     Guard(
         1,
@@ -60,6 +67,7 @@ GUARDS = [
         "left = alive or addresses",
         "left = alive",
         "tests/unit/health/test_targets.py",
+        simulated="test_1_a_region_whose_addresses",
     ),
     # 2. "I see nothing" is evidence about the observer.
     Guard(
@@ -75,6 +83,7 @@ GUARDS = [
         "if state is not State.DOWN or not isolated:",
         "if True:",
         "tests/unit/health/test_quorum.py",
+        simulated="test_2_an_edge_without_a_network",
     ),
     Guard(
         2,
@@ -82,6 +91,7 @@ GUARDS = [
         "if self._update_isolation(self._sees_nothing(vantages), now):",
         "if self._update_isolation(False, now):",
         "tests/unit/health/test_region_view.py",
+        simulated="test_2_an_edge_without_a_network",
     ),
     Guard(
         2,
@@ -89,6 +99,7 @@ GUARDS = [
         "return tuple(blind)",
         "return ()",
         "tests/unit/health/test_region_view.py",
+        simulated="test_2_an_edge_that_reaches_no_region",
     ),
     Guard(
         2,
@@ -103,6 +114,7 @@ GUARDS = [
         "any(probes[other].answered_since(since) for other in others)",
         "True",
         "tests/unit/health/test_mass_failure.py",
+        simulated="test_2_no_region_is_left",
     ),
     Guard(
         2,
@@ -118,6 +130,7 @@ GUARDS = [
         "if now - view.at <= FRESH_S",
         "if True",
         "tests/unit/health/test_region_view.py",
+        simulated="test_3_old_reports",
     ),
     Guard(
         3,
@@ -125,6 +138,7 @@ GUARDS = [
         "if now - report.at <= fresh_s and not",
         "if not",
         "tests/unit/health/test_region_view.py",
+        simulated="test_3_old_reports",
     ),
     Guard(
         3,
@@ -132,6 +146,7 @@ GUARDS = [
         "report.order <= last_order:",
         "report.order < last_order:",
         "tests/unit/control/sync/test_store_sync.py",
+        simulated="test_3_a_report_that_stays",
     ),
     # 4. An older state never replaces a newer one, an empty or half-read state never a good one.
     Guard(
@@ -140,6 +155,7 @@ GUARDS = [
         "if last_order is not None and report.order <= last_order:",
         "if False:",
         "tests/unit/control/sync/test_store_sync.py",
+        simulated="test_3_a_report_that_stays",
     ),
     Guard(
         4,
@@ -161,6 +177,7 @@ GUARDS = [
         "old.incarnation > incarnation or",
         "false or",
         "tests/io/store/test_redis.py",
+        simulated="test_4_a_node_that_has_lost",
     ),
     Guard(
         4,
@@ -168,6 +185,7 @@ GUARDS = [
         "if hashlib.sha256(body).hexdigest().encode() != header[2]:",
         "if False:",
         "tests/unit/store/test_directory.py",
+        simulated="test_4_a_damaged_state_file",
     ),
     Guard(
         4,
@@ -190,6 +208,7 @@ GUARDS = [
         "if 2 * len(down) > len(views):",
         "if down:",
         "tests/unit/health/test_quorum.py",
+        simulated="test_5_an_edge_that_alone",
     ),
     Guard(
         5,
@@ -197,6 +216,7 @@ GUARDS = [
         'return State.DOWN, "self-report: no servers left"',
         "return None",
         "tests/unit/health/test_quorum.py",
+        simulated="test_5_a_region_without_servers",
     ),
     Guard(
         5,
@@ -204,6 +224,7 @@ GUARDS = [
         "merged[name] = min(merged.get(name, state), state, key=_BEST_FIRST)",
         "merged[name] = state",
         "tests/unit/health/test_region_view.py",
+        simulated="test_5_the_nodes_of_a_region",
     ),
     # 6. If all regions are down, clients still get answers.
     Guard(
@@ -212,6 +233,7 @@ GUARDS = [
         '[:1]\n    return "all_down", pool',
         '[:1]\n    return "all_down", ()',
         "tests/unit/steering/test_engine.py",
+        simulated="test_6_clients_get_answers",
     ),
     # 7. Health checks cause the same traffic whether nothing fails or everything.
     Guard(
@@ -220,6 +242,7 @@ GUARDS = [
         "started + interval_s - self._clock())",
         "started + interval_s * (0.5 if group.last_duration_s is None else 1) - self._clock())",
         "tests/io/health/probing/test_runner.py -k test_7",
+        simulated="test_7_a_server_that_fails",
     ),
     # 8. An override works without the store and without other nodes, and survives a restart.
     Guard(
@@ -228,6 +251,7 @@ GUARDS = [
         'self._context.directory.save(\n            "overrides", ',
         "dict(",
         "tests/unit/control/overrides/test_component.py",
+        simulated="test_8_an_override_needs",
     ),
     Guard(
         8,
@@ -235,6 +259,7 @@ GUARDS = [
         "self._evaluate()  # the operator's override",
         "pass  # the operator's override",
         "tests/unit/control/overrides/test_component.py",
+        simulated="test_8_an_override_needs",
     ),
     Guard(
         8,
@@ -242,6 +267,7 @@ GUARDS = [
         "if now_ms > last_ms:",
         "if True:",
         "tests/unit/common/test_lww_map.py",
+        simulated="test_8_an_edge_whose_clock",
     ),
     # 9. A node that starts without the store answers from the last good state.
     Guard(
@@ -250,6 +276,7 @@ GUARDS = [
         "for name, state in states.items() if name in self.observations",
         "for name, state in ()",
         "tests/unit/health/test_region_view.py",
+        simulated="test_9_an_edge_that_starts",
     ),
     Guard(
         9,
@@ -257,6 +284,7 @@ GUARDS = [
         'return last_good, "no fresh evidence; last known good"',
         'return State.UNKNOWN, ""',
         "tests/unit/health/test_quorum.py",
+        simulated="test_9_an_edge_that_starts",
     ),
     # 10. Every queue, cache, buffer, table and retry has a bound.
     Guard(
@@ -558,6 +586,7 @@ GUARDS = [
         "if signer.required and not signed:",
         "if False:",
         "tests/io/store/test_redis.py -k who_can_write",
+        simulated="test_13_a_report_with_another_key",
     ),
     Guard(
         13,
@@ -579,6 +608,7 @@ GUARDS = [
         "if is_recent and self._challenge in freshness.answers:",
         "if True:",
         "tests/unit/store/test_replay.py",
+        simulated="test_13_an_old_report",
     ),
     Guard(
         13,
@@ -644,6 +674,7 @@ GUARDS = [
         "candidates = _permitted(candidates, restricted, notes)",
         "pass",
         FENCE_PROPERTY,
+        simulated="test_16_a_fenced_client",
     ),
     Guard(
         16,
@@ -672,6 +703,7 @@ GUARDS = [
         " if permitted is None or name in permitted",
         "",
         FENCE_PROPERTY,
+        simulated="test_16_a_session_outside",
     ),
     Guard(
         16,
@@ -694,6 +726,7 @@ GUARDS = [
         "if follows_leader(service.chain):",
         "if False:",
         LEADER_TESTS,
+        simulated="test_17_a_second_primary",
     ),
     Guard(
         17,
@@ -701,6 +734,7 @@ GUARDS = [
         "len(passing) == 1 and not unknown",
         "passing",
         LEADER_TESTS,
+        simulated="test_17_a_second_primary",
     ),
     Guard(
         17,
@@ -708,6 +742,7 @@ GUARDS = [
         "if leaders != self._saved:",
         "if False:",
         LEADER_TESTS,
+        simulated="test_17_a_second_primary",
     ),
 ]
 
@@ -722,6 +757,9 @@ def copy(tmp_path_factory):
         )
     for name in ("pyproject.toml", "data/gslb-geo.mmdb"):
         (folder / name).symlink_to(ROOT / name)
+    # Byte code that is checked by a hash, not by the time: a file may change twice within a second.
+    mode = py_compile.PycInvalidationMode.CHECKED_HASH
+    compileall.compile_dir(folder / "gslb", quiet=1, invalidation_mode=mode)
     return folder
 
 
@@ -730,11 +768,21 @@ def copy(tmp_path_factory):
 @pytest.mark.parametrize("guard", GUARDS, ids=str)
 @pytest.mark.timeout(120)
 def test_a_test_fails_without_it(copy, guard):
+    assert_a_test_fails(copy, guard, guard.tests.split())
+
+
+@pytest.mark.guards
+@pytest.mark.parametrize("guard", [guard for guard in GUARDS if guard.simulated], ids=str)
+@pytest.mark.timeout(120)
+def test_a_simulated_cluster_fails_without_it(copy, guard):
+    assert_a_test_fails(copy, guard, [SIMULATED_TESTS, "-k", guard.simulated])
+
+
+def assert_a_test_fails(copy, guard, tests):
     file = copy / guard.file
     original = file.read_text()
     try:
         file.write_text(original.replace(guard.text, guard.replacement))
-        # Without the cache of byte code: a file may change twice within a second.
         command = [
             sys.executable,
             "-B",
@@ -750,7 +798,7 @@ def test_a_test_fails_without_it(copy, guard):
             "1",
         ]
         done = subprocess.run(
-            [*command, *guard.tests.split()], cwd=copy, capture_output=True, text=True, check=False
+            [*command, *tests], cwd=copy, capture_output=True, text=True, check=False
         )
     finally:
         file.write_text(original)
@@ -763,6 +811,7 @@ def test_the_code_has_each_guard_once(guard):
     count = (ROOT / guard.file).read_text().count(guard.text)
     assert count == 1, f"{guard.file} has it {count} times: {guard.text}"
     assert all((ROOT / word).is_file() for word in guard.tests.split() if word.startswith("tests/"))
+    assert f"def {guard.simulated}" in (ROOT / SIMULATED_TESTS).read_text()
 
 
 def test_every_rule_has_a_guard():

@@ -69,7 +69,9 @@ class Faults:
         return any(self.vantage(host) == name for host in step.hosts)
 
     def during(self, actions: Set[Action], from_s: float, to_s: float) -> list[Step]:
-        return [step for step in self.steps if step.action in actions and step.overlaps(from_s, to_s)]
+        return [
+            step for step in self.steps if step.action in actions and step.overlaps(from_s, to_s)
+        ]
 
     def is_connected(self, name: str, from_s: float, to_s: float) -> bool:
         """Return whether an edge, a region or the store was undisturbed, and had recovered."""
