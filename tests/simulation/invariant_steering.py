@@ -152,8 +152,8 @@ def edges_keep_answering(scenario: Scenario, trace: Trace) -> Iterator[str]:
     """No fault of another host, no full disk and no reload stops an edge (rules 9 and 12)."""
     faults = Faults(scenario)
     for edge in scenario.topology.edges:
-        times = [answer.at_s for answer in trace.answers if answer.edge == edge]
-        for before_s, after_s in itertools.pairwise([*sorted(times), trace.duration_s]):
+        times = sorted(answer.at_s for answer in trace.answers if answer.edge == edge)
+        for before_s, after_s in itertools.pairwise(times):
             if after_s - before_s <= SILENCE_MAX_S or before_s < WARM_UP_S:
                 continue
             # Each step of its own may have left it silent, and it waits for its first probes.
@@ -261,11 +261,13 @@ def overrides_hold(scenario: Scenario, trace: Trace) -> Iterator[str]:
         )
         if not takes_out or step.host not in scenario.topology.regions:
             continue
+        answers = [answer for answer in _steered(trace) if step.host in answer.regions]
+        if not any(step.overlaps(answer.at_s, answer.at_s) for answer in answers):
+            continue
         from_s, until_s = _active_time(step, trace)
-        for answer in _steered(trace):
+        for answer in answers:
             if (
                 from_s < answer.at_s < until_s - SILENCE_MAX_S
-                and step.host in answer.regions
                 and _has_override(faults, step, answer.edge, from_s, answer.at_s)
                 and faults.has_alternative(step.host, answer)
             ):

@@ -207,6 +207,12 @@ class Simulation:
             not_up = [region for region in status.regions if region.state != "up"]
             leftovers += [f"{node} sees {region.name} {region.state}" for region in not_up]
             leftovers += [f"{node} has {override}" for override in status.overrides]
+        last_answers = {answer.edge: answer.at_s for answer in self._trace.answers}
+        leftovers += [
+            f"{edge} doesn't answer"
+            for edge in self._scenario.topology.edges
+            if last_answers.get(edge, 0.0) < clock.elapsed_s - POLL_S
+        ]
         if not leftovers and any(step.action in RELOADS for step in self._scenario.steps):
             states = self._operator.configurations()
             if len(set(map(repr, states.values()))) > 1:

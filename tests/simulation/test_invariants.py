@@ -5,9 +5,18 @@ from dataclasses import replace
 import pytest
 
 from tests.simulation.invariants import INVARIANTS, violations
-from tests.simulation.scenario import Action, Scenario, Step, generate
+from tests.simulation.scenario import Action, Feature, Scenario, Step, generate
 from tests.simulation.topology import Topology
-from tests.simulation.trace import FENCED, NEAREST, Answer, Notification, Trace, Visit
+from tests.simulation.trace import (
+    FENCED,
+    LEADER,
+    NEAREST,
+    Answer,
+    Command,
+    Notification,
+    Trace,
+    Visit,
+)
 
 KILL_REGION = Step(Action.KILL, "dublin", at_s=20, for_s=30)
 KILL_STORE = Step(Action.KILL, "redis", at_s=20, for_s=30)
@@ -18,7 +27,15 @@ LATE = replace(USUAL, at_s=23.1)
 FIRING = Notification(22.0, "edge-1", "firing", "region_down", "dublin", "f1")
 RESOLVED = replace(FIRING, at_s=80.0, status="resolved")
 
+VISIT = Visit(25.0, "berlin", "dublin", 200, "dublin-web-1", "dublin-a")
+DRAIN_COMMAND = Command(20.0, 20.0, "edge-1", ("drain", "dublin"), exit_code=0, output="")
+
 WRONG = {
+    "edges_keep_answering": (KILL_STORE, Trace(answers=[LATE, replace(LATE, at_s=26.0)])),
+    "overrides_hold": (DRAIN, Trace(answers=[LATE], commands=[DRAIN_COMMAND])),
+    "leaders_are_followed": (KILL_REGION, Trace(answers=[replace(LATE, service=LEADER)])),
+    "requests_succeed": (KILL_STORE, Trace(visits=[replace(VISIT, status=503)])),
+    "sessions_stay": (DRAIN, Trace(visits=[VISIT, replace(VISIT, server="dublin-web-2")])),
     "no_exceptions": (KILL_REGION, Trace(exceptions=["Traceback"])),
     "answers_have_addresses": (KILL_REGION, Trace(answers=[replace(MOVED, regions=())])),
     "fences_hold": (KILL_REGION, Trace(answers=[replace(USUAL, service=FENCED)])),
@@ -26,12 +43,12 @@ WRONG = {
     "healthy_regions_stay": (KILL_STORE, Trace(answers=[USUAL, MOVED])),
     "cluster_converges": (KILL_REGION, Trace(unsettled=["edge-1 sees dublin down"])),
     "resolved_follows_firing": (KILL_REGION, Trace(notifications=[RESOLVED])),
-    "planned_work_is_unnoticed": (DRAIN, Trace(visits=[Visit(25.0, "berlin", "dublin", 503)])),
+    "planned_work_is_unnoticed": (DRAIN, Trace(notifications=[FIRING])),
 }
 
 
 def violated(trace, *steps):
-    scenario = Scenario(seed=1, topology=Topology(), steps=steps)
+    scenario = Scenario(seed=1, topology=Topology(), steps=steps, features=(Feature.STICKY,))
     return [
         violation.invariant for violation in violations(scenario, replace(trace, duration_s=99))
     ]
@@ -56,6 +73,18 @@ def test_a_fenced_client_keeps_its_dead_region():
 def test_an_edge_without_fresh_evidence_may_be_late():
     frozen = Step(Action.FREEZE, "edge-1", at_s=19, for_s=4)
     assert violated(Trace(answers=[LATE]), KILL_REGION, frozen) == []
+
+
+def test_one_observer_may_move_clients_only_without_the_store():
+    cut = Step(Action.PARTITION, "edge-1", at_s=20, for_s=30, peer="dublin")
+    trace = Trace(answers=[USUAL, MOVED])
+    assert violated(trace, cut) == ["healthy_regions_stay"]
+    assert violated(trace, cut, KILL_STORE) == []
+
+
+def test_invariants_use_the_steps_as_they_were_played():
+    delayed = replace(KILL_REGION, at_s=22)
+    assert violated(Trace(steps=[delayed], answers=[LATE]), KILL_REGION) == []
 
 
 def test_a_scenario_is_determined_by_its_seed_and_survives_json():

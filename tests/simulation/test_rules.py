@@ -136,6 +136,20 @@ def test_4_a_node_that_has_lost_its_state_is_heard_despite_its_old_report(new_cl
     until_answered(cluster, "virginia", within_s=2)
 
 
+def test_4_a_node_is_heard_after_a_second_start_with_a_full_disk(new_cluster):
+    cluster = started(new_cluster(edge_count=2))
+    network.hosts["edge-2"].is_disk_full = True
+    restart(cluster, "edge-2")
+    cluster.wait(8)
+    cluster.kill("edge-2", "redis")  # so the store no longer has its last report
+    cluster.start("redis")
+    cluster.wait(2)
+    cluster.start("edge-2")
+    cluster.wait(1)
+    assert cluster.gslb("drain", "dublin", on="edge-2").exit_code == 0
+    until_answered(cluster, "virginia", within_s=2)
+
+
 def test_4_a_damaged_state_file_is_not_used(new_cluster):
     cluster = started(new_cluster())
     assert cluster.gslb("weight", "dublin", "100%").exit_code == 0
@@ -273,6 +287,32 @@ def test_17_a_second_primary_gets_no_clients_even_after_a_restart(new_cluster):
     assert answered(cluster, 2, LEADER) == {"virginia"}
     set_primary(cluster, "virginia", is_now=False)
     until_answered(cluster, "dublin", within_s=5, service=LEADER)
+
+
+def test_17_a_second_primary_does_not_win_when_the_network_of_an_edge_fails_and_returns(
+    new_cluster,
+):
+    cluster = started(new_cluster(), Feature.LEADER)
+    set_primary(cluster, "dublin", is_now=True)
+    cluster.kill("redis")
+    cluster.wait(4)
+    # The checks of the two databases notice each change at slightly different times.
+    with cluster.partition("edge-1", "virginia-web-1"):
+        cluster.wait(1)
+        with cluster.partition("edge-1", "dublin-web-1"):
+            assert answered(cluster, 6, LEADER) == {"virginia"}
+        assert answered(cluster, 1.5, LEADER) == {"virginia"}
+    assert answered(cluster, 4, LEADER) == {"virginia"}
+
+
+def test_17_an_edge_that_has_missed_a_failover_follows_it_by_its_own_checks(new_cluster):
+    cluster = started(new_cluster(), Feature.LEADER)
+    cluster.kill("redis")
+    with cluster.partition("edge-1", "dublin-web-1", "virginia-web-1"):
+        cluster.kill("virginia-web-1")
+        set_primary(cluster, "dublin", is_now=True)
+        cluster.wait(5)
+    until_answered(cluster, "dublin", within_s=8, service=LEADER)
 
 
 def test_17_an_edge_that_never_saw_a_single_leader_answers_servfail(new_cluster):

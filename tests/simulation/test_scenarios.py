@@ -3,69 +3,101 @@
 import json
 import subprocess
 import sys
+from dataclasses import asdict
 from pathlib import Path
 
 import pytest
 
-from tests.simulation.scenario import Action, Scenario, Step
+from tests.simulation.invariants import violations
+from tests.simulation.scenario import EXPIRES, Action, Feature, Scenario, Step
+from tests.simulation.simulation import Simulation
 from tests.simulation.topology import Topology
-from tests.simulation.trace import NEAREST
+from tests.simulation.trace import LEADER, NEAREST
 
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def simulate(*steps, edge_count=2, region_count=3):
-    """Return the trace as JSON. The simulator replaces the clock, so it needs its own process."""
-    scenario = Scenario(1, Topology(edge_count, region_count), steps)
-    command = [sys.executable, "-m", "tests.simulation", "--json", "--scenario", scenario.to_json()]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert done.stdout, done.stderr
-    trace = json.loads(done.stdout)
-    assert trace["violations"] == [], "\n".join(trace["log"])
+def play(new_cluster, *steps, features=(), seed=1, **size):
+    """Play a scenario, check all invariants, and return the trace."""
+    scenario = Scenario(seed, Topology(**size), steps, features)
+    trace = Simulation(scenario, new_cluster(seed, **asdict(scenario.topology))).run()
+    assert violations(scenario, trace) == []
     return trace
 
 
-def regions_of_berlin(trace):
+def regions_of_berlin(trace, service=NEAREST):
     """The regions that edge-1 has answered, without repetitions."""
     regions = []
-    for answer in trace["answers"]:
-        query = answer["edge"], answer["service"], answer["client"]
-        if query == ("edge-1", NEAREST, "berlin") and answer["regions"] != regions[-1:]:
-            regions += answer["regions"]
+    for answer in trace.answers:
+        is_wanted = (answer.edge, answer.service, answer.client) == ("edge-1", service, "berlin")
+        if is_wanted and list(answer.regions) != regions[-1:]:
+            regions += answer.regions
     return regions
 
 
-def notified(trace, rule):
-    return [alert["status"] for alert in trace["notifications"] if alert["rule"] == rule]
-
-
-def test_a_killed_region_is_left_and_used_again_in_the_same_way_for_the_same_seed():
-    kill = Step(Action.KILL, "dublin", at_s=20, for_s=10)
-    first, second = (simulate(kill, edge_count=1, region_count=2) for _ in range(2))
-    assert regions_of_berlin(first) == ["dublin", "virginia", "dublin"]
-    assert notified(first, "region_down") == ["firing", "resolved"]
+@pytest.mark.slow
+def test_the_command_gives_the_same_run_for_the_same_seed():
+    scenario = Scenario(1, Topology(), (Step(Action.KILL, "dublin", at_s=20, for_s=10),)).to_json()
+    command = [sys.executable, "-m", "tests.simulation", "--json", *("--scenario", scenario) * 2]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr or done.stdout[:2000]
+    first, second = map(json.loads, done.stdout.splitlines())
     assert first["digest"] == second["digest"]
+
+
+def test_a_killed_region_is_left_and_used_again(new_cluster):
+    trace = play(new_cluster, Step(Action.KILL, "dublin", at_s=20, for_s=10))
+    assert regions_of_berlin(trace) == ["dublin", "virginia", "dublin"]
+    alerts = [alert.status for alert in trace.notifications if alert.rule == "region_down"]
+    assert alerts == ["firing", "resolved"]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("action", [Action.FREEZE, Action.ISOLATE])
-def test_a_silent_region_is_left_while_the_store_is_down(action):
-    trace = simulate(Step(Action.KILL, "redis", 20, 30), Step(action, "dublin", 30, 10))
-    assert regions_of_berlin(trace) == ["dublin", "mumbai", "dublin"]
+def test_a_silent_region_is_left_while_the_store_is_down(new_cluster, action):
+    trace = play(new_cluster, Step(Action.KILL, "redis", 20, 20), Step(action, "dublin", 26, 10))
+    assert regions_of_berlin(trace) == ["dublin", "virginia", "dublin"]
 
 
 @pytest.mark.slow
-def test_a_drain_and_a_rolling_restart_send_no_alert():
-    trace = simulate(
-        Step(Action.DRAIN, "dublin", 20, 40),
-        Step(Action.RESTART, "edge-1", 25, 10),
-        Step(Action.RESTART, "edge-2", 40, 10),
+def test_planned_work_of_all_kinds_is_accepted_and_sends_no_alert(new_cluster):
+    trace = play(
+        new_cluster,
+        Step(Action.DEPLOY_NODES, "dublin", 20, 0),
+        Step(Action.DEPLOY_SERVERS, "virginia", 20, 0),
+        Step(Action.RELOAD, "", 20, 0),
+        Step(Action.ROLLBACK, "", 21, 3),
+        Step(Action.WEIGHT, "dublin-web-1", 22, 5, amount=25, variant=EXPIRES),
+        Step(Action.RESTART, "edge-2", 25, 10),
+        Step(Action.SWITCHOVER, "dublin", 50, 3),
+        features=tuple(Feature),
+        edge_count=2,
     )
-    assert regions_of_berlin(trace) == ["dublin", "mumbai", "dublin"]
-    assert trace["notifications"] == []
+    assert all(step.accepted for step in trace.steps)
+    assert regions_of_berlin(trace) == ["dublin", "virginia", "dublin"]
+    assert regions_of_berlin(trace, LEADER) == ["virginia", "dublin"]
+    assert trace.notifications == []
 
 
 @pytest.mark.slow
-def test_an_edge_that_alone_cannot_reach_a_region_keeps_answering_it():
-    trace = simulate(Step(Action.PARTITION, "edge-1", 20, 20, peer="dublin"))
+def test_bad_configurations_are_refused_even_by_an_edge_that_restarts(new_cluster):
+    trace = play(
+        new_cluster,
+        Step(Action.BAD_RELOAD, "", 20, 4, variant="invalid"),
+        Step(Action.KILL, "edge-1", 21, 1),
+        Step(Action.BAD_RELOAD, "", 26, 4, variant="moves"),
+        Step(Action.KILL, "edge-1", 28, 1),
+        Step(Action.BAD_RELOAD, "", 32, 1, variant="check"),
+    )
+    assert not any(step.accepted for step in trace.steps if step.action is Action.BAD_RELOAD)
     assert regions_of_berlin(trace) == ["dublin"]
+
+
+@pytest.mark.slow
+def test_a_full_disk_is_reported_and_an_override_works_despite_it(new_cluster):
+    trace = play(
+        new_cluster, Step(Action.FILL_DISK, "edge-1", 20, 15), Step(Action.DRAIN, "dublin", 22, 5)
+    )
+    assert regions_of_berlin(trace) == ["dublin", "virginia", "dublin"]
+    assert any("No space left on device" in line for line in trace.log)
+    assert "resource_shortage" in {alert.rule for alert in trace.notifications}
