@@ -141,14 +141,14 @@ class StateDirectory:
     def raise_incarnation(self, at_least: int = 0) -> int:
         """Save and return a number that is greater than all earlier ones and than `at_least`.
 
-        A new or lost directory starts at the Unix time, because other nodes remember old reports
-        under this node's name. If the number can't be saved, it still increases in this process;
-        after a restart, the store shows that it has to be raised again.
+        Other nodes ignore reports with a lower number than they have seen under this node's name.
+        The saved number may be missing or too old, as after a start with a full disk, so the first
+        number of a process is also greater than the Unix time.
         """
         saved = self.load("incarnation").get("incarnation")
         if type(saved) is not int or not 0 <= saved < NUMBER_MAX:
-            saved = int(time.time())
-        self._incarnation = max(saved, at_least, self._incarnation) + 1
+            saved = 0
+        self._incarnation = max(saved, at_least, self._incarnation or int(time.time())) + 1
         self.save("incarnation", {"incarnation": self._incarnation})
         return self._incarnation
 
