@@ -726,7 +726,7 @@ GUARDS = [
         "if follows_leader(service.chain):",
         "if False:",
         LEADER_TESTS,
-        simulated="test_17_a_second_primary",
+        simulated="test_17_a_second_primary_gets",
     ),
     Guard(
         17,
@@ -734,7 +734,14 @@ GUARDS = [
         "len(passing) == 1 and not unknown",
         "passing",
         LEADER_TESTS,
-        simulated="test_17_a_second_primary",
+        simulated="test_17_a_second_primary_gets",
+    ),
+    Guard(
+        17,
+        "gslb/health/services/service_view.py",
+        "return were_both_silent and not",
+        "return False and not",
+        f"{SIMULATED_TESTS} -k test_17_a_second_primary_does_not_win",
     ),
     Guard(
         17,
@@ -742,7 +749,7 @@ GUARDS = [
         "if leaders != self._saved:",
         "if False:",
         LEADER_TESTS,
-        simulated="test_17_a_second_primary",
+        simulated="test_17_a_second_primary_gets",
     ),
 ]
 

@@ -6,7 +6,7 @@ Most of them hold only while certain faults are absent. `Faults` answers such qu
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Set
+from collections.abc import Container, Iterator
 from dataclasses import replace
 
 from tests.simulation.scenario import (
@@ -68,7 +68,7 @@ class Faults:
         """Return whether a step names this edge, the store, this region or one of its hosts."""
         return any(self.vantage(host) == name for host in step.hosts)
 
-    def during(self, actions: Set[Action], from_s: float, to_s: float) -> list[Step]:
+    def during(self, actions: Container[Action], from_s: float, to_s: float) -> list[Step]:
         return [
             step for step in self.steps if step.action in actions and step.overlaps(from_s, to_s)
         ]

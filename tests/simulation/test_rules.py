@@ -296,11 +296,10 @@ def test_17_a_second_primary_does_not_win_when_the_network_of_an_edge_fails_and_
     set_primary(cluster, "dublin", is_now=True)
     cluster.kill("redis")
     cluster.wait(4)
-    # The checks of the two databases notice each change at slightly different times.
     with cluster.partition("edge-1", "virginia-web-1"):
-        cluster.wait(1)
         with cluster.partition("edge-1", "dublin-web-1"):
             assert answered(cluster, 6, LEADER) == {"virginia"}
+        # The check of the second primary is the first to pass again.
         assert answered(cluster, 1.5, LEADER) == {"virginia"}
     assert answered(cluster, 4, LEADER) == {"virginia"}
 

@@ -104,6 +104,10 @@ class LeaderMonitor(Component):
                 if region_status and region_status.forced and region_status.state is State.DOWN
             ]
             leader = find_leader(last, self._check_results(service), forced_down)
+            is_replaced = last in leader.checks and leader.passing == [leader.region] != [last]
+            if is_replaced and self._checks.health.may_pass_unnoticed(name, last, leader.region):
+                reason = f"the check may still pass in {last}, which was the last single leader"
+                leader = Leadership(last, reason, leader.checks)
             by_service[name] = leader
             if leader.region and leader.region != last:
                 text = f"the leader of {name} is {leader.region}"

@@ -136,7 +136,8 @@ class ServiceMonitor(Component):
     def _record_result(
         self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
     ) -> None:
-        if self.health.record_probe(cast("Pair", key), ok, reason, now):
+        responded = ok or body is not None
+        if self.health.record_probe(cast("Pair", key), ok, reason, now, responded=responded):
             self._has_new_results = True
 
     def _is_changing(self, key: Hashable) -> bool:

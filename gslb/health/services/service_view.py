@@ -33,6 +33,9 @@ from gslb.model import RegionStatus, Service, State
 from gslb.model.identifiers import service_key
 
 OBSERVERS = 5  # at most this many nodes check a service in one region
+# After a check without a response, this many checks with one show that the network works again. By
+# then, the checks of the other regions have had a response, too, if they can.
+RESPONSES_AFTER_SILENCE = 6
 _BEST_FIRST = tuple(State).index  # a sort key: State declares its members from best to worst
 
 
@@ -46,6 +49,8 @@ class ServiceObservation:
     reason: str = ""
     # The last error. If one of several addresses fails, the checks in between succeed.
     failure: str = ""
+    responded: bool = True  # whether the last check got a response, even if a wrong one
+    responses_missing: int = 0  # of RESPONSES_AFTER_SILENCE
 
     @property
     def doubtful(self) -> bool:
@@ -147,7 +152,9 @@ class ServiceHealth:
 
     # Evidence
 
-    def record_probe(self, pair: Pair, ok: bool, reason: str, now: float) -> bool:
+    def record_probe(
+        self, pair: Pair, ok: bool, reason: str, now: float, *, responded: bool = True
+    ) -> bool:
         """Record the result of a check, and return whether it changes this observer's view."""
         observation = self.observations.get(pair)
         if observation is None:
@@ -155,6 +162,11 @@ class ServiceHealth:
         before = observation.ok, observation.reason, observation.doubtful
         observation.ok = ok
         observation.reason = reason
+        observation.responded = responded
+        if responded:
+            observation.responses_missing = max(0, observation.responses_missing - 1)
+        else:
+            observation.responses_missing = RESPONSES_AFTER_SILENCE
         if not ok:
             observation.failure = reason
         changed = observation.tracker.observe(ok, now) is not None
@@ -322,6 +334,23 @@ class ServiceHealth:
             if observation.ok and observation.tracker.state is State.DOWN:
                 reason += f"; recovering after {observation.failure}"
         return states, reason
+
+    def may_pass_unnoticed(self, service: str, failing: str, passing: str) -> bool:
+        """Whether a check may fail in one region and pass in another only by this node's network.
+
+        When that network fails or returns, the checks of two regions notice it at different times.
+        For a moment, only one of them passes, although both regions would.
+        """
+        failed, passed = (
+            self.observations.get(self.shared.get((service, region), (service, region)))
+            for region in (failing, passing)
+        )
+        if failed is None or passed is None:  # other nodes run these checks
+            return False
+        if failed.tracker.recovering:
+            return True
+        were_both_silent = not failed.responded and passed.responses_missing > 0
+        return were_both_silent and not self.agreed(service, failing)
 
     def agreed(self, service: str, region: str) -> bool:
         """Whether several vantages see a service down in a region."""
