@@ -60,7 +60,8 @@ MAINTENANCE = frozenset(
 )
 OPERATIONS = OVERRIDES | RELOADS | MAINTENANCE
 FAULTS = frozenset(Action) - OPERATIONS
-PLANNED = OPERATIONS - {Action.BAD_RELOAD}
+# After a rollback, `config_refused` reminds the operator that the files are not the ones in use.
+PLANNED = OPERATIONS - {Action.BAD_RELOAD, Action.ROLLBACK}
 FATAL = frozenset({Action.KILL, Action.FREEZE, Action.ISOLATE})
 OF_DATABASE = frozenset({Action.SWITCHOVER, Action.SPLIT_BRAIN})
 
