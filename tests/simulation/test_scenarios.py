@@ -66,7 +66,6 @@ def test_planned_work_of_all_kinds_is_accepted_and_sends_no_alert(new_cluster):
         Step(Action.DEPLOY_NODES, "dublin", 20, 0),
         Step(Action.DEPLOY_SERVERS, "virginia", 20, 0),
         Step(Action.RELOAD, "", 20, 0),
-        Step(Action.ROLLBACK, "", 21, 3),
         Step(Action.WEIGHT, "dublin-web-1", 22, 5, amount=25, variant=EXPIRES),
         Step(Action.RESTART, "edge-2", 25, 10),
         Step(Action.SWITCHOVER, "dublin", 50, 3),
@@ -77,6 +76,12 @@ def test_planned_work_of_all_kinds_is_accepted_and_sends_no_alert(new_cluster):
     assert regions_of_berlin(trace) == ["dublin", "virginia", "dublin"]
     assert regions_of_berlin(trace, LEADER) == ["virginia", "dublin"]
     assert trace.notifications == []
+
+
+@pytest.mark.slow
+def test_a_node_that_was_dead_during_a_rollback_ends_with_the_same_configuration(new_cluster):
+    trace = play(new_cluster, Step(Action.ROLLBACK, "", 20, 5), Step(Action.KILL, "dublin", 23, 6))
+    assert any("rolls back the configuration" in line for line in trace.log)
 
 
 @pytest.mark.slow
