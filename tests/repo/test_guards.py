@@ -284,7 +284,7 @@ GUARDS = [
         'return last_good, "no fresh evidence; last known good"',
         'return State.UNKNOWN, ""',
         "tests/unit/health/test_quorum.py",
-        simulated="test_9_an_edge_that_starts",
+        simulated="test_9_a_region_that_was_down",
     ),
     # 10. Every queue, cache, buffer, table and retry has a bound.
     Guard(

@@ -226,6 +226,16 @@ def test_9_an_edge_that_starts_without_a_network_answers_as_before(new_cluster):
         assert answered(cluster, 4) == {"virginia"}
 
 
+def test_9_a_region_that_was_down_stays_down_until_a_new_edge_has_checked_it(new_cluster):
+    cluster = started(new_cluster(), fall=8)
+    cluster.output("drain", "virginia", "--break-glass")  # a region that is unknown would be better
+    cluster.kill("redis", "dublin")
+    until_answered(cluster, "virginia", within_s=8)
+    cluster.wait(2)
+    restart(cluster, "edge-1")
+    assert answered(cluster, 3) == {"virginia"}
+
+
 def test_13_a_report_with_another_key_changes_nothing(new_cluster):
     cluster = new_cluster(edge_count=2)
     cluster.nodes["edge-2"].cluster_key = "x" * 64
