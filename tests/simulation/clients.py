@@ -31,7 +31,6 @@ QUERY_INTERVAL_S = 0.25
 VISIT_INTERVAL_S = 1.0
 TIMEOUT_S = 2.0
 ID_BYTES = 2
-FRONT_DOOR = "edge-1"
 _SET_COOKIE = re.compile(r"\r\nset-cookie: *([^;\r]+)", re.IGNORECASE)
 
 Question = tuple[str, str]  # a service and a client
@@ -115,7 +114,7 @@ class Visitor:
         cluster: Its trace gets the visits.
         service: The name that it visits.
         city: Where it is.
-        resolver: Its resolver; None if it uses the front door.
+        resolver: Its resolver; None if it uses the front doors.
     """
 
     def __init__(
@@ -136,7 +135,7 @@ class Visitor:
 
     def _resolve(self) -> Sequence[str]:
         if self._resolver is None:
-            return [FRONT_DOOR]
+            return self._cluster.topology.edges
         if self._cached is None or clock.elapsed_s >= self._cached.at_s + self._cached.ttl_s:
             self._cached = self._resolver.newest.get((self._service, self._city))
         return () if self._cached is None else self._cached.hosts

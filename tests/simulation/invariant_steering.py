@@ -36,6 +36,7 @@ FAILOVER_S = 3.0
 FRESH_S = 3.0  # the last view of an observer counts for this long
 SPREAD_S = 2.0  # an override reaches all nodes, also those that wait for a retransmission
 SWITCH_S = 5.0  # three failed checks of the old leader, and two good ones of the new one
+ANSWER_MAX_S = 2.0  # a slow or frozen edge may answer this long after `Answer.at_s`
 SILENCE_MAX_S = 1.0  # between two answers of an edge; it gets four queries a second
 # After a fault of its own or of the store, a node needs this long to have fresh evidence again.
 NODE_RECOVERY_S = 15.0
@@ -58,7 +59,7 @@ class Faults:
 
     def __init__(self, scenario: Scenario) -> None:
         self.topology = scenario.topology
-        self.steps = [step for step in scenario.steps if step.accepted]
+        self.steps = scenario.steps  # a command that has timed out may still have had its effect
 
     def vantage(self, host: str) -> str:
         """Return the region of a host, or else the host itself."""
@@ -83,7 +84,9 @@ class Faults:
         doubters = set()  # the observers that may reach other regions, but not this one
         blind = set()
         for step in self.steps:
-            if step.action not in WEAKENING or not step.at_s <= at_s <= self._felt_until_s(step):
+            if step.action not in WEAKENING:
+                continue
+            if not step.at_s - ANSWER_MAX_S <= at_s <= self._felt_until_s(step):
                 continue
             vantages = set(map(self.vantage, step.hosts))
             is_of_server = step.host in self.topology.servers
@@ -102,7 +105,7 @@ class Faults:
         return len(doubters | blind) == 1 and self._shares_store({edge, region}, at_s)
 
     def _shares_store(self, names: set[str], at_s: float) -> bool:
-        for step in self.during(DISCONNECTING, at_s - REGION_RECOVERY_S, at_s):
+        for step in self.during(DISCONNECTING, at_s - REGION_RECOVERY_S, at_s + ANSWER_MAX_S):
             vantages = set(map(self.vantage, step.hosts))
             if step.action in LINKS:
                 if STORE in vantages and vantages & names:
@@ -213,7 +216,9 @@ def _failover_deadline_s(faults: Faults, death: Step) -> float:
     deadline_s = death.at_s + FAILOVER_S
     for step in faults.during(DISCONNECTING, death.at_s - FRESH_S, death.at_s + FAILOVER_S):
         if step.at_s != death.at_s:
-            deadline_s = max(deadline_s, step.at_s + FRESH_S + SILENCE_MAX_S)
+            # Maintenance stops its nodes at some time during the step.
+            last_vote_s = death.at_s + FAILOVER_S if step.action in RESTARTS else step.at_s
+            deadline_s = max(deadline_s, last_vote_s + FRESH_S + SILENCE_MAX_S)
     return deadline_s
 
 
@@ -259,7 +264,7 @@ def overrides_hold(scenario: Scenario, trace: Trace) -> Iterator[str]:
         takes_out = step.action in {Action.DRAIN, Action.FORCE_DOWN, Action.DEPLOY_NODES} or (
             step.action is Action.WEIGHT and not step.amount
         )
-        if not takes_out or step.host not in scenario.topology.regions:
+        if not (takes_out and step.accepted) or step.host not in scenario.topology.regions:
             continue
         answers = [answer for answer in _steered(trace) if step.host in answer.regions]
         if not any(step.overlaps(answer.at_s, answer.at_s) for answer in answers):
@@ -267,7 +272,7 @@ def overrides_hold(scenario: Scenario, trace: Trace) -> Iterator[str]:
         from_s, until_s = _active_time(step, trace)
         for answer in answers:
             if (
-                from_s < answer.at_s < until_s - SILENCE_MAX_S
+                from_s < answer.at_s < until_s - ANSWER_MAX_S
                 and _has_override(faults, step, answer.edge, from_s, answer.at_s)
                 and faults.has_alternative(step.host, answer)
             ):
@@ -309,7 +314,7 @@ def leaders_are_followed(scenario: Scenario, trace: Trace) -> Iterator[str]:
     for answer in trace.answers:
         if answer.service != LEADER or answer.at_s < WARM_UP_S:
             continue
-        done = [step for step in switchovers if step.until_s <= answer.at_s + SILENCE_MAX_S]
+        done = [step for step in switchovers if step.until_s <= answer.at_s + ANSWER_MAX_S]
         leaders = [FIRST_LEADER, *(step.host for step in done)]
         if done and _has_seen(faults, done[-1], answer):
             leaders = leaders[-1:]
@@ -329,7 +334,7 @@ def _has_seen(faults: Faults, switchover: Step, answer: Answer) -> bool:
 
 def _apparent_leaders(faults: Faults, answer: Answer) -> Iterator[str]:
     """Yield each second primary that was the only reachable one, or that an override chose."""
-    for split in faults.during({Action.SPLIT_BRAIN}, 0.0, answer.at_s + SILENCE_MAX_S):
+    for split in faults.during({Action.SPLIT_BRAIN}, 0.0, answer.at_s + ANSWER_MAX_S):
         for step in faults.steps:
             is_of_database = step.action is Action.DEPLOY_SERVERS or (
                 step.action in DISCONNECTING and step.host in faults.topology.servers
@@ -354,16 +359,13 @@ def requests_succeed(scenario: Scenario, trace: Trace) -> Iterator[str]:
     for visit in trace.visits:
         if visit.status == 200 or visit.at_s < WARM_UP_S:
             continue
-        since_s = visit.at_s - REGION_RECOVERY_S
-        in_regions = (
-            step
-            for step in faults.during(harmful, since_s, visit.at_s)
-            if any(map(scenario.topology.region_of, step.hosts))
-        )
         is_front_door = visit.node in scenario.topology.edges
         if is_front_door and not faults.is_connected(visit.node, visit.at_s, visit.at_s):
             continue
-        if not any(in_regions):
+        steps = faults.during(harmful, visit.at_s - REGION_RECOVERY_S, visit.at_s)
+        if steps:  # the drain before a deploy may not have reached every edge
+            steps += faults.during({Action.DEPLOY_NODES}, visit.at_s - ANSWER_MAX_S, visit.at_s)
+        if not any(scenario.topology.region_of(host) for step in steps for host in step.hosts):
             yield f"failed: {visit}"
 
 
@@ -372,7 +374,7 @@ def sessions_stay(scenario: Scenario, trace: Trace) -> Iterator[str]:
     if Feature.STICKY not in scenario.features:
         return
     faults = Faults(scenario)
-    moving = DISCONNECTING | {Action.FORCE_DOWN, Action.DEPLOY_SERVERS, Action.SET_CLOCK}
+    moving = (WEAKENING | {Action.SET_CLOCK}) - {Action.DRAIN, Action.WEIGHT}
     servers: dict[tuple[str, str, bool], str] = {}
     for visit in trace.visits:
         if not visit.server:

@@ -71,7 +71,7 @@ class Feature(StrEnum):
 
     LEADER = "leader"  # a service with `leader`; the first server of each region is its database
     STICKY = "sticky"  # the pools have sticky sessions
-    FRONT_DOOR = "front_door"  # each city has another visitor, who uses the front door of edge-1
+    FRONT_DOOR = "front_door"  # Berlin has more visitors, who use the front doors of the edges
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,8 +175,10 @@ class Scenario:
         topology = self.topology
         if not {*step.hosts, step.on} <= {*topology.hosts, *topology.regions}:
             return False
-        if step.action is Action.RESTART and step.host not in topology.edges:
-            return topology.nodes_per_region > 1  # otherwise it would be an outage
+        if step.action is Action.RESTART:  # it must not be an outage
+            if step.host in topology.edges:
+                return topology.edge_count > 1 or Feature.FRONT_DOOR not in self.features
+            return topology.nodes_per_region > 1
         return step.action not in OF_DATABASE or Feature.LEADER in self.features
 
 
