@@ -9,6 +9,7 @@ sees nothing.
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -49,7 +50,8 @@ class RegionObservation:
         tracker: Derives the region's state from the series of results.
         options: How the region is probed.
         ok: Whether the last probe succeeded, or None before the first one.
-        at: When the last probe ended.
+        sent_at: When the last probe was sent.
+        at: When it ended.
         reason: The result of the last probe, in words.
         answered: Whether the last probe got any response. Even a wrong one shows that this node's
             network works.
@@ -59,6 +61,7 @@ class RegionObservation:
     tracker: Tracker
     options: ProbeOptions = field(default_factory=ProbeOptions)
     ok: bool | None = None
+    sent_at: float = 0.0
     at: float = 0.0
     reason: str = "not probed yet"
     answered: bool = False
@@ -136,6 +139,7 @@ class RegionHealth:
     split: dict[str, dict[str, State]] = field(default_factory=dict)
     unforced: dict[str, RegionStatus] = field(default_factory=dict)
     _isolated_at: float = 0.0
+    _reconnected_at: float = -math.inf  # when a region last responded after none did
     suspects: tuple[str, ...] = ()
     mass_failure: MassFailureGuard = field(default_factory=MassFailureGuard)
     capacities: Mapping[str, float] = field(default_factory=dict)
@@ -195,8 +199,11 @@ class RegionHealth:
         observation = self.observations.get(name)
         if observation is None:
             return
+        if (ok or body is not None) and self._reaches_no_region():
+            self._reconnected_at = now
         observation.tracker.observe(ok, now)
         observation.ok = ok
+        observation.sent_at = now - took_s
         observation.at = now
         observation.reason = reason
         observation.answered = body is not None
@@ -342,11 +349,14 @@ class RegionHealth:
             silent = report is None and all(state is State.UNKNOWN for state in views.values())
             if silent and name in self.last_good:
                 self.stale = True
+            # When the network returns, one region is the first to respond. The failures of the
+            # others mean nothing until they have been probed again.
+            is_outdated = observation.ok is False and observation.sent_at < self._reconnected_at
             decide = partial(
                 decide_status,
                 self_report=report,
                 views=views,
-                isolated=self.isolated,
+                isolated=self.isolated or is_outdated,
                 last_good=self.last_good.get(name),
                 changes_in_s=observation.tracker.changes_in(observation.options.fast_interval_s),
                 before=self.evaluated.get(name),
@@ -385,14 +395,17 @@ class RegionHealth:
                 self.last_good[name] = status.state
         return statuses
 
-    def _sees_nothing(self, vantages: Mapping[str, Mapping[str, State]]) -> bool:
-        """Whether all probes fail without a response, and no other vantage sees a region up."""
-        all_fail = bool(self.observations) and all(
+    def _reaches_no_region(self) -> bool:
+        """Whether the last probe of each region has failed without a response."""
+        return bool(self.observations) and all(
             observation.ok is False and not observation.answered
             for observation in self.observations.values()
         )
+
+    def _sees_nothing(self, vantages: Mapping[str, Mapping[str, State]]) -> bool:
+        """Whether all probes fail without a response, and no other vantage sees a region up."""
         own_vantage = self.vantage or self.node
-        return all_fail and not any(
+        return self._reaches_no_region() and not any(
             State.UP in states.values()
             for vantage, states in vantages.items()
             if vantage != own_vantage

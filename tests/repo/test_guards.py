@@ -96,6 +96,13 @@ GUARDS = [
     Guard(
         2,
         "gslb/health/region_view.py",
+        "self.isolated or is_outdated",
+        "self.isolated",
+        f"{SIMULATED_TESTS} -k test_2_the_region_that_responds_last",
+    ),
+    Guard(
+        2,
+        "gslb/health/region_view.py",
         "return tuple(blind)",
         "return ()",
         "tests/unit/health/test_region_view.py",

@@ -90,6 +90,19 @@ def test_2_an_edge_without_a_network_keeps_its_last_answers(new_cluster):
         assert answered(cluster, 14) == {"virginia"}
 
 
+@pytest.mark.slow
+def test_2_the_region_that_responds_last_stays_up_when_the_network_of_an_edge_returns(new_cluster):
+    cluster = started(new_cluster())
+    cluster.kill("redis")
+    for outage_s in (2.6, 3.0, 3.4, 3.8):
+        with cluster.partition("edge-1", "dublin", "virginia"):
+            cluster.wait(outage_s)
+        for _ in range(8):
+            cluster.wait(0.25)
+            assert cluster.resolve() == ["dublin"]
+            assert cluster.resolve(city="new-york") == ["virginia"]
+
+
 def test_2_an_edge_that_reaches_no_region_has_no_vote(new_cluster):
     cluster = started(new_cluster(edge_count=2))
     with cluster.partition("edge-1", "dublin", "virginia"):
