@@ -104,7 +104,7 @@ class LeaderMonitor(Component):
                 if region_status and region_status.forced and region_status.state is State.DOWN
             ]
             leader = find_leader(last, self._check_results(service), forced_down)
-            is_replaced = last in leader.checks and leader.passing == [leader.region] != [last]
+            is_replaced = last in leader.checks and last not in {leader.region, *leader.passing}
             if is_replaced and self._checks.health.may_pass_unnoticed(name, last, leader.region):
                 reason = f"the check may still pass in {last}, which was the last single leader"
                 leader = Leadership(last, reason, leader.checks)
