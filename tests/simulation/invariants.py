@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 
+from tests.simulation import invariant_alerts
 from tests.simulation.invariant_steering import STEERING_INVARIANTS
 from tests.simulation.scenario import PLANNED, WARM_UP_S, Scenario
 from tests.simulation.trace import Trace
@@ -18,16 +19,6 @@ def cluster_converges(_: Scenario, trace: Trace) -> Iterator[str]:
     No override, problem or alert is left.
     """
     yield from trace.unsettled
-
-
-def resolved_follows_firing(_: Scenario, trace: Trace) -> Iterator[str]:
-    """A receiver never gets "resolved" for an alert that it hasn't heard of."""
-    fired = set()
-    for notification in trace.notifications:
-        if notification.status == "firing":
-            fired.add(notification.fingerprint)
-        elif notification.fingerprint not in fired:
-            yield f"never fired: {notification}"
 
 
 def planned_work_is_unnoticed(scenario: Scenario, trace: Trace) -> Iterator[str]:
@@ -52,7 +43,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     no_exceptions,
     *STEERING_INVARIANTS,
     cluster_converges,
-    resolved_follows_firing,
+    *invariant_alerts.INVARIANTS,
     planned_work_is_unnoticed,
 )
 

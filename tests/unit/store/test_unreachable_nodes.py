@@ -1,6 +1,6 @@
 """Nodes that end without a farewell."""
 
-from gslb.store.unreachable_nodes import UnreachableNodes
+from gslb.store.unreachable_nodes import LOST_OF_REGION_MAX, UnreachableNodes
 
 TTL_S = 15.0
 
@@ -40,3 +40,11 @@ def test_a_lost_node_is_given_up_after_an_hour():
     nodes.compare("view", set(), 16.0)
     assert nodes.since(3599.0)
     assert not nodes.since(3600.0)
+
+
+def test_a_region_has_a_limited_number_of_unreachable_nodes():
+    nodes = UnreachableNodes(15.0)
+    for node in (*(f"eu/{number}" for number in range(500)), "us/a"):
+        nodes.record("region", node, 0.0)
+    nodes.compare("region", set(), 15.0)
+    assert len(nodes.since(15.0)) == LOST_OF_REGION_MAX + 1
