@@ -561,8 +561,8 @@ GUARDS = [
     Guard(
         12,
         "gslb/health/overrides.py",
-        "wildcard_matcher(part)  # raises here",
-        "str(part)  # raises here",
+        "wildcard_matcher(part)",
+        "str(part)",
         "tests/unit/health/test_overrides.py -k wildcards",
     ),
     Guard(
