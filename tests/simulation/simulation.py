@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -72,7 +72,7 @@ class Simulation:
     def run(self) -> Trace:
         cluster = self._cluster
         scenario = self._scenario
-        _configure(cluster, scenario.features)
+        configure(cluster, scenario.features)
         cluster.start()
         self._tasks += start_clients(cluster, scenario.features)
         activities = [observe(cluster, scenario) for observe in OBSERVERS]
@@ -216,6 +216,12 @@ class Simulation:
             not_up = [region for region in status.regions if region.state != "up"]
             leftovers += [f"{node} sees {region.name} {region.state}" for region in not_up]
             leftovers += [f"{node} has {override}" for override in status.overrides]
+        last_answers = {answer.edge: answer.at_s for answer in self._trace.answers}
+        leftovers += [
+            f"{edge} doesn't answer"
+            for edge in self._scenario.topology.edges
+            if last_answers.get(edge, 0.0) < clock.elapsed_s - POLL_S
+        ]
         if not leftovers and any(step.action in RELOADS for step in self._scenario.steps):
             states = self._operator.configurations()
             if len(set(map(repr, states.values()))) > 1:
@@ -223,7 +229,7 @@ class Simulation:
         return leftovers
 
 
-def _configure(cluster: Cluster, features: tuple[Feature, ...]) -> None:
+def configure(cluster: Cluster, features: Collection[Feature]) -> None:
     """Add the features of a scenario to the operator's configuration."""
     regions = cluster.topology.regions
     settings = cluster.file("gslb.yaml").get()
