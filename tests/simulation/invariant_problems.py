@@ -39,8 +39,10 @@ def observe_first_fault(cluster: Cluster, scenario: Scenario) -> Iterator[float]
         return
     fault = steps[0]
     due_s = min([fault.until_s, *(step.at_s for step in steps[1:])]) - MARGIN_S
-    if due_s > fault.at_s:
-        yield due_s - clock.elapsed_s
+    if due_s <= fault.at_s:
+        return
+    yield due_s - clock.elapsed_s
+    if clock.elapsed_s < due_s + MARGIN_S / 2:  # another observer may have blocked for too long
         cluster.trace.diagnoses.append(diagnose(cluster, fault, due_s - fault.at_s))
 
 

@@ -19,6 +19,7 @@ from tests.simulation.cluster import Cluster, address
 from tests.simulation.compromised_host import compromise, use_node_keys
 from tests.simulation.faults import PRIMARY_PATH, database_of, injected, set_primary
 from tests.simulation.invariant_problems import observe_first_fault
+from tests.simulation.invariant_verdict import observe_verdicts
 from tests.simulation.operations import Activity, Operator
 from tests.simulation.processes import clock
 from tests.simulation.programs import HTTP_PORT
@@ -45,7 +46,10 @@ CANARY_S = 15  # shorter than the default, to save time
 # it wants to sleep. It may use commands and the API. Nothing else is observed or operated while it
 # blocks, so it should skip the nodes for which `cluster.is_running` is false.
 Observer = Callable[[Cluster, Scenario], Iterator[float]]
-OBSERVERS: list[Observer] = [observe_first_fault]
+OBSERVERS: list[Observer] = [
+    observe_verdicts,
+    observe_first_fault,
+]
 
 
 def simulate(scenario: Scenario, folder: Path) -> Trace:
@@ -214,6 +218,12 @@ class Simulation:
             not_up = [region for region in status.regions if region.state != "up"]
             leftovers += [f"{node} sees {region.name} {region.state}" for region in not_up]
             leftovers += [f"{node} has {override}" for override in status.overrides]
+        last_answers = {answer.edge: answer.at_s for answer in self._trace.answers}
+        leftovers += [
+            f"{edge} doesn't answer"
+            for edge in self._scenario.topology.edges
+            if last_answers.get(edge, 0.0) < clock.elapsed_s - POLL_S
+        ]
         if not leftovers and any(step.action in RELOADS for step in self._scenario.steps):
             states = self._operator.configurations()
             if len(set(map(repr, states.values()))) > 1:

@@ -21,6 +21,7 @@ from gslb.control.nodes.models import SUMMARY
 from gslb.control.nodes.presence import NodePresence
 from gslb.control.plans.component import Plans
 from gslb.control.problems.component import REPORT_TIMEOUT_S, ProblemList
+from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, NodeReport, RegionFacts
 from gslb.control.status.cluster_responses import (
     ClusterNodesResponse,
     ClusterNodeState,
@@ -28,14 +29,11 @@ from gslb.control.status.cluster_responses import (
     ClusterResponse,
 )
 from gslb.control.status.cluster_view import (
-    ClusterFacts,
-    NodeFacts,
-    NodeReport,
-    RegionFacts,
     cluster_view,
     moment_of,
     node_table,
 )
+from gslb.control.status.impact import client_impact
 from gslb.control.status.models import HEALTH_TEXT_MAX, OVERRIDDEN_HEALTH, QUERY_RATE
 from gslb.control.sync.store_sync import StoreSync
 from gslb.control.traffic.models import TRAFFIC
@@ -129,8 +127,13 @@ class ClusterMonitor(Component):
             events = None
         return cluster_view(self._facts(events, time.monotonic()))
 
+    def known_impact(self) -> str:
+        """Return how clients are affected, or "" if there is no evidence that they are."""
+        impact = client_impact(self._facts([], time.monotonic()))
+        return impact.text if impact.level == "page" else ""
+
     def _facts(self, events: Sequence[EventResponse] | None, now: float) -> ClusterFacts:
-        config = self._plans.config
+        plan = self._plans.plan
         now_ms = self._context.now_ms()
         active = self._overrides.active(now_ms)
         return ClusterFacts(
@@ -138,9 +141,10 @@ class ClusterMonitor(Component):
             now_s=self._context.unix_s(),
             isolation_reason=self._isolation_reason(),
             nodes=self._nodes(now),
-            edges=config.edges.keys(),
+            edges=self._plans.config.edges.keys(),
             regions=self._region_facts(),
-            services=len(config.services),
+            services=[service for service in plan.services.values() if not service.home],
+            status=with_own_region(plan, self._publisher.status),
             events=events,
             overrides=[self._describe_override(override, now_ms) for override in active],
             problems=self._problems.problems,
@@ -208,21 +212,21 @@ class ClusterMonitor(Component):
     def _region_facts(self) -> dict[str, RegionFacts]:
         """Return the regions as this node sees them. A node doesn't check its own region."""
         regions = {}
+        health = self._regions.health
         plan = self._plans.plan
         balancers = self._plans.config.balancers
-        statuses = with_own_region(plan, self._publisher.status).regions
         for name in plan.regions:
             default = State.UP if name == self._context.region else State.UNKNOWN
             override = self._overrides.of_region(name, self._context.now_ms())
-            if override is None:
-                state = self._regions.health.evaluated.get(name, default)
-            elif override.action == "up":
+            # While too many regions fail at once, steering keeps states that the checks contradict.
+            is_kept = health.isolated or name in health.mass_failure.held
+            if override is None and not is_kept:
+                state = health.evaluated.get(name, default)
+            elif override is None or override.action == "up":
                 state, _ = self._by_health(name) or (default, "")
             else:
                 state = State.DRAINING
-            regions[name] = RegionFacts(
-                state, name in balancers, plan.regions[name], statuses.get(name)
-            )
+            regions[name] = RegionFacts(state, name in balancers, plan.regions[name])
         return regions
 
     def _by_health(self, region: str) -> tuple[State, str] | None:

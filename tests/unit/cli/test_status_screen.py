@@ -8,9 +8,20 @@ import pytest
 from gslb.cli.status_screen import LINES_MAX, StatusScreen, change_key
 from gslb.common.json_documents import from_json, to_json
 from gslb.control.status.cluster_responses import ClusterResponse
-from gslb.control.status.cluster_view import RegionFacts, cluster_view
+from gslb.control.status.cluster_view import cluster_view
 from gslb.model import State
-from tests.support.cluster_facts import FAILS, NOW_S, event, facts, large, node, override, problem
+from tests.support.cluster_facts import (
+    FAILS,
+    NOW_S,
+    event,
+    facts,
+    large,
+    node,
+    override,
+    problem,
+    region_facts,
+    services,
+)
 from tests.support.cpu_time import grows_too_fast
 
 
@@ -77,8 +88,8 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
             ],
         )
     ) == [
-        "www in eu-west: 4 % of the requests fail, mostly from GB, since 03:02.",
-        "The error rate at eu-west/b is unknown: no recent report.",
+        "www in eu-west/a: 4 % of the requests fail, mostly from GB, since 03:02.",
+        "The error rate at eu-west/b and edge-9 is unknown: no recent report.",
         "",
         "Problems",
         "  page    web-1 in eu-west takes 3.1 s, its peers 0.042 s; since 04:02",
@@ -125,7 +136,7 @@ def test_the_time_grows_with_the_nodes():
 
 def test_long_names_are_never_cut():
     name = ".".join(["a" * 60] * 4)
-    regions = {name: RegionFacts(State.DOWN, is_managed=False)}
+    regions = {name: region_facts(State.DOWN, is_managed=False)}
     shown = lines(
         facts(
             regions=regions,
@@ -138,7 +149,9 @@ def test_long_names_are_never_cut():
 
 def test_the_change_key_ignores_measurements():
     first = cluster_view(facts())
-    assert change_key(cluster_view(facts(now_s=NOW_S + 60, services=4))) == change_key(first)
+    assert change_key(cluster_view(facts(now_s=NOW_S + 60, services=services(4)))) == change_key(
+        first
+    )
     for changes in (
         {"problems": [problem("a")]},
         {"overrides": [override()]},
