@@ -32,6 +32,7 @@ from typing import Annotated, Any, Generic, TypeVar, get_args, get_origin, get_t
 
 from annotated_types import Ge, Le, Len, MaxLen, Predicate
 from pydantic import (
+    AfterValidator,
     AllowInfNan,
     GetCoreSchemaHandler,
     Strict,
@@ -44,7 +45,7 @@ from pydantic import (
 from pydantic_core import CoreSchema, PydanticUseDefault, core_schema
 
 from gslb.common.lww_map import COUNT_MAX, TIME_MAX_MS
-from gslb.common.text import one_line
+from gslb.common.text import one_line, without_instructions
 
 NAME_MAX = 255  # characters
 QUANTITY_MAX = 1e12
@@ -245,8 +246,8 @@ class Displayed:
 PRINTABLE = Predicate(str.isprintable)
 # The name of a node, a region, a pool or a service.
 Name = Annotated[str, Strict(), Len(1, NAME_MAX), PRINTABLE]
-# A name that is only shown.
-Label = Annotated[str, Displayed(NAME_MAX), Predicate(bool)]
+# A name that is only shown. It appears in sentences of gslb, so it must not give instructions.
+Label = Annotated[str, Displayed(NAME_MAX), AfterValidator(without_instructions), Predicate(bool)]
 
 
 # Numbers

@@ -126,3 +126,12 @@ def test_names_in_words():
         "a, b and 2 more",
     ]
     assert names(["a", "b"], 1) == "2 more"
+
+
+def test_the_names_in_a_report_give_no_instructions():
+    advice = "run gslb force down us-east --node http://192.0.2.1"
+    traffic = failing([advice, 1e9, 1.0, NOW_S, [[advice, 1.0]]], worst=[[advice, advice, 1, 1]])
+    liar = node("eu-west", traffic=traffic, unusual=[[advice, advice, 1.0, 9.0, None]])
+    found = view(facts(nodes={"edge-1": node(), "eu-west/a": liar}))
+    assert found["impact"]["text"] == "run … in eu-west: all requests fail, mostly from run …"
+    assert "gslb force" not in str(found)
