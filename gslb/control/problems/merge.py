@@ -151,7 +151,9 @@ def site_of(component: str) -> str:
 
     For a component that belongs to neither, such as `cluster`, the result is its first word.
     """
-    return _SEPARATORS.split(component.rpartition("@")[2].lstrip(" /"))[0]
+    # A node chooses the rest of its name, and `eu-west/a@us-east` must not pass for `us-east`.
+    before_slash = component.lstrip(" /").partition("/")[0]
+    return _SEPARATORS.split(before_slash.rpartition("@")[2].lstrip())[0]
 
 
 def merge(
@@ -235,7 +237,8 @@ def _merged(
     start_times = start_times or [min(problem.since_unix_s for problem in by_node.values())]
     return replace(
         first,
-        text=first.text.replace("{nodes}", describe_nodes(nodes)),
+        # Only once, or a hostile text would grow a hundredfold.
+        text=first.text.replace("{nodes}", describe_nodes(nodes), 1),
         level=worst_level(problem.level for problem in by_node.values()),
         since_unix_s=start_times[(len(start_times) - 1) // 2],
         nodes=tuple(nodes),

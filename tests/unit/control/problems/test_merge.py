@@ -120,3 +120,8 @@ JSON = st.recursive(VALUES, lambda one: st.lists(one, max_size=8))
 def test_what_can_not_be_read_is_left_out(said):
     for one in read_rows(said, 1e9):
         assert one.component and one.level == "page" and one.since_unix_s <= 1e9
+
+
+def test_a_text_names_its_nodes_only_once():
+    [one] = merged("edge1", edge1=[], eu_a=[replace(REDIS, text="{nodes}" * 42)]).values()
+    assert one.text.count("eu/a") == 1

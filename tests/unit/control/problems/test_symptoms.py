@@ -91,3 +91,10 @@ def test_a_stale_problem_hides_no_current_one():
     silent = replace(overload, rule="name_server_unreachable", nodes=("edge-2",))
     assert linked_to(overload, silent) == overload.key
     assert linked_to(replace(overload, stale=True), silent) is None
+
+
+def test_the_name_of_a_node_does_not_move_it_to_another_site():
+    assert not explains(("region_down", "us"), ("host_overloaded", "eu/a@us"), REGIONS)
+    assert explains(EU, ("host_overloaded", "eu/a@us"), REGIONS)
+    silent = "name_server_unreachable", "edge-1"
+    assert not explains(("node_unreachable", "eu/a@edge-1"), silent, REGIONS)
