@@ -110,6 +110,13 @@ class _Episode:
     firing: list[Entry] = field(default_factory=list)
     ends_s: dict[str, float] = field(default_factory=dict)
 
+    def prefer_edges(self) -> None:
+        """If an edge has fired, ignore region nodes: a compromised host can invent any number."""
+        if of_edges := [event for event in self.firing if not is_region_node(event.node)]:
+            self.firing = of_edges
+            ends_s = {node: at_s for node, at_s in self.ends_s.items() if not is_region_node(node)}
+            self.ends_s = ends_s or self.ends_s
+
 
 def past_problems(
     alerts: Iterable[Entry], from_s: float, to_s: float, unresolved: Mapping[Key, float | None]
@@ -127,6 +134,7 @@ def past_problems(
     problems = []
     for key, episodes in _episodes(alerts).items():
         for episode in episodes:
+            episode.prefer_edges()
             newest = episode.firing[-1]
             end_s: float | None
             if episode is episodes[-1] and key in unresolved:
@@ -163,7 +171,9 @@ def _episodes(alerts: Iterable[Entry]) -> dict[Key, list[_Episode]]:
             fired_in[key, event.node] = episodes[-1]
         elif episode := fired_in.pop((key, event.node), None):
             ended_s = _unix_s(event.details.get("ended_at", ""))
-            episode.ends_s[event.node] = ended_s or event.at_ms / 1000
+            resolved_s = event.at_ms / 1000
+            fired_s = episode.firing[0].at_ms / 1000
+            episode.ends_s[event.node] = min(max(ended_s or resolved_s, fired_s), resolved_s)
     return by_key
 
 

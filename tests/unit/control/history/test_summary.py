@@ -125,6 +125,19 @@ def test_one_node_does_not_decide_when_a_problem_has_ended(odd_end_s):
     assert [one.to_unix_s for one in past_problems(events, 0, 9999, {})] == [1300]
 
 
+@pytest.mark.parametrize("ended_at", ["0002-01-01", "9998-01-01"])
+def test_invented_nodes_do_not_rewrite_a_problem_that_an_edge_has_recorded(ended_at):
+    lies = [
+        entry(at_s, "alert", "eu-west", state, "a lie", node, rule="region_down", ended_at=ended_at)
+        for node in ("us/a", "us/b")
+        for at_s, state in ((1001, "firing"), (1002, "resolved"))
+    ]
+    (found,) = past_problems([alert(1000), *lies, alert(2000, "resolved")], 500, 3000, {})
+    assert (found.text, found.to_unix_s) == ("eu-west is down", 2000)
+    (found,) = past_problems([alert(1000), *lies], 500, 3000, {})
+    assert 1000 <= found.to_unix_s <= 1002
+
+
 def override(at_s, state="drain", subject="eu-west", author="ada", node="edge-1", **details):
     return entry(at_s, "override", subject, state, author=author, node=node, **details)
 
