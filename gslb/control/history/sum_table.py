@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sqlite3
+import zlib
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
@@ -18,7 +19,7 @@ from gslb.model.identifiers import region_of_node
 COSTED_ROWS = 10_000  # the limit is the cost of so many rows with all configured services
 SPARE_SERVICES = 30  # in each of these rows, for histograms and for pools without a service
 BYTES_PER_COST = 100  # of an uncompressed row
-LABEL_COST = 10  # of a service in a new set of labels
+LABEL_COST = 10  # of a service or a column in a new set of labels
 
 _ADD = "INTO sums (node, at_s, labels, data) VALUES (?, ?, ?, ?)"
 _ADD_LABELS = (
@@ -59,7 +60,7 @@ data BLOB NOT NULL,
     UNIQUE (node, at_s)
 );
 CREATE INDEX sums_by_time ON sums (at_s);
-CREATE TABLE labels (digest TEXT PRIMARY KEY, used_s INTEGER NOT NULL, names TEXT NOT NULL) \
+CREATE TABLE labels (digest TEXT PRIMARY KEY, used_s INTEGER NOT NULL, names BLOB NOT NULL) \
 WITHOUT ROWID;
 {CURSORS}"""
     version = 1
@@ -77,8 +78,11 @@ WITHOUT ROWID;
         """Insert rows. Own rows replace those for the same time, which came from a fast clock."""
         insert = f"INSERT OR {'REPLACE' if is_own else 'IGNORE'} {_ADD}"
         connection.executemany(insert, [(row.node, row.at_s, row.digest, row.data) for row in rows])
+        # Compressed like the rows, or a few hostile kilobytes would displace all other rows.
         labels = [
-            (row.digest, row.at_s, json.dumps(row.labels)) for row in rows if row.labels is not None
+            (row.digest, row.at_s, zlib.compress(json.dumps(row.labels).encode()))
+            for row in rows
+            if row.labels is not None
         ]
         connection.executemany(_ADD_LABELS, labels)
 
@@ -135,14 +139,15 @@ WITHOUT ROWID;
                     if found is None:
                         continue
                     costs[region] += len(found.services) * (LABEL_COST if is_new else 1)
+                    costs[region] += len(found.columns) * LABEL_COST if is_new else 0
                     costs[region] += text_bytes(data) // BYTES_PER_COST
                     if costs[region] < cost_max:
                         parsed.append(read(node, at_s, found, data))
-                except (ValueError, LookupError, TypeError) as error:
+                except (ValueError, LookupError, TypeError, zlib.error) as error:
                     raise self._damaged(error) from error
         return [sums for sums in parsed if sums is not None]
 
 
 def _labels(connection: sqlite3.Connection, digest: str) -> Labels | None:
     row = connection.execute("SELECT names FROM labels WHERE digest = ?", (digest,)).fetchone()
-    return None if row is None else Labels(*map(tuple, json.loads(row[0])))
+    return None if row is None else Labels(*map(tuple, json.loads(zlib.decompress(row[0]))))

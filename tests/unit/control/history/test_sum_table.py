@@ -140,3 +140,20 @@ def test_the_rows_of_one_region_do_not_displace_those_of_others(table):
     table.add([*forged, *rows_of(["us-east/a"], ["www"], range(5))], NOW_MS)
     regions = Counter(one.node.partition("/")[0] for one in table.read(AT_S, AT_S + 600, 10))
     assert regions == {"eu-west": 10, "us-east": 5}
+
+
+def test_labels_that_unpack_to_megabytes_do_not_displace_the_rows_of_others(table):
+    table.add(rows_of(["us-east/a"], ["www"], range(50)), NOW_MS)
+    for number in range(5):
+        services = [str(number), *["a" * 255] * 1500]
+        table.add(rows_of([f"eu-west/{number}"], services, [0]), NOW_MS)
+    assert len(table.read_node("us-east/a", AT_S, AT_S + 3600)) == 50
+
+
+def test_the_columns_of_labels_count_against_the_limit_of_a_query(table):
+    for number in range(3):
+        labels = Labels((), (str(number), *[""] * 20_000))
+        forged = replace(row(1, f"eu-west/{number}"), digest=labels.digest, labels=labels)
+        table.add([forged], NOW_MS)
+    table.add([row(0, "eu-west/a", labelled=True), row(0, "us-east/a")], NOW_MS)
+    assert [one.node for one in table.read(AT_S, AT_S + 600, 10)] == ["us-east/a"]
