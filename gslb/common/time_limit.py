@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from types import TracebackType
 
 STEPS = 10  # the timeout passes in this many steps
 LATE_S = 0.02  # a timer that is later than this shows that the process was paused, or is overloaded
 TIMER_RESOLUTION_S = 0.001
 
 
-@asynccontextmanager
-async def time_limit(seconds: float) -> AsyncIterator[None]:
-    """Raise TimeoutError after `seconds` in which this process was able to run.
+class TimeLimit:
+    """Like `asyncio.timeout`, but counts only the time in which this process was able to run.
 
     An exchange needs several turns of the event loop. On an overloaded host these take longer than
     the timeout, and after a pause, the loop handles expired timers before the replies that have
@@ -21,31 +19,43 @@ async def time_limit(seconds: float) -> AsyncIterator[None]:
     doesn't count, and it is granted once more for the work that has piled up, up to `seconds` in
     all. The limit thus always expires, after at most twice STEPS steps.
     """
-    loop = asyncio.get_running_loop()
-    left_s = seconds
-    grace_s = seconds
-    step_s = seconds / STEPS
-    timer: asyncio.TimerHandle
 
-    def end_step(began: float) -> None:
-        nonlocal left_s, grace_s, step_s, timer
-        now = loop.time()
+    def __init__(self, seconds: float) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._timeout = asyncio.timeout(None)
+        self._step_max_s = seconds / STEPS
+        self._left_s = seconds
+        self._grace_s = seconds
+        self._timer: asyncio.TimerHandle
+
+    async def __aenter__(self) -> None:
+        await self._timeout.__aenter__()
+        self._start_step(self._loop.time())
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        self._timer.cancel()
+        await self._timeout.__aexit__(kind, error, traceback)
+
+    def _start_step(self, now: float) -> None:
+        step_s = min(self._step_max_s, self._left_s)
+        self._timer = self._loop.call_later(step_s, self._end_step, now, step_s)
+
+    def _end_step(self, began: float, step_s: float) -> None:
+        now = self._loop.time()
         late_s = now - began - step_s
         if late_s > LATE_S:
-            granted_s = min(late_s, grace_s)
-            grace_s -= granted_s
-            left_s += granted_s - step_s
+            granted_s = min(late_s, self._grace_s)
+            self._grace_s -= granted_s
+            self._left_s += granted_s - step_s
         else:
-            left_s -= now - began
-        if left_s < TIMER_RESOLUTION_S:
-            limit.reschedule(now)
-        else:
-            step_s = min(seconds / STEPS, left_s)
-            timer = loop.call_later(step_s, end_step, now)
+            self._left_s -= now - began
 
-    async with asyncio.timeout(None) as limit:
-        timer = loop.call_later(step_s, end_step, loop.time())
-        try:
-            yield
-        finally:
-            timer.cancel()
+        if self._left_s < TIMER_RESOLUTION_S:
+            self._timeout.reschedule(now)
+        else:
+            self._start_step(now)

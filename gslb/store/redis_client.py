@@ -19,7 +19,7 @@ from redis.asyncio.retry import Retry
 from redis.asyncio.sentinel import Sentinel
 from redis.backoff import NoBackoff
 
-from gslb.common.time_limit import time_limit
+from gslb.common.time_limit import TimeLimit
 from gslb.errors import StateError, StoreUnavailable
 
 CONNECTIONS_MAX = 4
@@ -232,7 +232,7 @@ class RedisEndpoint:
         """
         timeout_s = timeout_s or self._timeout_s
         try:
-            async with time_limit(timeout_s):
+            async with TimeLimit(timeout_s):
                 return await exchange
         except TimeoutError:
             raise StoreUnavailable(

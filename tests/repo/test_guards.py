@@ -327,7 +327,7 @@ GUARDS = [
         "gslb/edge/dns/server.py",
         "if len(self._buffering) > BUFFERING_MAX:",
         "if False:",
-        "tests/io/edge/dns/test_server.py -k do_not_read_are_bounded",
+        "tests/io/edge/dns/test_server.py -k do_not_read_are_limited",
     ),
     # No client takes the turns of others.
     Guard(

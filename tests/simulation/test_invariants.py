@@ -13,7 +13,9 @@ from tests.simulation.trace import (
     NEAREST,
     Answer,
     Command,
+    Diagnosis,
     Notification,
+    ShownProblem,
     Trace,
     Verdict,
     Visit,
@@ -32,7 +34,25 @@ RESOLVED = replace(FIRING, at_s=80.0, status="resolved")
 VISIT = Visit(25.0, "berlin", "dublin", 200, "dublin-web-1", "dublin-a")
 DRAIN_COMMAND = Command(20.0, 20.0, "edge-1", ("drain", "dublin"), exit_code=0, output="")
 
+
+def diagnosed(*problems):
+    """A trace in which edge-1 has shown these problems after KILL_REGION."""
+    addresses = {"dublin-a": "10.0.0.2"}
+    return Trace(diagnoses=[Diagnosis(KILL_REGION, 29.0, "edge-1", problems, addresses)])
+
+
+REGION_DOWN = ShownProblem("region_down", "dublin", "region dublin is down", "", failure="")
+
 WRONG = {
+    "a_problem_names_the_fault": (KILL_REGION, diagnosed()),
+    "no_problem_blames_others": (
+        KILL_REGION,
+        diagnosed(REGION_DOWN, replace(REGION_DOWN, component="virginia")),
+    ),
+    "commands_work_and_do_no_harm": (
+        KILL_REGION,
+        diagnosed(replace(REGION_DOWN, command="gslb drain virginia")),
+    ),
     "edges_keep_answering": (KILL_STORE, Trace(answers=[LATE, replace(LATE, at_s=26.0)])),
     "overrides_hold": (DRAIN, Trace(answers=[LATE], commands=[DRAIN_COMMAND])),
     "leaders_are_followed": (KILL_REGION, Trace(answers=[replace(LATE, service=LEADER)])),

@@ -26,7 +26,7 @@ from functools import partial
 from gslb.common.events import emit
 from gslb.common.json_documents import json_fields
 from gslb.common.tasks import keep_running
-from gslb.common.time_limit import time_limit
+from gslb.common.time_limit import TimeLimit
 from gslb.control.sync.models import StoreEndpointStatus
 from gslb.errors import StateError, StoreUnavailable
 from gslb.model.identifiers import NodeId
@@ -227,7 +227,7 @@ class StoreSync:
         while True:
             started = self._clock()
             try:
-                async with time_limit(EXCHANGE_MAX_S):
+                async with TimeLimit(EXCHANGE_MAX_S):
                     await self._exchange(endpoint)
             except TimeoutError:
                 self._record_failure(endpoint, f"no response within {EXCHANGE_MAX_S:g} s")

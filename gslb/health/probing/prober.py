@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import lru_cache
 
 from gslb.common.tasks import Contained
-from gslb.common.time_limit import time_limit
+from gslb.common.time_limit import TimeLimit
 from gslb.errors import HttpError
 from gslb.health.check import (
     Command,
@@ -90,7 +90,7 @@ class Prober:
         """Return the result, and the reply if there is one. I/O errors become failed results."""
         request = target.check.request()
         try:
-            async with time_limit(target.timeout_s):
+            async with TimeLimit(target.timeout_s):
                 reply = await self._send(target, request, self._context_for(target, request))
         except TimeoutError:
             reason = f"no answer within {target.timeout_s:g} s"

@@ -207,7 +207,8 @@ async def test_over_tls_as_an_acl_user_who_may_do_just_what_is_needed(secure):
     await works(url)
     store = RedisStore(url, SIGNER, timeout_s=PATIENT_S)
     assert store.endpoint == f"rediss://{where}/0"
-    next_hint = asyncio.create_task(anext(aiter(store.hints())))
+    hints = store.hints()
+    next_hint = asyncio.create_task(anext(hints))
     await asyncio.sleep(0)
 
     async def hinted():
@@ -218,6 +219,7 @@ async def test_over_tls_as_an_acl_user_who_may_do_just_what_is_needed(secure):
     while not await hinted():
         assert time.monotonic() < deadline
         await asyncio.sleep(0.02)
+    await hints.aclose()
     await store.close()
 
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from gslb.common.time_limit import STEPS, time_limit
+from gslb.common.time_limit import STEPS, TimeLimit
 
 
 async def wait_for_timeout(monkeypatch, turn_s):
@@ -14,7 +14,7 @@ async def wait_for_timeout(monkeypatch, turn_s):
     with monkeypatch.context() as patch:
         patch.setattr(loop, "time", lambda: turns * turn_s)
         with pytest.raises(TimeoutError):  # noqa: PT012 - the limit ends the loop
-            async with time_limit(1.0):
+            async with TimeLimit(1.0):
                 while True:
                     turns += 1
                     await asyncio.sleep(0)
