@@ -93,7 +93,7 @@ test-all: .venv/.tools  ## run all tests, also those that need other programs, r
 
 guards: .venv/.tools  ## remove each guard from a copy of the code: a test must fail
 	.ci/apt redis-server:redis-server
-	$(BIN)/pytest --numprocesses 3 --require-programs -m guards tests/repo/test_guards.py
+	$(BIN)/pytest --numprocesses 3 --require-programs -m guards tests/repo/test_guards.py $(PYTEST)
 
 image: .venv/.tools  ## build the image without Docker, in a separate Debian root, and test it
 	.ci/apt buildah:buildah mmdebstrap:mmdebstrap
