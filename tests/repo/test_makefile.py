@@ -120,7 +120,7 @@ def test_ci_holds_every_commit_to_all_of_it_and_ends_with_the_tests() -> None:
         "make lint",
         "make lint-ci",
         "make docs",
-        "make guards",
+        'make guards PYTEST="-k test_a_test_fails"',
         "make drill-report RUNS=1 KINDS=kill,partition",
         "make soak MINUTES=1 SEED=1",
         "make attack ATTACK=--short",

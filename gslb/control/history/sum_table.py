@@ -150,4 +150,8 @@ WITHOUT ROWID;
 
 def _labels(connection: sqlite3.Connection, digest: str) -> Labels | None:
     row = connection.execute("SELECT names FROM labels WHERE digest = ?", (digest,)).fetchone()
-    return None if row is None else Labels(*map(tuple, json.loads(zlib.decompress(row[0]))))
+    if row is None:
+        return None
+    [names] = row
+    text = names if isinstance(names, str) else zlib.decompress(names)  # older files have text
+    return Labels(*map(tuple, json.loads(text)))
