@@ -207,7 +207,7 @@ def _gaps(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
         elif name in reporting:
             reason = "no node has reported traffic yet"
         else:
-            reason = facts.isolation_reason or "no node is reporting"
+            reason = facts.isolation_reason or "no node there is reporting"
         yield name, f"{_HEALTH_TEXTS[region.state]}; the error rate is unknown: {reason}"
     unreachable = [
         name

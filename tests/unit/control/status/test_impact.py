@@ -79,7 +79,7 @@ def test_gaps_in_the_data_are_named():
         "eu-west/b": node("eu-west", "unreachable"),
     }
     said = [
-        "Health checks pass for us-east; the error rate is unknown: no node is reporting",
+        "Health checks pass for us-east; the error rate is unknown: no node there is reporting",
         "The error rate at eu-west/b is unknown: no recent report",
     ]
     assert impact(nodes=unreachable) == ([nothing, *said], "ok", True)
