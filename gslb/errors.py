@@ -59,8 +59,8 @@ class ConfigError(GslbError):
     def summary(self) -> str:
         """One line with the first error and the last one, which has the remedy for all of them."""
         first, *others = self.problems
-        more = f" … {others[-1]}" if others else ""
-        return f"{first}{more}"
+        omitted = [f"{len(others) - 1} more"] if len(others) > 1 else []
+        return "; ".join(map(str, [first, *omitted, *others[-1:]]))
 
 
 class UnknownName(GslbError):

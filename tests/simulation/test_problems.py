@@ -232,3 +232,22 @@ def test_a_compromised_node_gives_operators_no_instructions(new_cluster):
         assert "see http[:]//203.0.113.9" in output
         assert "gslb status" not in output
         assert "http://203" not in output
+
+
+def test_a_rollback_and_a_refused_reload_are_explained_in_full(new_cluster):
+    """Their errors suggest commands, which the text of a problem must not have."""
+    cluster = started(new_cluster)
+    cluster.file("dublin.yaml").update("", addresses=["192.0.2.1"])
+    cluster.deploy("edge-1")
+    assert cluster.gslb("reload").exit_code == 2
+    refusal = cluster.until(lambda: shown(cluster, "config_refused"), within_s=2).text
+    assert "this has a large impact on clients" in refusal
+
+    cluster.output("reload", "--accept", "--skip-canary")
+    cluster.output("reload", "--rollback")
+    cluster.wait(1)
+    rollback = shown(cluster, "config_refused").text
+    assert "has rolled back this configuration" in rollback
+    for text in (refusal, rollback):
+        assert "…" not in text
+        assert "a reload there shows what to do" in text

@@ -127,8 +127,9 @@ def must_roll_back(accepted: Accepted, pending: str, rollback: Rollback) -> bool
 def rolled_back_error(directory: str, rollback: Rollback) -> ConfigProblem:
     """Return the error for a configuration that an operator has rolled back."""
     author = rollback.author or "an operator"
-    text = f"{author} has rolled back this configuration with `gslb reload --rollback`"
-    return ConfigProblem(directory, 0, "", text, "change it, or run `gslb reload --accept`")
+    text = f"{author} has rolled back this configuration, but the files still have it"
+    remedy = "restore the previous files, or run `gslb reload --accept`"
+    return ConfigProblem(directory, 0, "", text, remedy)
 
 
 def servers_lost_error(directory: str) -> ConfigProblem:
