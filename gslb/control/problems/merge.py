@@ -169,8 +169,8 @@ def merge(
     reporting_edges = {
         node for node, report in reports.items() if report.is_recent and not report.region
     }
-    by_key: dict[Key, dict[str, ClusterProblem]] = {}
-    keys_by_region: dict[str, set[Key]] = {}
+    credible: list[tuple[str, ClusterProblem]] = []
+    from_regions: list[tuple[NodeProblems, ClusterProblem]] = []
     for node in sorted(
         reports,
         key=lambda name: (
@@ -181,18 +181,41 @@ def merge(
         ),
     ):
         report = reports[node]
+        others = all_regions - {report.region}
         for problem in report.problems:
             if node != own_node and not _is_current(node, report, problem, reporting_regions):
                 continue
             if node != own_node and report.region:
-                keys = keys_by_region.setdefault(report.region, set())
-                has_room = problem.key in keys or len(keys) < REGION_PROBLEMS_MAX
-                others = all_regions - {report.region}
-                if not has_room or _concerns_others(node, problem, others, reporting_edges):
+                if _concerns_others(node, problem, others, reporting_edges):
                     continue
-                keys.add(problem.key)
+                from_regions.append((report, problem))
+            credible.append((node, problem))
+
+    admitted = _admit(from_regions)
+    by_key: dict[Key, dict[str, ClusterProblem]] = {}
+    for node, problem in credible:
+        region = reports[node].region
+        if node == own_node or not region or problem.key in admitted[region]:
             by_key.setdefault(problem.key, {})[node] = problem
     return {key: _merged(by_node, reports) for key, by_node in by_key.items()}
+
+
+def _admit(reported: Iterable[tuple[NodeProblems, ClusterProblem]]) -> dict[str, set[Key]]:
+    """Return the problems of each region that fit into its limit: pages first, then the oldest.
+
+    The alert of a problem that is displaced would be resolved, although the problem continues.
+    """
+
+    def rank(pair: tuple[NodeProblems, ClusterProblem]) -> tuple[bool, bool, float]:
+        report, problem = pair
+        return not report.is_recent, problem.level != "page", problem.since_unix_s
+
+    by_region: dict[str, set[Key]] = {}
+    for report, problem in sorted(reported, key=rank):
+        keys = by_region.setdefault(report.region, set())
+        if len(keys) < REGION_PROBLEMS_MAX:
+            keys.add(problem.key)
+    return by_region
 
 
 def _is_current(

@@ -120,3 +120,15 @@ JSON = st.recursive(VALUES, lambda one: st.lists(one, max_size=8))
 def test_what_can_not_be_read_is_left_out(said):
     for one in read_rows(said, 1e9):
         assert one.component and one.level == "page" and one.since_unix_s <= 1e9
+
+
+def test_the_tickets_of_a_large_region_displace_no_page_and_no_older_problem():
+    def tickets(node):
+        return [replace(REDIS, component=f"eu/{node} disk {number}") for number in range(6)]
+
+    page = replace(REDIS, component="eu/z", level="page", since_unix_s=200.0)
+    older = replace(REDIS, component="eu/z memory", since_unix_s=50.0)
+    nodes = {f"eu_{number}": tickets(number) for number in range(19)}
+    known = merged("edge1", edge1=[], eu_z=[page, older], **nodes)
+    assert len(known) == REGION_PROBLEMS_MAX
+    assert {page.key, older.key} <= known.keys()
