@@ -124,3 +124,17 @@ def test_a_problem_ends_in_the_history_before_its_alert_is_resolved(new_cluster)
     assert reload_with("nearest") == 0
     cluster.until(lambda: ends_of_the_problem() not in ([None], []), within_s=10, poll_s=1)
     assert cluster.alerts()["config_refused", "configuration"] == "ending"
+
+
+def test_the_read_limit_of_the_traffic_grows_with_the_pools_of_a_region(new_cluster):
+    """A pool without a service of its own is stored like a service, also on other nodes."""
+    cluster = new_cluster()
+    servers = [{"host": "192.0.2.1", "port": 80}]
+    pools = {f"pool-{number}": {"servers": servers} for number in range(50)}
+    cluster.file("dublin.yaml").update("balancer/pools", **pools)
+    cluster.start("edge-1")
+    cluster.until(cluster.status, within_s=10)
+    components = cluster.nodes["edge-1"]._control.components.all
+    counts = [one.table.service_count for one in components if hasattr(one, "span_s")]
+    assert len(counts) == 2
+    assert min(counts) > len(pools)

@@ -28,6 +28,7 @@ from gslb.control.history.traffic_history import TrafficHistory
 from gslb.control.plans.component import Plans
 from gslb.control.problems.merge import Key
 from gslb.control.servers.traffic import Traffic
+from gslb.model import Plan
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
@@ -92,6 +93,13 @@ class History(Component):
         ]
         if traffic is None:
             self.components.append(ClientMoves(plans, publisher))
+
+    def configure(self, plan: Plan) -> None:
+        # A pool that has no service of its own is counted like a service.
+        balancers = self._plans.config.balancers.values()
+        pool_count = max((len(balancer.pools) for balancer in balancers), default=0)
+        for sums in (self._minutes, self._hours):
+            sums.table.service_count = len(plan.services) + pool_count
 
     def add_routes(self, api: Operations) -> None:
         api.get(

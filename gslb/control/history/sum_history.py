@@ -10,7 +10,6 @@ from gslb.control.history.entries import KEEP_S
 from gslb.control.history.shared_history import SharedHistory
 from gslb.control.history.sum_table import SumTable
 from gslb.control.history.sums import LABELS_EVERY, SumRow, Sums, decode, encode
-from gslb.model import Plan
 from gslb.runtime.context import NodeContext
 from gslb.store.signatures import Signer
 
@@ -32,9 +31,6 @@ class SumHistory(SharedHistory[SumRow]):
         )
         super().__init__(context, signer, urls, self.table)
         self._last_digest = ""  # of the labels that were sent last
-
-    def configure(self, plan: Plan) -> None:
-        self.table.service_count = len(plan.services)
 
     async def add(self, sums: Sums) -> None:
         """Queue sums of this node. They are dropped and counted if their row is too large."""

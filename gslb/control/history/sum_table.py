@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import json
+import logging
+import math
 import sqlite3
+import time
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
@@ -16,9 +19,12 @@ from gslb.model.identifiers import region_of_node
 # A query limits what it reads from one region, or from the edges, because a few compressed bytes
 # can unpack to megabytes. The unit of this cost is the traffic of one service in one row.
 COSTED_ROWS = 10_000  # the limit is the cost of so many rows with all configured services
-SPARE_SERVICES = 30  # in each of these rows, for histograms and for pools without a service
+SPARE_SERVICES = 30  # in each of these rows, for histograms and for services that were removed
 BYTES_PER_COST = 100  # of an uncompressed row
 LABEL_COST = 10  # of a service in a new set of labels
+WARN_EVERY_S = 600.0
+
+log = logging.getLogger("gslb.history")
 
 _ADD = "INTO sums (node, at_s, labels, data) VALUES (?, ?, ?, ?)"
 _ADD_LABELS = (
@@ -41,7 +47,7 @@ class SumTable(RowTable[SumRow]):
     """Stores the sums of one resolution.
 
     Attributes:
-        service_count: The number of configured services.
+        service_count: The number of configured services, plus the pools of the largest region.
     """
 
     table = "sums"
@@ -70,6 +76,7 @@ WITHOUT ROWID;
         self.keep_s = keep_s
         self.bytes_max = bytes_max
         self.service_count = 0
+        self._warned_at = -math.inf
 
     def _insert(
         self, connection: sqlite3.Connection, rows: Sequence[SumRow], *, is_own: bool
@@ -125,9 +132,11 @@ WITHOUT ROWID;
             for node, at_s, digest, data in connection.execute(query, values):
                 region = region_of_node(node)
                 if counts[region] >= limit or costs[region] >= cost_max:
+                    self._warn_of_limit(region)
                     continue
                 counts[region] += 1
                 if counts.total() - max(counts.values()) > limit:
+                    self._warn_of_limit("all regions")
                     break
                 try:
                     is_new = digest not in labels
@@ -141,6 +150,16 @@ WITHOUT ROWID;
                 except (ValueError, LookupError, TypeError) as error:
                     raise self._damaged(error) from error
         return [sums for sums in parsed if sums is not None]
+
+    def _warn_of_limit(self, region: str) -> None:
+        """Log that a query omits rows. Those of the edges are only a sample anyway."""
+        if region and time.monotonic() - self._warned_at > WARN_EVERY_S:
+            self._warned_at = time.monotonic()
+            log.warning(
+                "a query of the history has reached its limit of rows: the older traffic of %s is "
+                "left out; ask for a shorter time range",
+                region,
+            )
 
 
 def _labels(connection: sqlite3.Connection, digest: str) -> Labels | None:

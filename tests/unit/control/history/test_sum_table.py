@@ -140,3 +140,13 @@ def test_the_rows_of_one_region_do_not_displace_those_of_others(table):
     table.add([*forged, *rows_of(["us-east/a"], ["www"], range(5))], NOW_MS)
     regions = Counter(one.node.partition("/")[0] for one in table.read(AT_S, AT_S + 600, 10))
     assert regions == {"eu-west": 10, "us-east": 5}
+
+
+def test_the_log_names_a_region_that_is_read_only_in_part(table, caplog):
+    table.add(rows_of(["eu-west/a"], ["www"], range(10)), NOW_MS)
+    table.read(AT_S, AT_S + 600, 10)
+    assert not caplog.messages
+    for _ in range(2):
+        table.read(AT_S, AT_S + 600, 9)
+    [message] = caplog.messages
+    assert "the older traffic of eu-west is left out" in message
