@@ -37,7 +37,7 @@ from gslb.control.alerts.models import (
     SilenceSummary,
 )
 from gslb.control.alerts.notifications import AlertReceiver
-from gslb.control.alerts.rules import Alerts, headline
+from gslb.control.alerts.rules import ALERTS_MAX, SITE_ALERTS_MAX, Alerts, headline
 from gslb.control.alerts.silences import Silences
 from gslb.control.plans.component import Plans
 from gslb.control.problems.component import ProblemList
@@ -131,7 +131,10 @@ class AlertManager(Component):
         events = self._alerts.update(problems, rules, now, unix_s, self._silent_regions(now))
         if self._alerts.ignored and not self._ignored:
             log.error(
-                "the limit of alerts is reached: %d problems are ignored",
+                "the limit of alerts is reached (%d in all, %d from one other edge or region, "
+                "and fewer for tickets): %d problems are ignored",
+                ALERTS_MAX,
+                SITE_ALERTS_MAX,
                 self._alerts.ignored,
             )
         self._ignored = self._alerts.ignored

@@ -82,6 +82,7 @@ def lost_nodes(
         unix_s: The same moment as Unix time.
     """
     running_regions = [region_of_node(node) for node in running]
+    lost_counts = Counter(map(region_of_node, last_seen))
     shown = Counter[str]()
     for node, seen_at in last_seen.items():
         region = region_of_node(node)
@@ -99,6 +100,8 @@ def lost_nodes(
 
         peers = running_regions.count(region)
         text = f"node {node} crashed or is unreachable; last seen at {clock} UTC"
+        if region and lost_counts[region] > LOST_SHOWN_MAX:
+            text += f"; {lost_counts[region]} nodes of {region} are unreachable"
         level: Level = ""
         if peers < 2:
             kind = f"node of {region}" if region else "edge"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gslb.control.nodes.problems import Absence, absent_nodes, lost_nodes
+from gslb.control.nodes.problems import LOST_SHOWN_MAX, Absence, absent_nodes, lost_nodes
 
 
 def test_an_edge_that_was_stopped_says_by_whom_and_how_many_are_left():
@@ -50,3 +50,13 @@ def test_a_lost_node_pages_if_the_next_loss_would_hurt_clients(lost, left, regio
     [problem] = lost_nodes({lost: 0.0}, running, has_store=False, **facts)
     assert "can't detect whether it is running again" in problem.text
     assert problem.level == ""
+
+
+@pytest.mark.parametrize("count", [LOST_SHOWN_MAX, 20])
+def test_the_lost_nodes_of_a_region_are_counted_if_they_are_too_many_to_list(count):
+    lost = dict.fromkeys((*(f"eu/{number}" for number in range(count)), "us/a"), 0.0)
+    facts = {"region_count": 2, "has_store": True, "now": 20.0, "unix_s": 80.0}
+    *of_eu, of_us = lost_nodes(lost, ["edge-1"], **facts)
+    assert (len(of_eu), of_us.component) == (LOST_SHOWN_MAX, "us/a")
+    assert (f"{count} nodes of eu are unreachable" in of_eu[0].text) == (count > LOST_SHOWN_MAX)
+    assert "are unreachable" not in of_us.text
