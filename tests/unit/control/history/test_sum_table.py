@@ -157,3 +157,13 @@ def test_the_columns_of_labels_count_against_the_limit_of_a_query(table):
         table.add([forged], NOW_MS)
     table.add([row(0, "eu-west/a", labelled=True), row(0, "us-east/a")], NOW_MS)
     assert [one.node for one in table.read(AT_S, AT_S + 600, 10)] == ["us-east/a"]
+
+
+def test_the_log_names_a_region_that_is_read_only_in_part(table, caplog):
+    table.add(rows_of(["eu-west/a"], ["www"], range(10)), NOW_MS)
+    table.read(AT_S, AT_S + 600, 10)
+    assert not caplog.messages
+    for _ in range(2):
+        table.read(AT_S, AT_S + 600, 9)
+    [message] = caplog.messages
+    assert "the older traffic of eu-west is left out" in message
