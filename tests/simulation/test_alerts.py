@@ -145,3 +145,19 @@ def test_a_different_cookie_key_is_sent_a_minute_after_it_is_shown_as_a_page(new
     [problem] = cluster.until(lambda: cluster.status().problems, within_s=20, poll_s=1)
     assert (problem.rule, problem.level) == ("node_differs", "page")
     cluster.until(lambda: cluster.notified("node_differs") == [("firing", "cookie")], within_s=65)
+
+
+@pytest.mark.slow
+def test_the_loss_of_redis_does_not_resolve_the_alert_of_a_missing_edge(new_cluster):
+    cluster = new_cluster(edge_count=2, servers_per_region=1)
+    rule = {"for": "1s", "keep": f"{KEEP_S}s"}
+    cluster.file("gslb.yaml").update("alerts", rules={"node_missing": rule})
+    cluster.start(*(name for name in cluster.programs if name != "edge-2"))
+    wait_for(cluster, "node_missing", ("firing", "edge-2"))
+    cluster.kill("redis")
+    cluster.wait(25)
+    cluster.start("redis")
+    cluster.wait(10)
+    assert {status for status, _ in cluster.notified("node_missing")} == {"firing"}
+    cluster.start("edge-2")
+    cluster.until(lambda: ("resolved", "edge-2") in cluster.notified("node_missing"), within_s=15)

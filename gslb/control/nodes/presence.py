@@ -42,6 +42,7 @@ class NodePresence(Component):
         self._left: dict[str, tuple[float, str]] = {}
         # By edge or region: since when none of its nodes has reported.
         self._missing: dict[_Site, float] = {}
+        self._absences: dict[_Site, Absence] = {}  # those that were reported last
         self._shared_since: float | None = None  # when the store began to answer
 
     # Reports between nodes
@@ -98,9 +99,13 @@ class NodePresence(Component):
         """
         config = self._plans.config
         lost = self.sync.lost
+        expected = [_Site(name, is_edge=True) for name in config.edges]
+        expected += [_Site(name, is_edge=False) for name in config.balancers]
         if not self.sync.is_shared:
+            # Without the store, this node can't learn that they have returned.
             self._shared_since = None
-            return ()
+            absences = [absence for site, absence in self._absences.items() if site in expected]
+            return absent_nodes(absences, self._running_edges())
         self._shared_since = self._shared_since or now
         present = {
             self._site(node)
@@ -111,18 +116,16 @@ class NodePresence(Component):
             self._site(node): stop
             for node, stop in sorted(self._left.items(), key=lambda item: item[1])
         }
-        expected = [_Site(name, is_edge=True) for name in config.edges]
-        expected += [_Site(name, is_edge=False) for name in config.balancers]
         self._missing = {
             site: self._missing.get(site, now) for site in expected if site not in present
         }
         is_settled = now >= self._shared_since + SETTLED_S
-        absences = [
-            self._absence(site, stopped.get(site))
+        self._absences = {
+            site: self._absence(site, stopped.get(site))
             for site, since in self._missing.items()
-            if site in stopped or (is_settled and now >= since + SURE_S)
-        ]
-        return absent_nodes(absences, self._running_edges())
+            if site in stopped or site in self._absences or (is_settled and now >= since + SURE_S)
+        }
+        return absent_nodes(self._absences.values(), self._running_edges())
 
     def _site(self, node: str) -> _Site:
         """Return the edge or the region of a node, under its current name."""
