@@ -14,7 +14,7 @@ from gslb.control.history.entries import Entry
 from gslb.control.history.models import PastOverride, PastProblem, ServiceImpact, ServiceTotals
 from gslb.control.history.sums import FAILED, REQUESTS, Sums, added, region_traffic
 from gslb.control.problems.merge import Key
-from gslb.model.identifiers import NodeId, OverrideTarget, is_region_node
+from gslb.model.identifiers import NodeId, OverrideTarget, is_region_node, region_of_node
 from gslb.store.senders import Senders
 
 Interval = TypeVar("Interval", PastProblem, PastOverride)
@@ -75,7 +75,7 @@ def totals(rows: Iterable[Sums]) -> list[ServiceTotals]:
     """Return the total traffic by region and service."""
     by_region: dict[str, list[Sums]] = {}  # "" has the edges
     for row in rows:
-        region = NodeId.parse(row.node).name if is_region_node(row.node) else ""
+        region = region_of_node(row.node)
         by_region.setdefault(region, []).append(row)
     answers = added(by_region.pop("", []), "", 0)
     edge_rows = [] if answers is None else [answers]
