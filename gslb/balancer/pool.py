@@ -97,6 +97,7 @@ class PoolState:
         self._free_servers: OrderedDict[str, Server] = OrderedDict()
 
         self._picker: Picker = pool.algorithm.build(())
+        self._picker_counts = True  # whether it needs `started` and `ended`
         self._apply(pool, of_pool(pool.name, servers or {}), {})
 
     # Updates
@@ -225,6 +226,7 @@ class PoolState:
         self._suspended = {name for name in suspended if states.get(name, State.UP) in _IN_USE}
 
         picker: Any = self._picker
+        self._picker_counts = not getattr(picker, "ignores_load", False)
         self.observe = picker.observe if getattr(pool.algorithm, "observes", False) else None
         self.report = picker.report if getattr(pool.algorithm, "reports", False) else None
 
@@ -415,7 +417,8 @@ class PoolState:
         if server.max_connections:
             self._update_fullness(server_id, active)
             self._publish(server)
-        self._picker.started(server)
+        if self._picker_counts:
+            self._picker.started(server)
 
     def ended(self, server: Server) -> None:
         """Count the end of a try. A surplus call is ignored."""
@@ -433,7 +436,8 @@ class PoolState:
             self._update_fullness(server_id, active)
         if server.max_connections:
             self._publish(server)
-        self._picker.ended(server)
+        if self._picker_counts:
+            self._picker.ended(server)
 
     def _update_fullness(self, server_id: str, active: int) -> None:
         """Move a usable server between free and full.

@@ -25,6 +25,8 @@ SLICE_S = 0.004  # the time that one queue gets in a turn
 TASKS_PER_TURN_MAX = 128
 TASKS_PER_TURN_MIN = 16
 TURN_S = 0.01
+# Starting a connect is cheap, but the rest of it costs several times as much as a request.
+CONNECTS_PER_TURN_MAX = 32
 OVERLOADED_S = 30.0  # after such a wait, work is refused; many clients give up by then
 LARGE_READ_BYTES = 8_192  # thousands of such reads in one turn would take seconds
 TRANSFERS_S = 0.1  # see TurnWatch
@@ -41,12 +43,16 @@ class RunQueue:
     queue.
 
     Args:
+        per_turn_max: The number of tasks in a turn, while turns are short.
         runs_new_tasks: Whether a task that another task submits may run in the same turn.
     """
 
-    __slots__ = ("_is_scheduled", "_runs_new_tasks", "_scheduled_at", "_tasks")
+    __slots__ = ("_is_scheduled", "_per_turn_max", "_runs_new_tasks", "_scheduled_at", "_tasks")
 
-    def __init__(self, *, runs_new_tasks: bool = False) -> None:
+    def __init__(
+        self, per_turn_max: int = TASKS_PER_TURN_MAX, *, runs_new_tasks: bool = False
+    ) -> None:
+        self._per_turn_max = per_turn_max
         self._runs_new_tasks = runs_new_tasks
         self._tasks: deque[tuple[float, Task]] = deque()  # with the time when each was submitted
         self._is_scheduled = False
@@ -77,7 +83,7 @@ class RunQueue:
         tasks = self._tasks
         now = time.monotonic()
         turn_s = max(now - self._scheduled_at, TURN_S)
-        count = max(TASKS_PER_TURN_MIN, int(TASKS_PER_TURN_MAX * TURN_S / turn_s))
+        count = max(TASKS_PER_TURN_MIN, int(self._per_turn_max * TURN_S / turn_s))
         if not self._runs_new_tasks:
             count = min(count, len(tasks))
         ends_at = now + SLICE_S
@@ -190,7 +196,7 @@ class Scheduler:
         self.probes = RunQueue()
         self.client_hellos = FairQueue()
         self.client_handshakes = FairQueue()
-        self.connects = RunQueue()
+        self.connects = RunQueue(CONNECTS_PER_TURN_MAX)
         self.server_handshakes = RunQueue()
         self.requests = RunQueue()
         self.transfers = RunQueue()

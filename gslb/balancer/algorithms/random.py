@@ -18,6 +18,7 @@ class RandomPicker:
     """Draws a server by weight."""
 
     __slots__ = ("_sampler", "_servers")
+    ignores_load = True
 
     def __init__(self, servers: tuple[Server, ...]) -> None:
         self._servers: tuple[Server, ...] = ()

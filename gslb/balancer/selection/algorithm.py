@@ -27,7 +27,8 @@ class Picker(Protocol):
     """Picks one of the usable servers of a pool. Each worker has its own picker.
 
     The state of a server is kept by `Server.id`, and survives `update`. All methods except `update`
-    are O(1) or O(log n) in the number of servers.
+    are O(1) or O(log n) in the number of servers. If the class sets `ignores_load = True`, requests
+    skip the calls of `started` and `ended`.
     """
 
     def pick(self, key: bytes | int | None, now: float, skip: Container[str]) -> Server | None:

@@ -119,8 +119,21 @@ class ClientFrames:
         """
         data = self._rest + data
         offset = self._skip
-        bad_frames = []
         size = len(data)
+
+        # The hot path: the data is exactly one new request without a body.
+        if not offset and size >= _HEADER_BYTES:
+            length_and_type, flags, stream = _HEADER.unpack_from(data)
+            if (
+                length_and_type == (size - _HEADER_BYTES) << 8 | _HEADERS
+                and flags & _END_STREAM
+                and self._last < stream <= NUMBER_MAX
+            ):
+                self._last = stream
+                self._rest = b""
+                return data, [], False
+
+        bad_frames = []
         while offset + _HEADER_BYTES <= size:
             length_and_type, flags, stream = _HEADER.unpack_from(data, offset)
             kind = length_and_type & 255

@@ -180,6 +180,13 @@ class Multiplexer(asyncio.Protocol, ABC):
     def _deliver(self) -> None:
         """Let the ready streams pass their data to their protocols, for up to STEP_S."""
         ready = self.ready
+        # The hot path: a single stream needs no clock.
+        if len(ready) == 1:
+            stream, _ = ready.popitem()
+            stream.deliver()
+            if not ready:
+                return
+
         ends_at = monotonic() + STEP_S
         while ready:
             stream = next(iter(ready))
@@ -193,16 +200,14 @@ class Multiplexer(asyncio.Protocol, ABC):
         self._is_scheduled = False  # what the protocols have written until now is sent in this turn
         if self.ready or self._has_input:
             self.flush_soon()
+        codec = self.codec
         if self.responses:
             self._submit()
-        codec = self.codec
-        if (
-            (codec.is_idle and not self.watched)
-            or self._write_paused
-            or self.is_closed
-            or self.transport.is_closing()
-        ):
+        elif codec.is_idle and not self.watched:
             return
+        if self._write_paused or self.is_closed or self.transport.is_closing():
+            return
+
         self._output = codec.take()
         self._take(codec.events())
         if self.watched:
@@ -214,8 +219,8 @@ class Multiplexer(asyncio.Protocol, ABC):
 
     def _submit(self) -> None:
         """Pass the collected complete responses to the codec."""
-        for response in self.responses:
-            self.codec.send_response(*response)
+        for stream, fields, body in self.responses:
+            self.codec.send_response(stream, fields, body)
         self.responses.clear()
 
     def _write(self) -> None:
