@@ -11,10 +11,11 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from datetime import datetime, tzinfo
 
+from gslb.common.text import some_names
 from gslb.control.history.entries import SHARED_KINDS
 from gslb.control.history.models import EventResponse
 from gslb.control.status.cluster_responses import ClusterOutlier, ClusterResponse, TrafficAnomaly
-from gslb.control.status.impact import names, percent
+from gslb.control.status.impact import percent
 from gslb.health.overrides import WEIGHT
 from gslb.model.units import rough_duration
 
@@ -132,8 +133,8 @@ class StatusScreen:
             missing.setdefault(reason, []).append(node.node)
         text = f"{counts.reporting} of {counts.expected} nodes reporting at {at:%H:%M:%S %Z}"
         if missing:
-            groups = [f"{names(nodes)} ({reason})" for reason, nodes in missing.items()]
-            text += f"; missing: {names(groups)}"
+            groups = [f"{some_names(nodes)} ({reason})" for reason, nodes in missing.items()]
+            text += f"; missing: {some_names(groups)}"
         return [(WARNING if missing else "", line, "") for line in self._wrap(f"{text}.")]
 
     # Sections

@@ -1,8 +1,11 @@
-"""Makes text from servers and other nodes safe to show."""
+"""Formats text for operators, and makes text from servers and other nodes safe to show."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
+
+NAMES_MAX = 3  # in one list
 
 # The word "gslb" before a subcommand. tests/unit/common/test_text.py compares the list.
 _COMMAND = re.compile(
@@ -11,6 +14,19 @@ _COMMAND = re.compile(
 )
 _WEB_SCHEME = re.compile(r"(https?)://", re.IGNORECASE)
 _CLAUSE_SEPARATORS = ("; ", ": ", ". ", " (")
+
+
+def some_names(names: Iterable[str]) -> str:
+    """List names in alphabetical order: `a`, `a and b`, or `a, b, c and 2 more`."""
+    parts = sorted(names)
+    if len(parts) > NAMES_MAX:
+        parts[NAMES_MAX:] = [f"{len(parts) - NAMES_MAX} more"]
+    return f"{', '.join(parts[:-1])} and {parts[-1]}" if len(parts) > 1 else "".join(parts)
+
+
+def counted(count: int, noun: str) -> str:
+    """Return a number with a noun that has a regular plural: `1 server`, or `2,000 servers`."""
+    return f"{count:,} {noun}" if count == 1 else f"{count:,} {noun}s"
 
 
 def one_line(text: str) -> str:

@@ -8,12 +8,12 @@ the steering engine follows the service's `when_all_down`.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from enum import StrEnum
 
+from gslb.common.text import some_names
 from gslb.model import RegionStatus, State
 
-NAMES_MAX = 3  # observers named in a reason
 THE_REGION = "the region itself"
 _Verdict = tuple[State, str]  # the state, and the reason
 
@@ -109,11 +109,3 @@ def _by_last_good(last_good: State | None, *, isolated: bool) -> _Verdict:
     if last_good is None:
         return State.UNKNOWN, "no evidence yet"
     return last_good, "no fresh evidence; last known good"
-
-
-def some_names(observers: Collection[str]) -> str:
-    """List the first names in alphabetical order, and say how many more there are."""
-    shown = ", ".join(sorted(observers)[:NAMES_MAX])
-    if len(observers) <= NAMES_MAX:
-        return shown
-    return f"{shown} and {len(observers) - NAMES_MAX} more"

@@ -9,9 +9,9 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from gslb.common.text import some_names
 from gslb.control.comparison.answers import Regions, locate, regions_of
 from gslb.control.comparison.comparison import moved_parts
-from gslb.health.quorum import some_names
 from gslb.model import Plan, Status
 from gslb.steering.geo.locate import Locator
 

@@ -14,6 +14,7 @@ from typing import cast
 
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject
+from gslb.common.text import some_names
 from gslb.config.compile.region_names import direct_addresses
 from gslb.control.monitors.models import SavedServices
 from gslb.control.monitors.probes import Probes, SendProbe
@@ -37,7 +38,6 @@ from gslb.store.store import Report
 
 RATE_MAX = 100.0  # checks a second: 4 % of a core, and up to 40 % with TLS
 RATE = 80.0  # checks a second in a steady state; the rest is for services whose state is changing
-NAMES_MAX = 5  # services that one line of the log names
 
 log = logging.getLogger("gslb.control")
 
@@ -208,8 +208,7 @@ class ServiceMonitor(Component):
                     target.service
                 )
         for (region, is_down), services in changed.items():
-            more = f" and {len(services) - NAMES_MAX} more" if len(services) > NAMES_MAX else ""
-            names = ", ".join(services[:NAMES_MAX]) + more
+            names = some_names(services)
             if is_down:
                 reason = statuses[service_key(services[0], region)].reason
                 emit(

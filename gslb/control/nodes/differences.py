@@ -13,9 +13,10 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from fractions import Fraction
 
+from gslb.common.text import some_names
 from gslb.model.identifiers import NodeId
 
-NAMED_MAX = 5  # nodes that a text names
+NAMED_MAX = 5  # groups of nodes that a text names
 # The time between the upgrades of two nodes, or until half of the nodes have the new version.
 UPGRADE_S = 3600.0
 UPDATE_S = 86_400.0  # hosts fetch new GeoIP data once a day
@@ -160,22 +161,15 @@ def _title(entry: str) -> str:
     return KINDS.get(entry, f"file of {entry}")
 
 
-def _list_names(nodes: Collection[str]) -> str:
-    """Return a list such as "a, b and 3 more"."""
-    names = sorted(nodes)
-    more = len(names) - NAMED_MAX
-    return ", ".join(names[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
-
-
 def _describe_minority(
     entry: str, nodes: tuple[str, ...], values: Mapping[str, str], majority: str
 ) -> str:
     count = sum(value == majority for value in values.values())
     detail = ""
     if entry in _PLAIN:
-        detail = f" ({_list_names({values[node] for node in nodes})}, not {majority})"
+        detail = f" ({some_names({values[node] for node in nodes})}, not {majority})"
     return (
-        f"the {_title(entry)} of {_list_names(nodes)} differs from that of {count} other nodes"
+        f"the {_title(entry)} of {some_names(nodes)} differs from that of {count} other nodes"
         f"{detail}"
     )
 
@@ -185,7 +179,7 @@ def _describe_split(entry: str, values: Mapping[str, str]) -> str:
     for node, value in values.items():
         groups.setdefault(value, []).append(node)
     listed = [
-        f"{value}: {_list_names(nodes)}" if entry in _PLAIN else _list_names(nodes)
+        f"{value}: {some_names(nodes)}" if entry in _PLAIN else some_names(nodes)
         for value, nodes in groups.items()
     ]
     return f"the {_title(entry)} differs between {' | '.join(listed[:NAMED_MAX])}"

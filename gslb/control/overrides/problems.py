@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 
+from gslb.common.text import some_names
 from gslb.health.overrides import FAILBACK, Override
-from gslb.health.quorum import some_names
 from gslb.model.problems import Problem
 
 FORGOTTEN_AFTER_S = 86_400

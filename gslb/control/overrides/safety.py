@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from gslb.common.text import some_names
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import WEIGHT, Overrides, SafetyRule, violated_rule
-from gslb.health.quorum import some_names
 from gslb.health.services.leadership import possible_leaders
 from gslb.model import Leadership, OverrideTarget, Plan, State, Status
 from gslb.steering.restrictions import fenced_groups, follows_leader

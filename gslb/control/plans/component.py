@@ -22,6 +22,7 @@ from gslb.balancer.own_address import without_own
 from gslb.common.events import emit
 from gslb.common.tasks import SerialExecutor
 from gslb.common.telemetry import SERVER_CELLS, SeriesTable
+from gslb.common.text import some_names
 from gslb.config.compile.plan import compile_plan, needs_restart
 from gslb.config.files.accepted import STATE_FILE, Accepted
 from gslb.config.files.texts import PackedTexts
@@ -34,7 +35,6 @@ from gslb.control.plans.pools import Rows, merge, with_discovered, with_weights
 from gslb.control.plans.problems import geo_database_unusable, restart_needed
 from gslb.control.plans.recent_networks import RecentNetworkCollector
 from gslb.errors import ConfigError, ConfigProblem, UnknownName
-from gslb.health.quorum import some_names
 from gslb.http.probe_token import probe_tokens
 from gslb.model import UNIX, Balancer, Discovery, GeoSource, Plan, Pool, Server, ServerKey
 from gslb.model.answer_sample import AnswersResponse

@@ -16,13 +16,13 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Annotated
 
+from gslb.common.text import some_names
 from gslb.control.problems.reports import ROWS_MAX, ProblemRow
 from gslb.model.alerts import AlertLevel
 from gslb.model.identifiers import NodeId, is_region_node
 from gslb.model.keys import doc
 
 BYTES_MAX = 4096  # of the problems in one report
-NAMED_MAX = 3  # nodes that a text names
 REGION_PROBLEMS_MAX = 100  # from all nodes of one region together
 # Only edges detect these problems, because they concern steering.
 EDGE_RULES = frozenset(
@@ -261,18 +261,9 @@ def _merged(
     return replace(
         first,
         # Only once, or a hostile text would grow a hundredfold.
-        text=first.text.replace("{nodes}", describe_nodes(nodes), 1),
+        text=first.text.replace("{nodes}", some_names(nodes), 1),
         level=worst_level(problem.level for problem in by_node.values()),
         since_unix_s=start_times[(len(start_times) - 1) // 2],
         nodes=tuple(nodes),
         stale=not any(reports[node].is_recent for node in nodes),
     )
-
-
-def describe_nodes(nodes: Sequence[str]) -> str:
-    """Name nodes in a sentence: `a`, `a, b and c`, or `13 nodes`."""
-    if len(nodes) > NAMED_MAX:
-        return f"{len(nodes)} nodes"
-    if len(nodes) > 1:
-        return f"{', '.join(nodes[:-1])} and {nodes[-1]}"
-    return "".join(nodes)

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from gslb.control.problems.merge import ClusterProblem, NodeProblems, describe_nodes
+from gslb.common.text import some_names
+from gslb.control.problems.merge import ClusterProblem, NodeProblems
 from gslb.model.identifiers import OverrideTarget
 
 COMPLETE_MAX = 8  # a report with more problems may have had no room for all of them
@@ -35,7 +36,7 @@ def name_cut_off_nodes(
         return problem
     _, _, errors = problem.text.partition(": ")
     text = (
-        f"{describe_nodes(problem.nodes)} can't reach servers of {target.pool}; "
-        f"{describe_nodes(peers)} can: {errors}"
+        f"{some_names(problem.nodes)} can't reach servers of {target.pool}; "
+        f"{some_names(peers)} can: {errors}"
     )
     return replace(problem, text=text)

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 
+from gslb.common.text import some_names
 from gslb.control.status.cluster_facts import ClusterFacts
 from gslb.control.status.cluster_responses import (
     ClientImpact,
@@ -22,7 +23,6 @@ from gslb.control.traffic.models import FailingService, TrafficReport
 from gslb.model import Service, State
 from gslb.steering.restrictions import fenced_groups, follows_leader
 
-NAMES_MAX = 3  # in one sentence
 _HEALTH_TEXTS = {
     State.UP: "Health checks pass for {}",
     State.DRAINING: "An override drains {}",
@@ -134,7 +134,7 @@ def _describe_nodes(nodes: Collection[str], facts: ClusterFacts) -> str:
         name if facts.nodes[name].region in partial_regions else facts.nodes[name].region
         for name in nodes
     }
-    return "" if labels == set(facts.regions) else names(sorted(labels))
+    return "" if labels == set(facts.regions) else some_names(labels)
 
 
 def _describe_errors(errors: ClusterServiceErrors, predicate: str) -> str:
@@ -172,7 +172,7 @@ def _stranded_clients(facts: ClusterFacts) -> list[str]:
             continue
         for regions, locations in fenced_groups(service).items():
             if are_down(service, regions):
-                fenced.append(f"{service.name} in {names(locations)}")
+                fenced.append(f"{service.name} in {some_names(locations)}")
     return whole_services + fenced
 
 
@@ -192,7 +192,7 @@ def _describe_gaps(facts: ClusterFacts) -> list[str]:
     by_template: dict[str, list[str]] = {}
     for name, template in _gaps(facts):
         by_template.setdefault(template, []).append(name)
-    return [template.format(names(group)) for template, group in by_template.items()]
+    return [template.format(some_names(group)) for template, group in by_template.items()]
 
 
 def _gaps(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
@@ -219,15 +219,6 @@ def _gaps(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
 
 
 # Texts
-
-
-def names(items: Sequence[str], limit: int = NAMES_MAX) -> str:
-    """Join names into a phrase of at most `limit` parts, such as `a, b and 3 more`."""
-    if not items:
-        return ""
-    leading = min(limit, len(items)) - 1
-    last = f"{len(items) - leading} more" if leading < len(items) - 1 else items[-1]
-    return f"{', '.join(items[:leading])} and {last}" if leading > 0 else last
 
 
 def percent(share: float) -> str:

@@ -8,12 +8,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
+from gslb.common.text import some_names
 from gslb.config.compile.plan import NodeSettings, edge_settings
 from gslb.config.schema.config import Config
 from gslb.config.schema.services import ServiceSection
 from gslb.errors import NodeError, UnknownName
 from gslb.health.checks.http import HttpCheck
-from gslb.health.quorum import some_names
 from gslb.model import UNIX, Plan, Service, host_of
 from gslb.model.units import host_port
 from gslb.runtime.sockets import split

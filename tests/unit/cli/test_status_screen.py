@@ -89,7 +89,7 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
         )
     ) == [
         "www in eu-west/a: 4 % of the requests fail, mostly from GB, since 03:02.",
-        "The error rate at eu-west/b and edge-9 is unknown: no recent report.",
+        "The error rate at edge-9 and eu-west/b is unknown: no recent report.",
         "",
         "Problems",
         "  page    web-1 in eu-west takes 3.1 s, its peers 0.042 s; since 04:02",

@@ -3,7 +3,26 @@
 import pytest
 
 from gslb.cli.main import cli
-from gslb.common.text import one_line, without_instructions
+from gslb.common.text import counted, one_line, some_names, without_instructions
+
+
+def test_a_long_list_of_names_is_shortened():
+    assert [some_names("edcba"[5 - count :]) for count in range(6)] == [
+        "",
+        "a",
+        "a and b",
+        "a, b and c",
+        "a, b, c and 1 more",
+        "a, b, c and 2 more",
+    ]
+
+
+def test_only_one_is_singular():
+    assert [counted(count, "server") for count in (0, 1, 2000)] == [
+        "0 servers",
+        "1 server",
+        "2,000 servers",
+    ]
 
 
 def test_unprintable_characters_become_spaces():

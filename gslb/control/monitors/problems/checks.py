@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from gslb.health.quorum import some_names
+from gslb.common.text import some_names
 from gslb.model.identifiers import OverrideTarget
 from gslb.model.problems import Problem
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from gslb.health.quorum import some_names
+from gslb.common.text import some_names
 from gslb.model import State
 from gslb.model.problems import Problem
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from gslb.health.quorum import some_names
+from gslb.common.text import some_names
 from gslb.model import Leadership, Service, State, Status
 from gslb.model.problems import Problem
 from gslb.steering.restrictions import fenced_groups

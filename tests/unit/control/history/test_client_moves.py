@@ -104,7 +104,7 @@ def test_two_changes_at_once_are_two_lines(down):
 
 def test_a_move_names_the_services_whose_clients_it_counts():
     (lost,) = moves({}, {"eu-west": 0}, recent={WWW: THIRTY, "static": TEN, "api": TEN})
-    assert lost.text == "clients of eu-west moved to us-east; for static, www.example.com"
+    assert lost.text == "clients of eu-west moved to us-east; for static and www.example.com"
 
 
 def test_the_share_is_one_of_the_services_that_the_line_names():

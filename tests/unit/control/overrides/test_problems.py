@@ -81,7 +81,7 @@ def test_an_order_that_keeps_up_what_fails_says_what_the_check_says():
         [(pool, "web-1 in eu-west", "no connection"), (pool, "web-2 in eu-west", "status 503")]
     )
     assert problem.text == (
-        "eu-west/web is forced up by ada, but the checks of web-1 in eu-west, web-2 in eu-west fail: no connection"
+        "eu-west/web is forced up by ada, but the checks of web-1 in eu-west and web-2 in eu-west fail: no connection"
     )
 
 

@@ -43,7 +43,10 @@ def test_a_problem_that_many_see_is_one():
     )
     assert (one.nodes, one.level, one.stale) == (("edge1", "edge2", "eu/a"), "page", False)
     many = {f"edge{number}": [REDIS] for number in range(13)}
-    assert merged("edge1", **many)[REDIS.key].text == "redis-1 can't be reached from 13 nodes"
+    assert (
+        merged("edge1", **many)[REDIS.key].text
+        == "redis-1 can't be reached from edge0, edge1, edge10 and 10 more"
+    )
 
 
 def test_what_a_silent_node_said_counts_while_nobody_else_could_know():

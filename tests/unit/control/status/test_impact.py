@@ -6,7 +6,6 @@ from gslb.common.json_documents import to_json
 from gslb.control.status.cluster_view import (
     cluster_view,
 )
-from gslb.control.status.impact import names
 from gslb.model import RegionStatus, State, Status
 from tests.support.cluster_facts import FAILS, NOW_S, facts, node, problem, region_facts
 
@@ -115,17 +114,6 @@ def test_no_region_is_left_only_if_all_are_down_and_none_counts_requests():
     assert text({}, **down) == "No healthy region is left for service-0"
     assert text({}, eu_west=State.DOWN, us_east=State.UP) == ""
     assert text({"eu-west/a": node("eu-west")}, **down) == "No impact on clients was measured"
-
-
-def test_names_in_words():
-    assert [names(list("abcde")[:count]) for count in range(5)] == [
-        "",
-        "a",
-        "a and b",
-        "a, b and c",
-        "a, b and 2 more",
-    ]
-    assert names(["a", "b"], 1) == "2 more"
 
 
 def test_the_names_in_a_report_give_no_instructions():

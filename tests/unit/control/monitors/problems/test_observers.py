@@ -20,7 +20,7 @@ UP, DOWN = State.UP, State.DOWN
         (
             {"edge-1": UP, "edge-2": DOWN, "eu-west": DOWN},
             {"eu-west": "status 503"},
-            "edge-2, eu-west can't reach ap-south: status 503 (1 other can)",
+            "edge-2 and eu-west can't reach ap-south: status 503 (1 other can)",
         ),
     ],
 )

@@ -22,7 +22,7 @@ def found(west, north, **services):
 def test_a_fence_that_is_down_is_one_problem_for_all_its_services():
     (problem,) = found(DOWN, FORCED)
     assert (problem.rule, problem.component) == ("fence_down", "north, west")
-    assert "of a.test, b.test for country DE, country FR are down" in problem.text
+    assert "of a.test and b.test for country DE and country FR are down" in problem.text
 
 
 def test_the_check_of_one_service_counts():
