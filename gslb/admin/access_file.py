@@ -1,0 +1,97 @@
+"""`access.json`, with which `gslb apply` and `gslb rollback` reach a cluster from another host.
+
+It lists the admin URLs of the edges, each with the fingerprint of its certificate, and has an
+operator's token. The token is sent only to a node with that certificate, so no certificate
+authority is needed.
+"""
+
+from __future__ import annotations
+
+import datetime
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from hashlib import sha256
+from pathlib import Path
+
+from gslb.common.json_documents import from_json
+from gslb.errors import GslbError
+
+ACCESS_FILE = "access.json"
+CERTIFICATE_DAYS = 20 * 365  # commands check its fingerprint, so it needs no renewal
+
+
+@dataclass(frozen=True, slots=True)
+class Access:
+    """How to reach a cluster.
+
+    Attributes:
+        nodes: The fingerprint of the certificate at each admin URL. With "", the certificate must
+            come from a trusted authority.
+        token: An operator's token; "" for the one in $GSLB_ADMIN_TOKEN.
+    """
+
+    nodes: Mapping[str, str]
+    token: str = field(default="", repr=False)
+
+    @classmethod
+    def read(cls, path: Path) -> Access:
+        """Read an access file, or raise `GslbError`."""
+        try:
+            access = from_json(cls, json.loads(path.read_bytes()))
+        except OSError as error:
+            raise GslbError(f"can't read {path}: {error.strerror}") from None
+        except ValueError:  # don't show the error: it may quote the token
+            raise GslbError(f"{path} is not an access file: see docs/apply.md") from None
+        if not access.nodes or not all(url.startswith("https://") for url in access.nodes):
+            raise GslbError(f"{path}: `nodes` must list URLs that begin with https://")
+        return access
+
+    @property
+    def text(self) -> str:
+        """The content of the file, which only its owner should be able to read."""
+        return json.dumps({"nodes": dict(self.nodes), "token": self.token}, indent=2) + "\n"
+
+
+@dataclass(frozen=True, slots=True)
+class AdminCertificate:
+    """A self-signed certificate for the admin API of one host, and its private key, in PEM."""
+
+    certificate: str
+    key: str = field(repr=False)
+    fingerprint: str
+
+
+def certificate_fingerprint(der: bytes) -> str:
+    return f"sha256:{sha256(der).hexdigest()}"
+
+
+def new_admin_certificate() -> AdminCertificate:
+    """Generate a certificate for `admin.tls`."""
+    from cryptography import x509  # noqa: PLC0415 - slow import
+    from cryptography.hazmat.primitives import hashes, serialization  # noqa: PLC0415 - slow import
+    from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415 - slow import
+
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "gslb admin")])
+    now = datetime.datetime.now(datetime.UTC)
+    certificate = (
+        x509.CertificateBuilder()
+        .subject_name(name)
+        .issuer_name(name)
+        .public_key(key.public_key())
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(now - datetime.timedelta(days=1))
+        .not_valid_after(now + datetime.timedelta(days=CERTIFICATE_DAYS))
+        .add_extension(x509.SubjectAlternativeName([x509.DNSName("localhost")]), critical=False)
+        .sign(key, hashes.SHA256())
+    )
+    pem = serialization.Encoding.PEM
+    private = key.private_bytes(
+        pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
+    return AdminCertificate(
+        certificate.public_bytes(pem).decode(),
+        private.decode(),
+        certificate_fingerprint(certificate.public_bytes(serialization.Encoding.DER)),
+    )
