@@ -104,8 +104,8 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
         "Recent events",
         "  04:12:57  override: drain eu-west by ada: new disks",
         "  yesterday 04:12:57  eu-west/a: server web-1 is down: refused, refused, refuse…",
-        "3 of 5 nodes reporting at 04:12:57 UTC; missing: eu-west/b (unreachable since",
-        "yesterday 03:12) and edge-9 (no report).",
+        "3 of 5 nodes reporting at 04:12:57 UTC; missing: edge-9 (no report) and",
+        "eu-west/b (unreachable since yesterday 03:12).",
     ]
 
 
