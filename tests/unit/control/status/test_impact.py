@@ -6,6 +6,7 @@ from gslb.common.json_documents import to_json
 from gslb.control.status.cluster_view import (
     cluster_view,
 )
+from gslb.control.status.impact import percent
 from gslb.model import RegionStatus, State, Status
 from tests.support.cluster_facts import FAILS, NOW_S, facts, node, problem, region_facts
 
@@ -114,6 +115,10 @@ def test_no_region_is_left_only_if_all_are_down_and_none_counts_requests():
     assert text({}, **down) == "No healthy region is left for service-0"
     assert text({}, eu_west=State.DOWN, us_east=State.UP) == ""
     assert text({"eu-west/a": node("eu-west")}, **down) == "No impact on clients was measured"
+
+
+def test_a_small_share_is_not_shown_as_zero():
+    assert [percent(share) for share in (0.04, 0.0003)] == ["4 %", "0.03 %"]
 
 
 def test_the_names_in_a_report_give_no_instructions():
