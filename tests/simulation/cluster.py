@@ -257,12 +257,12 @@ class Cluster:
             environment = node.environment | {"GSLB_CONFIG": str(node.config_directory)}
             return CliRunner().invoke(cli, arguments, env=environment, catch_exceptions=False)
 
-    def output(self, *arguments: str, on: str = "edge-1") -> str:
-        """Run a command of gslb that must succeed, and return its standard output."""
+    def output(self, *arguments: str, on: str = "edge-1", exit_code: int = 0) -> str:
+        """Run a command that must end with `exit_code`, and return all its output."""
         __tracebackhide__ = True
         result = self.gslb(*arguments, on=on)
-        assert result.exit_code == 0, result.output
-        return result.stdout
+        assert result.exit_code == exit_code, f"exit code {result.exit_code}: {result.output}"
+        return result.output
 
     def api(self, path: str, *, on: str = "edge-1", **options: Any) -> Any:
         """Return the JSON of a node's admin API. See `client.request_json` for the arguments."""
@@ -293,6 +293,10 @@ class Cluster:
         """Return the state of each alert at a node, such as "firing", by rule and subject."""
         alerts = self.api("/alerts", on=on)["alerts"]
         return {(alert["rule"], alert["subject"]): alert["state"] for alert in alerts}
+
+    def firing(self, on: str = "edge-1") -> set[str]:
+        """Return the rules of the alerts that are firing at a node."""
+        return {rule for (rule, _), state in self.alerts(on).items() if state == "firing"}
 
     def logged(self, name: str, text: str) -> list[str]:
         """Return the lines with a text in the log of a node."""

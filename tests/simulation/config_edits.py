@@ -19,6 +19,7 @@ COORDINATES = {"DE": (52.5, 13.4), "IE": (53.3, -6.3), "US": (39.0, -77.5)}
 
 
 def remove_redis(cluster: Cluster) -> None:
+    """A cluster without Redis takes much less CPU time."""
     cluster.file("gslb.yaml").set("state/redis", [])
 
 

@@ -26,18 +26,16 @@ RETURN_S = 5.0  # with the `rise` of `configure`, a region is up again within th
 # The configuration
 
 
-def configure(cluster: Cluster, *, has_redis: bool = True, **service: Any) -> None:
+def configure(cluster: Cluster, **service: Any) -> None:
     """Leave only the service NEAREST, with these settings, and let regions return sooner.
 
-    The edges get a front door. A cluster without Redis takes much less CPU time.
+    The edges get a front door.
     """
     file = cluster.file("gslb.yaml")
     settings = file.get()
     settings["services"] = {NEAREST: {"regions": cluster.topology.regions, **service}}
     settings["probe"]["rise"] = 2
     settings["edge"]["frontdoor"] = {"listen": [f"0.0.0.0:{HTTP_PORT}"]}
-    if not has_redis:
-        settings["state"]["redis"] = []
     file.write(settings)
 
 
@@ -94,14 +92,6 @@ def wait_until_serving(cluster: Cluster) -> None:
 # Commands
 
 
-def run(cluster: Cluster, *arguments: str, on: str = "edge-1", exit_code: int = 0) -> str:
-    """Run a command that must end with `exit_code`. Return all its output as one line."""
-    __tracebackhide__ = True
-    result = cluster.gslb(*arguments, on=on)
-    assert result.exit_code == exit_code, f"exit code {result.exit_code}: {result.output}"
-    return " ".join(result.output.split())
-
-
 def run_json(cluster: Cluster, *arguments: str, on: str = "edge-1") -> Any:
     result = cluster.gslb(*arguments, "--json", on=on)
     assert result.exit_code == 0, result.output
@@ -111,14 +101,14 @@ def run_json(cluster: Cluster, *arguments: str, on: str = "edge-1") -> Any:
 def node_report(cluster: Cluster, on: str = "edge-1") -> str:
     """Return the output of `gslb status --node`, which has the details of one node."""
     with cluster.on(on) as node:
-        return run(cluster, "status", "--node", admin_url(node), on=on)
+        return cluster.output("status", "--node", admin_url(node), on=on)
 
 
 def reload(cluster: Cluster, *options: str, on: str = "edge-1", exit_code: int = 0) -> str:
     """Copy the operator's configuration to one node, and reload it."""
     __tracebackhide__ = True
     cluster.deploy(on)
-    return run(cluster, "reload", *options, on=on, exit_code=exit_code)
+    return cluster.output("reload", *options, on=on, exit_code=exit_code)
 
 
 def explain(cluster: Cluster, client: str, service: str = NEAREST) -> Any:
@@ -148,8 +138,7 @@ def dns_region(
     cluster: Cluster, subnet: str = BERLIN, service: str = NEAREST, edge: str = "edge-1"
 ) -> str:
     [answer], _, _ = query(service, subnet, edge=edge)
-    [host] = (name for name in cluster.topology.hosts if address(name) == answer)
-    return cluster.topology.region_of(host)
+    return cluster.region_at(answer)
 
 
 def dns_regions(cluster: Cluster, subnet: str = BERLIN) -> list[str]:
@@ -177,9 +166,3 @@ def region_status(cluster: Cluster, region: str, on: str = "edge-1") -> Any:
 
 def region_states(cluster: Cluster, on: str = "edge-1") -> dict[str, str]:
     return {name: region["state"] for name, region in node_status(cluster, on)["regions"].items()}
-
-
-def alerts(cluster: Cluster, rule: str, on: str = "edge-1") -> dict[str, str]:
-    """Return the text of each alert of a rule that fires at a node, by its subject."""
-    firing = node_status(cluster, on)["alerts"]
-    return {alert["subject"]: alert["text"] for alert in firing if alert["rule"] == rule}

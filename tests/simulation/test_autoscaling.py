@@ -8,7 +8,8 @@ from aiohttp import web
 
 from tests.simulation.applications import Application
 from tests.simulation.cluster import address
-from tests.simulation.helpers import alert_at_once, alerts, configure, run, start_without_edge
+from tests.simulation.config_edits import remove_redis
+from tests.simulation.helpers import alert_at_once, configure, start_without_edge
 from tests.simulation.http_clients import responding_servers
 from tests.simulation.programs import HTTP_PORT, Server
 
@@ -66,7 +67,9 @@ class Cloud(Application):
 
 def prepare(new_cluster, nodes_per_region=1, **driver):
     cluster = new_cluster(region_count=1, nodes_per_region=nodes_per_region, servers_per_region=3)
-    configure(cluster, has_redis=nodes_per_region > 1)
+    configure(cluster)
+    if nodes_per_region == 1:
+        remove_redis(cluster)
     cloud = cluster.add("cloud", lambda host: Cloud(host, cluster))
     scaling = {
         "min": 4,
@@ -106,8 +109,8 @@ def test_a_server_that_starts_after_the_timeout_of_the_driver_is_found(new_clust
     [machine] = pool_state(cluster)["machines"]
     assert cloud.request_ids("up") == {machine["request_id"]}
     # A server that gslb hasn't asked for is reported, but never terminated.
-    [text] = cluster.until(lambda: alerts(cluster, "unknown_servers", "dublin"), 30, 2).values()
-    assert "theirs at 192.0.2.1" in text
+    cluster.until(lambda: "unknown_servers" in cluster.firing("dublin"), within_s=30, poll_s=2)
+    assert "theirs at 192.0.2.1" in cluster.output("alerts", on="dublin")
     assert not cloud.request_ids("terminate")
 
 
@@ -125,7 +128,7 @@ def test_a_dead_server_is_replaced_even_at_max_unless_half_of_the_pool_is_down(n
     cluster.kill(*cluster.servers)
     cluster.until(lambda: "3 of 4 servers are down" in str(pool_state(cluster)["problems"]), 15, 1)
     cluster.wait(3 * WINDOW_S)
-    assert alerts(cluster, "scaling_suspended", "dublin")
+    assert "scaling_suspended" in cluster.firing("dublin")
     assert len(events(cluster, "up")) == 2
     assert list(cloud.servers) == ["extra-2"]
 
@@ -135,7 +138,7 @@ def test_a_server_that_an_operator_removes_is_terminated(new_cluster):
     start_without_edge(cluster)
     wait_until_used(cluster, "extra-1", within_s=15)
     cloud.may_start.clear()  # so that no other server takes its place
-    run(cluster, "servers", "remove", "web/extra-1", on="dublin")
+    cluster.output("servers", "remove", "web/extra-1", on="dublin")
     cluster.until(lambda: not cloud.servers, within_s=20)
 
 

@@ -8,6 +8,7 @@ import pytest
 
 from gslb.tools.demo.clients import NoAnswer
 from tests.simulation.applications import VirtualHosts
+from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
     FAILOVER_S,
     STARTUP_S,
@@ -17,7 +18,6 @@ from tests.simulation.helpers import (
     node_status,
     query,
     region_status,
-    run,
     start,
 )
 from tests.support.config_file import parse
@@ -32,7 +32,8 @@ PATRONI_PORT = 8008
 def cluster(new_cluster):
     """A cluster without Redis, in which no member is the primary yet."""
     cluster = new_cluster(servers_per_region=1)
-    configure(cluster, has_redis=False)
+    configure(cluster)
+    remove_redis(cluster)
     example = re.search(r"```yaml\n(services:\n.*?)```", GUIDE.read_text(), re.DOTALL)[1]
     example = example.replace("eu-west", "dublin").replace("us-east", "virginia")
     cluster.file("gslb.yaml").update("services", **parse(example)["services"])
@@ -92,13 +93,15 @@ def test_the_name_follows_the_primary_and_stays_with_the_last_one(cluster):
 def test_the_leader_cannot_be_drained_and_is_used_even_if_its_region_is_down(cluster):
     promote(cluster, "virginia")
     # Without Redis, a region's node only knows that no other region passes the check.
-    refusal = run(cluster, "drain", "virginia", on="virginia", exit_code=2)
+    refusal = cluster.output("drain", "virginia", on="virginia", exit_code=2)
     assert f"virginia may be the leader of {DATABASE}" in refusal
 
     cluster.kill("virginia", "virginia-web-1")
     assert_answer_stays(cluster, "virginia", 4)
     assert region_status(cluster, "virginia")["state"] == "down"
-    assert f"virginia is the leader of {DATABASE}" in run(cluster, "drain", "virginia", exit_code=2)
+    assert f"virginia is the leader of {DATABASE}" in cluster.output(
+        "drain", "virginia", exit_code=2
+    )
     assert not node_status(cluster)["overrides"]
 
 
@@ -117,5 +120,5 @@ def test_with_two_primaries_the_answer_survives_a_restart_until_the_operator_dec
     assert_answer_stays(cluster, "dublin", 3)
     assert passing_regions(cluster) == ["dublin", "virginia"]
 
-    run(cluster, "force", "down", f"{DATABASE}@dublin")
+    cluster.output("force", "down", f"{DATABASE}@dublin")
     assert answer() == "virginia"

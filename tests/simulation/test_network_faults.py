@@ -16,7 +16,6 @@ from tests.simulation.helpers import (
     dns_regions,
     node_status,
     region_status,
-    run,
     start,
 )
 from tests.simulation.network import network
@@ -143,13 +142,13 @@ def test_clocks_that_jump_by_a_day_affect_no_answer_override_or_failover(cluster
             network.hosts[name].clock_error_s = error_s
         assert_answers_stay(cluster, 3)
 
-    run(cluster, "drain", "virginia")
+    cluster.output("drain", "virginia")
     assert dns_region(cluster, NEW_YORK) == "dublin"
     saved = (cluster.nodes["edge-1"].state_directory / "edge-1/overrides").read_text()
     [override] = json.loads(saved.partition("\n")[2])["overrides"]
     # A node's own clock doesn't follow the jumps of its host's.
     assert override["stamp"][0] / 1000 == pytest.approx(clock.time(), abs=1)
-    run(cluster, "undrain", "virginia")
+    cluster.output("undrain", "virginia")
     assert dns_region(cluster, NEW_YORK) == "virginia"
 
     with cluster.partition("dublin", "edge-1", "edge-2", "virginia"):

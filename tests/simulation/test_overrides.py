@@ -3,6 +3,7 @@
 import pytest
 
 from gslb.admin import client
+from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
     NEW_YORK,
     RETURN_S,
@@ -13,7 +14,6 @@ from tests.simulation.helpers import (
     node_status,
     redirect_region,
     region_status,
-    run,
     run_json,
     start,
     start_without_edge,
@@ -26,7 +26,8 @@ API = "api.example.com"
 @pytest.fixture
 def cluster(new_cluster):
     cluster = new_cluster(servers_per_region=1)
-    configure(cluster, has_redis=False)
+    configure(cluster)
+    remove_redis(cluster)
     cluster.file("gslb.yaml").add(f"services/{API}", {"regions": ["virginia", "dublin"]})
     start(cluster)
     return cluster
@@ -36,7 +37,8 @@ def cluster(new_cluster):
 def region(new_cluster):
     """A cluster in which only dublin runs, with three servers."""
     cluster = new_cluster(region_count=1, servers_per_region=3)
-    configure(cluster, has_redis=False)
+    configure(cluster)
+    remove_redis(cluster)
     start_without_edge(cluster)
     return cluster
 
@@ -46,7 +48,7 @@ def test_a_drain_is_obeyed_and_shown_everywhere_until_it_is_removed(new_cluster)
     configure(cluster)
     start(cluster)
     assert dns_region(cluster) == redirect_region(cluster) == "dublin"
-    run(cluster, "drain", "dublin", "--reason", "new disks", "--author", "ada")
+    cluster.output("drain", "dublin", "--reason", "new disks", "--author", "ada")
     assert dns_region(cluster) == redirect_region(cluster) == "virginia"
     author = f"{client.operator()} for ada"
     reason = region_status(cluster, "dublin")["reason"]
@@ -58,11 +60,11 @@ def test_a_drain_is_obeyed_and_shown_everywhere_until_it_is_removed(new_cluster)
     cluster.wait(SPREAD_S)
     assert cluster.get("dublin", "/.well-known/gslb").json()["state"] == "draining"
     assert cluster.get("dublin").status == 200
-    assert f"drain dublin by {author}: new disks, since " in run(cluster, "status")
+    assert f"drain dublin by {author}: new disks, since " in cluster.output("status")
 
-    assert "known: dublin, virginia" in run(cluster, "undrain", "dubln", exit_code=1)
-    assert "but drain dublin: use the exact target" in run(cluster, "undrain", "du*", exit_code=1)
-    run(cluster, "undrain", "dublin")
+    assert "known: dublin, virginia" in cluster.output("undrain", "dubln", exit_code=1)
+    assert "but drain dublin: use the exact target" in cluster.output("undrain", "du*", exit_code=1)
+    cluster.output("undrain", "dublin")
     cluster.until(lambda: dns_region(cluster) == redirect_region(cluster) == "dublin", RETURN_S)
     assert node_status(cluster)["overrides"] == []
 
@@ -70,11 +72,11 @@ def test_a_drain_is_obeyed_and_shown_everywhere_until_it_is_removed(new_cluster)
 @pytest.mark.slow
 def test_an_override_for_one_service_moves_no_other(cluster):
     assert dns_region(cluster, NEW_YORK, API) == dns_region(cluster, NEW_YORK) == "virginia"
-    run(cluster, "force", "down", f"{API}@vir*")
+    cluster.output("force", "down", f"{API}@vir*")
     assert dns_region(cluster, NEW_YORK, API) == "dublin"
     assert dns_region(cluster, NEW_YORK) == "virginia"
     assert region_status(cluster, "virginia")["state"] == "up"
-    run(cluster, "undrain", f"{API}@vir*")
+    cluster.output("undrain", f"{API}@vir*")
     assert dns_region(cluster, NEW_YORK, API) == "virginia"
 
 
@@ -82,9 +84,9 @@ def test_an_override_for_one_service_moves_no_other(cluster):
 def test_a_region_that_is_forced_up_is_used_although_it_is_down(cluster):
     cluster.kill("dublin-web-1")
     cluster.until(lambda: region_status(cluster, "dublin")["state"] == "down", within_s=8)
-    run(cluster, "force", "up", "dublin")
+    cluster.output("force", "up", "dublin")
     assert dns_region(cluster) == "dublin"
-    run(cluster, "undrain", "dublin")
+    cluster.output("undrain", "dublin")
     assert region_status(cluster, "dublin")["state"] == "down"
     cluster.start("dublin-web-1")
     cluster.until(lambda: region_status(cluster, "dublin")["state"] == "up", within_s=10)
@@ -102,22 +104,23 @@ def test_a_drain_ends_after_its_duration(cluster):
 @pytest.mark.slow
 def test_servers_are_selected_by_a_glob(region):
     # Brackets are for IPv6 addresses, so this names no server.
-    refusal = run(region, "drain", "dublin/*/dublin-web-[12]", on="dublin", exit_code=1)
+    refusal = region.output("drain", "dublin/*/dublin-web-[12]", on="dublin", exit_code=1)
     assert "dublin/web/dublin-web-1" in refusal
-    run(region, "drain", "dublin/web/dublin-web-?", on="dublin")
-    run(region, "force", "up", "dublin/web/dublin-web-3", on="dublin")
+    region.output("drain", "dublin/web/dublin-web-?", on="dublin")
+    region.output("force", "up", "dublin/web/dublin-web-3", on="dublin")
     assert set(responding_servers(region)) == {"dublin-web-3"}
     states = [server["state"] for server in node_status(region, "dublin")["servers"].values()]
     assert states == ["draining", "draining", "up"]
     for target in ("dublin/web/dublin-web-?", "dublin/web/dublin-web-3"):
-        run(region, "undrain", target, on="dublin")
+        region.output("undrain", target, on="dublin")
     assert "dublin-web-1" in responding_servers(region)
 
 
 @pytest.mark.slow
 def test_only_break_glass_overrules_a_safety_rule(new_cluster):
     cluster = new_cluster(region_count=3, servers_per_region=1)
-    configure(cluster, has_redis=False)
+    configure(cluster)
+    remove_redis(cluster)
     cluster.file("gslb.yaml").add("safety", [{"keep_up": 1}, {"min_capacity": "30%"}])
     start(cluster)
 
@@ -125,16 +128,16 @@ def test_only_break_glass_overrules_a_safety_rule(new_cluster):
         overrides = node_status(cluster)["overrides"]
         return {override["target"]: override["broke_glass"] for override in overrides}
 
-    run(cluster, "drain", "dublin")
-    run(cluster, "drain", "virginia")
-    refusal = run(cluster, "drain", "mum*", exit_code=2)
+    cluster.output("drain", "dublin")
+    cluster.output("drain", "virginia")
+    refusal = cluster.output("drain", "mum*", exit_code=2)
     assert "at least 1 of" in refusal and "--break-glass" in refusal
     assert broke_glass() == {"dublin": False, "virginia": False}
-    run(cluster, "drain", "mum*", "--break-glass")
+    cluster.output("drain", "mum*", "--break-glass")
     assert broke_glass()["mum*"]
     assert dns_region(cluster) in cluster.topology.regions  # although all are drained
     for target in ("dublin", "virginia", "mum*"):
-        run(cluster, "undrain", target)
+        cluster.output("undrain", target)
     assert dns_region(cluster) == "dublin"
 
 
@@ -150,7 +153,7 @@ def test_an_invalid_override_is_refused_with_the_reason(cluster):
         with pytest.raises(client.NodeRefused, match=message) as refusal:
             cluster.api("/overrides", method="POST", body=body)
         assert refusal.value.status == status
-    assert "100%" in run(cluster, "weight", "dublin", "150%", exit_code=2)
+    assert "100%" in cluster.output("weight", "dublin", "150%", exit_code=2)
     assert node_status(cluster)["overrides"] == []
 
 
@@ -158,7 +161,7 @@ def test_an_override_at_one_node_reaches_all_and_survives_restarts_without_redis
     cluster = new_cluster(servers_per_region=1)
     configure(cluster)
     start(cluster)
-    run(cluster, "drain", "dublin", "--reason", "new disks", on="virginia")
+    cluster.output("drain", "dublin", "--reason", "new disks", on="virginia")
     cluster.wait(SPREAD_S)
     assert dns_region(cluster) == "virginia"
     assert node_status(cluster, "dublin")["draining"]
@@ -178,18 +181,18 @@ def test_a_region_keeps_the_share_of_its_clients_that_its_weight_gives_it(cluste
         return {subnet for subnet in subnets if dns_region(cluster, subnet) == "dublin"}
 
     assert clients_of_dublin() == subnets
-    run(cluster, "weight", "dublin", "50%", "--reason", "canary")
+    cluster.output("weight", "dublin", "50%", "--reason", "canary")
     kept = clients_of_dublin()
     assert 15 <= len(kept) <= 45
     assert clients_of_dublin() == kept
     reason = region_status(cluster, "dublin")["reason"]
     assert "an override gives it 50% of its clients: canary" in reason
-    run(cluster, "weight", "dublin", "auto")
+    cluster.output("weight", "dublin", "auto")
     assert clients_of_dublin() == subnets
 
 
 @pytest.mark.slow
 def test_a_server_with_the_weight_zero_gets_no_request(region):
     assert "dublin-web-1" in responding_servers(region)
-    run(region, "weight", "dublin/web/dublin-web-1", "0%", on="dublin")
+    region.output("weight", "dublin/web/dublin-web-1", "0%", on="dublin")
     assert "dublin-web-1" not in responding_servers(region, count=30)

@@ -5,11 +5,11 @@ import pytest
 
 from tests.simulation.applications import AGENT_PORT, Resolver, ServerWithAgent
 from tests.simulation.cluster import address
+from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
     configure,
     node_status,
     reload,
-    run,
     start_without_edge,
     wait_until_serving,
 )
@@ -26,7 +26,8 @@ RETRY_S = 6.0  # after a failed lookup, the next one has ended within this time
 def cluster(new_cluster):
     """A cluster with one region, which isn't started yet."""
     cluster = new_cluster(region_count=1, servers_per_region=3)
-    configure(cluster, has_redis=False)
+    configure(cluster)
+    remove_redis(cluster)
     return cluster
 
 
@@ -156,10 +157,10 @@ def test_discovered_servers_stay_while_dns_fails_even_after_a_restart(cluster, r
 @pytest.mark.slow
 def test_a_discovered_server_can_be_drained(cluster, resolver):
     server = f"web/{address(FIRST)}:{HTTP_PORT}"
-    run(cluster, "servers", "drain", server, on="dublin")
+    cluster.output("servers", "drain", server, on="dublin")
     assert set(responding_servers(cluster)) == {SECOND}
-    assert address(FIRST) in run(cluster, "servers", on="dublin")
-    run(cluster, "servers", "undrain", server, on="dublin")
+    assert address(FIRST) in cluster.output("servers", on="dublin")
+    cluster.output("servers", "undrain", server, on="dublin")
     wait_for_servers(cluster, FIRST, SECOND)
 
 

@@ -3,13 +3,13 @@
 import pytest
 
 from tests.simulation.applications import Shop
+from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
     SPREAD_S,
     configure,
     dns_region,
     node_report,
     node_status,
-    run,
     start,
 )
 from tests.simulation.http_clients import Browser, SteadyClient, WebSocket, serving_region
@@ -21,7 +21,8 @@ SERVICE_RESTART = 1012  # the status code of a WebSocket
 @pytest.fixture
 def cluster(new_cluster):
     cluster = new_cluster()
-    configure(cluster, has_redis=False, ttl={"min": "1s", "max": "1s"})
+    configure(cluster, ttl={"min": "1s", "max": "1s"})
+    remove_redis(cluster)
     start(cluster)
     return cluster
 
@@ -30,7 +31,7 @@ def cluster(new_cluster):
 def test_a_drained_region_forwards_its_clients_until_they_have_left(cluster):
     client = SteadyClient(cluster, "dublin")
     cluster.until(lambda: client.region == "dublin", within_s=1)
-    run(cluster, "drain", "dublin", "--reason", "new disks", on="dublin")
+    cluster.output("drain", "dublin", "--reason", "new disks", on="dublin")
     cluster.until(lambda: client.region == "virginia", within_s=1)
     assert node_status(cluster, "dublin")["drain"]["reason"].startswith("new disks")
     cluster.until(lambda: node_status(cluster, "dublin")["drain"]["region_failover"]["proxied"], 2)
@@ -38,8 +39,8 @@ def test_a_drained_region_forwards_its_clients_until_they_have_left(cluster):
     client.stop()
     assert not client.failures
 
-    assert "0 clients left" in run(cluster, "drain", "dublin", "--wait", "30s", on="dublin")
-    run(cluster, "undrain", "dublin", on="dublin")
+    assert "0 clients left" in cluster.output("drain", "dublin", "--wait", "30s", on="dublin")
+    cluster.output("undrain", "dublin", on="dublin")
     assert serving_region(cluster, "dublin") == "dublin"
     cluster.until(lambda: dns_region(cluster) == "dublin", within_s=5)
     assert node_status(cluster, "dublin")["drain"] is None
@@ -62,14 +63,15 @@ def test_a_region_whose_servers_are_killed_fails_no_request(cluster):
 @pytest.mark.slow
 def test_the_drain_of_a_server_cannot_be_waited_for(cluster):
     arguments = "drain", "dublin/web/dublin-web-1", "--wait", "5s"
-    assert "gslb servers" in run(cluster, *arguments, on="dublin", exit_code=2)
+    assert "gslb servers" in cluster.output(*arguments, on="dublin", exit_code=2)
     assert node_status(cluster, "dublin")["overrides"] == []
 
 
 @pytest.mark.slow
 def test_a_drained_region_keeps_sessions_and_websockets_until_their_deadline(new_cluster):
     cluster = new_cluster()
-    configure(cluster, has_redis=False)
+    configure(cluster)
+    remove_redis(cluster)
     for region in cluster.topology.regions:
         pool = {"algorithm": "round_robin", "sticky": {"by": "cookie"}}
         cluster.file(f"{region}.yaml").update("balancer/pools/web", **pool)
@@ -82,7 +84,7 @@ def test_a_drained_region_keeps_sessions_and_websockets_until_their_deadline(new
     assert home.startswith("dublin-")
     websocket = WebSocket(cluster, "dublin", user.cookie_header)
 
-    run(cluster, "drain", "dublin", "--sessions-until", "10m", "--reason", "disks", on="dublin")
+    cluster.output("drain", "dublin", "--sessions-until", "10m", "--reason", "disks", on="dublin")
     for _ in range(3):
         assert serving_region(cluster, "dublin") == "virginia"  # for a client without a session
         assert (user.visit("dublin"), user.server) == (1, home)
@@ -91,10 +93,10 @@ def test_a_drained_region_keeps_sessions_and_websockets_until_their_deadline(new
     status = node_report(cluster, "dublin")
     assert "sessions in use in the last 2 minutes: 1; they leave within" in status
     # Waiting for the drain doesn't change its deadline.
-    waiting = run(cluster, "drain", "dublin", "--wait", "100ms", on="dublin", exit_code=1)
+    waiting = cluster.output("drain", "dublin", "--wait", "100ms", on="dublin", exit_code=1)
     assert "they leave within" in waiting
 
-    run(cluster, "drain", "dublin", "--sessions-until", "3s", on="dublin")
+    cluster.output("drain", "dublin", "--sessions-until", "3s", on="dublin")
     started_s = clock.elapsed_s
     assert websocket.wait_for_close() == SERVICE_RESTART
     assert 2 < clock.elapsed_s - started_s < 3 + SPREAD_S
@@ -102,5 +104,5 @@ def test_a_drained_region_keeps_sessions_and_websockets_until_their_deadline(new
     websocket = WebSocket(cluster, "dublin", user.cookie_header)
     assert websocket.exchange("hello").startswith("virginia-")
 
-    run(cluster, "undrain", "dublin", on="dublin")
+    cluster.output("undrain", "dublin", on="dublin")
     assert serving_region(cluster, "dublin") == "dublin"

@@ -8,20 +8,19 @@ import re
 import pytest
 
 from gslb.store.directory import StateDirectory
+from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
     FAILOVER_S,
     MUMBAI,
     NEW_YORK,
     RETURN_S,
     SPREAD_S,
-    alerts,
     configure,
     dns_region,
     dns_regions,
     node_status,
     redirect_region,
     region_status,
-    run,
     start,
 )
 from tests.simulation.processes import clock
@@ -114,17 +113,19 @@ def test_all_edges_answer_with_the_same_last_good_regions_if_all_are_lost(new_cl
 @pytest.mark.slow
 def test_with_manual_failback_a_region_waits_for_the_operator(new_cluster):
     cluster = new_cluster(servers_per_region=1)
-    configure(cluster, has_redis=False)
+    configure(cluster)
+    remove_redis(cluster)
     cluster.file("gslb.yaml").update("alerts", rules={"failback_pending": {"keep": "0s"}})
     cluster.file("dublin.yaml").add("failback", "manual")
     start(cluster)
     cluster.kill("dublin")
     cluster.until(lambda: destinations(cluster) == {"virginia"}, FAILOVER_S)
     cluster.start("dublin")
-    cluster.until(lambda: "dublin" in alerts(cluster, "failback_pending"), within_s=10)
+    alert = "failback_pending", "dublin"
+    cluster.until(lambda: cluster.alerts().get(alert) == "firing", within_s=10)
     assert region_status(cluster, "dublin")["state"] == "draining"
     assert destinations(cluster) == {"virginia"}
 
-    run(cluster, "undrain", "dublin")
+    cluster.output("undrain", "dublin")
     assert destinations(cluster) == {"dublin"}
-    cluster.until(lambda: not alerts(cluster, "failback_pending"), within_s=10, poll_s=1)
+    cluster.until(lambda: alert not in cluster.alerts(), within_s=10, poll_s=1)

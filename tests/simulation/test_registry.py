@@ -14,12 +14,12 @@ from aiohttp import web
 from gslb.admin import client, unix_socket
 from tests.simulation.applications import Shop
 from tests.simulation.cluster import ADMIN_PORTS, address, admin_url
+from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
     configure,
     node_report,
     node_status,
     reload,
-    run,
     run_json,
     start_without_edge,
     wait_until_serving,
@@ -35,7 +35,8 @@ TOKEN = "sesame"
 @pytest.fixture
 def cluster(new_cluster):
     cluster = new_cluster(region_count=1, servers_per_region=3)
-    configure(cluster, has_redis=False)
+    configure(cluster)
+    remove_redis(cluster)
     cluster.file("token").path.write_text(TOKEN)
     cluster.file("gslb.yaml").add("secrets", {"admin_token": {"file": "token"}})
     cluster.add(SPARE, Server)
@@ -68,7 +69,7 @@ def server_entry(cluster, server_id):
 
 
 def servers_command(cluster, *arguments, exit_code=0):
-    return run(cluster, "servers", *arguments, on="dublin", exit_code=exit_code)
+    return cluster.output("servers", *arguments, on="dublin", exit_code=exit_code)
 
 
 def registry(cluster):
@@ -236,7 +237,8 @@ def test_a_refused_command_says_what_is_wrong(cluster):
 @pytest.mark.slow
 def test_commands_find_the_region_of_their_host_and_an_edge_refers_to_it(new_cluster):
     cluster = new_cluster(servers_per_region=1)
-    configure(cluster, has_redis=False)
+    configure(cluster)
+    remove_redis(cluster)
     cluster.file("virginia.yaml").set("balancer/admin", "127.0.0.1:9472")
     cluster.start("edge-1", "dublin")
     cluster.wait(1)
@@ -245,7 +247,7 @@ def test_commands_find_the_region_of_their_host_and_an_edge_refers_to_it(new_clu
         cluster.api("/servers")
     assert refusal.value.status == 404
     edge = admin_url(cluster.nodes["edge-1"])
-    assert "a region's node" in run(cluster, "scaling", "--node", edge, exit_code=2)
+    assert "a region's node" in cluster.output("scaling", "--node", edge, exit_code=2)
 
 
 def test_a_drained_server_gets_no_new_requests(cluster):

@@ -8,6 +8,7 @@ import pytest
 from gslb.tools.demo.clients import get
 from tests.simulation.applications import VirtualHosts
 from tests.simulation.cluster import address, admin_url
+from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
     BERLIN,
     FAILOVER_S,
@@ -22,7 +23,6 @@ from tests.simulation.helpers import (
     query,
     redirect_region,
     region_status,
-    run,
     start,
     use_other_balancer,
 )
@@ -39,7 +39,9 @@ CHECK = {"type": "http", "path": "/healthz", "expect": 200}
 def prepare(new_cluster, edge_count=1):
     """Return a cluster that isn't started, and the sites in dublin and virginia."""
     cluster = new_cluster(edge_count=edge_count, servers_per_region=1)
-    configure(cluster, has_redis=edge_count > 1, check=CHECK)
+    configure(cluster, check=CHECK)
+    if edge_count == 1:
+        remove_redis(cluster)
     cluster.file("gslb.yaml").add(f"services/{API}", {"regions": REGIONS, "check": CHECK})
     use_other_balancer(cluster, "virginia", check={"type": "tcp"})
     return cluster, *(cluster.add(f"{region}-web-1", VirtualHosts) for region in REGIONS)
@@ -69,7 +71,7 @@ def test_only_the_dead_service_leaves_its_region(new_cluster):
     explained = {region["name"]: region for region in explain(cluster, BERLIN, API)["regions"]}
     assert explained["dublin"]["region_state"] == "up"
     assert cluster.metric(f'gslb_service_regions_up{{service="{API}"}}') == 1
-    assert f"{API} would have no region left" in run(cluster, "drain", "virginia", exit_code=2)
+    assert f"{API} would have no region left" in cluster.output("drain", "virginia", exit_code=2)
     firing = f'gslb_alert_firing{{rule="service_down",subject="{API}@dublin"}}'
     cluster.until(lambda: cluster.metric(firing) == 1, within_s=2)
 
@@ -121,7 +123,7 @@ def test_edges_agree_on_a_service_and_wait_for_its_manual_failback(new_cluster):
         assert service_states(cluster, edge) == {key: "draining"}
         assert not node_status(cluster, edge)["service_checks"]["down"]
     assert dns_region(cluster, service=API) == "virginia"
-    run(cluster, "undrain", key)
+    cluster.output("undrain", key)
     assert dns_region(cluster, service=API) == "dublin"
 
 
@@ -167,7 +169,7 @@ def test_the_apex_and_wildcards_are_steered_like_other_services(new_cluster):
     cluster.wait(FAILOVER_S)
     assert dns_region(cluster, service="b.shops.example.com") == "virginia"
     assert dns_region(cluster, service=APEX) == "dublin"
-    explanation = run(cluster, "explain", "b.shops.example.com", "--client", BERLIN)
+    explanation = cluster.output("explain", "b.shops.example.com", "--client", BERLIN)
     assert SHOPS in explanation and "status 503" in explanation
 
     cluster.kill("dublin-web-1")

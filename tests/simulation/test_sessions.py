@@ -6,6 +6,7 @@ import pytest
 
 from tests.simulation.applications import Shop
 from tests.simulation.cluster import address
+from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
     FAILOVER_S,
     RETURN_S,
@@ -15,7 +16,6 @@ from tests.simulation.helpers import (
     node_status,
     region_status,
     reload,
-    run,
     start,
     start_without_edge,
     wait_until_serving,
@@ -46,7 +46,8 @@ def share_cookie_key(cluster):
 @pytest.mark.slow
 def test_a_cookie_survives_a_restart_of_the_node_and_the_first_key_of_the_cluster(new_cluster):
     cluster = new_cluster()
-    configure(cluster, has_redis=False)
+    configure(cluster)
+    remove_redis(cluster)
     open_shops(cluster, by="cookie")
     start_without_edge(cluster)
     assert any("nodes share no key" in line for line in cluster.trace.log)
@@ -99,7 +100,8 @@ def test_users_keep_their_servers_when_only_redis_remembers_them(new_cluster):
 @pytest.mark.slow
 def test_the_front_door_finds_the_region_of_a_learned_session_by_a_domain_cookie(new_cluster):
     cluster = new_cluster(servers_per_region=1)
-    configure(cluster, has_redis=False, regions=["virginia", "dublin"])
+    configure(cluster, regions=["virginia", "dublin"])
+    remove_redis(cluster)
     open_shops(cluster, by="learned:SID", domain="example.com")
     share_cookie_key(cluster)
     start(cluster)
@@ -121,7 +123,8 @@ def test_only_the_loss_of_their_region_logs_users_out_and_failback_decides_about
 ):
     # Without a third region, virginia couldn't tell the loss of dublin from its own isolation.
     cluster = new_cluster(region_count=3)
-    configure(cluster, has_redis=False)
+    configure(cluster)
+    remove_redis(cluster)
     share_cookie_key(cluster)
     for region in ("dublin", "virginia"):
         file = cluster.file(f"{region}.yaml")
@@ -179,10 +182,10 @@ def test_users_of_a_public_name_stay_logged_in_during_a_drain(new_cluster):
         return [user.visit(region) for user in users]
 
     assert logins_at("dublin") == [1] * 5
-    run(cluster, "drain", "dublin")
+    cluster.output("drain", "dublin")
     cluster.wait(SPREAD_S)
     assert logins_at("virginia") == [1] * 5
-    run(cluster, "undrain", "dublin")
+    cluster.output("undrain", "dublin")
     cluster.wait(SPREAD_S)
     assert logins_at("dublin") == [1] * 5
 

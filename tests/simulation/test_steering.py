@@ -7,19 +7,18 @@ import pytest
 from gslb.tools.demo.clients import LOCATIONS
 from gslb.tools.geoip.mmdb import MmdbHeader, serialize
 from tests.simulation.cluster import address
+from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
     BERLIN,
     SPREAD_S,
     STARTUP_S,
     alert_at_once,
-    alerts,
     configure,
     dns_region,
     explain,
     node_status,
     query,
     redirect_region,
-    run,
     start,
 )
 from tests.simulation.http_clients import client_at, serving_region
@@ -53,8 +52,8 @@ def fenced(new_cluster):
 
 @pytest.mark.slow
 def test_fenced_clients_stay_in_a_drained_region(fenced):
-    assert f"the fence of {NEAREST} for country DE" in run(fenced, "drain", "dublin", exit_code=2)
-    run(fenced, "drain", "dublin", "--break-glass")
+    assert f"the fence of {NEAREST} for country DE" in fenced.output("drain", "dublin", exit_code=2)
+    fenced.output("drain", "dublin", "--break-glass")
     fenced.wait(SPREAD_S)
     assert (dns_region(fenced, BERLIN), dns_region(fenced, OXFORD)) == ("dublin", "virginia")
     with client_at(BRITISH_CLIENT):
@@ -80,7 +79,8 @@ def test_fenced_clients_stay_in_a_dead_region(fenced):
 @pytest.mark.slow
 def test_an_edge_that_starts_with_a_broken_geoip_database_keeps_the_fence(new_cluster, tmp_path):
     cluster = new_cluster(servers_per_region=1)
-    configure(cluster, has_redis=False, steering=fence_germany("virginia"), families="together")
+    configure(cluster, steering=fence_germany("virginia"), families="together")
+    remove_redis(cluster)
     database = tmp_path / "broken.mmdb"
     database.write_bytes(b"half a download")
     cluster.file("gslb.yaml").add("geo", {"database": database})
@@ -90,7 +90,8 @@ def test_an_edge_that_starts_with_a_broken_geoip_database_keeps_the_fence(new_cl
 
 def test_internal_clients_get_internal_addresses(new_cluster):
     cluster = new_cluster(servers_per_region=1)
-    configure(cluster, has_redis=False)
+    configure(cluster)
+    remove_redis(cluster)
     cluster.file("gslb.yaml").add("geo", {"corrections": {"10.0.0.0/8": {"region": "virginia"}}})
     internal = {"networks": ["10.0.0.0/9", "10.200.0.0/24"], "addresses": ["10.9.9.9"]}
     cluster.file("virginia.yaml").add("internal", internal)
@@ -106,7 +107,8 @@ def test_internal_clients_get_internal_addresses(new_cluster):
 def test_a_rule_for_an_as_number_survives_a_damaged_database(new_cluster, tmp_path):
     cluster = new_cluster(servers_per_region=1)
     rule = {"asn": {"numbers": {"AS64496": ["virginia"]}}}
-    configure(cluster, has_redis=False, steering=[rule, "nearest"])
+    configure(cluster, steering=[rule, "nearest"])
+    remove_redis(cluster)
     database = tmp_path / "asn.mmdb"
     record = {"autonomous_system_number": 64496, "autonomous_system_organization": "Example Net"}
     tree = tree_of([(141 << 24 | 20 << 16, 16, 0)], 32)  # 141.20.0.0/16
@@ -120,7 +122,7 @@ def test_a_rule_for_an_as_number_survives_a_damaged_database(new_cluster, tmp_pa
     assert (explanation["asn"], explanation["asn_organization"]) == (64496, "Example Net")
 
     database.write_bytes(b"not a database")
-    cluster.until(lambda: alerts(cluster, "geo_database"), within_s=15, poll_s=1)
+    cluster.until(lambda: "geo_database" in cluster.firing(), within_s=15, poll_s=1)
     assert "asn.mmdb" in node_status(cluster)["geo_problem"]
     assert answer_and_scope("141.20.1.0/24") == expected
 
@@ -128,7 +130,8 @@ def test_a_rule_for_an_as_number_survives_a_damaged_database(new_cluster, tmp_pa
 @pytest.fixture
 def three_regions(new_cluster):
     cluster = new_cluster(region_count=3, servers_per_region=1)
-    configure(cluster, has_redis=False)
+    configure(cluster)
+    remove_redis(cluster)
     start(cluster)
     return cluster
 
@@ -150,8 +153,8 @@ def test_explain_agrees_with_dns_and_the_front_door(three_regions):
 @pytest.mark.slow
 def test_explain_gives_its_reasons_in_words(three_regions):
     cluster = three_regions
-    explanation = run(cluster, "explain", NEAREST, "--client", "81.2.69.142")
+    explanation = cluster.output("explain", NEAREST, "--client", "81.2.69.142")
     for word in ("GB", *cluster.topology.regions, "km", "TTL", "scope"):
         assert word in explanation
-    run(cluster, "explain", "nope.example.com", "--client", "81.2.69.142", exit_code=1)
-    assert "banana" in run(cluster, "explain", NEAREST, "--client", "banana", exit_code=1)
+    cluster.output("explain", "nope.example.com", "--client", "81.2.69.142", exit_code=1)
+    assert "banana" in cluster.output("explain", NEAREST, "--client", "banana", exit_code=1)

@@ -7,11 +7,11 @@ from aiohttp import web
 
 from tests.simulation.applications import Application, Resolver
 from tests.simulation.cluster import address
+from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
     FAILOVER_S,
     NEW_YORK,
     alert_at_once,
-    alerts,
     configure,
     dns_region,
     exchange_dns,
@@ -22,7 +22,6 @@ from tests.simulation.helpers import (
     region_states,
     region_status,
     reload,
-    run,
     run_json,
     start,
     use_other_balancer,
@@ -37,7 +36,8 @@ BALANCER_NAME = "lb.us.example.net"
 def cluster(new_cluster):
     """A cluster that isn't started yet, in which virginia-web-1 plays the balancer of virginia."""
     cluster = new_cluster()
-    configure(cluster, has_redis=False)
+    configure(cluster)
+    remove_redis(cluster)
     use_other_balancer(cluster, "virginia")
     return cluster
 
@@ -80,17 +80,21 @@ def test_a_drain_reports_the_logins_that_it_costs_and_waits_for_the_resolvers(cl
     [cost] = run_json(cluster, "drain", "virginia", "--dry-run")["edge-1"]["lost_logins"]
     assert (cost["region"], cost["networks"]) == ("virginia", 10)
     assert node_status(cluster)["overrides"] == []
-    output = run(cluster, "drain", "virginia", "--reason", "a test", "--wait", "100ms", exit_code=1)
+    output = cluster.output(
+        "drain", "virginia", "--reason", "a test", "--wait", "100ms", exit_code=1
+    )
     assert output.startswith(
         "virginia: users from about 10 networks will have to log in again: "
         "another balancer serves virginia"
     )
     assert "resolvers may send clients for another" in output
-    assert "resolvers send it no more clients" in run(cluster, "drain", "virginia", "--wait", "20s")
+    assert "resolvers send it no more clients" in cluster.output(
+        "drain", "virginia", "--wait", "20s"
+    )
     assert dns_region(cluster, NEW_YORK) == "dublin"
     repeated = run_json(cluster, "drain", "virginia", "--reason", "a test")["edge-1"]
     assert (repeated["lost_logins"], repeated["overrides"][0]["action"]) == ([], "drain")
-    run(cluster, "undrain", "virginia")
+    cluster.output("undrain", "virginia")
     assert dns_region(cluster, NEW_YORK) == "virginia"
 
 
@@ -117,7 +121,7 @@ def test_answers_have_only_those_addresses_of_a_host_name_that_are_up(cluster, r
     reason = f"{dead} is excluded: no connection: Connection refused"
     assert reason in node_report(cluster)
     assert reason in str(explain(cluster, NEW_YORK))
-    cluster.until(lambda: alerts(cluster, "address_down"), within_s=3)
+    cluster.until(lambda: "address_down" in cluster.firing(), within_s=3)
 
 
 @pytest.mark.slow
@@ -152,7 +156,8 @@ class Redirector(Application):
 @pytest.mark.slow
 def test_a_region_whose_target_leads_nowhere_is_down_with_the_reason(new_cluster):
     cluster = new_cluster(region_count=5, servers_per_region=1)
-    configure(cluster, has_redis=False)
+    configure(cluster)
+    remove_redis(cluster)
     cluster.add("virginia-web-1", Redirector)
     use_other_balancer(cluster, "virginia")
     use_other_balancer(cluster, "mumbai", "nowhere.example.net")
@@ -175,7 +180,8 @@ def test_a_region_whose_target_leads_nowhere_is_down_with_the_reason(new_cluster
 
 def test_a_dead_address_of_a_region_leaves_the_answers(new_cluster):
     cluster = new_cluster(region_count=1, nodes_per_region=2, servers_per_region=1)
-    configure(cluster, has_redis=False)
+    configure(cluster)
+    remove_redis(cluster)
     start(cluster)
     addresses = [address("dublin-a"), address("dublin-b")]
     assert sorted(query()[0]) == addresses

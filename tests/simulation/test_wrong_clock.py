@@ -16,7 +16,6 @@ from tests.simulation.helpers import (
     dns_regions,
     exchange_dns,
     node_status,
-    run,
     start,
     use_other_balancer,
 )
@@ -69,7 +68,7 @@ def assert_drain_ends_at(cluster, end_s):
 
 def drain(cluster, duration_s, on="edge-1"):
     """Drain dublin, and return the time at which the drain should end."""
-    run(cluster, "drain", "dublin", "--for", f"{duration_s}s", on=on)
+    cluster.output("drain", "dublin", "--for", f"{duration_s}s", on=on)
     end_s = clock.elapsed_s + duration_s
     cluster.wait(SPREAD_S)
     return end_s
