@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import ipaddress
 import itertools
+import random
 import re
 import socket
 from collections.abc import Sequence
@@ -24,12 +27,18 @@ from tests.simulation.trace import (
     LEADER,
     NEAREST,
     Answer,
+    ScopedAnswer,
+    ScopeSample,
     Visit,
 )
 
 QUERY_INTERVAL_S = 0.25
 VISIT_INTERVAL_S = 1.0
 TIMEOUT_S = 2.0
+SCOPE_INTERVAL_S = 1.0
+SCOPE_TIMEOUT_S = 0.1  # for a whole sample, so that the answer can't change twice in between
+SUBNET_BITS = 24
+NEGATIVE_QUESTIONS = (("missing.example.com", "A"), (NEAREST, "AAAA"), (NEAREST, "MX"))
 ID_BYTES = 2
 _SET_COOKIE = re.compile(r"\r\nset-cookie: *([^;\r]+)", re.IGNORECASE)
 
@@ -37,13 +46,13 @@ Question = tuple[str, str]  # a service and a client
 
 
 def start_clients(cluster: Cluster, features: Sequence[Feature]) -> list[asyncio.Task[None]]:
-    """Start the resolver, and the visitors on a host in the subnet of each city."""
+    """Start the resolvers, and the visitors on a host in the subnet of each city."""
     visited = [*((NEAREST, city) for city in CLIENT_SUBNETS), (FENCED, FENCED_CLIENT)]
     questions = list(visited)
     if Feature.LEADER in features:
         questions.append((LEADER, FENCED_CLIENT))
     resolver = Resolver(cluster, questions)
-    tasks = [asyncio.create_task(resolver.run())]
+    tasks = [asyncio.create_task(resolver.run()), asyncio.create_task(_sample_scopes(cluster))]
     hosts = {
         city: network.add_host(city, subnet.replace(".0/24", ".7"))
         for city, subnet in CLIENT_SUBNETS.items()
@@ -105,6 +114,51 @@ def _query(service: str, city: str) -> bytes:
     """Return a query without its ID."""
     option = dns.edns.ECSOption.from_text(CLIENT_SUBNETS[city])
     return dns.message.make_query(service, "A", options=[option]).to_wire()[ID_BYTES:]
+
+
+async def _sample_scopes(cluster: Cluster) -> None:
+    """Ask the edges in turn about clients anywhere in the world."""
+    chance = random.Random()
+    for edge in itertools.cycle(cluster.topology.edges):
+        await asyncio.sleep(SCOPE_INTERVAL_S)
+        with (
+            socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock,
+            contextlib.suppress(TimeoutError),
+        ):
+            sock.connect((address(edge), DNS_PORT))
+            async with asyncio.timeout(SCOPE_TIMEOUT_S):
+                answers = await _query_scope(sock, chance)
+            cluster.trace.scopes.append(ScopeSample(clock.elapsed_s, edge, *answers))
+
+
+async def _query_scope(sock: socket.socket, chance: random.Random) -> list[ScopedAnswer]:
+    """Return the responses of a ScopeSample."""
+    service = chance.choice((NEAREST, FENCED))
+    subnet = _random_subnet(ipaddress.IPv4Network("0.0.0.0/0"), chance)
+    first = await _exchange(sock, service, "A", subnet)
+    scope = subnet.supernet(new_prefix=min(first.scope, SUBNET_BITS))
+    return [
+        first,
+        await _exchange(sock, service, "A", _random_subnet(scope, chance)),
+        await _exchange(sock, service, "A", subnet),
+        await _exchange(sock, *chance.choice(NEGATIVE_QUESTIONS), subnet),
+    ]
+
+
+def _random_subnet(within: ipaddress.IPv4Network, chance: random.Random) -> ipaddress.IPv4Network:
+    client = within[chance.randrange(within.num_addresses)]
+    return ipaddress.IPv4Network((client, SUBNET_BITS), strict=False)
+
+
+async def _exchange(
+    sock: socket.socket, name: str, record_type: str, subnet: ipaddress.IPv4Network
+) -> ScopedAnswer:
+    option = dns.edns.ECSOption.from_text(str(subnet))
+    sock.send(dns.message.make_query(name, record_type, options=[option]).to_wire())
+    response = dns.message.from_wire(await asyncio.get_running_loop().sock_recv(sock, 65_535))
+    addresses = sorted(item.address for rrset in response.answer for item in rrset)
+    [echoed] = response.get_options(dns.edns.OptionType.ECS)
+    return ScopedAnswer(name, str(subnet), tuple(addresses), echoed.scopelen)
 
 
 class Visitor:

@@ -43,7 +43,14 @@ from tests.simulation.programs import (
     Store,
 )
 from tests.simulation.topology import LOCATIONS, STORE, Topology
-from tests.simulation.trace import CLIENT_SUBNETS, FENCE_REGION, FENCED, NEAREST, Trace
+from tests.simulation.trace import (
+    CLIENT_SUBNETS,
+    FENCE_REGION,
+    FENCED,
+    NEAREST,
+    ReachedLimit,
+    Trace,
+)
 from tests.support.config_file import ConfigFile
 
 T = TypeVar("T")
@@ -337,6 +344,8 @@ class _TraceHandler(logging.Handler):
         if reason := getattr(record, "reason", ""):
             line += f" ({reason})"
         self._trace.log.append(line)
+        if record.name == "gslb.limits":
+            self._trace.limits.append(ReachedLimit(clock.elapsed_s, host, record.limit))
         if record.exc_info:
             details = "".join(traceback.format_exception(record.exc_info[1]))
             self._trace.exceptions.append(f"{line}\n{details}")

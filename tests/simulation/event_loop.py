@@ -13,12 +13,13 @@ import selectors
 import socket
 import sys
 import time
+import weakref
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any
 
 from tests.simulation.network import FIRST_DESCRIPTOR, SimulatedPoll, SimulatedSocket, network
-from tests.simulation.processes import clock, current_process
+from tests.simulation.processes import Process, clock, current_process
 
 TURN_S = 1e-6  # each turn of the loop takes this long, so that a busy loop can't stop the clock
 
@@ -71,6 +72,7 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
 
     Attributes:
         is_in_turn: Whether a simulated program is running, rather than the test that drives it.
+        owners: The process of each task.
     """
 
     def __init__(self) -> None:
@@ -80,6 +82,14 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
         self._timers: list[tuple[float, int, asyncio.TimerHandle]] = []
         self._timer_numbers = itertools.count()
         self.time = clock.monotonic
+        self.owners = weakref.WeakKeyDictionary[asyncio.Task[Any], Process | None]()
+
+    def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
+        task = super().create_task(coro, **options)
+        context = options.get("context")
+        process = current_process.get() if context is None else context.get(current_process)
+        self.owners[task] = process
+        return task
 
     def call_at(
         self,

@@ -152,6 +152,16 @@ def answers_have_addresses(_: Scenario, trace: Trace) -> Iterator[str]:
             yield f"no address: {answer}"
 
 
+def scopes_are_true(_: Scenario, trace: Trace) -> Iterator[str]:
+    """All clients in the scope of an answer get it. A negative one has scope 0 (rule 11)."""
+    for sample in trace.scopes:
+        is_steady = sample.first == sample.again
+        if is_steady and sample.neighbor.addresses != sample.first.addresses:
+            yield f"another answer in the scope: {sample}"
+        if sample.negative.scope:
+            yield f"a negative answer depends on the client: {sample}"
+
+
 def edges_keep_answering(scenario: Scenario, trace: Trace) -> Iterator[str]:
     """No fault of another host, no full disk and no reload stops an edge (rules 9 and 12)."""
     faults = Faults(scenario)
@@ -396,6 +406,7 @@ def sessions_stay(scenario: Scenario, trace: Trace) -> Iterator[str]:
 
 STEERING_INVARIANTS = (
     answers_have_addresses,
+    scopes_are_true,
     edges_keep_answering,
     fences_hold,
     answers_leave_dead_regions,

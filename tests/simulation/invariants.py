@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 
 from tests.simulation import invariant_alerts, invariant_problems
+from tests.simulation.invariant_limits import limits_spare_legitimate_clients
 from tests.simulation.invariant_steering import STEERING_INVARIANTS
 from tests.simulation.invariant_verdict import verdicts_are_true
 from tests.simulation.scenario import PLANNED, WARM_UP_S, Scenario
@@ -17,7 +18,7 @@ Invariant = Callable[[Scenario, Trace], Iterator[str]]
 def cluster_converges(_: Scenario, trace: Trace) -> Iterator[str]:
     """When the steps end, all nodes see all regions up and use the same configuration.
 
-    No override, problem or alert is left.
+    No override, problem or alert is left, and no tasks, sockets, files or keys have leaked.
     """
     yield from trace.unsettled
 
@@ -43,6 +44,7 @@ def no_exceptions(_: Scenario, trace: Trace) -> Iterator[str]:
 INVARIANTS: tuple[Invariant, ...] = (
     no_exceptions,
     *STEERING_INVARIANTS,
+    limits_spare_legitimate_clients,
     cluster_converges,
     verdicts_are_true,
     *invariant_alerts.INVARIANTS,

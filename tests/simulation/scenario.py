@@ -11,7 +11,8 @@ from enum import StrEnum
 from tests.simulation.topology import STORE, Topology
 
 WARM_UP_S = 20.0  # no random step begins earlier, so that all nodes have seen each other
-LARGE_SHARE = 0.03  # of random scenarios have 6 edges and 12 regions
+LARGE = Topology(edge_count=6, region_count=12)
+LARGE_EVERY = 50  # seeds that are multiples of this get LARGE, and take about a quarter of the time
 FEATURE_SHARE = 0.3  # of random scenarios have each feature
 OPERATION_SHARE = 0.4  # of random steps are operations
 EXPIRES = "expires"  # the variant of an override that ends by `--for`, not by a command
@@ -194,8 +195,8 @@ def _without(items: tuple, unwanted: object) -> tuple:
 def generate(seed: int) -> Scenario:
     """Return the random scenario of a seed."""
     chance = random.Random(seed)
-    if chance.random() < LARGE_SHARE:
-        topology = Topology(edge_count=6, region_count=12)
+    if seed % LARGE_EVERY == 0:
+        topology = LARGE
     else:
         topology = Topology(chance.randint(1, 3), chance.randint(2, 4), chance.choice((1, 1, 2)))
     features = tuple(feature for feature in Feature if chance.random() < FEATURE_SHARE)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import itertools
 import json
-import sys
+import os
 import time
 from collections.abc import Iterator
 from dataclasses import asdict
@@ -13,7 +13,7 @@ from functools import partial
 
 from tests.simulation.invariants import Violation, violations
 from tests.simulation.launcher import SimulationCrashed, run_forked
-from tests.simulation.scenario import FAULTS, Action, Scenario, generate
+from tests.simulation.scenario import FAULTS, LARGE, Action, Scenario, generate
 from tests.simulation.simulation import simulate
 from tests.simulation.trace import Trace
 
@@ -21,11 +21,11 @@ real_clock = time.perf_counter  # the simulation doesn't replace this one
 
 
 def run(scenario: Scenario) -> Trace:
-    """Play a scenario in a child process."""
+    """Play a scenario in a child process. If a node ends by itself, so does that process."""
     try:
         return run_forked(partial(simulate, scenario))
     except SimulationCrashed:
-        sys.exit(f"the simulation has crashed: {scenario.to_json()}")
+        return Trace(exceptions=["the simulation has crashed; see the traceback above"])
 
 
 def shrink(scenario: Scenario, invariant: str) -> Scenario:
@@ -55,7 +55,7 @@ def print_result(scenario: Scenario, trace: Trace, violated: list[Violation]) ->
         + ("FAILED" if violated else "ok")
     )
     if violated:
-        for step in sorted(trace.steps, key=lambda step: step.at_s):
+        for step in sorted(trace.steps or scenario.steps, key=lambda step: step.at_s):
             print(f"    {step}")
     for violation in violated:
         print(f"    {violation.invariant}, {violation.count} times: {violation.example}")
@@ -64,6 +64,7 @@ def print_result(scenario: Scenario, trace: Trace, violated: list[Violation]) ->
 def search(options: argparse.Namespace) -> int:
     """Play the scenarios that the options ask for, and return the exit code."""
     count = 0
+    large = 0
     failed = 0
     actions: list[Action] = []
     simulated_s = 0.0
@@ -71,6 +72,7 @@ def search(options: argparse.Namespace) -> int:
         trace = run(scenario)
         violated = violations(scenario, trace)
         count += 1
+        large += scenario.topology == LARGE
         failed += bool(violated)
         actions += [step.action for step in trace.steps]
         simulated_s += trace.duration_s
@@ -86,8 +88,11 @@ def search(options: argparse.Namespace) -> int:
             print(f"    shrunk to: --scenario '{shortest.to_json()}'")
     if not options.json:
         faults = sum(action in FAULTS for action in actions)
+        cpu_s = sum(os.times()[:4])  # of this process and its children
         print(
-            f"{failed} of {count} scenarios failed; {simulated_s / 3600:.2f} simulated hours, "
-            f"{faults} faults, {len(actions) - faults} operations"
+            f"{failed} of {count} scenarios failed; {large} of the {count} had "
+            f"{LARGE.edge_count} edges and {LARGE.region_count} regions; "
+            f"{simulated_s / 3600:.2f} simulated hours, {faults} faults, "
+            f"{len(actions) - faults} operations, {cpu_s / 60:.1f} minutes of CPU time"
         )
     return 1 if failed else 0

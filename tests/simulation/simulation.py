@@ -18,6 +18,7 @@ from tests.simulation.clients import start_clients
 from tests.simulation.cluster import Cluster, address
 from tests.simulation.compromised_host import compromise, use_node_keys
 from tests.simulation.faults import PRIMARY_PATH, database_of, injected, set_primary
+from tests.simulation.invariant_limits import leaks, measure_usage
 from tests.simulation.invariant_problems import observe_first_fault
 from tests.simulation.invariant_verdict import observe_verdicts
 from tests.simulation.operations import Activity, Operator
@@ -28,6 +29,7 @@ from tests.simulation.scenario import (
     OF_DATABASE,
     OVERRIDES,
     RELOADS,
+    WARM_UP_S,
     Action,
     Feature,
     Scenario,
@@ -175,7 +177,9 @@ class Simulation:
 
     def _finish(self) -> Activity[None]:
         """Wait for the end of all steps, and then until nothing is wrong any more."""
-        yield self._scenario.last_step_ends_s
+        yield WARM_UP_S - 1.0
+        usage = measure_usage(self._cluster)
+        yield self._scenario.last_step_ends_s - clock.elapsed_s
         while len(self._trace.steps) < len(self._scenario.steps):
             assert clock.elapsed_s < STEPS_MAX_S, "\n".join(["a step hangs:", *self._trace.log])
             yield 1.0
@@ -190,6 +194,7 @@ class Simulation:
                 may_reload = False
                 yield from self._reload_again()
             self._trace.unsettled = self._find_leftovers()
+            self._trace.unsettled += leaks(usage, measure_usage(self._cluster))
             if self._trace.unsettled:
                 calm_since_s = clock.elapsed_s
 

@@ -15,6 +15,9 @@ from tests.simulation.trace import (
     Command,
     Diagnosis,
     Notification,
+    ReachedLimit,
+    ScopedAnswer,
+    ScopeSample,
     ShownProblem,
     Trace,
     Verdict,
@@ -30,6 +33,10 @@ MOVED = replace(USUAL, at_s=25.0, regions=("virginia",))
 LATE = replace(USUAL, at_s=23.1)
 FIRING = Notification(22.0, "edge-1", "firing", "region_down", "dublin", "f1")
 RESOLVED = replace(FIRING, at_s=80.0, status="resolved")
+
+SCOPED = ScopedAnswer(NEAREST, "141.20.0.0/24", ("10.0.0.2",), scope=16)
+NEGATIVE = replace(SCOPED, addresses=(), scope=0)
+SAMPLE = ScopeSample(25.0, "edge-1", SCOPED, SCOPED, SCOPED, NEGATIVE)
 
 VISIT = Visit(25.0, "berlin", "dublin", 200, "dublin-web-1", "dublin-a")
 DRAIN_COMMAND = Command(20.0, 20.0, "edge-1", ("drain", "dublin"), exit_code=0, output="")
@@ -52,6 +59,14 @@ WRONG = {
     "commands_work_and_do_no_harm": (
         KILL_REGION,
         diagnosed(replace(REGION_DOWN, command="gslb drain virginia")),
+    ),
+    "scopes_are_true": (
+        KILL_STORE,
+        Trace(scopes=[replace(SAMPLE, neighbor=replace(SCOPED, addresses=("10.0.0.3",)))]),
+    ),
+    "limits_spare_legitimate_clients": (
+        KILL_REGION,
+        Trace(limits=[ReachedLimit(25.0, "virginia-a", "queue_size")]),
     ),
     "edges_keep_answering": (KILL_STORE, Trace(answers=[LATE, replace(LATE, at_s=26.0)])),
     "overrides_hold": (DRAIN, Trace(answers=[LATE], commands=[DRAIN_COMMAND])),
@@ -100,8 +115,13 @@ def test_an_invariant_can_fail(name):
 
 
 def test_a_correct_failover_violates_nothing():
-    trace = Trace(answers=[USUAL, MOVED], notifications=[FIRING, RESOLVED])
+    trace = Trace(answers=[USUAL, MOVED], scopes=[SAMPLE], notifications=[FIRING, RESOLVED])
     assert violated(trace, KILL_REGION) == []
+
+
+def test_a_negative_answer_must_have_scope_zero():
+    trace = Trace(scopes=[replace(SAMPLE, negative=replace(NEGATIVE, scope=16))])
+    assert violated(trace) == ["scopes_are_true"]
 
 
 def test_a_fenced_client_keeps_its_dead_region():

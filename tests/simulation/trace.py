@@ -36,6 +36,44 @@ class Answer:
 
 
 @dataclass(frozen=True, slots=True)
+class ScopedAnswer:
+    """The response to a query for a name with a client subnet (RFC 7871)."""
+
+    name: str
+    subnet: str
+    addresses: tuple[str, ...]
+    scope: int
+
+
+@dataclass(frozen=True, slots=True)
+class ScopeSample:
+    """Responses of one edge in quick succession.
+
+    Attributes:
+        first: The answer for a random client.
+        neighbor: The answer for another client in the scope of `first`.
+        again: The answer for the first client once more.
+        negative: The response for a name or a type that doesn't exist.
+    """
+
+    at_s: float
+    edge: str
+    first: ScopedAnswer
+    neighbor: ScopedAnswer
+    again: ScopedAnswer
+    negative: ScopedAnswer
+
+
+@dataclass(frozen=True, slots=True)
+class ReachedLimit:
+    """A built-in limit has acted on a node. `label` is its name in the log and in metrics."""
+
+    at_s: float
+    node: str
+    label: str
+
+
+@dataclass(frozen=True, slots=True)
 class Visit:
     """An HTTP request of a client with a DNS cache and cookies. `at_s` is when it ended.
 
@@ -135,6 +173,8 @@ class Trace:
     steps: list[Step] = field(default_factory=list)
     commands: list[Command] = field(default_factory=list)
     answers: list[Answer] = field(default_factory=list)
+    scopes: list[ScopeSample] = field(default_factory=list)
+    limits: list[ReachedLimit] = field(default_factory=list)
     visits: list[Visit] = field(default_factory=list)
     verdicts: list[Verdict] = field(default_factory=list)
     notifications: list[Notification] = field(default_factory=list)
