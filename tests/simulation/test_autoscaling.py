@@ -110,7 +110,7 @@ def test_a_server_that_starts_after_the_timeout_of_the_driver_is_found(new_clust
     assert cloud.request_ids("up") == {machine["request_id"]}
     # A server that gslb hasn't asked for is reported, but never terminated.
     cluster.until(lambda: "unknown_servers" in cluster.firing("dublin"), within_s=30, poll_s=2)
-    assert "theirs at 192.0.2.1" in cluster.output("alerts", on="dublin")
+    assert "theirs at 192.0.2.1" in cluster.output("alerts", on="dublin", exit_code=1)
     assert not cloud.request_ids("terminate")
 
 
