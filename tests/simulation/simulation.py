@@ -14,6 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from gslb.admin.client import NodeRefused, NodeUnreachable
+from gslb.control.monitors.problems import state_changes
 from tests.simulation.clients import start_clients
 from tests.simulation.cluster import Cluster, address
 from tests.simulation.compromised_host import compromise, use_node_keys
@@ -41,8 +42,10 @@ POLL_S = 5.0
 BUSY_POLL_S = 0.25
 CALM_S = 15.0  # how long nothing must be wrong before a run ends; some alerts come with a delay
 STEPS_MAX_S = 1800.0  # a node waits up to ten minutes for a canary
-SETTLE_MAX_S = 1200.0  # a flapping region is reported for several minutes
-CANARY_S = 15  # shorter than the default, to save time
+SETTLE_MAX_S = 1200.0
+# These are shorter than in a real cluster, to save time.
+CANARY_S = 15
+FLAPPING_WINDOW_S = 120.0
 
 # An observer is a generator that adds what it sees to `cluster.trace`, and yields how many seconds
 # it wants to sleep. It may use commands and the API. Nothing else is observed or operated while it
@@ -238,6 +241,7 @@ class Simulation:
 
 def configure(cluster: Cluster, features: Collection[Feature]) -> None:
     """Add the features of a scenario to the operator's configuration."""
+    state_changes.WINDOW_S = FLAPPING_WINDOW_S
     regions = cluster.topology.regions
     settings = cluster.file("gslb.yaml").get()
     settings["reload"] = {"canary": f"{CANARY_S}s"}
