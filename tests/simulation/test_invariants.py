@@ -1,11 +1,15 @@
 """Each invariant notices the fault that it is about, and accepts a correct run."""
 
+import asyncio
+import socket
 from dataclasses import replace
 
 import pytest
 
+from tests.simulation import search
+from tests.simulation.invariant_limits import GROWTH_MAX, leaks, measure_usage
 from tests.simulation.invariants import INVARIANTS, violations
-from tests.simulation.scenario import Action, Feature, Scenario, Step, generate
+from tests.simulation.scenario import LARGE, LARGE_EVERY, Action, Feature, Scenario, Step, generate
 from tests.simulation.topology import Topology
 from tests.simulation.trace import (
     FENCED,
@@ -157,3 +161,32 @@ def test_shrinking_keeps_the_hosts_that_steps_name():
         replace(scenario, steps=()),
         replace(scenario, topology=Topology(2, 2)),
     ]
+
+
+def test_a_failure_is_shrunk_to_its_cause(monkeypatch):
+    def run(scenario):
+        return Trace(exceptions=["Traceback"] if KILL_STORE in scenario.steps else [])
+
+    monkeypatch.setattr(search, "run", run)
+    scenario = Scenario(1, Topology(3, 4, 2), (DRAIN, KILL_STORE, KILL_REGION), tuple(Feature))
+    assert search.shrink(scenario, "no_exceptions") == Scenario(1, Topology(), (KILL_STORE,))
+
+
+def test_every_long_search_has_large_clusters():
+    seeds = range(7, 7 + 2 * LARGE_EVERY)
+    assert [generate(seed).topology for seed in seeds].count(LARGE) == 2
+
+
+def test_leaked_tasks_and_sockets_are_found(new_cluster):
+    def leak():
+        return [(socket.socket(), asyncio.create_task(asyncio.sleep(60))) for _ in range(count)]
+
+    count = 2 * GROWTH_MAX
+    cluster = new_cluster()
+    cluster.start()
+    cluster.wait_ready()
+    before = measure_usage(cluster)
+    cluster.nodes["edge-1"].call(leak)
+    tasks, sockets = leaks(before, measure_usage(cluster))
+    assert tasks.startswith("edge-1 has") and "tasks" in tasks
+    assert sockets.startswith("edge-1 has") and "sockets" in sockets
