@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections import Counter
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
@@ -23,6 +24,9 @@ TIMEOUT_MAX_S = 60.0  # the longest default timeout that a visitor's request can
 # Probes and requests are in progress at any time, and some connections and files are opened on
 # first use. So this finds what leaks with each probe, request or retry, but not a single loss.
 GROWTH_MAX = 10
+# A node gets one such key for each log of the history when it first writes to it, which may take
+# an hour. They are not counted.
+HISTORY_POSITION = re.compile(rb":(events|minutes|hours):")
 
 Usage = Counter[tuple[str, str]]  # by host and resource
 
@@ -50,7 +54,8 @@ def measure_usage(cluster: Cluster) -> Usage:
     owners = asyncio.get_running_loop().owners
     tasks = Counter(owners.get(task) for task in asyncio.all_tasks())
     sockets = Counter(sock.process for sock in network.sockets.values())
-    usage = Usage({(STORE, "keys"): cluster.programs[STORE].client().dbsize()})
+    keys = cluster.programs[STORE].client().keys()
+    usage = Usage({(STORE, "keys"): sum(not HISTORY_POSITION.search(key) for key in keys)})
     for name, node in cluster.nodes.items():
         usage[name, "tasks"] = tasks[node.process]
         usage[name, "sockets"] = sockets[node.process]
