@@ -14,10 +14,12 @@ from dataclasses import replace
 from pathlib import Path
 
 from gslb.admin.client import NodeRefused, NodeUnreachable
+from gslb.control.monitors.problems import state_changes
 from tests.simulation.clients import start_clients
 from tests.simulation.cluster import Cluster, address
 from tests.simulation.compromised_host import compromise, use_node_keys
 from tests.simulation.faults import PRIMARY_PATH, database_of, injected, set_primary
+from tests.simulation.invariant_limits import leaks, measure_usage
 from tests.simulation.invariant_problems import observe_first_fault
 from tests.simulation.invariant_verdict import observe_verdicts
 from tests.simulation.operations import Activity, Operator
@@ -28,6 +30,7 @@ from tests.simulation.scenario import (
     OF_DATABASE,
     OVERRIDES,
     RELOADS,
+    WARM_UP_S,
     Action,
     Feature,
     Scenario,
@@ -39,8 +42,10 @@ POLL_S = 5.0
 BUSY_POLL_S = 0.25
 CALM_S = 15.0  # how long nothing must be wrong before a run ends; some alerts come with a delay
 STEPS_MAX_S = 1800.0  # a node waits up to ten minutes for a canary
-SETTLE_MAX_S = 1200.0  # a flapping region is reported for several minutes
-CANARY_S = 15  # shorter than the default, to save time
+SETTLE_MAX_S = 1200.0
+# These are shorter than in a real cluster, to save time.
+CANARY_S = 15
+FLAPPING_WINDOW_S = 120.0
 
 # An observer is a generator that adds what it sees to `cluster.trace`, and yields how many seconds
 # it wants to sleep. It may use commands and the API. Nothing else is observed or operated while it
@@ -175,7 +180,9 @@ class Simulation:
 
     def _finish(self) -> Activity[None]:
         """Wait for the end of all steps, and then until nothing is wrong any more."""
-        yield self._scenario.last_step_ends_s
+        yield WARM_UP_S - 1.0
+        usage = measure_usage(self._cluster)
+        yield self._scenario.last_step_ends_s - clock.elapsed_s
         while len(self._trace.steps) < len(self._scenario.steps):
             assert clock.elapsed_s < STEPS_MAX_S, "\n".join(["a step hangs:", *self._trace.log])
             yield 1.0
@@ -190,6 +197,7 @@ class Simulation:
                 may_reload = False
                 yield from self._reload_again()
             self._trace.unsettled = self._find_leftovers()
+            self._trace.unsettled += leaks(usage, measure_usage(self._cluster))
             if self._trace.unsettled:
                 calm_since_s = clock.elapsed_s
 
@@ -233,6 +241,7 @@ class Simulation:
 
 def configure(cluster: Cluster, features: Collection[Feature]) -> None:
     """Add the features of a scenario to the operator's configuration."""
+    state_changes.WINDOW_S = FLAPPING_WINDOW_S
     regions = cluster.topology.regions
     settings = cluster.file("gslb.yaml").get()
     settings["reload"] = {"canary": f"{CANARY_S}s"}

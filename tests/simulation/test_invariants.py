@@ -1,11 +1,15 @@
 """Each invariant notices the fault that it is about, and accepts a correct run."""
 
+import asyncio
+import socket
 from dataclasses import replace
 
 import pytest
 
+from tests.simulation import search
+from tests.simulation.invariant_limits import GROWTH_MAX, leaks, measure_usage
 from tests.simulation.invariants import INVARIANTS, violations
-from tests.simulation.scenario import Action, Feature, Scenario, Step, generate
+from tests.simulation.scenario import LARGE, LARGE_EVERY, Action, Feature, Scenario, Step, generate
 from tests.simulation.topology import Topology
 from tests.simulation.trace import (
     FENCED,
@@ -15,6 +19,9 @@ from tests.simulation.trace import (
     Command,
     Diagnosis,
     Notification,
+    ReachedLimit,
+    ScopedAnswer,
+    ScopeSample,
     ShownProblem,
     Trace,
     Verdict,
@@ -30,6 +37,10 @@ MOVED = replace(USUAL, at_s=25.0, regions=("virginia",))
 LATE = replace(USUAL, at_s=23.1)
 FIRING = Notification(22.0, "edge-1", "firing", "region_down", "dublin", "f1")
 RESOLVED = replace(FIRING, at_s=80.0, status="resolved")
+
+SCOPED = ScopedAnswer(NEAREST, "141.20.0.0/24", ("10.0.0.2",), scope=16)
+NEGATIVE = replace(SCOPED, addresses=(), scope=0)
+SAMPLE = ScopeSample(25.0, "edge-1", SCOPED, SCOPED, SCOPED, NEGATIVE)
 
 VISIT = Visit(25.0, "berlin", "dublin", 200, "dublin-web-1", "dublin-a")
 DRAIN_COMMAND = Command(20.0, 20.0, "edge-1", ("drain", "dublin"), exit_code=0, output="")
@@ -52,6 +63,14 @@ WRONG = {
     "commands_work_and_do_no_harm": (
         KILL_REGION,
         diagnosed(replace(REGION_DOWN, command="gslb drain virginia")),
+    ),
+    "scopes_are_true": (
+        KILL_STORE,
+        Trace(scopes=[replace(SAMPLE, neighbor=replace(SCOPED, addresses=("10.0.0.3",)))]),
+    ),
+    "limits_spare_legitimate_clients": (
+        KILL_REGION,
+        Trace(limits=[ReachedLimit(25.0, "virginia-a", "queue_size")]),
     ),
     "edges_keep_answering": (KILL_STORE, Trace(answers=[LATE, replace(LATE, at_s=26.0)])),
     "overrides_hold": (DRAIN, Trace(answers=[LATE], commands=[DRAIN_COMMAND])),
@@ -100,8 +119,13 @@ def test_an_invariant_can_fail(name):
 
 
 def test_a_correct_failover_violates_nothing():
-    trace = Trace(answers=[USUAL, MOVED], notifications=[FIRING, RESOLVED])
+    trace = Trace(answers=[USUAL, MOVED], scopes=[SAMPLE], notifications=[FIRING, RESOLVED])
     assert violated(trace, KILL_REGION) == []
+
+
+def test_a_negative_answer_must_have_scope_zero():
+    trace = Trace(scopes=[replace(SAMPLE, negative=replace(NEGATIVE, scope=16))])
+    assert violated(trace) == ["scopes_are_true"]
 
 
 def test_a_fenced_client_keeps_its_dead_region():
@@ -137,3 +161,32 @@ def test_shrinking_keeps_the_hosts_that_steps_name():
         replace(scenario, steps=()),
         replace(scenario, topology=Topology(2, 2)),
     ]
+
+
+def test_a_failure_is_shrunk_to_its_cause(monkeypatch):
+    def run(scenario):
+        return Trace(exceptions=["Traceback"] if KILL_STORE in scenario.steps else [])
+
+    monkeypatch.setattr(search, "run", run)
+    scenario = Scenario(1, Topology(3, 4, 2), (DRAIN, KILL_STORE, KILL_REGION), tuple(Feature))
+    assert search.shrink(scenario, "no_exceptions") == Scenario(1, Topology(), (KILL_STORE,))
+
+
+def test_every_long_search_has_large_clusters():
+    seeds = range(7, 7 + 2 * LARGE_EVERY)
+    assert [generate(seed).topology for seed in seeds].count(LARGE) == 2
+
+
+def test_leaked_tasks_and_sockets_are_found(new_cluster):
+    def leak():
+        return [(socket.socket(), asyncio.create_task(asyncio.sleep(60))) for _ in range(count)]
+
+    count = 2 * GROWTH_MAX
+    cluster = new_cluster()
+    cluster.start()
+    cluster.wait_ready()
+    before = measure_usage(cluster)
+    cluster.nodes["edge-1"].call(leak)
+    tasks, sockets = leaks(before, measure_usage(cluster))
+    assert tasks.startswith("edge-1 has") and "tasks" in tasks
+    assert sockets.startswith("edge-1 has") and "sockets" in sockets
