@@ -17,8 +17,9 @@ import click
 from gslb.admin import client
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, node_urls, show
 from gslb.cli.options import node_options
-from gslb.cli.status_screen import cut
-from gslb.control.history.entries import grouped
+from gslb.cli.status_screen import cut, describe_event
+from gslb.common.text import some_names
+from gslb.control.history.entries import grouped, leave_room
 from gslb.control.history.models import (
     READ_MAX,
     EventResponse,
@@ -28,7 +29,9 @@ from gslb.control.history.models import (
 )
 from gslb.control.history.period import period
 from gslb.control.history.summary import Interval
+from gslb.control.status.impact import percent
 from gslb.errors import GslbError
+from gslb.model.identifiers import region_of_node
 
 LINES_MAX = 100  # event lines shown without --from
 NODE_WIDTH = 18
@@ -101,7 +104,8 @@ def _print(response: HistoryResponse, limit: int) -> None:
             click.echo("\n".join(textwrap.wrap(line, width, subsequent_indent=indent)))
         else:
             click.echo(line)
-    for line in _event_lines(events[-limit:], width):
+    newest = leave_room(events[::-1], limit or len(events), lambda row: region_of_node(row.node))
+    for line in _event_lines(newest[::-1], width):
         click.echo(line)
     if not events:
         click.echo("No events in this time range.")
@@ -152,14 +156,17 @@ def _describe_override(override: PastOverride) -> str:
 def _client_impact(response: HistoryResponse) -> Iterator[str]:
     traffic = response.traffic
     failures = traffic.failures
-    for failure in failures[:SUMMARY_MAX]:
-        share = failure.failed / failure.requests
-        percentage = f"{share:.0%}" if share >= 0.01 else f"{share:.1%}"
-        region = f", mostly in {failure.region}" if failure.region else ""
-        interval = _format_interval(failure.from_unix_s, failure.to_unix_s)
-        yield f"{failure.service}: {percentage} of the requests failed{region}, from {interval}"
+    for failure in leave_room(failures, SUMMARY_MAX, lambda failure: failure.region):
+        share = percent(failure.failed / failure.requests)
+        during = _format_interval(failure.from_unix_s, failure.to_unix_s)
+        yield f"{failure.service} in {failure.region}: {share} of the requests failed, from {during}"
     if len(failures) > SUMMARY_MAX:
-        yield f"… and {len(failures) - SUMMARY_MAX} more services"
+        yield f"… and {len(failures) - SUMMARY_MAX} more"
+    if traffic.truncated_regions:
+        yield (
+            f"The older traffic of {some_names(traffic.truncated_regions)} is left out: "
+            "use a shorter time range."
+        )
     if traffic.counted_from_unix_s is None:
         yield "Client impact is unknown: no requests were counted in this time range."
     elif not failures and response.problems:
@@ -167,7 +174,7 @@ def _client_impact(response: HistoryResponse) -> Iterator[str]:
             "No requests failed in a region. Requests that reached no region were not counted: "
             "see the problems."
         )
-    elif not failures:
+    elif not failures and not traffic.truncated_regions:
         interval = _format_interval(traffic.counted_from_unix_s, traffic.counted_to_unix_s)
         yield f"No client impact from {interval}."
     if response.external_regions:
@@ -176,8 +183,8 @@ def _client_impact(response: HistoryResponse) -> Iterator[str]:
 
 
 def _format_interval(from_s: float, to_s: float | None) -> str:
-    """Format an interval, which hasn't ended if ``to_s`` is None."""
-    end = _format_time(to_s) if to_s else "now"
+    """Format an interval, which hasn't ended if ``to_s`` is None or in the future."""
+    end = _format_time(to_s) if to_s and to_s <= time.time() else "now"
     return f"{_format_time(from_s)} to {end:5}"
 
 
@@ -204,17 +211,4 @@ def _event_lines(events: Sequence[EventResponse], width: int) -> Iterator[str]:
             previous_day = day
             yield day
         start = f"{at:%H:%M:%S}  {cut(node, node_width):{node_width}}  "
-        yield start + _describe(event, width - len(start) if width else 0)
-
-
-def _describe(event: EventResponse, width: int) -> str:
-    """Describe an event with its author and reason. The author is never truncated."""
-    author = f" by {event.author}" if event.author else ""
-    text = event.text.removesuffix(author)
-    reason = event.details.get("reason", "")
-    if not width:
-        return f"{text}{author}: {reason}" if reason else f"{text}{author}"
-    text = cut(text, max(10, width - len(author))) + author
-    if reason and len(text) + 6 < width:
-        return cut(f"{text}: {reason}", width)
-    return text
+        yield start + describe_event(event, (width or sys.maxsize) - len(start))

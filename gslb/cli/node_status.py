@@ -18,6 +18,7 @@ from gslb.cli.render import (
 )
 from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject
+from gslb.common.text import some_names
 from gslb.control.alerts.models import AlertsStatus
 from gslb.control.certificates.models import CertificatesStatus
 from gslb.control.monitors.responses import (
@@ -265,6 +266,5 @@ def _describe_store(endpoint: StoreEndpointStatus) -> str:
         if reason != "unproven":
             parts.append(f"{count} values ignored ({reason})")
     if endpoint.unsigned:
-        ellipsis = " …" if len(endpoint.unsigned) > 10 else ""
-        parts.append(f"not signed by {', '.join(endpoint.unsigned[:10])}{ellipsis}")
+        parts.append(f"not signed by {some_names(endpoint.unsigned)}")
     return f"{endpoint.kind}: " + "; ".join(parts)

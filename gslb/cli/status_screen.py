@@ -7,20 +7,21 @@ nodes are always shown.
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Callable, Hashable
+from collections.abc import Hashable
 from dataclasses import dataclass, field
 from datetime import datetime, tzinfo
 
 from gslb.common.text import some_names
 from gslb.control.history.entries import SHARED_KINDS
 from gslb.control.history.models import EventResponse
-from gslb.control.status.cluster_responses import ClusterOutlier, ClusterResponse, TrafficAnomaly
-from gslb.control.status.impact import percent
+from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.health.overrides import WEIGHT
 from gslb.model.units import rough_duration
 
 LINES_MAX = 40
 ROWS_MAX = 10  # in each section
+EVENT_TEXT_MIN = 10  # columns, however narrow the screen is
+REASON_MIN = 6  # an event's reason is omitted if fewer columns are left
 
 # The only styles. A colour is always accompanied by a word with the same meaning.
 CRITICAL = "red"
@@ -37,14 +38,14 @@ class _Section:
     Attributes:
         title: The heading.
         rows: The rows, each of one or more lines.
-        usual: A summary of everything that has no row, such as "20 servers as usual".
+        placeholder: What is shown if there are no rows.
         weight: The section's share of the screen, relative to the others.
         shown: How many rows are displayed.
     """
 
     title: str
     rows: list[list[Line]]
-    usual: str = ""
+    placeholder: str = ""
     weight: int = 1
     shown: int = field(init=False)
 
@@ -53,11 +54,10 @@ class _Section:
 
     def lines(self) -> list[Line]:
         if not self.rows:
-            return [("", "", self.usual)] if self.usual else []
+            return [("", "", self.placeholder)] if self.placeholder else []
         count = f", {self.shown} of {len(self.rows)}" if self.shown < len(self.rows) else ""
-        usual = f" ({self.usual})" if self.usual else ""
         return [
-            (TITLE, self.title, f"{count}{usual}"),
+            (TITLE, self.title, count),
             *(line for row in self.rows[: self.shown] for line in row),
         ]
 
@@ -91,8 +91,6 @@ class StatusScreen:
         sections = [
             self._problems(),
             self._overrides(),
-            self._services(),
-            self._servers(),
             self._events(),
         ]
         if not show_all:
@@ -173,23 +171,6 @@ class StatusScreen:
             rows.append(self._row(text))
         return _Section("Active overrides", rows, weight=2)
 
-    def _services(self) -> _Section:
-        count = self._cluster.services.count
-        unusual = self._cluster.services.unusual
-        affected = {row.service for row in unusual} | {row.service for row in self._cluster.failing}
-        # A pool stands for several services, and their number isn't reported.
-        has_pools = any(name.startswith("pool ") for name in affected)
-        usual = "" if has_pools else _as_usual(count - len(affected), "service")
-        return _Section(
-            "Unusual traffic", [self._row(_describe_traffic(row)) for row in unusual], usual
-        )
-
-    def _servers(self) -> _Section:
-        servers = self._cluster.servers
-        rows = [self._row(_describe_server(server)) for server in servers.outliers]
-        usual = servers.count - len(rows) - servers.others_not_up
-        return _Section("Outlier servers", rows, _as_usual(usual, "server"))
-
     def _events(self) -> _Section:
         if self._cluster.events is None:
             return _Section("", [], "Recent events are unknown: this node can't read its history.")
@@ -198,15 +179,9 @@ class StatusScreen:
         )
 
     def _event(self, event: EventResponse) -> str:
-        """Describe an event on one line, with its author and as much of the reason as fits."""
         node = "" if event.kind in SHARED_KINDS else f"{event.node}: "
-        author = f" by {event.author}" if event.author else ""
-        reason = event.details.get("reason", "")
-        text = f"  {self._time(event.at, seconds=True)}  {node}{event.text.removesuffix(author)}"
-        line = f"{cut(text, max(40, self._width - len(author)))}{author}"
-        if reason and reason not in line:
-            return cut(f"{line}: {reason}", max(len(line), self._width))
-        return line
+        start = f"  {self._time(event.at, seconds=True)}  {node}"
+        return start + describe_event(event, self._width - len(start))
 
     # Text
 
@@ -280,46 +255,11 @@ def cut(text: str, width: int) -> str:
     return text if len(text) <= width else text[: width - 1] + "…"
 
 
-def _as_usual(count: int, noun: str) -> str:
-    if count <= 0:
-        return ""
-    plural = "" if count == 1 else "s"
-    return f"{count:,} {noun}{plural} as usual"
-
-
-def _seconds(value: float) -> str:
-    return f"{value:.1f}".removesuffix(".0") + " s" if value >= 1 else f"{1000 * value:.0f} ms"
-
-
-# For each traffic metric of a service: how to format its value, and the text after it.
-_TRAFFIC_FORMATS: dict[str, tuple[Callable[[float], str], str]] = {
-    "requests_per_s": (lambda value: f"{value:,.0f}", "requests/s"),
-    "failed_share": (percent, "of the requests fail"),
-    "p95_s": (_seconds, "for the slowest 5 %"),
-    "client_share": (percent, "of the clients"),
-}
-# For each way in which a server can be worse than its peers: a template, and the value's format.
-_SERVER_FORMATS = {
-    "slow": ("takes {}", _seconds),
-    "failing": ("fails {} of its requests", percent),
-    "resets": ("resets {} of its requests", percent),
-}
-
-
-def _describe_traffic(anomaly: TrafficAnomaly) -> str:
-    """Return a line like ``www in eu-west: 120 requests/s, 1 h ago 800, 7 days ago 790``."""
-    fallback = (lambda value: f"{value:.3g}", anomaly.metric)
-    format_value, unit = _TRAFFIC_FORMATS.get(anomaly.metric, fallback)
-    text = f"{anomaly.service} in {anomaly.region}: {format_value(anomaly.now)} {unit}"
-    for when, value in (("1 h ago", anomaly.hour_ago), ("7 days ago", anomaly.week_ago)):
-        if value is not None:
-            text += f", {when} {format_value(value)}"
+def describe_event(event: EventResponse, width: int) -> str:
+    """Describe an event with its author, who is never cut, and as much of the reason as fits."""
+    author = f" by {event.author}" if event.author else ""
+    text = cut(event.text.removesuffix(author), max(EVENT_TEXT_MIN, width - len(author))) + author
+    reason = event.details.get("reason", "")
+    if reason and reason not in text and len(text) + REASON_MIN < width:
+        return cut(f"{text}: {reason}", width)
     return text
-
-
-def _describe_server(outlier: ClusterOutlier) -> str:
-    """Return a line like ``eu-west/web/web-1 takes 3.1 s, its peers 42 ms``."""
-    fallback = outlier.kind.replace("{", "").replace("}", "") + " {}"
-    template, format_value = _SERVER_FORMATS.get(outlier.kind, (fallback, str))
-    peers = f", its peers {format_value(outlier.median)}" if outlier.median is not None else ""
-    return f"{outlier.server} {template.format(format_value(outlier.value))}{peers}"

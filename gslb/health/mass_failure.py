@@ -117,7 +117,7 @@ class MassFailureGuard:
                 doubt = f"{share:.0%} of the capacity would be removed at once"
             else:
                 doubt = "no other region has answered since"
-            reason = f"{statuses[name].reason}; but {doubt}: suspect"
+            reason = f"{statuses[name].reason}; but {doubt}, so the probes may be at fault"
             # Don't alert at once: the next probes of the other regions may settle it.
             if now - self._down_since[name] >= self.together_s:
                 self.held[name] = reason

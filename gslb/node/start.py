@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from gslb import __version__
 from gslb.common import logs
 from gslb.common.events import emit
+from gslb.common.text import counted
 from gslb.config.compile.plan import compile_plan, edge_settings, geo_source, region_settings
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.config.load import load
@@ -122,9 +123,9 @@ def _emit_started(context: NodeContext) -> None:
         "http": [listener.address for listener in context.listeners],
     }
     details = {kind: ", ".join(listen) for kind, listen in addresses.items() if listen}
-    count = len(context.scoreboard.workers)
+    workers = counted(len(context.scoreboard.workers), "worker")
     restart_note = " again, in place," if context.old_workers else ""
-    text = f"{context.node} starts{restart_note} with {count} workers, version {__version__}"
+    text = f"{context.node} starts{restart_note} with {workers}, version {__version__}"
     emit(log, "node", context.node, "started", text, level=logging.INFO, pid=os.getpid(), **details)
 
 

@@ -281,18 +281,14 @@ async def test_pools_have_their_true_size_if_not_all_servers_are_listed(demo, br
     fetch = async (address, options) => {
       const reply = await realFetch(address, options);
       if (!address.endsWith("/regions/us-east")) return reply;
-      return Response.json({...await reply.json(), total: 1100, pools: {web: 100, api: 1000}, unlisted_healthy});
+      return Response.json({...await reply.json(), total: 1100, pools: {web: 100, api: 1000}});
     };
     """
     async with opened(browser, demo[1], shorten) as page:
-        await page.browser.look("window.unlisted_healthy = true")
         await page.show("region/us-east")
         text = await page.shows(r"Pool web\s+100 servers, 3 listed")
         assert re.search(r"Pool api\s+1,000 servers, 0 listed", text)
-        assert re.search(r"1,097 servers aren't listed.*The unlisted servers are healthy", text)
-        await page.browser.look("window.unlisted_healthy = false")
-        await page.show("region/us-east")
-        await page.shows("The unlisted servers may be unhealthy")
+        assert re.search(r"1,097\sservers not listed", text)
 
 
 async def test_a_view_that_takes_time_says_that_it_is_loading(demo, browser):

@@ -207,7 +207,7 @@ class Receiver(Program):
     async def _receive(self, request: web.BaseRequest) -> web.Response:
         message = await request.json()
         for alert in message["alerts"]:
-            names = "status", "rule", "subject", "fingerprint", "level", "text"
+            names = "status", "rule", "subject", "fingerprint", "level", "text", "clients"
             fields = {name: alert[name] for name in names}
             notification = Notification(clock.elapsed_s, message["node"], **fields)
             self._trace.notifications.append(notification)

@@ -70,6 +70,18 @@ def test_checks_are_not_said_to_pass_when_no_region_is_up(new_cluster):
     assert impact.unknown[0].startswith("Health checks fail for dublin and virginia;")
 
 
+@pytest.mark.slow
+def test_the_headline_and_the_pages_say_that_all_regions_are_dead(new_cluster):
+    cluster = started(new_cluster(servers_per_region=1))
+    cluster.wait(5)
+    cluster.kill("dublin", "virginia")
+    cluster.wait(6)
+    assert headline(cluster) == ("unknown", "No healthy region is left")
+    cluster.wait(14)
+    pages = [alert for alert in cluster.trace.notifications if alert.level == "page"]
+    assert {page.clients for page in pages} == {"No healthy region is left"}
+
+
 def test_an_edge_that_loses_only_redis_is_not_said_to_answer_no_queries(new_cluster):
     cluster = started(new_cluster())
     with cluster.partition("edge-1", "redis"):
@@ -96,7 +108,9 @@ def test_a_node_that_counts_only_its_own_requests_does_not_speak_for_all(new_clu
         ("ok", UNMEASURED, (), 0, False),
         ("ok", UNMEASURED, ("dublin",), 0, True),
         ("unknown", UNMEASURED, (), 500, True),
-        ("page", "www: all requests fail", (), 500, True),
+        ("page", "www in dublin: all requests fail; also in virginia", (), 500, True),
+        ("unknown", "No healthy region is left", (), 0, True),
+        ("unknown", "No healthy region is left", (), 200, False),
         ("page", "www in dublin: 4 % of the requests fail", (), 200, False),
         ("unknown", f"No healthy region is left for {NEAREST}", (), 0, True),
         ("unknown", f"No healthy region is left for {NEAREST}", (), 200, False),

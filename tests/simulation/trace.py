@@ -79,6 +79,7 @@ class Notification:
     fingerprint: str
     level: str = "page"
     text: str = ""
+    clients: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,9 +20,7 @@ FAILS = ["www", 100.0, 0.04, NOW_S - 4200, [["GB", 0.7], ["IE", 0.2]]]
 
 def node(region: str = "", state: str = "up", *, at_s: float = NOW_S, **report: Any) -> NodeFacts:
     """A region node reports its requests unless `traffic` is None."""
-    traffic = report.pop(
-        "traffic", {"requests_per_s": 100.0, "servers": 10, "failing": [], "worst": []}
-    )
+    traffic = report.pop("traffic", {"requests_per_s": 100.0, "failing": []})
     return NodeFacts(
         region,
         at_s,
@@ -92,12 +90,11 @@ def facts(**changes: Any) -> ClusterFacts:
 
 
 def large(nodes: int = 73, unreachable_each: int = 10) -> ClusterFacts:
-    """24 regions, 300 services and 5,000 servers; much is wrong everywhere, and every tenth node is unreachable."""
+    """24 regions and 300 services; much is wrong everywhere, and every tenth node is unreachable."""
     regions = 24
     names = [f"region-{number}" for number in range(regions)]
     traffic = {
         "requests_per_s": 5000.0,
-        "servers": 5000 // regions,
         "failing": [
             [
                 f"service-{number}.example.com",
@@ -108,17 +105,12 @@ def large(nodes: int = 73, unreachable_each: int = 10) -> ClusterFacts:
             ]
             for number in range(1, 11)
         ],
-        "worst": [[f"web/web-{number}", "slow", 3.0, 0.01] for number in range(10)],
     }
-    unusual = [
-        [f"service-{number}.example.com", "requests_per_s", 12.0, 800.0, 790.0]
-        for number in range(10)
-    ]
     reports = {"edge-1": node()}
     for number in range(nodes - 1):
         region = names[number % regions]
         state = "unreachable" if number % unreachable_each == unreachable_each - 1 else "up"
-        reports[f"{region}/node-{number}"] = node(region, state, traffic=traffic, unusual=unusual)
+        reports[f"{region}/node-{number}"] = node(region, state, traffic=traffic)
     text = "web-{} in region-1 takes 3 s, its peers 0.01 s; nearly all of them are for /checkout"
     return facts(
         nodes=reports,

@@ -367,16 +367,16 @@ def read_report(data: bytes) -> None:
         Overrides("edge").merge_entries(report.get(OVERRIDES), 1)
 
 
-COUNTED = sums.Sums("n", 60, sums.Labels(("www",), ("eu",)), [[1]])
+COUNTED = sums.Sums("eu/n", 60, ("www",), [[1], [1], [1]])
 SUMS = zlib.decompress(sums.encode("minutes", COUNTED, Signer("cluster"), labelled=True).data)
 
 
 def read_sums(data: bytes) -> None:
     row = sums.decode(
-        "minutes", zlib.compress(SIGNER.sign("minutes:n", data), 1), "n", SIGNER, 1_000_000
+        "minutes", zlib.compress(SIGNER.sign("minutes:eu/n", data), 1), "eu/n", SIGNER, 1_000_000
     )
-    if row is not None and row.labels is not None:
-        sums.read("n", 60, row.labels, row.data)
+    if row is not None and row.services is not None:
+        sums.read("eu/n", 60, row.services, row.data)
 
 
 EVENT = entries.Entry(

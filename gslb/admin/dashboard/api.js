@@ -212,18 +212,9 @@ export function countryName(code) {
   }
 }
 
-/**
- * Converts the locations of /clients for the map. `share` is the location's share of all clients.
- * `current` and `previous` map region names to their shares of the location's clients.
- */
-export const parseLocations = (rows) =>
-  (rows || []).map(({ latitude, longitude, ...location }) => ({
-    ...location,
-    lat: latitude,
-    lon: longitude,
-  }));
-
-const locationsOf = (service) => parseLocations(state.clients[service]?.locations);
+// A location's `share` is its share of all clients. `current` and `previous` map region names to
+// their shares of the location's clients.
+const locationsOf = (service) => state.clients[service]?.locations ?? [];
 
 const largestRegion = (shares) => Object.entries(shares).sort((a, b) => b[1] - a[1])[0]?.[0] || "";
 
@@ -297,8 +288,6 @@ export function regions(service = "") {
     const hasLoad = region.capacity && region.requests_per_s !== null;
     return {
       ...region,
-      lat: region.latitude,
-      lon: region.longitude,
       share: current[region.name] || 0,
       previousShare: previous[region.name] || 0,
       load: hasLoad ? region.requests_per_s / region.capacity : null,

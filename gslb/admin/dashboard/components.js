@@ -1,5 +1,5 @@
 // Components that several views share.
-import { count, dateTime, duration, h, icon, plot } from "/page/draw.js";
+import { count, dateTime, duration, h, icon, latency, percent, plot } from "/page/draw.js";
 import { nodeTime, state } from "/page/api.js";
 
 // A larger share of failed requests is highlighted.
@@ -128,16 +128,29 @@ export function regionIcon(region) {
   return icon(region.weight < 1 ? "weight" : "up");
 }
 
-/** What the nodes of a region report about a server, if they disagree; otherwise "". */
-export const disagreement = (server) =>
+/** The result of a server's last check, or what each node reports if they disagree. */
+export const lastCheck = (server) =>
   Object.entries(server.node_states)
     .map(([node, serverState]) => `${node} reports ${serverState}`)
-    .join("; ");
+    .join("; ") || server.reason;
 
-export function serverOverrideLink(target, server) {
-  if (server.state === "draining") return link(overrideUrl("auto", target), "End…");
-  return link(overrideUrl("drain", target), "Drain…");
+export const isFailing = (server) => server.failed_share > ERROR_RATE_MAX;
+
+export const serverTarget = (server) => `${server.region}/${server.pool}/${server.server}`;
+
+function serverOverrideLink(server) {
+  if (server.state === "draining") return link(overrideUrl("auto", serverTarget(server)), "End…");
+  return link(overrideUrl("drain", serverTarget(server)), "Drain…");
 }
+
+/** The columns that all tables of servers have. */
+export const SERVER = {
+  active: ["Active", (server) => count(server.active_requests), "number.desktop-only"],
+  rate: ["Requests/s", (server) => count(server.requests_per_s), "number.desktop-only"],
+  errors: ["Errors", (row) => highlightIf(isFailing(row), percent(row.failed_share)), "number"],
+  p95: ["p95", (server) => latency(server.p95_s), "number.desktop-only"],
+  override: ["~Override", serverOverrideLink, "action"],
+};
 
 export const sentence = (text) => text && `${text[0].toUpperCase()}${text.slice(1)}.`;
 
@@ -183,7 +196,7 @@ export function activeOverrides(aside = null) {
 
 const EVENT_ICONS = { override: "override", clients: "moved" };
 
-function eventIconName(event) {
+export function eventIconName(event) {
   if (EVENT_ICONS[event.kind]) return EVENT_ICONS[event.kind];
   if (["up", "serving", "resolved", "ended"].includes(event.state)) return "ok";
   if (["down", "failed"].includes(event.state)) return "down";

@@ -48,6 +48,8 @@ export const sum = (values) => values.reduce((total, value) => total + value, 0)
 // An unknown value is shown as a dash.
 export const count = (number) => (number === null ? "–" : Math.round(number).toLocaleString("en"));
 
+export const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
+
 function defaultDecimals(percentage) {
   if (percentage === 0 || percentage >= 10) return 0;
   return percentage >= 1 ? 1 : 2;
@@ -101,7 +103,6 @@ const ICONS = {
   down: ["down", "M2 2h12v12H2zM5.2 5.2l5.6 5.6M10.8 5.2l-5.6 5.6"],
   page: ["clients are affected", "M8 .8L15.2 8 8 15.2.8 8zM8 4.6v3.8M8 11v.1"],
   ticket: ["needs attention", "M8 1.6L15 14H1zM8 6.2v3.6M8 11.9v.1"],
-  outlier: ["outlier", "M8 1.6L15 14H1zM8 6.2v3.6M8 11.9v.1"],
   draining: ["draining", "M8 2.5a5.5 5.5 0 1 0 .01 0zM8 2.5v11"],
   weight: ["reduced weight", "M8 2.5a5.5 5.5 0 1 0 .01 0zM8 8V2.5M8 8h5.5"],
   unknown: ["unknown", "M8 2.5a5.5 5.5 0 1 0 .01 0z"],

@@ -113,7 +113,7 @@ function titleStatus(cluster) {
 function alarm(viewName) {
   if (state.unreachableSince) {
     return h(
-      "p.alarm.is-page",
+      "p.alarm",
       { role: "alert" },
       icon("unknown"),
       `${state.cluster.node} is not responding: showing data from ${clock(state.unreachableSince)}`,
@@ -123,7 +123,7 @@ function alarm(viewName) {
   if (!worst || viewName === "overview") return null;
   const { text, since_unix_s } = worst;
   const since = since_unix_s ? `, since ${clock(since_unix_s * 1000)}` : "";
-  return h("a.alarm.is-page", { href: "#overview" }, icon("page"), `${text}${since}`);
+  return h("a.alarm", { href: "#overview" }, icon("page"), `${text}${since}`);
 }
 
 function updateHeader() {

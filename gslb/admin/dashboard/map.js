@@ -8,7 +8,7 @@ const MANY_REGIONS = 9;
 const IMPORTANT = 9;
 
 const hasMoved = (flow) => flow.to !== flow.from;
-const project = ({ lon, lat }, turns = 0) => world.point(lon, lat, turns);
+const project = ({ longitude, latitude }, turns = 0) => world.point(longitude, latitude, turns);
 
 // The SVG path of a curve between two points, bent upwards.
 function curve([startX, startY], [endX, endY]) {
@@ -24,9 +24,9 @@ function curve([startX, startY], [endX, endY]) {
 
 function arc(flow, region) {
   let path;
-  if (Math.abs(flow.lon - region.lon) > 180) {
+  if (Math.abs(flow.longitude - region.longitude) > 180) {
     // The shorter way crosses the edge of the map, so it is drawn on both sides.
-    const turns = Math.sign(flow.lon - region.lon);
+    const turns = Math.sign(flow.longitude - region.longitude);
     path =
       curve(project(flow), project(region, turns)) + curve(project(flow, -turns), project(region));
   } else {

@@ -1,15 +1,7 @@
 // The form that sets an override. It previews the effect first, then shows the progress and a
 // button to undo it.
 import { bar, count, h, icon, wholePercent } from "/page/draw.js";
-import {
-  ApiError,
-  clientFlows,
-  parseLocations,
-  post,
-  refreshCluster,
-  regions,
-  state,
-} from "/page/api.js";
+import { ApiError, clientFlows, post, refreshCluster, regions, state } from "/page/api.js";
 import {
   activeOverrides,
   dropdown,
@@ -188,7 +180,7 @@ function previewMap(preview, target) {
     note: "",
     labelPriority: labelPriority(region.name),
   }));
-  const flows = clientFlows(parseLocations(preview.locations));
+  const flows = clientFlows(preview.locations);
   return section("preview-map", "Affected clients", null, map(flows, markers, { zoom: true }));
 }
 

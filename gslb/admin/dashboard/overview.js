@@ -4,6 +4,7 @@ import {
   bar,
   clock,
   count,
+  counted,
   duration,
   h,
   icon,
@@ -120,7 +121,7 @@ function problemList() {
   if (!problems.length) {
     return section("problems", "Problems", null, h("p.empty", {}, "No problems."));
   }
-  const title = problems.length === 1 ? "1 problem" : `${problems.length} problems`;
+  const title = counted(problems.length, "problem");
   const [visible, moreButton] = collapse("problems", problems, 6);
   return section("problems", title, null, h("ol", {}, visible.map(problemItem)), moreButton);
 }
@@ -299,7 +300,7 @@ const BUSIEST_COLUMNS = [
 ];
 
 function requestsByService() {
-  const { busiest } = state.cluster.services;
+  const busiest = state.cluster.busiest_services;
   const wrap = (...content) =>
     section("busiest", "Requests by service", link("#service", "All services"), content);
   if (!busiest) {
@@ -322,60 +323,6 @@ function requestsByService() {
   );
 }
 
-const METRICS = {
-  failed_share: { label: "errors", format: percent },
-  p95_s: { label: "p95", format: latency },
-  requests_per_s: { label: "requests/s", format: count },
-  client_share: { label: "of the clients", format: wholePercent },
-};
-
-function unusualServices() {
-  const { count: total, unusual } = state.cluster.services;
-  if (!unusual.length) return null;
-  const metric = (row) => METRICS[row.metric] ?? { label: row.metric, format: String };
-  const format = (row, value) => (value === null ? "–" : metric(row).format(value));
-  const nameCell = (row) => [
-    link(`#service/${row.service}`, row.service),
-    h("small", {}, ` ${row.region}`),
-  ];
-  const columns = [
-    ["Service", nameCell, "wrap"],
-    ["Now", (row) => [format(row, row.now), h("small", {}, ` ${metric(row).label}`)], "number"],
-    ["An hour ago", (row) => format(row, row.hour_ago), "number.muted"],
-  ];
-  const others = count(total - new Set(unusual.map((row) => row.service)).size);
-  return section(
-    "services",
-    "Unusual traffic",
-    null,
-    table("Services with unusual traffic", columns, unusual, { limit: 6 }),
-    h("p.empty", {}, `Errors and latency of the other ${others} are no higher than an hour ago.`),
-  );
-}
-
-function outlierServers() {
-  const { count: total, outliers, others_not_up } = state.cluster.servers;
-  if (!outliers.length) return null;
-  const format = (row, value) => (row.kind === "slow" ? latency(value) : percent(value));
-  const nameCell = ({ server }) => [
-    icon("outlier"),
-    link(`#region/${server.split("/")[0]}`, server),
-  ];
-  const columns = [
-    ["Server", nameCell],
-    ["~Value", (row) => [format(row, row.value), row.kind !== "slow" && " errors"], "number"],
-    ["Peers", (row) => format(row, row.median), "number.muted"],
-  ];
-  const normal = Math.max(0, total - outliers.length - others_not_up);
-  return section(
-    "outliers",
-    "Outlier servers",
-    null,
-    table("Outlier servers", columns, outliers, { limit: 4 }),
-    h("p.empty", {}, `${count(normal)} other servers are normal.`),
-  );
-}
-
 // #overview/COUNTRY/SERVICE. It shows one service by default, because the average of services with
 // different policies looks like broken steering.
 async function render(countryCode = "", encodedService = "") {
@@ -394,8 +341,6 @@ async function render(countryCode = "", encodedService = "") {
         {},
         problemList(),
         activeOverrides(link("#overrides", "Set an override")),
-        outlierServers(),
-        unusualServices(),
         eventList(state.cluster.events, "Recent events", { aside: link("#time", "Timeline") }),
       ),
       h(

@@ -1,11 +1,23 @@
 // One region: the evidence for its state, its routes, and its servers as on HAProxy's stats page.
-import { SCALES, count, duration, h, icon, latency, percent, wholePercent } from "/page/draw.js";
+import {
+  SCALES,
+  count,
+  counted,
+  duration,
+  h,
+  icon,
+  latency,
+  percent,
+  wholePercent,
+} from "/page/draw.js";
 import { get, isInRegion, regions, state } from "/page/api.js";
 import {
   ERROR_RATE_MAX,
-  disagreement,
+  SERVER,
   dropdown,
   highlightIf,
+  isFailing,
+  lastCheck,
   link,
   navigate,
   notice,
@@ -14,7 +26,7 @@ import {
   recentPlot,
   regionIcon,
   section,
-  serverOverrideLink,
+  serverTarget,
   table,
 } from "/page/components.js";
 
@@ -135,18 +147,17 @@ function routeSection({ total, routes }) {
   );
 }
 
-const isFailing = (server) => server.failed_share > ERROR_RATE_MAX;
 const isSlow = (server) => server.slowdown > SLOW_FACTOR;
 const isOutlier = (server) => isFailing(server) || isSlow(server);
 const needsAttention = (server) =>
   server.state !== "up" || isOutlier(server) || Object.keys(server.node_states).length > 0;
 
 const serverNameCell = (server) => [
-  icon(server.state === "up" && isOutlier(server) ? "outlier" : server.state),
+  icon(server.state === "up" && isOutlier(server) ? "ticket" : server.state),
   h("b", {}, server.server),
 ];
 const lastCheckCell = (server) => [
-  disagreement(server) || server.reason,
+  lastCheck(server),
   h("small", {}, ` ${age(server.check_age_s)}`),
 ];
 const noResponseCell = (server) =>
@@ -159,16 +170,16 @@ const SERVER_COLUMNS = [
   ["Server", serverNameCell, "wrap"],
   ["Address", (server) => server.address, "muted.desktop-only.large-only"],
   ["Last check", lastCheckCell, "desktop-only.text"],
-  ["Weight", (server) => link(overrideUrl("weight", server.target), server.weight), "number"],
-  ["Active", (server) => count(server.active_requests), "number.desktop-only"],
-  ["Requests/s", (server) => count(server.requests_per_s), "number.desktop-only"],
-  ["Errors", (server) => highlightIf(isFailing(server), percent(server.failed_share)), "number"],
+  ["Weight", (row) => link(overrideUrl("weight", serverTarget(row)), row.weight), "number"],
+  SERVER.active,
+  SERVER.rate,
+  SERVER.errors,
   ["No response", noResponseCell, "number.desktop-only"],
   ["Mean time", (server) => highlightIf(isSlow(server), latency(server.average_s)), "number"],
-  ["p95", (server) => latency(server.p95_s), "number.desktop-only"],
+  SERVER.p95,
   ["× median", slowdownCell, "number.desktop-only"],
   ["In this state", stateAgeCell, "number.muted.desktop-only"],
-  ["~Override", (server) => serverOverrideLink(server.target, server), "action"],
+  SERVER.override,
 ];
 
 function medianResponseTime(servers) {
@@ -181,11 +192,11 @@ function medianResponseTime(servers) {
 
 // `size` is the number of servers in the pool, or Infinity if that is unknown. A large region
 // lists only some of them.
-function poolSection(region, pool, servers, size) {
+function poolSection(pool, servers, size) {
   const isComplete = servers.length >= size;
-  let sizeText = `${count(servers.length)} servers`;
+  let sizeText = counted(servers.length, "server");
   if (!isComplete) {
-    sizeText = `${size < Infinity ? count(size) : "?"} servers, ${count(servers.length)} listed`;
+    sizeText = `${size < Infinity ? counted(size, "server") : "? servers"}, ${count(servers.length)} listed`;
   }
   const wrap = (content) => section("pool", `Pool ${pool}`, h("p", {}, sizeText), content);
   if (!servers.length) return wrap(null);
@@ -194,7 +205,6 @@ function poolSection(region, pool, servers, size) {
   const median = isComplete ? medianResponseTime(servers) : null;
   const rows = servers.map((server) => ({
     ...server,
-    target: `${region}/${server.pool}/${server.server}`,
     slowdown: median && server.average_s !== null ? server.average_s / median : null,
   }));
   rows.sort((a, b) => (b.slowdown || 0) - (a.slowdown || 0));
@@ -204,7 +214,7 @@ function poolSection(region, pool, servers, size) {
   return wrap(table(`Servers of ${pool}`, SERVER_COLUMNS, [...notable, ...normal], { limit }));
 }
 
-function poolSections(region, details) {
+function poolSections(details) {
   if (!details.servers.length) {
     const text = details.unknown_reason
       ? `The servers are unknown: ${details.unknown_reason}.`
@@ -218,23 +228,14 @@ function poolSections(region, details) {
   }
   for (const pool of Object.keys(details.pools)) serversByPool[pool] ??= [];
   return Object.entries(serversByPool).map(([pool, servers]) =>
-    poolSection(region, pool, servers, details.pools[pool] ?? Infinity),
+    poolSection(pool, servers, details.pools[pool] ?? Infinity),
   );
 }
 
 function unlistedNotice(details) {
   const unlisted = details.total - details.servers.length;
-  return (
-    unlisted > 0 &&
-    notice(
-      "unknown",
-      `${count(unlisted)} servers aren't listed: `,
-      "a region reports at most 1,000, the unhealthy ones first. ",
-      details.unlisted_healthy
-        ? "The unlisted servers are healthy."
-        : "The unlisted servers may be unhealthy.",
-    )
-  );
+  const reason = "a region reports at most 1,000, the unhealthy ones first";
+  return unlisted > 0 && notice("unknown", `${counted(unlisted, "server")} not listed: ${reason}.`);
 }
 
 function heading(region, allRegions) {
@@ -269,7 +270,7 @@ async function render(requestedName) {
     h("div.columns.even", {}, observerSection(details.evidence), trafficSection(region)),
     routeSection(routes),
     unlistedNotice(details),
-    poolSections(region.name, details),
+    poolSections(details),
   ];
 }
 

@@ -1,29 +1,23 @@
 // One table of the servers of all regions, the unhealthy ones first.
-import { count, h, icon, latency, percent } from "/page/draw.js";
+import { count, counted, h, icon } from "/page/draw.js";
 import { get } from "/page/api.js";
 import {
-  ERROR_RATE_MAX,
-  disagreement,
-  highlightIf,
+  SERVER,
+  isFailing,
+  lastCheck,
   notice,
   regionLink,
   select,
-  serverOverrideLink,
   table,
 } from "/page/components.js";
 
 const SEARCH_MAX = 256;
 
-const isFailing = (server) => server.failed_share > ERROR_RATE_MAX;
-
 const nameCell = (server) => [
-  icon(server.state === "up" && isFailing(server) ? "outlier" : server.state),
+  icon(server.state === "up" && isFailing(server) ? "ticket" : server.state),
   h("b", {}, server.server),
   h("small.mobile-only", {}, `${server.region}/${server.pool}`),
 ];
-
-const overrideCell = (server) =>
-  serverOverrideLink(`${server.region}/${server.pool}/${server.server}`, server);
 
 const COLUMNS = [
   ["Server", nameCell, "wrap"],
@@ -31,17 +25,17 @@ const COLUMNS = [
   ["Pool", (server) => server.pool, "desktop-only"],
   ["Address", (server) => server.address, "muted.desktop-only"],
   ["State", (server) => server.state],
-  ["Last check", (server) => disagreement(server) || server.reason, "desktop-only.text"],
+  ["Last check", lastCheck, "desktop-only.text"],
   ["Weight", (server) => count(server.weight), "number.desktop-only"],
-  ["Active", (server) => count(server.active_requests), "number.desktop-only"],
-  ["Requests/s", (server) => count(server.requests_per_s), "number.desktop-only"],
-  ["Errors", (server) => highlightIf(isFailing(server), percent(server.failed_share)), "number"],
-  ["p95", (server) => latency(server.p95_s), "number.desktop-only"],
-  ["~Override", overrideCell, "action"],
+  SERVER.active,
+  SERVER.rate,
+  SERVER.errors,
+  SERVER.p95,
+  SERVER.override,
 ];
 
 function summary({ total, matching, not_searched }, search) {
-  if (!search) return `${count(total)} servers`;
+  if (!search) return counted(total, "server");
   const noun = not_searched ? "searched servers" : "servers";
   return `${count(matching)} of ${count(total - not_searched)} ${noun} match`;
 }
@@ -68,7 +62,7 @@ async function render(encodedSearch = "") {
     result.not_searched > 0 &&
       notice(
         "unknown",
-        `${count(result.not_searched)} servers are neither listed nor searched: `,
+        `${counted(result.not_searched, "server")} can't be listed or searched: `,
         "a region reports at most 1,000, the unhealthy ones first.",
       ),
     result.servers.length > 0 && table("The servers of all regions", COLUMNS, result.servers),

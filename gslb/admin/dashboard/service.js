@@ -1,5 +1,5 @@
 // One service: which clients get which region, and why.
-import { count, h, icon, latency, percent, sum, wholePercent } from "/page/draw.js";
+import { count, counted, h, icon, latency, percent, sum, wholePercent } from "/page/draw.js";
 import {
   ApiError,
   countries,
@@ -213,7 +213,7 @@ function regionSection(service, recent) {
     .filter((region) => service.regions.includes(region.name))
     .sort((a, b) => b.share - a.share);
   // Only the busiest services have live figures.
-  const live = state.cluster.services.busiest?.find((row) => row.service === service.name)?.regions;
+  const live = state.cluster.busiest_services?.find((row) => row.service === service.name)?.regions;
   const traffic = (region) =>
     (live ?? recent)[region.name] ?? { requests_per_s: null, failed_share: null };
   const hasHistory = Object.keys(recent).length > 0;
@@ -241,7 +241,7 @@ function heading(service, client) {
     "header.title",
     {},
     h("h1", {}, "Service ", dropdown("Service", names, service.name, open)),
-    h("p", {}, "steered by ", policies, ` to ${service.regions.length} regions`),
+    h("p", {}, "steered by ", policies, ` to ${counted(service.regions.length, "region")}`),
   );
 }
 

@@ -18,7 +18,14 @@ import {
   valueAxis,
 } from "/page/draw.js";
 import { get, nodeTime } from "/page/api.js";
-import { ERROR_RATE_MAX, eventList, isoTime, navigate, timestamp } from "/page/components.js";
+import {
+  ERROR_RATE_MAX,
+  eventIconName,
+  eventList,
+  isoTime,
+  navigate,
+  timestamp,
+} from "/page/components.js";
 
 const SPANS = [
   { span_s: 180, tick_s: 30, title: "3 min" },
@@ -39,18 +46,12 @@ const position = (range, unix_s) => (unix_s * 1000 - range.from) / range.span;
 
 const showsSeconds = (range) => range.span < 600_000;
 
-function markIconName(event) {
-  if (event.kind === "override") return "override";
-  if (event.kind === "clients") return "moved";
-  return event.state === "down" ? "down" : "change";
-}
-
 // A shared mark has the icon of its first event, unless another one is "down".
 function eventMarks(events, range) {
   const marks = [];
   for (const event of events) {
     const x = position(range, event.at);
-    const iconName = markIconName(event);
+    const iconName = eventIconName(event);
     const previous = marks.at(-1);
     if (!previous || x - previous.x >= MARK_DISTANCE_MIN) marks.push({ x, iconName });
     else if (iconName === "down") previous.iconName = iconName;
@@ -223,6 +224,9 @@ async function render(center = "now", span_s = "", encodedSubject = "") {
   } else {
     timeline.append(h("p.empty", {}, "No region reported requests in this time range."));
   }
+  const truncated = series.truncated_regions.join(", ");
+  if (truncated)
+    timeline.append(h("p.empty", {}, `The older traffic of ${truncated} is left out.`));
   return [
     h(
       "header.title",

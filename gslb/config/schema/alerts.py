@@ -341,13 +341,6 @@ class RulesSection(Section):
             "a server fails more requests than the others of its pool, also if retries hide it"
         ),
     )
-    traffic_unusual: AlertRule = Field(
-        AlertRule(for_s=1200.0),
-        description=(
-            "a service in a region differs clearly from an hour ago and from a week ago, for "
-            "longer than a rolling deploy takes"
-        ),
-    )
     certificate_expiry: ExpiryRule = Field(
         ExpiryRule(for_s=60.0),
         description=(

@@ -22,6 +22,7 @@ from gslb.admin.request_schema import read
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, json_fields, to_json
 from gslb.common.tasks import Contained, run_once
+from gslb.common.text import counted
 from gslb.control.autoscaling.models import (
     SCALING,
     Machine,
@@ -423,7 +424,7 @@ class Autoscaler(Component):
                 if len(unknown) > UNKNOWN_SHOWN:
                     examples += " …"
                 text = (
-                    f"the driver of pool {name} lists {len(unknown)} servers "
+                    f"the driver of pool {name} lists {counted(len(unknown), 'server')} "
                     f"that gslb didn't start: {examples}"
                 )
                 yield Problem("unknown_servers", f"{region}/{name}", text)

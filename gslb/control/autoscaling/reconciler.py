@@ -17,6 +17,7 @@ from typing import Literal
 
 from gslb.balancer.own_address import is_own_address
 from gslb.common.json_documents import json_fields
+from gslb.common.text import counted
 from gslb.control.autoscaling.decisions import Load, Scaler, ScalingDecision
 from gslb.control.autoscaling.machine_journal import RETRY_S, MachineJournal, backoff_s
 from gslb.control.autoscaling.models import (
@@ -253,7 +254,7 @@ class Reconciler:
             self._dns_peak = discovered, now
             return ""
 
-        return f"DNS returns {discovered} servers, fewer than the previous {peak}"
+        return f"DNS returns {counted(discovered, 'server')}, fewer than the previous {peak}"
 
     def _live_servers(self) -> list[PoolServer]:
         """Return the servers that are neither draining nor being removed."""

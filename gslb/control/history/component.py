@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
+from dataclasses import replace
+from typing import NamedTuple
 
 from gslb.admin.handlers import Operations
 from gslb.control.history.client_move_events import ClientMoves
@@ -19,11 +20,10 @@ from gslb.control.history.models import (
     TimelineResponse,
 )
 from gslb.control.history.period import period
-from gslb.control.history.sum_history import HourSums, MinuteSums, SumHistory
+from gslb.control.history.sum_history import HourSums, MinuteSums
 from gslb.control.history.summary import concerning, failures, past_overrides, past_problems, totals
-from gslb.control.history.sums import HOUR_S, MINUTE_S, Sums, hourly
+from gslb.control.history.sums import HOUR_S, MINUTE_S, Sums
 from gslb.control.history.timeline import Moment, moments, time_series
-from gslb.control.history.traffic_counters import AnswerCounter, RequestCounter
 from gslb.control.history.traffic_history import TrafficHistory
 from gslb.control.plans.component import Plans
 from gslb.control.problems.merge import Key
@@ -36,9 +36,19 @@ from gslb.store.signatures import Signer
 
 BY_MINUTE_MAX_S = 7200.0  # a longer time range has a resolution of one hour
 HOUR_LATE_S = 180.0  # all nodes have the sums of an hour within this time after its end
-# The rows of region nodes and of edges that one request reads. They take about a second.
-REQUEST_ROWS_MAX = 10_000
-ANSWER_ROWS_MAX = 300
+
+
+class _StoredTraffic(NamedTuple):
+    """The traffic of a time range, with a resolution of `span_s`.
+
+    Attributes:
+        minutes: The rows that follow `hours`.
+    """
+
+    span_s: int
+    hours: Sequence[Sums]
+    minutes: Sequence[Sums]
+    truncated_regions: Sequence[str]
 
 
 class History(Component):
@@ -76,23 +86,13 @@ class History(Component):
         urls = plans.config.state.redis
         self._minutes = MinuteSums(context, signer, urls)
         self._hours = HourSums(context, signer, urls)
-        counter: AnswerCounter | RequestCounter
-        if traffic is None:
-            counter = AnswerCounter(plans, context.scoreboard)
-        else:
-            counter = RequestCounter(plans, traffic)
-        self._traffic = TrafficHistory(
-            context, plans, publisher, counter, self._minutes, self._hours
-        )
-        self.components: list[Component] = [
-            self,
-            self.events,
-            self._minutes,
-            self._hours,
-            self._traffic,
-        ]
+        self.components: list[Component] = [self, self.events, self._minutes, self._hours]
         if traffic is None:
             self.components.append(ClientMoves(plans, publisher))
+        else:
+            self.components.append(
+                TrafficHistory(context, plans, traffic, self._minutes, self._hours)
+            )
 
     def configure(self, plan: Plan) -> None:
         # A pool that has no service of its own is counted like a service.
@@ -100,6 +100,10 @@ class History(Component):
         pool_count = max((len(balancer.pools) for balancer in balancers), default=0)
         for sums in (self._minutes, self._hours):
             sums.table.service_count = len(plan.services) + pool_count
+            sums.table.region_count = len(balancers)
+
+    def gauge(self, put: Callable[..., None]) -> None:
+        put("gslb_traffic_sums_dropped_total", self._minutes.dropped + self._hours.dropped)
 
     def add_routes(self, api: Operations) -> None:
         api.get(
@@ -155,71 +159,51 @@ class History(Component):
         now_s = self._context.unix_s()
         subject = query.subject
         from_s, to_s = period(query.begin or "1h", query.end, now_s)
-        first_s = int(from_s)
-        if to_s - from_s <= BY_MINUTE_MAX_S:
-            minutes_from_s = first_s
-        else:
-            minutes_from_s = max(first_s, _complete_hours_end_s(now_s))
-        hours = await _read_requests(self._hours, first_s, minutes_from_s)
-        minutes = await _read_requests(self._minutes, minutes_from_s, int(to_s) + 1)
+        traffic = await self._read_traffic(from_s, to_s, now_s)
 
         def build_series() -> TimelineResponse:
             stored: list[Moment] = []
-            for rows, span_s in ((hours, HOUR_S), (minutes, MINUTE_S)):
+            for rows, span_s in ((traffic.hours, HOUR_S), (traffic.minutes, MINUTE_S)):
                 stored += moments(concerning(rows, subject) if subject else rows, span_s)
             # The recent points cover the whole cluster, so they can't be filtered by subject.
             live = [] if subject else self._recent_traffic()
             live_from_s = live[0].at_s if live else math.inf
             points = [*(point for point in stored if point.at_s < live_from_s), *live]
-            return time_series(points, from_s, to_s)
+            series = time_series(points, from_s, to_s)
+            return replace(series, truncated_regions=traffic.truncated_regions)
 
         return await self._minutes.in_thread(build_series)
 
     async def _summarize_traffic(
         self, from_s: float, to_s: float, subject: str, now_s: float
     ) -> PeriodTraffic:
-        """Summarize the traffic and the failed requests of a time range.
-
-        A long range uses the hourly sums, and the minutes only where those don't exist yet.
-        """
-        by_minute = to_s - from_s <= BY_MINUTE_MAX_S and from_s > now_s - self._minutes.keep_s
-        span_s = MINUTE_S if by_minute else HOUR_S
-        first_s = int(from_s) // span_s * span_s
-        end_s = int(to_s) + 1
-        minutes_from_s = first_s if by_minute else max(first_s, _complete_hours_end_s(now_s))
-        hours_end_s = min(minutes_from_s, end_s)
-
-        minutes = await _read_requests(self._minutes, minutes_from_s, end_s)
-        edge_minutes = await _read_answers(self._minutes, minutes_from_s, end_s)
-        hours = await _read_requests(self._hours, first_s, hours_end_s)
-        edge_hours = await _read_answers(self._hours, first_s, hours_end_s)
+        """Summarize the traffic and the failed requests of a time range."""
+        span_s, hours, minutes, truncated_regions = await self._read_traffic(from_s, to_s, now_s)
 
         def summarize() -> PeriodTraffic:
-            rows = hours + (minutes if by_minute else hourly(minutes))
+            rows = [*hours, *minutes]
             selected = concerning(rows, subject) if subject else rows
-            ends = [row.at_s + MINUTE_S for row in minutes] or [row.at_s + HOUR_S for row in hours]
+            ends = [row.at_s + MINUTE_S for row in minutes] + [row.at_s + HOUR_S for row in hours]
+            end_s = min(max(ends, default=0), int(now_s))
             return PeriodTraffic(
-                failures=failures(selected, span_s),
-                totals=totals([*selected, *edge_hours, *edge_minutes]),
+                failures=failures(selected, span_s, end_s),
+                totals=totals(selected),
                 counted_from_unix_s=min((row.at_s for row in rows), default=None),
-                counted_to_unix_s=max(ends, default=None),
+                counted_to_unix_s=end_s or None,
+                truncated_regions=truncated_regions,
             )
 
         return await self._minutes.in_thread(summarize)
 
-
-async def _read_requests(sums: SumHistory, from_s: int, to_s: int) -> list[Sums]:
-    """Return the rows of region nodes in a time range."""
-    return await sums.read(sums.table.read, from_s, to_s, REQUEST_ROWS_MAX, default=list[Sums]())
-
-
-async def _read_answers(sums: SumHistory, from_s: int, to_s: int) -> list[Sums]:
-    """Return the rows of edges in a time range."""
-    # No region is named "/", so this matches no region node.
-    query = partial(sums.table.read, from_s, to_s, ANSWER_ROWS_MAX, region="/", edges=True)
-    return await sums.read(query, default=list[Sums]())
-
-
-def _complete_hours_end_s(now_s: float) -> int:
-    """Return the end of the last hour whose sums all nodes have, in Unix time."""
-    return int(now_s - HOUR_LATE_S) // HOUR_S * HOUR_S
+    async def _read_traffic(self, from_s: float, to_s: float, now_s: float) -> _StoredTraffic:
+        """Read a time range. A long or old one has minutes only where there are no hours yet."""
+        by_minute = to_s - from_s <= BY_MINUTE_MAX_S and from_s > now_s - self._minutes.keep_s
+        span_s = MINUTE_S if by_minute else HOUR_S
+        first_s = int(from_s) // span_s * span_s
+        end_s = int(to_s) + 1
+        complete_hours_end_s = int(now_s - HOUR_LATE_S) // HOUR_S * HOUR_S
+        minutes_from_s = first_s if by_minute else max(first_s, complete_hours_end_s)
+        hours = await self._hours.between(first_s, min(minutes_from_s, end_s))
+        minutes = await self._minutes.between(minutes_from_s, end_s)
+        truncated = sorted(hours.truncated_regions | minutes.truncated_regions)
+        return _StoredTraffic(span_s, hours.rows, minutes.rows, truncated)

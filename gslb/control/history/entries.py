@@ -12,10 +12,12 @@ older than the node's own next event.
 from __future__ import annotations
 
 import json
+import math
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
-from typing import Annotated
+from typing import Annotated, TypeVar
 
 from gslb.common.events import TEXT_MAX_CHARACTERS, Event
 from gslb.common.json_documents import json_fields
@@ -23,7 +25,7 @@ from gslb.common.lww_map import HybridClock
 from gslb.common.report_fields import Count, Displayed, Entries, ReportType
 from gslb.common.text import one_line, without_instructions
 from gslb.control.history.models import EventResponse
-from gslb.model.identifiers import NodeId, is_region_node
+from gslb.model.identifiers import NodeId, is_region_node, region_of_node
 from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
 from gslb.store.store import EVENTS, NODE_NAME
@@ -52,6 +54,8 @@ SHARED_KINDS = frozenset(
         "clients",
     }
 )
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -287,10 +291,24 @@ def grouped(events: Iterable[EventResponse]) -> list[EventResponse]:
     ]
 
 
+def leave_room(items: Sequence[T], limit: int, region_of: Callable[[T], str]) -> list[T]:
+    """Return the first `limit` items, of which one region gets at most half if others need room.
+
+    A compromised region can invent any number of them. Items of the region "" have no such limit.
+    """
+    counts = Counter[str]()
+    is_surplus = []
+    for region in map(region_of, items):
+        counts[region] += 1
+        is_surplus.append(bool(region) and counts[region] > math.ceil(limit / 2))
+    selected = sorted(range(len(items)), key=is_surplus.__getitem__)[:limit]
+    return [items[index] for index in sorted(selected)]
+
+
 def newest_changes(events: Iterable[EventResponse], limit: int) -> list[EventResponse]:
     """Return the newest grouped events for the cluster status, newest first.
 
     Alerts are omitted, because they would only repeat the problems.
     """
     changes = grouped(event for event in events if event.kind != "alert")
-    return changes[::-1][:limit]
+    return leave_room(changes[::-1], limit, lambda event: region_of_node(event.node))

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from hashlib import blake2b
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from gslb.control.history.entries import (
     encode,
     first_batch,
     grouped,
+    leave_room,
     may_send_for,
 )
 from gslb.control.history.event_table import FILE, EventTable
@@ -26,12 +28,11 @@ from gslb.control.history.models import (
     EventResponse,
     EventsQuery,
     EventsResponse,
-    HistoryStatus,
-    HistoryStorage,
 )
 from gslb.control.history.period import period
 from gslb.control.history.shared_history import SharedHistory
 from gslb.control.sync.store_sync import PEER_DISCOVERY_S
+from gslb.model.identifiers import region_of_node
 from gslb.runtime.clock import boot_id
 from gslb.runtime.context import NodeContext
 from gslb.store.signatures import Signer
@@ -103,10 +104,7 @@ class EventHistory(SharedHistory[Entry]):
     def _received(self, rows: Sequence[Entry]) -> None:
         self._clock.receive(rows)
 
-    # Status, metrics and queries
-
-    def describe(self) -> HistoryStatus:
-        return HistoryStatus(HistoryStorage(self.storage_error, self.dropped))
+    # Metrics and queries
 
     def gauge(self, put: Callable[..., None]) -> None:
         put("gslb_events_dropped_total", self.dropped)
@@ -154,7 +152,7 @@ class EventHistory(SharedHistory[Entry]):
             kinds: The kinds of events, or () for all.
 
         Returns:
-            The events, newest first, and whether there are more.
+            The events, newest first, and whether there are more. See `leave_room`.
         """
         self._collect()
         unsaved = [
@@ -164,14 +162,18 @@ class EventHistory(SharedHistory[Entry]):
             and (not subject or concerns(subject, entry))
             and (not kinds or entry.kind in kinds)
         ]
-        from_ms = int(from_s * 1000)
-        to_ms = int(to_s * 1000)
-        empty = (list[Entry](), False)
-        stored, has_more = await self.read(
-            self._events_table.read, from_ms, to_ms, subject, limit, kinds, default=empty
+        query = partial(
+            self._events_table.read, int(from_s * 1000), int(to_s * 1000), subject, limit, kinds
         )
+        empty = (list[Entry](), False)
+        stored, has_more = await self.read(query, default=empty)
+        for region, count in Counter(region_of_node(entry.node) for entry in stored).items():
+            if has_more and region and 2 * count > limit:
+                of_others, _ = await self.read(query, region, default=empty)
+                stored += of_others
         unique = {(entry.node, entry.key): entry for entry in (*stored, *unsaved)}.values()
         ordered = sorted(
             unique, key=lambda entry: (entry.at_ms, entry.count, entry.node), reverse=True
         )
-        return ordered[:limit], has_more or len(ordered) > limit
+        selected = leave_room(ordered, limit, lambda entry: region_of_node(entry.node))
+        return selected, has_more or len(ordered) > limit

@@ -22,6 +22,7 @@ _READ = (
     f"SELECT {_COLUMNS} FROM events WHERE at_ms BETWEEN ?1 AND ?2 "  # noqa: S608 - our own names
     "AND (?3 = '' OR instr(subject, ?3) OR instr(node, ?3)) "
     "AND (?4 = '[]' OR kind IN (SELECT value FROM json_each(?4))) "
+    "AND instr(node, ?5 || '/') != 1 "
     "ORDER BY at_ms DESC, count DESC, node DESC"
 )
 
@@ -69,7 +70,13 @@ CREATE INDEX events_by_node ON events (node);
             raise self._damaged(error) from error
 
     def read(
-        self, from_ms: int, to_ms: int, subject: str, limit: int, kinds: Sequence[str] = ()
+        self,
+        from_ms: int,
+        to_ms: int,
+        subject: str,
+        limit: int,
+        kinds: Sequence[str] = (),
+        without_region: str = "",
     ) -> tuple[list[Entry], bool]:
         """Query the events of a time range.
 
@@ -79,13 +86,15 @@ CREATE INDEX events_by_node ON events (node);
             subject: What the events must concern, or "" for all. See `concerns`.
             limit: The maximum number of events. READ_MAX applies, too.
             kinds: The kinds of events, or () for all.
+            without_region: A region whose nodes are left out.
 
         Returns:
             The events, newest first, and whether there are more.
         """
         entries: list[Entry] = []
+        values = (from_ms, to_ms, subject, json.dumps(kinds), without_region)
         with self._reading() as connection:
-            for row in connection.execute(_READ, (from_ms, to_ms, subject, json.dumps(kinds))):
+            for row in connection.execute(_READ, values):
                 entry = self._row(row)
                 if subject and not concerns(subject, entry):
                     continue

@@ -1,21 +1,23 @@
-"""The query parameters and responses of the history's endpoints, and its field in reports."""
+"""The query parameters and responses of the history's endpoints."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import Annotated, NamedTuple
+from dataclasses import dataclass
+from typing import Annotated
 
 from annotated_types import Ge, Le
 
 from gslb.admin.request_schema import QueryModel, YesNo
-from gslb.common.report_fields import Entries, Label, Quantity, ReportField, Row, declare_field
 from gslb.model.alerts import AlertLevel
 from gslb.model.keys import doc
 
 EVENTS_DEFAULT = 1_000  # events in a response if the request has no `limit`
 READ_MAX = 5_000  # the highest `limit`
-UNUSUAL_MAX = 10  # findings in a report
+
+TruncatedRegions = Annotated[
+    Sequence[str], doc("the regions whose older traffic is left out, because the range is too long")
+]
 
 
 # Queries
@@ -74,14 +76,14 @@ class EventsResponse:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceImpact:
-    """A period in which a noticeable share of a service's requests failed."""
+    """A period in which a noticeable share of a service's requests failed in a region."""
 
+    region: str
     service: str
     from_unix_s: int
     to_unix_s: int
     requests: Annotated[int, doc("all requests in this period")]
     failed: int
-    region: Annotated[str | None, doc("the region with most of the failures, if one stands out")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -92,8 +94,7 @@ class ServiceTotals:
     service: str
     requests: int
     failed: int
-    p95_s: Annotated[float, doc("the 95th percentile of the response times; 0 without requests")]
-    client_share: Annotated[float | None, doc("the region's share of the service's DNS answers")]
+    p95_s: Annotated[float, doc("the 95th percentile of the response times")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -128,6 +129,7 @@ class PeriodTraffic:
     totals: Sequence[ServiceTotals]
     counted_from_unix_s: Annotated[int | None, doc("the start of the traffic data; null if none")]
     counted_to_unix_s: Annotated[int | None, doc("the end of the traffic data; null if none")]
+    truncated_regions: TruncatedRegions = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -159,47 +161,4 @@ class TimelineResponse:
         Sequence[float | None], doc("the DNS queries of all edges, for the last half hour")
     ]
     regions: Annotated[Mapping[str, Sequence[float | None]], doc("requests a second, by region")]
-
-
-# GET /status
-
-
-@dataclass(frozen=True, slots=True)
-class HistoryStorage:
-    """The state of the database of events."""
-
-    storage_error: Annotated[str | None, doc("why it can't be written, if it can't")] = None
-    dropped: Annotated[int, doc("the events of this node that could not be stored")] = 0
-
-
-@dataclass(frozen=True, slots=True)
-class HistoryStatus:
-    """The history's section of the node's status."""
-
-    history: HistoryStorage = field(default_factory=HistoryStorage)
-
-
-# Reports
-
-
-class Unusual(NamedTuple):
-    """A metric of a service that has an unusual value in the sender's region.
-
-    Attributes:
-        metric: The name of a field of ServiceTraffic, in problems.py.
-        week_ago: In the first week, this is the value a day ago. On the first day it is None.
-    """
-
-    service: Label
-    metric: Label
-    now: Quantity
-    hour_ago: Quantity
-    week_ago: Quantity | None
-
-
-UNUSUAL: ReportField[tuple[Unusual, ...]] = declare_field(
-    "unusual",
-    Annotated[tuple[Row[Unusual], ...], Entries(UNUSUAL_MAX)],
-    default=(),
-    from_any_region=True,
-)
+    truncated_regions: TruncatedRegions = ()

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, ClassVar
 
 from gslb.control.history.entries import KEEP_S
 from gslb.control.history.shared_history import SharedHistory
-from gslb.control.history.sum_table import SumTable
-from gslb.control.history.sums import LABELS_EVERY, SumRow, Sums, decode, encode
+from gslb.control.history.sum_table import StoredSums, SumTable
+from gslb.control.history.sums import LABELS_EVERY, SumRow, Sums, decode, digest_of, encode
 from gslb.runtime.context import NodeContext
 from gslb.store.signatures import Signer
 
@@ -35,10 +35,11 @@ class SumHistory(SharedHistory[SumRow]):
     async def add(self, sums: Sums) -> None:
         """Queue sums of this node. They are dropped and counted if their row is too large."""
         labelled = (
-            sums.labels.digest != self._last_digest or sums.at_s // self.span_s % LABELS_EVERY == 0
+            digest_of(sums.services) != self._last_digest
+            or sums.at_s // self.span_s % LABELS_EVERY == 0
         )
 
-        def encode_row() -> SumRow | None:  # takes 5 ms at an edge with many regions
+        def encode_row() -> SumRow | None:
             return encode(self.kind, sums, self._signer, labelled=labelled)
 
         row = await self.in_thread(encode_row)
@@ -47,6 +48,10 @@ class SumHistory(SharedHistory[SumRow]):
         else:
             self._last_digest = row.digest
             self._put(row)
+
+    async def between(self, from_s: int, to_s: int, only_node: str = "") -> StoredSums:
+        """Query the sums of a time range. See `SumTable.read`."""
+        return await self.read(self.table.read, from_s, to_s, only_node, default=StoredSums())
 
     def _collect(self) -> None:
         """Do nothing: `add` queues the rows."""

@@ -3,29 +3,25 @@
 from __future__ import annotations
 
 import json
-import logging
-import math
 import sqlite3
-import time
 import zlib
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from gslb.control.history.row_table import CURSORS, RowTable
-from gslb.control.history.sums import Labels, SumRow, Sums, read, text_bytes
+from gslb.control.history.sums import COUNTED, SumRow, Sums, read, text_bytes
 from gslb.model.identifiers import region_of_node
 
-# A query limits what it reads from one region, or from the edges, because a few compressed bytes
-# can unpack to megabytes. The unit of this cost is the traffic of one service in one row.
+# A query limits the work that it spends on each region, so that no region can stall it or displace
+# the others. The unit of this cost is the traffic of one service in one row.
 COSTED_ROWS = 10_000  # the limit is the cost of so many rows with all configured services
 SPARE_SERVICES = 30  # in each of these rows, for histograms and for services that were removed
+QUERY_COST_MAX = 6_000_000  # of all regions together
+ROW_COST = 10
 BYTES_PER_COST = 100  # of an uncompressed row
-LABEL_COST = 10  # of a service or a column in a new set of labels
-WARN_EVERY_S = 600.0
-
-log = logging.getLogger("gslb.history")
+SERVICE_COST = 100  # of each service that a region has, for its line in the response
 
 _ADD = "INTO sums (node, at_s, labels, data) VALUES (?, ?, ?, ?)"
 _ADD_LABELS = (
@@ -33,15 +29,17 @@ _ADD_LABELS = (
     "ON CONFLICT DO UPDATE SET used_s = max(used_s, excluded.used_s)"
 )
 _READ = (
-    "SELECT node, at_s, labels, data FROM sums WHERE at_s >= ?1 AND at_s < ?2 AND "
-    "CASE instr(node, '/') WHEN 0 THEN ?4 "
-    "ELSE ?3 = '' OR substr(node, 1, length(?3) + 1) = ?3 || '/' END "
-    "ORDER BY at_s DESC"
+    "SELECT node, at_s, labels, data FROM sums WHERE at_s >= ?1 AND at_s < ?2 "
+    "AND instr(node, '/') "  # older files have rows of edges
+    "AND ?3 IN ('', node) ORDER BY at_s DESC"
 )
-_READ_NODE = (
-    "SELECT node, at_s, labels, data FROM sums WHERE node = ? AND at_s >= ? AND at_s < ? "
-    "ORDER BY at_s"
-)
+
+
+class StoredSums(NamedTuple):
+    """The result of a query: its rows, newest first, and the regions that have older ones."""
+
+    rows: Sequence[Sums] = ()
+    truncated_regions: frozenset[str] = frozenset()
 
 
 class SumTable(RowTable[SumRow]):
@@ -49,6 +47,7 @@ class SumTable(RowTable[SumRow]):
 
     Attributes:
         service_count: The number of configured services, plus the pools of the largest region.
+        region_count: The number of regions that have gslb nodes.
     """
 
     table = "sums"
@@ -77,7 +76,7 @@ WITHOUT ROWID;
         self.keep_s = keep_s
         self.bytes_max = bytes_max
         self.service_count = 0
-        self._warned_at = -math.inf
+        self.region_count = 0
 
     def _insert(
         self, connection: sqlite3.Connection, rows: Sequence[SumRow], *, is_own: bool
@@ -87,9 +86,9 @@ WITHOUT ROWID;
         connection.executemany(insert, [(row.node, row.at_s, row.digest, row.data) for row in rows])
         # Compressed like the rows, or a few hostile kilobytes would displace all other rows.
         labels = [
-            (row.digest, row.at_s, zlib.compress(json.dumps(row.labels).encode()))
+            (row.digest, row.at_s, zlib.compress(json.dumps([row.services, COUNTED]).encode()))
             for row in rows
-            if row.labels is not None
+            if row.services is not None
         ]
         connection.executemany(_ADD_LABELS, labels)
 
@@ -107,70 +106,48 @@ WITHOUT ROWID;
         node, at_s, digest, data = values
         return SumRow(node, at_s, digest, None, data)
 
-    def read(
-        self, from_s: int, to_s: int, limit: int, *, region: str = "", edges: bool = False
-    ) -> list[Sums]:
-        """Return the sums in a time range, newest first.
+    def read(self, from_s: int, to_s: int, only_node: str = "") -> StoredSums:
+        """Return the sums in a time range.
 
         Args:
             from_s: The start of the range, in Unix time.
             to_s: Its end, exclusive.
-            limit: The maximum number of rows from one region, and from all others together. The
-                edges count as one region. So no region can displace the rows of the others.
-            region: The region whose nodes are included, or "" for all regions.
-            edges: Whether edges are included, too.
+            only_node: The node whose sums are returned, or "" for all.
         """
-        return self._sums(_READ, (from_s, to_s, region, edges), limit)
-
-    def read_node(self, node: str, from_s: int, to_s: int) -> list[Sums]:
-        """Return the sums of one node in a time range, oldest first."""
-        return self._sums(_READ_NODE, (node, from_s, to_s), self.rows_max)
-
-    def _sums(self, query: str, values: Sequence[Any], limit: int) -> list[Sums]:
-        cost_max = COSTED_ROWS * (self.service_count + SPARE_SERVICES)
-        costs = Counter[str]()  # by region, like `counts`
-        counts = Counter[str]()
-        labels: dict[str, Labels | None] = {}  # by digest; None if they haven't arrived yet
-        parsed = []
+        cost_max = min(
+            COSTED_ROWS * (self.service_count + SPARE_SERVICES),
+            QUERY_COST_MAX // max(1, self.region_count),
+        )
+        costs = Counter[str]()  # by region, like `services`
+        services = defaultdict[str, set[str]](set)
+        labels: dict[str, Sequence[str] | None] = {}  # by digest; None if they haven't arrived yet
+        rows = []
         with self._reading() as connection:
-            for node, at_s, digest, data in connection.execute(query, values):
+            for node, at_s, digest, data in connection.execute(_READ, (from_s, to_s, only_node)):
                 region = region_of_node(node)
-                if counts[region] >= limit or costs[region] >= cost_max:
-                    self._warn_of_limit(region)
+                if costs[region] > cost_max:
                     continue
-                counts[region] += 1
-                if counts.total() - max(counts.values()) > limit:
-                    self._warn_of_limit("all regions")
-                    break
                 try:
-                    is_new = digest not in labels
-                    found = labels[digest] = labels.get(digest) or _labels(connection, digest)
-                    if found is None:
+                    if digest not in labels:
+                        labels[digest] = _labels(connection, digest)
+                    names = labels[digest]
+                    costs[region] += ROW_COST + text_bytes(data) // BYTES_PER_COST
+                    if names is None:
                         continue
-                    costs[region] += len(found.services) * (LABEL_COST if is_new else 1)
-                    costs[region] += len(found.columns) * LABEL_COST if is_new else 0
-                    costs[region] += text_bytes(data) // BYTES_PER_COST
-                    if costs[region] < cost_max:
-                        parsed.append(read(node, at_s, found, data))
+                    new_names = set(names) - services[region]
+                    services[region] |= new_names
+                    costs[region] += len(names) + SERVICE_COST * len(new_names)
+                    if costs[region] <= cost_max and (sums := read(node, at_s, names, data)):
+                        rows.append(sums)
                 except (ValueError, LookupError, TypeError, zlib.error) as error:
                     raise self._damaged(error) from error
-        return [sums for sums in parsed if sums is not None]
-
-    def _warn_of_limit(self, region: str) -> None:
-        """Log that a query omits rows. Those of the edges are only a sample anyway."""
-        if region and time.monotonic() - self._warned_at > WARN_EVERY_S:
-            self._warned_at = time.monotonic()
-            log.warning(
-                "a query of the history has reached its limit of rows: the older traffic of %s is "
-                "left out; ask for a shorter time range",
-                region,
-            )
+        return StoredSums(rows, frozenset(name for name, cost in costs.items() if cost > cost_max))
 
 
-def _labels(connection: sqlite3.Connection, digest: str) -> Labels | None:
+def _labels(connection: sqlite3.Connection, digest: str) -> Sequence[str] | None:
     row = connection.execute("SELECT names FROM labels WHERE digest = ?", (digest,)).fetchone()
     if row is None:
         return None
     [names] = row
     text = names if isinstance(names, str) else zlib.decompress(names)  # older files have text
-    return Labels(*map(tuple, json.loads(text)))
+    return tuple(json.loads(text)[0])

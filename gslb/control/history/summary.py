@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
@@ -12,8 +12,9 @@ from typing import TypeVar
 
 from gslb.control.history.entries import Entry
 from gslb.control.history.models import PastOverride, PastProblem, ServiceImpact, ServiceTotals
-from gslb.control.history.sums import FAILED, REQUESTS, Sums, added, region_traffic
+from gslb.control.history.sums import Sums, sum_by_service
 from gslb.control.problems.merge import Key
+from gslb.control.traffic.latency import from_counts, p95_of
 from gslb.model.identifiers import NodeId, OverrideTarget, is_region_node, region_of_node
 from gslb.store.senders import Senders
 
@@ -22,80 +23,68 @@ Interval = TypeVar("Interval", PastProblem, PastOverride)
 # Clients notice failures if they reach both this share and this number in a minute or an hour.
 FAILED_SHARE = 0.01
 FAILED_MIN = 5
-REGION_SHARE = 0.8  # a region is named if it has this share of a service's failed requests
 
 
-def failures(rows: Iterable[Sums], span_s: int) -> list[ServiceImpact]:
-    """Return the services with failed requests, and when and where they failed, worst first.
+def failures(rows: Iterable[Sums], span_s: int, end_s: int) -> list[ServiceImpact]:
+    """Return when the requests of each service failed in each region, worst first.
+
+    Regions aren't added up, so that the numbers of one can't hide the failures of another.
 
     Args:
         rows: The sums of region nodes.
-        span_s: The time that each row covers.
+        span_s: The resolution of the result. No row covers a longer time.
+        end_s: The end of the newest row, which may be within such a span.
     """
-    requests: dict[str, Counter[int]] = {}  # by service and time
-    failed: dict[str, dict[int, Counter[str]]] = {}  # by service, time and region
-    regions: dict[str, set[str]] = {}
+    # By region and service, and then by time.
+    requests = defaultdict[tuple[str, str], Counter[int]](Counter)
+    failed = defaultdict[tuple[str, str], Counter[int]](Counter)
     for row in rows:
-        columns = dict(zip(row.labels.columns, row.counts, strict=True))
-        region = NodeId.parse(row.node).name
-        for name, count, failed_count in zip(
-            row.labels.services, columns[REQUESTS], columns[FAILED], strict=True
-        ):
+        region = region_of_node(row.node)
+        at_s = row.at_s // span_s * span_s
+        for name, count, failed_count, _ in zip(row.services, *row.counts, strict=True):
             if count:
-                requests.setdefault(name, Counter())[row.at_s] += count
-                failed.setdefault(name, {}).setdefault(row.at_s, Counter())[region] += failed_count
-                regions.setdefault(name, set()).add(region)
-    services: list[ServiceImpact] = []
-    for name, by_time in failed.items():
+                requests[region, name][at_s] += count
+                failed[region, name][at_s] += min(failed_count, count)
+    impacts = []
+    for key, by_time in failed.items():
         noticed = [
             at_s
-            for at_s, by_region in by_time.items()
-            if by_region.total() >= max(FAILED_MIN, FAILED_SHARE * requests[name][at_s])
+            for at_s, count in by_time.items()
+            if count >= max(FAILED_MIN, FAILED_SHARE * requests[key][at_s])
         ]
         if not noticed:
             continue
-        within = [at_s for at_s in by_time if min(noticed) <= at_s <= max(noticed)]
-        by_region = sum((by_time[at_s] for at_s in within), Counter[str]())
-        worst_region, worst_count = by_region.most_common(1)[0]
-        is_regional = len(regions[name]) > 1 and worst_count >= REGION_SHARE * by_region.total()
-        services.append(
+        first_s, last_s = min(noticed), max(noticed)
+        within = [at_s for at_s in by_time if first_s <= at_s <= last_s]
+        impacts.append(
             ServiceImpact(
-                service=name,
-                from_unix_s=min(noticed),
-                to_unix_s=max(noticed) + span_s,
-                requests=sum(requests[name][at_s] for at_s in within),
-                failed=by_region.total(),
-                region=worst_region if is_regional else None,
+                region=key[0],
+                service=key[1],
+                from_unix_s=first_s,
+                to_unix_s=min(last_s + span_s, end_s),
+                requests=sum(requests[key][at_s] for at_s in within),
+                failed=sum(by_time[at_s] for at_s in within),
             )
         )
-    return sorted(services, key=lambda service: -service.failed)
+    return sorted(impacts, key=lambda impact: -impact.failed)
 
 
 def totals(rows: Iterable[Sums]) -> list[ServiceTotals]:
     """Return the total traffic by region and service."""
-    by_region: dict[str, list[Sums]] = {}  # "" has the edges
+    by_region = defaultdict[str, list[Sums]](list)
     for row in rows:
-        region = region_of_node(row.node)
-        by_region.setdefault(region, []).append(row)
-    answers = added(by_region.pop("", []), "", 0)
-    edge_rows = [] if answers is None else [answers]
-    table = []
-    for region in sorted({*by_region, *(name for row in edge_rows for name in row.labels.columns)}):
-        # With a span of one second, the rates are the totals.
-        traffic = region_traffic([*by_region.get(region, ()), *edge_rows], region, span_s=1)
-        table += [
-            ServiceTotals(
-                region=region,
-                service=name,
-                requests=round(service.requests_per_s),
-                failed=round(service.requests_per_s * service.failed_share),
-                p95_s=round(service.p95_s, 6),
-                client_share=round(service.client_share, 4) or None,
-            )
-            for name, service in sorted(traffic.services.items())
-            if service.requests_per_s or service.client_share
-        ]
-    return table
+        by_region[region_of_node(row.node)].append(row)
+    return [
+        ServiceTotals(
+            region=region,
+            service=name,
+            requests=total.requests,
+            failed=total.failed,
+            p95_s=p95_of(from_counts(total.buckets)) or 0.0,
+        )
+        for region in sorted(by_region)
+        for name, total in sorted(sum_by_service(by_region[region]).items())
+    ]
 
 
 @dataclass(slots=True)
@@ -249,17 +238,14 @@ def _unix_s(date: str) -> float | None:
 
 def concerning(rows: Sequence[Sums], name: str) -> list[Sums]:
     """Restrict rows to one region or one service. Return all rows if `name` is neither."""
-    region_rows = [
-        row for row in rows if is_region_node(row.node) and NodeId.parse(row.node).name == name
-    ]
+    region_rows = [row for row in rows if region_of_node(row.node) == name]
     if region_rows:
         return region_rows
     service_rows = []
     for row in rows:
-        if name in row.labels.services:
-            index = row.labels.services.index(name)
-            labels = row.labels._replace(services=(name,))
+        if name in row.services:
+            index = row.services.index(name)
             counts = [[column[index]] for column in row.counts]
             times = {name: row.times[name]} if name in row.times else {}
-            service_rows.append(row._replace(labels=labels, counts=counts, times=times))
+            service_rows.append(row._replace(services=(name,), counts=counts, times=times))
     return service_rows or list(rows)

@@ -1,11 +1,10 @@
-"""The traffic of a node in one minute or hour, and its encoding in Redis and on disk.
+"""The traffic of a region node in one minute or hour, and its encoding in Redis and on disk.
 
-A region node counts the requests of each service (COUNTED). An edge counts the answers for each
-service by region. A row has a list of numbers for each column, and its labels name the columns and
-services. Labels rarely change, so only some rows include them. Numbers are also rounded. The row
-of a region with 300 services then takes 1 KB, and that of an edge with 24 regions 3 KB.
+A row has a list of numbers for each column of COUNTED, and its labels name the services. Labels
+rarely change, so only some rows include them. Numbers are also rounded. The row of a region with
+300 services then takes 1 KB.
 
-A region's row also has histograms of response times, of about 100 bytes each: one for all requests
+A row also has histograms of response times, of about 100 bytes each: one for all requests
 and one for each of the busiest services. For other services, only the p95 is known.
 """
 
@@ -14,15 +13,15 @@ from __future__ import annotations
 import json
 import zlib
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from hashlib import blake2b
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from gslb.common.text import one_line
+from gslb.config.schema.region import POOLS_MAX
 from gslb.control.history.entries import AHEAD_MAX_MS, BATCH_MAX_BYTES, NAME_MAX, is_authentic
-from gslb.control.history.problems import RegionTraffic, ServiceTraffic
 from gslb.control.traffic.latency import (
     BUCKETS,
     Histogram,
@@ -33,20 +32,17 @@ from gslb.control.traffic.latency import (
     merge,
     p95_of,
 )
-from gslb.model.identifiers import NodeId, is_region_node
-from gslb.model.regions import REGIONS_MAX
+from gslb.model.identifiers import is_region_node
 from gslb.store.signatures import Signer
 from gslb.store.store import NUMBER_MAX
 
-REQUESTS = "requests"
-FAILED = "failed"
-P95_US = "p95_us"
-COUNTED = (REQUESTS, FAILED, P95_US)  # the columns of a region node
-TEXT_MAX_BYTES = 1 << 19  # of an uncompressed row
+COUNTED = ("requests", "failed", "p95_us")  # the columns of a row
+# The limits of an uncompressed row. The time to parse it must be proportional to the received size.
+TEXT_MAX_BYTES = 1 << 19
+TEXT_BASE_BYTES = 16_384  # for the zeros of idle services, which compress to nothing
+COMPRESSION_MAX = 64
 LABELS_EVERY = 30  # rows; a Redis keeps more than this
-REQUEST_DIGITS = 3  # significant digits
-ANSWER_DIGITS = 2
-SHARE_MIN = 0.01  # regions with a smaller share of a service's answers are omitted
+DIGITS = 3  # significant digits
 HISTOGRAMS_MAX = 10  # services with a histogram in a row: 300 would make it 20 times as large
 ALL = ""  # in place of a service: all requests
 MINUTE_S = 60
@@ -54,15 +50,9 @@ HOUR_S = 3600
 _MICROSECONDS = 1_000_000
 
 
-class Labels(NamedTuple):
-    """The services and the columns of a row. The columns are COUNTED, or regions at an edge."""
-
-    services: tuple[str, ...]
-    columns: tuple[str, ...]
-
-    @property
-    def digest(self) -> str:
-        return blake2b(json.dumps(self).encode(), digest_size=8).hexdigest()
+def digest_of(services: Sequence[str]) -> str:
+    """Return what stands for the labels of a row that doesn't include them."""
+    return blake2b(json.dumps([services, COUNTED]).encode(), digest_size=8).hexdigest()
 
 
 class Sums(NamedTuple):
@@ -70,30 +60,43 @@ class Sums(NamedTuple):
 
     Attributes:
         at_s: The start of that time, in Unix time.
-        counts: For each column, a number for each service.
+        counts: For each column of COUNTED, a number for each service.
         times: The histograms of some services, and of ALL.
     """
 
     node: str
     at_s: int
-    labels: Labels
+    services: Sequence[str]
     counts: Sequence[Sequence[int]]
     times: Mapping[str, Histogram] = MappingProxyType({})
 
-    def histograms(self) -> dict[str, Histogram]:
-        """Return the response times of each service with requests at a region node.
+    def by_service(self) -> Iterator[tuple[str, int, int, Histogram]]:
+        """Yield the name, requests, failures and response times of each service with requests.
 
-        They are estimated for a service of which only the p95 is known.
+        The times are estimated for a service of which only the p95 is known.
         """
-        return {
-            name: self.times.get(name) or from_p95(p95_us / _MICROSECONDS, requests)
-            for name, requests, _, p95_us in zip(self.labels.services, *self.counts, strict=True)
-            if requests
-        }
+        for name, requests, failed, p95_us in zip(self.services, *self.counts, strict=True):
+            if requests:
+                times = self.times.get(name) or from_p95(p95_us / _MICROSECONDS, requests)
+                yield name, requests, failed, times
 
     def histogram(self) -> Histogram:
-        """Return the response times of all requests at a region node."""
-        return self.times.get(ALL) or merge(self.histograms().values())
+        """Return the response times of all requests."""
+        return self.times.get(ALL) or merge(times for *_, times in self.by_service())
+
+
+@dataclass(slots=True)
+class ServiceSum:
+    """Adds up the traffic of one service. `buckets` has a count for each bucket of a histogram."""
+
+    requests: int = 0
+    failed: int = 0
+    buckets: list[int] = field(default_factory=lambda: [0] * BUCKETS)
+
+    def add(self, requests: int, failed: int, times: Histogram) -> None:
+        self.requests += requests
+        self.failed += failed
+        add_to(self.buckets, times)
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,14 +105,14 @@ class SumRow:
 
     Attributes:
         digest: The digest of the labels.
-        labels: None if an earlier row has the labels with this digest.
+        services: The labels, or None if an earlier row has those with this digest.
         data: The signed and compressed row.
     """
 
     node: str
     at_s: int
     digest: str
-    labels: Labels | None
+    services: Sequence[str] | None
     data: bytes
 
     @property
@@ -126,55 +129,42 @@ def encode(kind: str, sums: Sums, signer: Signer, *, labelled: bool) -> SumRow |
         signer: Signs the row.
         labelled: Whether to include the labels, rather than only their digest.
     """
-    digest = sums.labels.digest
+    digest = digest_of(sums.services)
     body = {
         "at": sums.at_s,
-        "labels": sums.labels if labelled else digest,
-        "counts": _rounded(sums),
+        "labels": [sums.services, COUNTED] if labelled else digest,
+        "counts": [[_round(number) for number in column] for column in sums.counts],
     }
     if sums.times:
         body["times"] = _busiest_times(sums)
     text = signer.sign(f"{kind}:{sums.node}", json.dumps(body, separators=(",", ":")).encode())
     data = zlib.compress(text)
-    if len(data) > BATCH_MAX_BYTES or len(text) > TEXT_MAX_BYTES:
+    if not _decompress(data):
         return None
-    return SumRow(sums.node, sums.at_s, digest, sums.labels if labelled else None, data)
-
-
-def _rounded(sums: Sums) -> list[list[int]]:
-    if is_region_node(sums.node):
-        return [[_round(number, REQUEST_DIGITS) for number in column] for column in sums.counts]
-    thresholds = [SHARE_MIN * sum(answers) for answers in zip(*sums.counts, strict=True)]
-    return [
-        [
-            _round(number, ANSWER_DIGITS) if number >= threshold else 0
-            for number, threshold in zip(column, thresholds, strict=True)
-        ]
-        for column in sums.counts
-    ]
+    return SumRow(sums.node, sums.at_s, digest, sums.services if labelled else None, data)
 
 
 def _busiest_times(sums: Sums) -> list[list[int]]:
     """Return the histograms to store, each prefixed with its service's number from 1. ALL is 0."""
-    names = (ALL, *sums.labels.services)
+    names = (ALL, *sums.services)
     numbered = [
         (number, sums.times[name]) for number, name in enumerate(names) if sums.times.get(name)
     ]
     numbered.sort(key=lambda item: -sum(item[1][1:]))
     return [
-        [number, first_bucket, *(_round(count, REQUEST_DIGITS) for count in counts)]
+        [number, first_bucket, *(_round(count) for count in counts)]
         for number, (first_bucket, *counts) in numbered[: HISTOGRAMS_MAX + 1]
     ]
 
 
-def _round(number: int, digits: int) -> int:
-    return number if number < 10**digits else round(number, digits - len(str(number)))
+def _round(number: int) -> int:
+    return number if number < 10**DIGITS else round(number, DIGITS - len(str(number)))
 
 
 def decode(kind: str, data: bytes, node: str, signer: Signer, now_ms: int) -> SumRow | None:
     """Validate a row that `node` has signed. Return None if it is invalid or from the future."""
     text = _decompress(data)
-    if not is_authentic(kind, node, text, signer):
+    if not is_region_node(node) or not is_authentic(kind, node, text, signer):
         return None
     try:
         body = json.loads(text)
@@ -183,57 +173,48 @@ def decode(kind: str, data: bytes, node: str, signer: Signer, now_ms: int) -> Su
         counts = body["counts"]
     except (ValueError, RecursionError, LookupError, TypeError):
         return None
-    labels = _parse_labels(labels_or_digest)
-    digest = labels.digest if labels is not None else labels_or_digest
-    if (
-        type(at_s) is not int
-        or not 0 <= at_s * 1000 <= now_ms + AHEAD_MAX_MS
-        or not isinstance(digest, str)
-    ):
-        return None
-    if (
-        not isinstance(counts, list)
-        or len(counts) > REGIONS_MAX
-        or not all(map(_is_column, counts))
-    ):
-        return None
+    services = _parse_labels(labels_or_digest)
+    digest = labels_or_digest if services is None else digest_of(services)
     times = body.get("times", [])
-    if (
-        not isinstance(times, list)
-        or len(times) > HISTOGRAMS_MAX + 1
-        or not all(map(_is_numbered_histogram, times))
-    ):
+    is_valid = (
+        type(at_s) is int
+        and 0 <= at_s * 1000 <= now_ms + AHEAD_MAX_MS
+        and isinstance(digest, str)
+        and _is_list_of(_is_column, counts, len(COUNTED))
+        and _is_list_of(_is_numbered_histogram, times, HISTOGRAMS_MAX + 1)
+    )
+    if not is_valid:
         return None
-    return SumRow(node, at_s, one_line(digest[:NAME_MAX]), labels, data)
+    return SumRow(node, at_s, one_line(digest[:NAME_MAX]), services, data)
 
 
 def _decompress(data: bytes) -> bytes:
     """Return the decompressed row, or b"" if it is damaged or too large."""
     reader = zlib.decompressobj()
+    limit = min(TEXT_MAX_BYTES, TEXT_BASE_BYTES + COMPRESSION_MAX * len(data))
     try:
-        text = reader.decompress(data, TEXT_MAX_BYTES) if len(data) <= BATCH_MAX_BYTES else b""
+        text = reader.decompress(data, limit) if len(data) <= BATCH_MAX_BYTES else b""
     except zlib.error:
         return b""
     return text if reader.eof else b""
 
 
-def _parse_labels(value: Any) -> Labels | None:
-    if not isinstance(value, list) or len(value) != len(Labels._fields):
-        return None
-    if not all(
-        isinstance(names, list) and all(isinstance(name, str) for name in names) for names in value
-    ):
-        return None
-    services, columns = (tuple(one_line(name[:NAME_MAX]) for name in names) for names in value)
-    return Labels(services, columns)
+def _parse_labels(value: Any) -> Sequence[str] | None:
+    """Return the services in valid labels. Each stands for at least one pool."""
+    match value:
+        case [list(names), columns] if columns == list(COUNTED) and len(names) <= POOLS_MAX:
+            if all(isinstance(name, str) for name in names):
+                return tuple(one_line(name[:NAME_MAX]) for name in names)
+    return None
+
+
+def _is_list_of(is_item: Callable[[Any], bool], value: Any, length_max: int) -> bool:
+    return isinstance(value, list) and len(value) <= length_max and all(map(is_item, value))
 
 
 def _is_column(column: Any) -> bool:
-    return (
-        isinstance(column, list)
-        and {*map(type, column)} <= {int}
-        and min(column, default=0) >= 0
-        and max(column, default=0) <= NUMBER_MAX
+    return _is_list_of(
+        lambda count: type(count) is int and 0 <= count <= NUMBER_MAX, column, POOLS_MAX
     )
 
 
@@ -246,113 +227,49 @@ def text_bytes(data: bytes) -> int:
     return len(_decompress(data))
 
 
-def read(node: str, at_s: int, labels: Labels, data: bytes) -> Sums | None:
+def read(node: str, at_s: int, services: Sequence[str], data: bytes) -> Sums | None:
     """Return the sums in a validated row, or None if the labels don't fit it."""
     body = json.loads(_decompress(data))
     counts = body["counts"]
-    names = (ALL, *labels.services)
-    fits = len(counts) == len(labels.columns) and all(
-        len(column) == len(labels.services) for column in counts
-    )
-    if not fits or (is_region_node(node) and labels.columns != COUNTED):
+    names = (ALL, *services)
+    if [len(column) for column in counts] != [len(services)] * len(COUNTED):
         return None
     times = {
         names[number]: histogram
         for number, *histogram in body.get("times", ())
         if number < len(names)
     }
-    return Sums(node, at_s, labels, counts, times)
+    return Sums(node, at_s, services, counts, times)
 
 
 # Aggregation
 
 
-def added(rows: Sequence[Sums], node: str, at_s: int) -> Sums | None:
-    """Add up rows. Return None if they have no columns.
-
-    Args:
-        rows: Either rows of region nodes or rows of edges.
-        node: The node of the result. It must be a region node if the rows are of such nodes.
-        at_s: The time of the result.
-    """
-    columns: dict[str, dict[str, int]] = {}
+def sum_by_service(rows: Iterable[Sums]) -> dict[str, ServiceSum]:
+    """Add up the traffic of each service that has requests."""
+    totals = defaultdict[str, ServiceSum](ServiceSum)
     for row in rows:
-        for column, numbers in zip(row.labels.columns, row.counts, strict=True):
-            totals = columns.setdefault(column, {})
-            for service, number in zip(row.labels.services, numbers, strict=True):
-                totals[service] = totals.get(service, 0) + number
-    if not columns:
-        return None
-    services = tuple(sorted({name for totals in columns.values() for name in totals}))
-    times = {}
-    if is_region_node(node):
-        times = _added_times(rows)
-        columns[P95_US] = {
-            name: round((p95_of(histogram) or 0.0) * _MICROSECONDS)
-            for name, histogram in times.items()
-        }
-        times[ALL] = merge(row.histogram() for row in rows)
-    counts = [[totals.get(name, 0) for name in services] for totals in columns.values()]
-    return Sums(node, at_s, Labels(services, tuple(columns)), counts, times)
+        for name, requests, failed, times in row.by_service():
+            totals[name].add(requests, failed, times)
+    return totals
 
 
-def _added_times(rows: Iterable[Sums]) -> dict[str, Histogram]:
-    """Add up the response times of each service in rows of region nodes."""
-    counts = defaultdict[str, list[int]](lambda: [0] * BUCKETS)
-    for row in rows:
-        for name, histogram in row.histograms().items():
-            add_to(counts[name], histogram)
-    return {name: from_counts(buckets) for name, buckets in counts.items()}
+def sums_of(node: str, at_s: int, totals: Mapping[str, ServiceSum]) -> Sums:
+    """Return the row for the traffic of some services."""
+    names = tuple(sorted(totals))
+    times = {name: from_counts(totals[name].buckets) for name in names}
+    counts = [
+        [totals[name].requests for name in names],
+        [totals[name].failed for name in names],
+        [round((p95_of(times[name]) or 0.0) * _MICROSECONDS) for name in names],
+    ]
+    return Sums(node, at_s, names, counts, times | {ALL: merge(times.values())})
 
 
-def hourly(minutes: Iterable[Sums]) -> list[Sums]:
-    """Add up rows of minutes into one row for each node and hour."""
-    by_hour: dict[tuple[str, int], list[Sums]] = {}
-    for row in minutes:
-        by_hour.setdefault((row.node, row.at_s // HOUR_S * HOUR_S), []).append(row)
-    hours = (added(rows, node, at_s) for (node, at_s), rows in by_hour.items())
-    return [sums for sums in hours if sums is not None]
-
-
-def region_traffic(rows: Iterable[Sums], region: str, span_s: int) -> RegionTraffic:
-    """Return the traffic of one region, from the rows of all nodes for the same `span_s`."""
-    requests: dict[str, list[int]] = {}  # by service: all requests, and the failed ones
-    answers: dict[str, list[int]] = {}  # by service: the answers with this region, and all
-    nodes: set[str] = set()
-    region_rows = []
-    for row in rows:
-        names = row.labels.services
-        if is_region_node(row.node):
-            if NodeId.parse(row.node).name != region:
-                continue
-            for name, count, failed, _ in zip(names, *row.counts, strict=True):
-                if count:
-                    _accumulate(requests, name, count, failed)
-            region_rows.append(row)
-        elif region in row.labels.columns:
-            in_region = row.counts[row.labels.columns.index(region)]
-            totals = map(sum, zip(*row.counts, strict=True))
-            for name, count, total in zip(names, in_region, totals, strict=True):
-                if total:
-                    _accumulate(answers, name, count, total)
-        nodes.add(row.node)
-    services = {}
-    times = _added_times(region_rows)
-    for name in requests.keys() | answers.keys():
-        count, failed = requests.get(name, (0, 0))
-        region_answers, all_answers = answers.get(name, (0, 0))
-        services[name] = ServiceTraffic(
-            count / span_s,
-            failed / max(1, count),
-            p95_of(times.get(name, ())) or 0.0,
-            region_answers / max(1, all_answers),
-            all_answers / span_s,
-        )
-    return RegionTraffic(frozenset(nodes), services)
-
-
-def _accumulate(pairs: dict[str, list[int]], name: str, first: int, second: int) -> None:
-    """Add two numbers to the pair of counters of a service."""
-    pair = pairs.setdefault(name, [0, 0])
-    pair[0] += first
-    pair[1] += second
+def added(rows: Sequence[Sums], node: str, at_s: int) -> Sums:
+    """Add up rows, for the node and the time of the result."""
+    # Idle services stay in the labels, so that these rarely change.
+    idle = {name: ServiceSum() for name in {name for row in rows for name in row.services}}
+    total = sums_of(node, at_s, idle | sum_by_service(rows))
+    # The histograms of ALL are exact, while those of most services are estimates.
+    return total._replace(times={**total.times, ALL: merge(row.histogram() for row in rows)})

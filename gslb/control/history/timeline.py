@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from gslb.control.history.models import TimelineResponse
-from gslb.control.history.sums import FAILED, REQUESTS, Sums
+from gslb.control.history.sums import Sums
 from gslb.control.traffic.latency import merge, p95_of
 from gslb.model.identifiers import NodeId
 
@@ -43,9 +43,9 @@ def _moment(at_s: int, span_s: int, rows: Sequence[Sums]) -> Moment:
     by_region = Counter[str]()
     failed = 0
     for row in rows:
-        columns = dict(zip(row.labels.columns, row.counts, strict=True))
-        by_region[NodeId.parse(row.node).name] += sum(columns[REQUESTS])
-        failed += sum(columns[FAILED])
+        row_requests, row_failed, _ = row.counts
+        by_region[NodeId.parse(row.node).name] += sum(row_requests)
+        failed += sum(row_failed)
     requests = by_region.total()
     return Moment(
         at_s=at_s + span_s / 2,

@@ -15,6 +15,7 @@ from gslb.balancer.self_report import has_servers, healthy_capacity, self_report
 from gslb.balancer.server_stats import NOTHING, ServerStats
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject
+from gslb.common.text import counted
 from gslb.control.monitors.agents import AgentMonitor
 from gslb.control.monitors.probes import Probes, SendProbe
 from gslb.control.monitors.problems.checks import region_capacity_short, servers_down
@@ -203,7 +204,7 @@ class ServerMonitor(Component):
         """
         self._overrides = overrides
         if self._first_passes:
-            log.info("%d servers passed their first check", self._first_passes)
+            log.info("%s passed the first check", counted(self._first_passes, "server"))
             self._first_passes = 0
         agent_states = self._agents.states()
         draining = set(self._draining_servers)

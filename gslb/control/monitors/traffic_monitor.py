@@ -9,7 +9,6 @@ import asyncio
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import replace
 from functools import partial
 from operator import sub
 
@@ -37,7 +36,6 @@ from gslb.control.traffic.models import (
     TRAFFIC,
     CountryShare,
     FailingService,
-    OutlierServer,
     TrafficReport,
     TrafficSummary,
 )
@@ -212,10 +210,6 @@ class TrafficMonitor(Component):
             usual_share = previous.client_errors / max(1, previous.requests)
             if has_new_client_errors(client_errors, requests, usual_share):
                 rejecting[name] = client_errors, requests
-        worst_faults = sorted(
-            self._faults.values(),
-            key=lambda fault: -fault.outlier.value / max(fault.outlier.usual, 0.001),
-        )
         last = self._last_sample or old
         self._last_sample = new
         totals = summary(last, new, {})
@@ -225,18 +219,8 @@ class TrafficMonitor(Component):
             failed_share=None if success_rate is None else round(1 - success_rate, 5),
             times=list(response_times(last, new)),
             services=tuple(busiest_services(last, new, SERVICES_MAX)),
-            servers=sum(len(counters.servers) for counters in self._samples[-1].values()),
             failing=self._error_rows("5xx", failing, window_s),
             client_errors=self._error_rows("4xx", rejecting, window_s),
-            worst=tuple(
-                OutlierServer(
-                    server=fault.server,
-                    kind=fault.kind,
-                    value=round(fault.outlier.value, 3),
-                    median=round(fault.outlier.usual, 3),
-                )
-                for fault in worst_faults[:ROWS_MAX]
-            ),
         )
 
     def _error_rows(
@@ -265,15 +249,7 @@ class TrafficMonitor(Component):
         )
 
     def report(self) -> Mapping[str, object]:
-        if self._report is None:
-            return {}
-        # Counted now, not at the last comparison, to agree with the problems of these servers.
-        not_up = {
-            key for key, state in self._publisher.status.servers.items() if state is not State.UP
-        }
-        worst = {outlier.server for outlier in self._report.worst}
-        report = replace(self._report, others_not_up=len(not_up - worst))
-        return {TRAFFIC.name: report.to_payload()}
+        return {} if self._report is None else {TRAFFIC.name: self._report.to_payload()}
 
     def _visible_failures(self, pool: str) -> Iterable[tuple[FailedRequest, int]]:
         """Return the failures of a pool that reached its clients, with their counts."""

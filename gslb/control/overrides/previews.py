@@ -10,7 +10,7 @@ from gslb.control.comparison.statuses import after_override
 from gslb.control.overrides.drain_cost_api import DrainCosts
 from gslb.control.overrides.models import LostLogins, OverrideChange
 from gslb.control.plans.component import Plans
-from gslb.control.status.client_map import ClientGroup, moved, rounded, shares_by_region
+from gslb.control.status.client_map import ClientGroup, moved, shares_by_region
 from gslb.control.status.client_map_api import ClientMap
 from gslb.control.status.component import ClusterMonitor
 from gslb.model import OverrideTarget, service_key
@@ -91,7 +91,7 @@ class OverridePreviews:
         return replace(
             preview,
             moved_share=round(moved(locations), 5),
-            locations=rounded(locations),
+            locations=locations,
             regions=regions,
             lost_logins=lost_logins,
         )

@@ -27,7 +27,6 @@ REGION_DOWN_SYMPTOMS = frozenset(
         "servers_down",
         "server_slow",
         "server_failing",
-        "traffic_unusual",
         "node_missing",
         "host_overloaded",
     }

@@ -17,6 +17,7 @@ from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, to_json
 from gslb.common.resolver.client import NoReply, lookup, system_resolvers
 from gslb.common.tasks import keep_running
+from gslb.common.text import counted
 from gslb.control.plans.component import Plans
 from gslb.control.servers.dns_records import SERVERS_MAX, servers_at_addresses, servers_at_targets
 from gslb.control.servers.responses import (
@@ -141,7 +142,7 @@ class ServerDiscovery(Component):
                 text = f"pool {pool}: discovery failed; keeping {len(servers)} known servers"
                 emit(log, "discovery", pool, "failed", text, reason=problem)
             elif changed or problem != discovered.problem:
-                text = f"pool {pool}: discovered {len(servers)} servers by DNS"
+                text = f"pool {pool}: discovered {counted(len(servers), 'server')} by DNS"
                 emit(
                     log,
                     "discovery",

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from ipaddress import IPv6Address, ip_address
 from typing import Annotated
 
@@ -174,23 +174,6 @@ def network_text(unit: int) -> str:
     if family == 4:
         return f"{ip_address(address)}/24"
     return f"{IPv6Address(address)}/48"
-
-
-def rounded(locations: Sequence[ClientGroup]) -> list[ClientGroup]:
-    """Round the shares, to keep a response small."""
-    return [
-        replace(
-            location,
-            share=round(location.share, 5),
-            current=_rounded(location.current),
-            previous=_rounded(location.previous),
-        )
-        for location in locations
-    ]
-
-
-def _rounded(shares: Shares) -> dict[str, float]:
-    return {name: round(share, 4) for name, share in shares.items()}
 
 
 def moved(locations: Sequence[ClientGroup]) -> float:

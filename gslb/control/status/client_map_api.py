@@ -26,7 +26,6 @@ from gslb.control.status.client_map import (
     client_groups,
     evenly_spread,
     group_by_location,
-    rounded,
 )
 from gslb.control.status.models import CLIENTS
 from gslb.errors import ChangeRefused
@@ -172,7 +171,7 @@ class ClientMap(Component):
     async def _clients(self, query: ClientsQuery) -> ClientMapResponse:
         # Read this first: more clients may become known while `find` waits.
         is_measured = self._networks().total() >= NETWORKS_MIN
-        return ClientMapResponse(is_measured, rounded(await self.find(query.service)))
+        return ClientMapResponse(is_measured, await self.find(query.service))
 
     def _services(self) -> ConfiguredServices:
         services = [

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from gslb.control.history.models import EventResponse, Unusual
+from gslb.control.history.models import EventResponse
 from gslb.control.problems.merge import ClusterProblem
 from gslb.control.status.cluster_responses import ClusterNodeState, ClusterOverride
 from gslb.control.traffic.models import TrafficReport
@@ -23,7 +23,6 @@ class NodeReport:
     version: str | None = None
     queries_per_s: float | None = None
     traffic: TrafficReport | None = None
-    unusual: Sequence[Unusual] = ()
     overridden_health: Mapping[str, str] = field(default_factory=dict)
 
 

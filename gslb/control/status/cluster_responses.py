@@ -60,8 +60,6 @@ class ClusterRegion(RequestStats):
 
     name: str
     state: State
-    is_managed: Annotated[bool, doc("gslb nodes serve it, rather than an external load balancer")]
-    country: str | None = None
     latitude: float | None = None
     longitude: float | None = None
     capacity: Annotated[float | None, doc("the configured requests per second")] = None
@@ -72,10 +70,10 @@ class ClusterRegion(RequestStats):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterServiceErrors:
-    """A service whose requests fail, summed over the nodes that report this."""
+    """A service whose requests fail, summed over the nodes of one region that report this."""
 
     service: str
-    where: Annotated[str, doc("the affected regions and nodes, as text; empty for all")]
+    where: Annotated[str, doc("the region, or those of its nodes that report this")]
     requests_per_s: float
     failed_share: float
     since_unix_s: float
@@ -91,56 +89,12 @@ class RequestRate:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class BusyService:
+class BusyService(RequestRate):
     """The requests of a service, in total and by region."""
 
     service: str
-    requests_per_s: float
-    failed_share: float | None
     is_partial: Annotated[bool, doc("some nodes don't report it, so the total may be higher")]
     regions: Annotated[Mapping[str, RequestRate], doc("the regions with complete data")]
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TrafficAnomaly:
-    """A metric of a service in a region that differs clearly from its past values."""
-
-    service: str
-    region: str
-    metric: Annotated[str, doc("`requests_per_s`, `failed_share`, `p95_s` or `client_share`")]
-    now: Annotated[float, doc("the current value of the metric")]
-    hour_ago: Annotated[float | None, doc("its value an hour ago")]
-    week_ago: Annotated[float | None, doc("its value a week ago")]
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterServiceSummary:
-    """The services of the cluster."""
-
-    count: Annotated[int, doc("0 if no node counts requests")]
-    unusual: Annotated[Sequence[TrafficAnomaly], doc("worst first")]
-    busiest: Annotated[
-        Sequence[BusyService] | None, doc("null if it is unknown whether there are requests")
-    ]
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterOutlier:
-    """A server that performs worse than the others in its pool."""
-
-    server: Annotated[str, doc("`region/pool/server`")]
-    kind: Annotated[str, doc("such as `slow`, `failing` or `resets`")]
-    value: Annotated[float, doc("seconds if it is slow, otherwise a share of its requests")]
-    median: Annotated[float | None, doc("the same value for the other servers")]
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterServerSummary:
-    """The servers of all regions that report."""
-
-    count: int
-    outliers: Annotated[Sequence[ClusterOutlier], doc("worst first")]
-    others_not_up: Annotated[int, doc("the servers that are not up, apart from the outliers")]
 
 
 # Nodes
@@ -225,8 +179,9 @@ class ClusterResponse:
     overrides: Sequence[ClusterOverride]
     regions: Sequence[ClusterRegion]
     totals: ClusterTotals
-    services: ClusterServiceSummary
-    servers: ClusterServerSummary
+    busiest_services: Annotated[
+        Sequence[BusyService] | None, doc("null if it is unknown whether there are requests")
+    ]
     events: Annotated[
         Sequence[EventResponse] | None, doc("newest first; null if the history can't be read")
     ]

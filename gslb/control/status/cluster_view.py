@@ -5,9 +5,8 @@ cluster_responses.py defines their types, and impact.py decides how clients are 
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
 
 from gslb.common.json_documents import json_fields
 from gslb.control.history.entries import newest_changes
@@ -18,25 +17,19 @@ from gslb.control.status.cluster_responses import (
     ClusterNode,
     ClusterNodeCounts,
     ClusterNodeState,
-    ClusterOutlier,
     ClusterRegion,
     ClusterResponse,
-    ClusterServerSummary,
-    ClusterServiceSummary,
     ClusterTotals,
     MissingClusterNode,
     RequestRate,
     RequestStats,
-    TrafficAnomaly,
 )
 from gslb.control.status.impact import client_impact, failing_services
 from gslb.control.traffic.latency import Histogram, merge, p95_of
 from gslb.control.traffic.models import SERVICES_MAX, ServiceRate, TrafficReport
 from gslb.model import RegionStatus
-from gslb.model.identifiers import OverrideTarget, ServerKey
 
 EVENTS_MAX = 10
-BASELINE_MIN = 0.001  # smaller values are too small to compare with
 
 
 def cluster_view(facts: ClusterFacts) -> ClusterResponse:
@@ -56,16 +49,7 @@ def cluster_view(facts: ClusterFacts) -> ClusterResponse:
         overrides=facts.overrides,
         regions=[_region_row(facts, name, region) for name, region in facts.regions.items()],
         totals=ClusterTotals(**json_fields(stats), queries_per_s=_queries_per_s(facts)),
-        services=ClusterServiceSummary(
-            count=len(facts.services) if facts.counted_regions() else 0,
-            unusual=_anomalies(facts),
-            busiest=_busiest_services(facts),
-        ),
-        servers=ClusterServerSummary(
-            count=_server_count(facts, lambda traffic: traffic.servers),
-            outliers=_outliers(facts),
-            others_not_up=_server_count(facts, lambda traffic: traffic.others_not_up),
-        ),
+        busiest_services=_busiest_services(facts),
         events=events,
         nodes=ClusterNodeCounts(reporting=reporting, expected=reporting + len(missing)),
         missing=missing,
@@ -88,8 +72,6 @@ def _region_row(facts: ClusterFacts, name: str, region: RegionFacts) -> ClusterR
         reason=status.reason,
         forced=status.forced,
         weight=status.share,
-        is_managed=region.is_managed,
-        country=location.country,
         latitude=location.latitude,
         longitude=location.longitude,
         capacity=region.region.capacity or None,
@@ -128,66 +110,34 @@ def _queries_per_s(facts: ClusterFacts) -> float | None:
     return round(sum(rates), 1) if rates and len(rates) == len(edges) else None
 
 
-@dataclass(frozen=True, slots=True)
-class _ServiceRates:
-    """The services that one region node reports.
-
-    Attributes:
-        region: The region of the node.
-        services: The services with requests, by name.
-        is_complete: Whether other services are known to have no requests at this node. This is
-            false if the list is full, or if the node sends none.
-    """
-
-    region: str
-    services: Mapping[str, ServiceRate]
-    is_complete: bool
-
-
-def _service_rates(node: NodeFacts) -> _ServiceRates:
-    traffic = node.report.traffic
-    if traffic is None or traffic.services is None:
-        return _ServiceRates(node.region, {}, is_complete=False)
-    services = {row.service: row for row in traffic.services if row.requests_per_s}
-    return _ServiceRates(node.region, services, len(traffic.services) < SERVICES_MAX)
-
-
 def _busiest_services(facts: ClusterFacts) -> list[BusyService] | None:
     """Return the services with the most requests, or None if it is unknown whether any has some."""
-    nodes = [
-        _service_rates(node) for node in facts.nodes.values() if node.region and node.is_reporting
-    ]
-    totals: dict[str, float] = {}
+    nodes = [node for node in facts.nodes.values() if node.region and node.is_reporting]
+    rates = defaultdict[str, list[tuple[str, ServiceRate]]](list)  # by service, with their regions
+    # The nodes that may have requests for further services: their regions, and those that they list.
+    incomplete: list[tuple[str, set[str]]] = []
     for node in nodes:
-        for service, rate in node.services.items():
-            totals[service] = totals.get(service, 0.0) + rate.requests_per_s
-    if not totals and not (nodes and all(node.is_complete for node in nodes)):
+        rows = node.report.traffic.services if node.report.traffic else None
+        listed = {row.service: row for row in rows or () if row.requests_per_s}
+        for service, row in listed.items():
+            rates[service].append((node.region, row))
+        if rows is None or len(rows) >= SERVICES_MAX:
+            incomplete.append((node.region, set(listed)))
+    if not rates and (incomplete or not nodes):
         return None
-    busiest = sorted(totals, key=lambda service: -totals[service])[:SERVICES_MAX]
-    return [_service_row(service, nodes) for service in busiest]
-
-
-def _service_row(service: str, nodes: Sequence[_ServiceRates]) -> BusyService:
-    """Return the traffic of a service in total, and in each region where it is known."""
-    unknown = {
-        node.region for node in nodes if service not in node.services and not node.is_complete
-    }
-    by_region: dict[str, list[ServiceRate]] = {node.region: [] for node in nodes}
-    for node in nodes:
-        if service in node.services:
-            by_region[node.region].append(node.services[service])
-    total = _sum_rates([rate for rates in by_region.values() for rate in rates])
-    return BusyService(
-        service=service,
-        requests_per_s=total.requests_per_s,
-        failed_share=total.failed_share,
-        is_partial=bool(unknown),
-        regions={
-            region: _sum_rates(rates)
-            for region, rates in by_region.items()
-            if region not in unknown
-        },
-    )
+    totals = {service: _sum_rates([row for _, row in rates[service]]) for service in rates}
+    busiest = []
+    for service in sorted(totals, key=lambda name: -totals[name].requests_per_s)[:SERVICES_MAX]:
+        unknown = {region for region, names in incomplete if service not in names}
+        regions = {
+            region: _sum_rates([row for name, row in rates[service] if name == region])
+            for region in sorted({node.region for node in nodes} - unknown)
+        }
+        total = json_fields(totals[service])
+        busiest.append(
+            BusyService(service=service, is_partial=bool(unknown), regions=regions, **total)
+        )
+    return busiest
 
 
 def _sum_rates(rates: Sequence[ServiceRate]) -> RequestRate:
@@ -210,59 +160,6 @@ def moment_of(view: ClusterResponse) -> Moment:
         },
         queries_per_s=view.totals.queries_per_s,
     )
-
-
-def _anomalies(facts: ClusterFacts) -> list[TrafficAnomaly]:
-    """Return the traffic that differs from an hour or a week ago, worst first.
-
-    All nodes of a region report the same anomalies, so duplicates are dropped.
-    """
-    anomalies: dict[tuple[str, str, str], TrafficAnomaly] = {}
-    for node in facts.nodes.values():
-        if not node.region or not node.is_reporting:
-            continue
-        for row in node.report.unusual:
-            anomaly = TrafficAnomaly(region=node.region, **row._asdict())
-            anomalies.setdefault((row.service, node.region, row.metric), anomaly)
-    return sorted(anomalies.values(), key=_change, reverse=True)
-
-
-def _change(anomaly: TrafficAnomaly) -> float:
-    """Return the logarithm of the factor by which a value differs from an hour or a week ago."""
-    baselines = [value for value in (anomaly.hour_ago, anomaly.week_ago) if value is not None]
-    ratios = ((anomaly.now + BASELINE_MIN) / (value + BASELINE_MIN) for value in baselines)
-    return max((abs(math.log(ratio)) for ratio in ratios), default=0.0)
-
-
-def _outliers(facts: ClusterFacts) -> list[ClusterOutlier]:
-    """Return the servers that are worse than their peers, worst first.
-
-    If several nodes of a region report the same server, the worst report counts.
-    """
-    servers: dict[OverrideTarget, ClusterOutlier] = {}
-    for _, region, traffic in facts.traffic_reports():
-        for reported in traffic.worst:
-            target = OverrideTarget(region, *ServerKey.parse(reported.server))
-            outlier = ClusterOutlier(
-                server=str(target), kind=reported.kind, value=reported.value, median=reported.median
-            )
-            servers[target] = max(servers.get(target, outlier), outlier, key=_severity)
-    return sorted(servers.values(), key=_severity, reverse=True)
-
-
-def _severity(outlier: ClusterOutlier) -> float:
-    """Rank an outlier: 1 % of failing requests is as bad as ten times the peers' response time."""
-    if outlier.kind == "slow":
-        return outlier.value / max(outlier.median or 0.0, BASELINE_MIN)
-    return 1000 * outlier.value
-
-
-def _server_count(facts: ClusterFacts, count: Callable[[TrafficReport], int]) -> int:
-    """Sum a number of servers over the regions. The nodes of a region have the same servers."""
-    by_region: dict[str, int] = {}
-    for _, region, traffic in facts.traffic_reports():
-        by_region[region] = max(by_region.get(region, 0), count(traffic))
-    return sum(by_region.values())
 
 
 # Nodes

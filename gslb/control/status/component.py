@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from gslb.admin.handlers import Operations
 from gslb.control.comparison.statuses import with_own_region
 from gslb.control.history.event_history import EventHistory
-from gslb.control.history.models import UNUSUAL, EventResponse
+from gslb.control.history.models import EventResponse
 from gslb.control.history.timeline import Moment
 from gslb.control.monitors.region_monitor import RegionMonitor
 from gslb.control.monitors.server_monitor import ServerMonitor
@@ -33,7 +33,7 @@ from gslb.control.status.cluster_view import (
     moment_of,
     node_table,
 )
-from gslb.control.status.impact import client_impact
+from gslb.control.status.impact import evident_impact
 from gslb.control.status.models import HEALTH_TEXT_MAX, OVERRIDDEN_HEALTH, QUERY_RATE
 from gslb.control.sync.store_sync import StoreSync
 from gslb.control.traffic.models import TRAFFIC
@@ -41,7 +41,7 @@ from gslb.health.overrides import Override, Overrides
 from gslb.health.quorum import SelfReportState
 from gslb.health.region_reports import REGION_STATE
 from gslb.model import State
-from gslb.model.identifiers import NodeId, OverrideTarget
+from gslb.model.identifiers import NodeId, OverrideTarget, region_of_node
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
@@ -128,9 +128,9 @@ class ClusterMonitor(Component):
         return cluster_view(self._facts(events, time.monotonic()))
 
     def known_impact(self) -> str:
-        """Return how clients are affected, or "" if there is no evidence that they are."""
-        impact = client_impact(self._facts([], time.monotonic()))
-        return impact.text if impact.level == "page" else ""
+        """Return how clients are affected, or "" if there is no evidence that they may be."""
+        impact = evident_impact(self._facts([], time.monotonic()))
+        return impact.text if impact else ""
 
     def _facts(self, events: Sequence[EventResponse] | None, now: float) -> ClusterFacts:
         plan = self._plans.plan
@@ -177,12 +177,14 @@ class ClusterMonitor(Component):
         unix_s = self._context.unix_s()
         renamed = self._plans.plan.former
         nodes = {}
+        health = self._regions.health
         may_run = self._sync.lost.may_run(now)
         for (kind, node), (received_at, report) in self._reports.items():
             age_s = now - received_at
             name = NodeId.parse(node).name
             region = renamed.get(name, name) if kind == "region" else ""
-            if self._regions.health.evaluated.get(region) is State.DOWN:
+            # If all probes fail, the regions keep their last state.
+            if health.evaluated.get(region) is State.DOWN or (region and health.isolated):
                 timeout_s = REPORT_TIMEOUT_IF_DOWN_S
             else:
                 timeout_s = REPORT_TIMEOUT_S
@@ -282,8 +284,10 @@ class ClusterMonitor(Component):
         if checked is not None and checked[0] is not State.UP:
             return _health_text(*checked)
         reported = [OVERRIDDEN_HEALTH.read(self._sync.last_payload)]
-        for received_at, report in self._reports.values():
-            if now - received_at <= REPORT_TIMEOUT_S:
+        region = OverrideTarget.parse(target).region
+        for (_, node), (received_at, report) in self._reports.items():
+            # Only a region's own nodes know its servers.
+            if region_of_node(node) == region and now - received_at <= REPORT_TIMEOUT_S:
                 reported.append(report.overridden_health)
         texts = [health[target] for health in reported if target in health]
         if checked is None:
@@ -301,7 +305,6 @@ def node_report(report: Report) -> NodeReport:
         version=report.get(SUMMARY).get("version"),
         queries_per_s=report.get(QUERY_RATE),
         traffic=report.get(TRAFFIC),
-        unusual=report.get(UNUSUAL),
         overridden_health=report.get(OVERRIDDEN_HEALTH),
     )
 

@@ -8,8 +8,9 @@ the result says so.
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import replace
 
 from gslb.common.text import some_names
 from gslb.control.status.cluster_facts import ClusterFacts
@@ -34,31 +35,29 @@ _HEALTH_TEXTS = {
 def client_impact(facts: ClusterFacts) -> ClientImpact:
     """Return the worst impact for which there is evidence, and the gaps in that evidence."""
     unknown = _describe_gaps(facts)
+    impact = evident_impact(facts)
+    return replace(impact, unknown=unknown) if impact else _without_evidence(facts, unknown)
 
-    def of_errors(
-        level: ImpactLevel, services: Sequence[ClusterServiceErrors], predicate: str
-    ) -> ClientImpact:
-        return ClientImpact(
-            level=level,
-            text=_describe_errors(services[0], predicate),
-            since_unix_s=services[0].since_unix_s,
-            others=len(services) - 1,
-            unknown=unknown,
-        )
 
+def evident_impact(facts: ClusterFacts) -> ClientImpact | None:
+    """Return the worst impact for which there is evidence, if any."""
     if failing := failing_services(facts):
-        return of_errors("page", failing, "fail")
+        return _of_errors("page", failing, "fail")
+    # These have the level "unknown": clients may reach a region that is cut off from the cluster.
+    states = {region.state for region in facts.regions.values()}
+    if states == {State.DOWN} and not facts.counted_regions():
+        doubt = f", or {facts.node} is cut off from the network" if facts.isolation_reason else ""
+        return ClientImpact(level="unknown", text=f"No healthy region is left{doubt}")
     if stranded := _stranded_clients(facts):
-        # A region that is cut off from the cluster may still be reached by its clients.
         text = f"No healthy region is left for {stranded[0]}"
-        return ClientImpact(level="unknown", text=text, others=len(stranded) - 1, unknown=unknown)
+        return ClientImpact(level="unknown", text=text, others=len(stranded) - 1)
     if facts.edges and set(facts.edges) == set(_silent_edges(facts)):
         text = "No edge is reporting, so DNS queries may get no answer"
-        return ClientImpact(level="unknown", text=text, unknown=unknown)
+        return ClientImpact(level="unknown", text=text)
     # A 4xx status may be the fault of a deployment, or of the clients themselves.
     if rejecting := _summed_errors(facts, lambda traffic: traffic.client_errors):
-        return of_errors("unknown", rejecting, "get a 4xx status")
-    return _without_evidence(facts, unknown)
+        return _of_errors("unknown", rejecting, "get a 4xx status")
+    return None
 
 
 def _without_evidence(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpact:
@@ -89,22 +88,28 @@ def failing_services(facts: ClusterFacts) -> list[ClusterServiceErrors]:
 def _summed_errors(
     facts: ClusterFacts, rows_of: Callable[[TrafficReport], Sequence[FailingService]]
 ) -> list[ClusterServiceErrors]:
-    """Add up one kind of errors over the nodes that report it, by service and worst first."""
-    by_service: dict[str, dict[str, FailingService]] = {}
-    for node, _, traffic in facts.traffic_reports():
+    """Add up one kind of errors by service and region, worst first.
+
+    Regions aren't added up, so that the numbers of one can't hide the errors of another.
+    """
+    by_service: dict[tuple[str, str], dict[str, FailingService]] = {}
+    for node, region, traffic in facts.traffic_reports():
         for row in rows_of(traffic):
             # The product of two tiny numbers can be 0, and it becomes a divisor.
             if row.requests_per_s * row.failed_share:
-                by_service.setdefault(row.service, {})[node] = row
+                by_service.setdefault((row.service, region), {})[node] = row
+    running = Counter(
+        node.region for node in facts.nodes.values() if node.state is not ClusterNodeState.STOPPED
+    )
     services = []
-    for service, by_node in by_service.items():
+    for (service, region), by_node in by_service.items():
         rows = by_node.values()
         requests_per_s = sum(row.requests_per_s for row in rows)
         failed_per_s = sum(row.requests_per_s * row.failed_share for row in rows)
         services.append(
             ClusterServiceErrors(
                 service=service,
-                where=_describe_nodes(by_node, facts),
+                where=region if len(by_node) == running[region] else some_names(by_node),
                 requests_per_s=round(requests_per_s, 3),
                 failed_share=failed_per_s / requests_per_s,
                 since_unix_s=min(facts.now_s, *(row.since_unix_s or facts.now_s for row in rows)),
@@ -123,26 +128,21 @@ def _main_country(rows: Collection[FailingService], failed_per_s: float) -> str 
     return next((country for country, rate in rates.items() if rate > failed_per_s / 2), None)
 
 
-def _describe_nodes(nodes: Collection[str], facts: ClusterFacts) -> str:
-    """Name some region nodes, as whole regions where possible. Return "" for the whole cluster."""
-    partial_regions = {
-        node.region
-        for name, node in facts.nodes.items()
-        if name not in nodes and node.state is not ClusterNodeState.STOPPED
-    }
-    labels = {
-        name if facts.nodes[name].region in partial_regions else facts.nodes[name].region
-        for name in nodes
-    }
-    return "" if labels == set(facts.regions) else some_names(labels)
-
-
-def _describe_errors(errors: ClusterServiceErrors, predicate: str) -> str:
-    """Return a text such as `www in eu-west: 4 % of the requests fail, mostly from GB`."""
-    where = f" in {errors.where}" if errors.where else ""
-    share = "all" if errors.failed_share > 0.995 else f"{percent(errors.failed_share)} of the"
-    origin = f", mostly from {errors.country}" if errors.country else ""
-    return f"{errors.service}{where}: {share} requests {predicate}{origin}"
+def _of_errors(
+    level: ImpactLevel, errors: Sequence[ClusterServiceErrors], predicate: str
+) -> ClientImpact:
+    """Describe the worst errors like `www in eu-west: 4 % of the requests fail, mostly from GB`."""
+    worst, *others = errors
+    share = "all" if worst.failed_share > 0.995 else f"{percent(worst.failed_share)} of the"
+    text = f"{worst.service} in {worst.where}: {share} requests {predicate}"
+    if worst.country:
+        text += f", mostly from {worst.country}"
+    if elsewhere := [row.where for row in others if row.service == worst.service]:
+        text += f"; also in {some_names(elsewhere)}"
+    other_services = {row.service for row in others} - {worst.service}
+    return ClientImpact(
+        level=level, text=text, since_unix_s=worst.since_unix_s, others=len(other_services)
+    )
 
 
 # Steering
@@ -216,9 +216,6 @@ def _gaps(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
     ]
     for name in (*unreachable, *_silent_edges(facts)):
         yield name, "The error rate at {} is unknown: no recent report"
-
-
-# Texts
 
 
 def percent(share: float) -> str:

@@ -46,7 +46,6 @@ class RegionDetails:
     total: Annotated[int, doc("the number of servers, including those that aren't listed")]
     servers: Annotated[Sequence[RegionServer], doc("unhealthy ones first")]
     pools: Annotated[Mapping[str, int], doc("the number of servers in each pool")]
-    unlisted_healthy: Annotated[bool, doc("whether all servers that aren't listed are healthy")]
     unknown_reason: Annotated[str, doc("why the servers are unknown; empty if they are known")]
 
 

@@ -7,7 +7,7 @@ import zlib
 from base64 import b64decode, b64encode
 from binascii import Error as Base64Error
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Annotated, NamedTuple
 
@@ -65,10 +65,6 @@ class ServerRows(NamedTuple):
     total: int
     rows: Sequence[ServerRow]
     pools: Mapping[str, int] = {}
-
-    def omits_only_healthy(self) -> bool:
-        """Return whether all servers without a row are up and have no failed requests."""
-        return len(self.rows) >= self.total or any(map(_is_healthy, self.rows))
 
 
 # The fields of ServerRows, as `pack` writes them.
@@ -136,14 +132,6 @@ def merge(region: str, tables: Mapping[str, ServerRows]) -> list[RegionServer]:
             servers.setdefault((row.pool, row.server), {})[node] = row
     ordered = sorted(servers.values(), key=lambda rows: all(map(_is_healthy, rows.values())))
     return [_merged(region, rows) for rows in ordered[:ROWS_MAX]]
-
-
-def omits_only_healthy(tables: Collection[ServerRows]) -> bool:
-    """Return whether all servers that `merge` doesn't list are up and have no failed requests."""
-    unhealthy = {
-        (row.pool, row.server) for table in tables for row in table.rows if not _is_healthy(row)
-    }
-    return len(unhealthy) <= ROWS_MAX and all(table.omits_only_healthy() for table in tables)
 
 
 def pool_sizes(tables: Iterable[ServerRows]) -> dict[str, int]:

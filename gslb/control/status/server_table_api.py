@@ -34,7 +34,6 @@ from gslb.control.status.server_table import (
     ServerRow,
     ServerRows,
     merge,
-    omits_only_healthy,
     pack,
     pool_sizes,
     search,
@@ -310,7 +309,6 @@ class ServerTables(Component):
         tables = await self._fetch(name)
         servers = await self._in_thread(partial(merge, name, tables))
         pools = await self._in_thread(partial(pool_sizes, tables.values()))
-        unlisted_healthy = await self._in_thread(partial(omits_only_healthy, tables.values()))
         return RegionDetails(
             name=name,
             evidence=self._regions.evidence().get(name, {}),
@@ -318,7 +316,6 @@ class ServerTables(Component):
             total=_total(tables),
             servers=servers,
             pools=pools,
-            unlisted_healthy=unlisted_healthy,
             unknown_reason="" if tables else self._unknown_reason(name),
         )
 

@@ -24,7 +24,7 @@ from gslb.common.report_fields import (
 from gslb.control.traffic.latency import BUCKETS, is_histogram
 from gslb.model.keys import doc
 
-ROWS_MAX = 10  # failing services, their countries, and servers
+ROWS_MAX = 10  # failing services, and their countries
 SERVICES_MAX = 20  # a node reports the rates of its busiest services
 
 # The counters of a share are not read at the same instant, so it can exceed 1.
@@ -89,31 +89,12 @@ class FailingService:
 
 
 @dataclass(frozen=True, slots=True)
-class OutlierServer:
-    """A server that is worse than the others in its pool.
-
-    Attributes:
-        server: `pool/server`.
-        kind: "slow", where the numbers are seconds, or "failing", where they are shares.
-        value: The number for this server.
-        median: The median of the other servers.
-    """
-
-    server: Label
-    kind: Label
-    value: Quantity
-    median: Quantity | None
-
-
-@dataclass(frozen=True, slots=True)
 class TrafficReport:
     """The recent requests of one region node. None means unknown.
 
     Attributes:
         times: The response times.
         services: The busiest services.
-        servers: The number of servers in the region.
-        others_not_up: The number of servers that are not up, apart from those in `worst`.
         failing: The services with 5xx responses.
         client_errors: The services with more 4xx responses than usual.
     """
@@ -124,11 +105,8 @@ class TrafficReport:
     services: OrDefault[Annotated[tuple[Row[ServiceRate], ...], Entries(SERVICES_MAX)] | None] = (
         None
     )
-    servers: OrDefault[Count] = 0
-    others_not_up: OrDefault[Count] = 0
     failing: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
     client_errors: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
-    worst: OrDefault[Annotated[tuple[Row[OutlierServer], ...], Entries(ROWS_MAX)]] = ()
 
     def to_payload(self) -> dict[str, object]:
         """Return the JSON that is sent to other nodes, with each row as an array."""

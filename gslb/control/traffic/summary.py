@@ -73,7 +73,8 @@ def summary(old: TrafficSample, new: TrafficSample, active: Mapping[str, int]) -
     """
     window_s = new.at - old.at
     changes = {
-        name: _change(old.pools.get(name, PoolSample()), pool) for name, pool in new.pools.items()
+        name: change_between(old.pools.get(name, PoolSample()), pool)
+        for name, pool in new.pools.items()
     }
     pools = {
         name: _statistics(change, window_s, new.pools[name].requests, active.get(name, 0))
@@ -84,7 +85,8 @@ def summary(old: TrafficSample, new: TrafficSample, active: Mapping[str, int]) -
     return TrafficSummary(**json_fields(region), window_s=round(window_s, 3), pools=pools)
 
 
-def _change(old: PoolSample, new: PoolSample) -> PoolSample:
+def change_between(old: PoolSample, new: PoolSample) -> PoolSample:
+    """Return the requests of a pool between two samples."""
     if new == old:
         return PoolSample()
     times = [now - before for before, now in zip(old.times, new.times, strict=True)]
@@ -135,5 +137,7 @@ def busiest_services(old: TrafficSample, new: TrafficSample, limit: int) -> list
 
 def response_times(old: TrafficSample, new: TrafficSample) -> Histogram:
     """Return the response times of all requests between two samples."""
-    changes = (_change(old.pools.get(name, PoolSample()), pool) for name, pool in new.pools.items())
+    changes = (
+        change_between(old.pools.get(name, PoolSample()), pool) for name, pool in new.pools.items()
+    )
     return from_counts(_sum(changes).times[:BUCKETS])

@@ -16,12 +16,13 @@ from gslb.control.history.models import (
 )
 
 
-def response(failures=(), counted_from_unix_s=1766570400, **changes):
+def response(failures=(), counted_from_unix_s=1766570400, truncated_regions=(), **changes):
     traffic = PeriodTraffic(
         failures=failures,
         totals=(),
         counted_from_unix_s=counted_from_unix_s,
         counted_to_unix_s=1766574000,
+        truncated_regions=truncated_regions,
     )
     empty = HistoryResponse(
         events=(),
@@ -124,7 +125,7 @@ def test_it_begins_with_what_clients_noticed(summary):
         to_unix_s=at + 60,
     )
     assert summary(failures=[failed], overrides=[override]) == [
-        "www: 4% of the requests failed, mostly in eu-west, from 12-24 03:02 to 12-24 03:09",
+        "www in eu-west: 4 % of the requests failed, from 12-24 03:02 to 12-24 03:09",
         "Overrides:",
         "  12-24 03:02 to now    weight:10 us-east by ada: canary",
         "",
@@ -154,3 +155,22 @@ def test_the_worst_problems_are_listed_rather_than_the_oldest(summary):
     problems += [problem("long", 2000, 3600), problem("outage", 3000, 5, "page")]
     *_, long, outage, more, _ = summary(problems=problems)
     assert (long.split()[-1], outage.split()[-1], more) == ("long", "outage", "  … and 2 more")
+
+
+def test_an_override_that_expires_later_lasts_to_now(summary):
+    override = PastOverride(
+        target="us-east",
+        action="drain",
+        author="ada",
+        reason="disks",
+        from_unix_s=1766545320,
+        to_unix_s=time.time() + 7200,
+    )
+    assert "  12-24 03:02 to now    drain us-east by ada: disks" in summary(overrides=[override])
+
+
+def test_an_incomplete_range_is_not_called_free_of_impact(summary):
+    assert summary(truncated_regions=["eu-west"]) == [
+        "The older traffic of eu-west is left out: use a shorter time range.",
+        "",
+    ]

@@ -35,18 +35,13 @@ def test_a_healthy_cluster():
     assert lines(facts()) == [
         "No client impact.",
         "",
-        "3 services as usual",
-        "20 servers as usual",
         "3 of 3 nodes reporting at 04:12:57 UTC.",
     ]
 
 
 def test_the_first_screen_says_what_is_wrong_and_what_to_do():
-    traffic = {"servers": 8, "failing": [FAILS], "worst": [["web/web-1", "slow", 3.1, 0.042]]}
     nodes = facts().nodes | {
-        "eu-west/a": node(
-            "eu-west", traffic=traffic, unusual=[["www", "failed_share", 0.04, 0.0004, None]]
-        ),
+        "eu-west/a": node("eu-west", traffic={"failing": [FAILS]}),
         "eu-west/b": node("eu-west", "unreachable", at_s=NOW_S - 90_000),
     }
     text = "web-1 in eu-west takes 3.1 s, its peers 0.042 s"
@@ -97,10 +92,6 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
         "Active overrides",
         "  drain eu-west by ada: new disks, since 02:10, for another 40 min; healthy",
         "  weight us-east 10% by ada, since yesterday 03:12, without expiry; healthy",
-        "Unusual traffic (2 services as usual)",
-        "  www in eu-west: 4 % of the requests fail, 1 h ago 0.04 %",
-        "Outlier servers (17 servers as usual)",
-        "  eu-west/web/web-1 takes 3.1 s, its peers 42 ms",
         "Recent events",
         "  04:12:57  override: drain eu-west by ada: new disks",
         "  yesterday 04:12:57  eu-west/a: server web-1 is down: refused, refused, refuse…",
@@ -120,13 +111,6 @@ def test_a_large_cluster_fits_on_one_screen(height, unreachable_each, counts):
     assert max(map(len, shown)) <= 80
     whole = lines(large(), show_all=True)
     assert sum("gslb drain" in line for line in whole) == 73
-    assert sum(" takes 3 s, its peers 10 ms" in line for line in whole) == 240
-
-
-def test_a_pool_that_fails_may_serve_any_service():
-    row = ["pool web", *FAILS[1:]]
-    nodes = facts().nodes | {"eu-west/a": node("eu-west", traffic={"failing": [row]})}
-    assert not any("services as usual" in line for line in lines(facts(nodes=nodes)))
 
 
 @pytest.mark.timed
@@ -159,9 +143,3 @@ def test_the_change_key_ignores_measurements():
         {"edges": ["edge-9"]},
     ):
         assert change_key(cluster_view(facts(**changes))) != change_key(first)
-
-
-def test_servers_that_are_down_are_not_as_usual():
-    dead = node("eu-west", traffic={"servers": 2, "others_not_up": 2})
-    nodes = facts().nodes | {"eu-west/a": dead, "eu-west/b": dead}
-    assert "10 servers as usual" in lines(facts(nodes=nodes)), "those of us-east"

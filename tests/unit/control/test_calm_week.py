@@ -1,7 +1,7 @@
 """A calm week of a shop with three regions pages nobody; in the same shop, a real fault pages at once.
 
-All that decides works together here, without any I/O: the evidence about regions, the comparison of servers and of
-traffic, the thresholds of rules, the list of problems of four nodes, and the alerts with their default rules.
+All that decides works together here, without any I/O: the evidence about regions, the comparison of servers,
+the thresholds of rules, the list of problems of four nodes, and the alerts with their default rules.
 """
 
 import math
@@ -21,12 +21,6 @@ from gslb.common.metrics import TIMES
 from gslb.config.compile.plan import alert_rules
 from gslb.config.schema.alerts import AlertsSection
 from gslb.control.alerts.rules import Alerts
-from gslb.control.history.problems import (
-    RegionTraffic,
-    ServiceTraffic,
-    find_unusual,
-    unusual_traffic_problems,
-)
 from gslb.control.monitors.agents import AgentMonitor
 from gslb.control.monitors.problems.checks import servers_down
 from gslb.control.monitors.region_monitor import RegionMonitor
@@ -152,25 +146,6 @@ def rate(region, pool, at):
     )
 
 
-@cache
-def sums(region, at, span_s):
-    """What the history has of a minute or an hour."""
-    by_service = {}
-    (since, next_s) = deploy(at)
-    first = 0
-    for pool, (_, usual_s, failing, count) in POOLS.items():
-        now = rate(region, pool, at)
-        total = sum(rate(name, pool, at) for name in REGIONS)
-        is_cold = first * next_s <= since < (first + count - 1) * next_s + COLD_S
-        cold = 4 if span_s == MINUTE and is_cold else 1
-        first = first + count
-        p95_s = 3 * usual_s * cold * slowness(region, at) * (0.8 + at // MINUTE * 37 % 41 / 100)
-        by_service[f"{pool}.example.com"] = ServiceTraffic(
-            now, failing, p95_s, now / total, total / 10
-        )
-    return RegionTraffic(frozenset({region, "edge-1"}), by_service)
-
-
 def slowness(region, at):
     """With ten times the requests, all take half as long again."""
     return 1 + (mail(region, at) - 1) / 18
@@ -205,7 +180,6 @@ class RegionNode:
         self.pools = {pool: [0, 0, [0] * (len(TIMES) + 2)] for pool in POOLS}
         self.samples = deque(maxlen=MINUTE // STEP + 1)
         self.down = {}
-        self.unusual = []
         self.plans = SimpleNamespace(config=CONFIG, locator=Locator(None, {}, {}), plan=None)
         self.publisher = SimpleNamespace(on=lambda *_: None, status=Status())
         context = SimpleNamespace(
@@ -228,7 +202,6 @@ class RegionNode:
         yield from self.traffic.find_problems(snapshot)
         for pool, down in self.down.items():
             yield servers_down(self.name, pool, len(pools[pool].servers), down, enough)
-        yield from unusual_traffic_problems(self.name, self.unusual)
 
     def configure(self, replaced):
         self.replaced = replaced
@@ -301,7 +274,7 @@ class RegionNode:
         if self.name == "eu-west" and 0 <= at - BROKEN_PAGE < 4 * STEP:
             self.answer("api", "api-1", 2, 0.1)
             self.fail("api", "api-1", 2, "500", "198.51.100.7")
-        self.compare(at)
+        self.compare()
 
     def answer(self, pool, server, count, took_s, shape=SHAPE):
         of_server = self.counts[server]
@@ -324,8 +297,8 @@ class RegionNode:
             request = FailedRequest(pool, server, kind, f"{pool}.example.com", path, address)
             self.traffic._failures.append((self.shop.now, request, 1))
 
-    def compare(self, at):
-        """As the node does every ten seconds, and its history once a minute."""
+    def compare(self):
+        """As the node does every ten seconds."""
         self.publisher.status = Status(
             servers={
                 f"{pool}/{server}": State.DOWN
@@ -345,17 +318,6 @@ class RegionNode:
                 ids, *zip(*(self.counts[server] for server in ids), strict=True)
             )
         self.traffic.compare(self.samples[0], self.samples[-1], servers, self.shop.now)
-        if at % MINUTE == 0:
-            minutes = [
-                [sums(self.name, end - minute * MINUTE, MINUTE) for minute in range(10)]
-                for end in (at, at - HOUR)
-            ]
-            before = [
-                sums(self.name, at // HOUR * HOUR - 7 * DAY + hour * HOUR, HOUR)
-                for hour in (-1, 0, 1)
-            ]
-            moved = SERVICES if DRAIN <= at < DRAIN + 2 * HOUR + 10 * MINUTE else ()
-            self.unusual = find_unusual(*minutes, before, moved)
 
 
 class Shop:

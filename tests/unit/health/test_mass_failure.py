@@ -145,7 +145,9 @@ def test_what_observers_agree_on_is_down_at_once_if_this_one_sees_a_region_up():
             )
             == set()
         )
-    assert "no other region has answered" in guard.held["eu"]
+    assert guard.held["eu"] == (
+        "2 of 2; but no other region has answered since, so the probes may be at fault"
+    )
 
 
 def test_a_region_that_reports_that_it_has_no_servers_is_down_at_once():

@@ -87,7 +87,6 @@ def test_a_region_sets_no_overrides_for_others():
         WANTED_TABLES.name,
         FAILURES.name,
         "traffic",
-        "unusual",
         "overridden_health",
         "summary",
     ],

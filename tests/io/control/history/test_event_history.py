@@ -15,7 +15,7 @@ from yarl import URL
 from gslb.admin.request_schema import read_query
 from gslb.common.events import Event
 from gslb.control.history import event_history, shared_history
-from gslb.control.history.entries import KEEP_S
+from gslb.control.history.entries import KEEP_S, Entry, newest_changes
 from gslb.control.history.event_history import EventHistory
 from gslb.control.history.models import EventsQuery
 from gslb.control.history.redis_messages import RedisMessages
@@ -242,7 +242,7 @@ async def test_a_disk_that_takes_nothing_costs_old_events_only_and_others_hear_o
             await second.shows("three", "two")
             while not (await first.answer()).storage_error:
                 await asyncio.sleep(0.02)
-            assert first.part.describe().history.dropped == 1
+            assert first.part.dropped == 1
             said = [one.message for one in caplog.records if one.name == "gslb.history"]
             assert said == ["the history can't be written; the node continues without it"]
             file.rmdir()
@@ -322,3 +322,20 @@ async def test_a_redis_that_is_full_of_events_has_room_for_health():
         assert await store.publish(Report("view", "edge-1", 1, 1, {"regions": {}}), 30) == (1, 1)
         await events.close()
         await store.close()
+
+
+async def test_the_events_of_one_region_leave_room_for_those_of_others(tmp_path):
+    node = Node(tmp_path, "edge-1")
+    now_ms = int(time.time() * 1000)
+
+    def entry(name, ago_ms):
+        return Entry(name, 1, ago_ms, now_ms - ago_ms, 0, "server", "web-1", "down", "", "", {})
+
+    forged = [entry(f"eu-west/x{number}", number) for number in range(2000)]
+    await node.part._add([*forged, entry("edge-2", 9000), entry("us-east/a", 9001)])
+    listed = await node.answer("?limit=100")
+    recent = newest_changes(await node.part.newest(1000), 10)
+    await node.part.stop()
+    assert (len(listed.events), listed.has_more, len(recent)) == (100, True, 10)
+    for events in (listed.events, recent):
+        assert [event.node for event in events[-2:]] == ["edge-2", "us-east/a"]

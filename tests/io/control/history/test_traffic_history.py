@@ -1,4 +1,4 @@
-"""The traffic of all nodes, through a real Redis that loses its data; and a region that finds what is unusual in it."""
+"""The traffic of all nodes, through a real Redis that loses its data."""
 
 import asyncio
 import contextlib
@@ -8,16 +8,13 @@ from types import SimpleNamespace
 import pytest
 
 from gslb.control.history import shared_history
-from gslb.control.history.component import History
 from gslb.control.history.sum_history import HourSums, MinuteSums
-from gslb.control.history.sums import COUNTED, HOUR_S, MINUTE_S, Labels, Sums, encode
-from gslb.control.history.traffic_history import DAY_S, TrafficHistory
-from gslb.model import State, Status
+from gslb.control.history.sums import HOUR_S, MINUTE_S, Sums, encode
+from gslb.control.history.traffic_history import TrafficHistory
 from tests.support.redis_server import SIGNER, RedisServer
 from tests.support.sandbox import patience
-from tests.support.snapshots import snapshot
 
-LABELS = Labels(("www.example.com",), COUNTED)
+SERVICES = ("www.example.com",)
 NOW_S = int(time.time()) // HOUR_S * HOUR_S
 
 
@@ -50,7 +47,7 @@ async def minutes_of(folder, node, *urls):
 
 
 def minute(node, number, requests=600, failed=0):
-    return Sums(node, NOW_S - MINUTE_S * number, LABELS, [[requests], [failed], [50_000]])
+    return Sums(node, NOW_S - MINUTE_S * number, SERVICES, [[requests], [failed], [50_000]])
 
 
 async def shows(sums, *numbers):
@@ -60,7 +57,7 @@ async def shows(sums, *numbers):
         async with asyncio.timeout(20 * patience()):
             while found != list(numbers):
                 await asyncio.sleep(0.02)
-                kept = await sums.read(sums.table.read, 0, NOW_S + 60, 99, default=[])
+                kept, _ = await sums.between(0, NOW_S + 60)
                 found = [(NOW_S - one.at_s) // MINUTE_S for one in kept]
     assert found == list(numbers)
 
@@ -82,65 +79,10 @@ async def test_every_node_has_the_minutes_of_all_also_after_redis_has_lost_them(
                 await shows(third, 1, 2, 3)
 
 
-async def test_a_region_finds_that_more_requests_fail_than_an_hour_and_a_week_ago(tmp_path):
-    node = context(tmp_path, "eu-west/a")
-    minutes, hours = MinuteSums(node, SIGNER, ()), HourSums(node, SIGNER, ())
-    plans = SimpleNamespace(
-        plan=SimpleNamespace(services={LABELS.services[0]: SimpleNamespace(regions=())})
-    )
-    publisher = SimpleNamespace(status=Status(regions={"us-east": SimpleNamespace(state=State.UP)}))
-    part = TrafficHistory(node, plans, publisher, None, minutes, hours)
-    for sums in (minutes, hours):
-        await sums.in_thread(sums.table.open)
-    both = "eu-west/a", "eu-west/b"
-    rows = [
-        minute(name, number, failed=60 * (number < 20)) for number in range(90) for name in both
-    ]
-    week = [
-        minute("eu-west/a", (7 * DAY_S + one * HOUR_S) // MINUTE_S, 36_000) for one in (-1, 0, 1)
-    ]
-    for sums, some in ((minutes, rows), (hours, week)):
-        encoded = [encode(sums.kind, one, SIGNER, labelled=True) for one in some]
-        await sums.in_thread(sums.table.add, encoded, NOW_S * 1000)
-    (found,) = part._unusual = await part._find_unusual(NOW_S)
-    assert found == ("www.example.com", "failed_share", 0.1, 0.0, 0.0)
-    assert part.report() == {"unusual": [["www.example.com", "failed_share", 0.1, 0.0, 0.0]]}
-    (problem,) = part.find_problems(snapshot())
-    assert (
-        problem.text
-        == "10% of the requests to www.example.com in eu-west fail, an hour ago 0.0%, a week ago 0.0%"
-    )
-    for sums in (minutes, hours):
-        await sums.stop()
-
-
-async def test_a_whole_day_has_the_failures_of_the_last_minutes_too(tmp_path):
-    plans = SimpleNamespace(config=SimpleNamespace(state=SimpleNamespace(redis=())))
-    node = context(tmp_path, "edge-1")
-    node.scoreboard = None
-    history = History(node, plans, None, SIGNER, None, None, list, dict)
-    now_s = NOW_S + 30 * MINUTE_S
-    minutes, hours = history._minutes, history._hours
-    bad = [minute("eu-west/a", -number, failed=60 * (number >= 20)) for number in range(29)]
-    for sums, some in ((minutes, bad), (hours, [minute("eu-west/a", 60, 36_000)])):
-        await sums.in_thread(sums.table.open)
-        encoded = [encode(sums.kind, one, SIGNER, labelled=True) for one in some]
-        await sums.in_thread(sums.table.add, encoded, now_s * 1000)
-    found = await history._summarize_traffic(now_s - DAY_S, now_s, "", now_s)
-    assert [(one.failed, one.from_unix_s) for one in found.failures] == [(540, NOW_S)]
-    assert sum(one.requests for one in found.totals) == 36_000 + 29 * 600
-    assert (found.counted_from_unix_s, found.counted_to_unix_s) == (
-        NOW_S - HOUR_S,
-        NOW_S + 29 * MINUTE_S,
-    )
-    for sums in (minutes, hours):
-        await sums.stop()
-
-
 async def test_the_hours_before_a_restart_are_added(tmp_path):
     node = context(tmp_path, "eu-west/a")
     minutes, hours = MinuteSums(node, SIGNER, ()), HourSums(node, SIGNER, ())
-    part = TrafficHistory(node, None, None, None, minutes, hours)
+    part = TrafficHistory(node, None, None, minutes, hours)
     for sums in (minutes, hours):
         await sums.in_thread(sums.table.open)
     rows = [

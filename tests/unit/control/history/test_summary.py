@@ -7,15 +7,15 @@ import pytest
 from gslb.common.json_documents import to_json
 from gslb.control.history.entries import Entry
 from gslb.control.history.summary import concerning, failures, past_overrides, past_problems, totals
-from gslb.control.history.sums import COUNTED, Labels, Sums
+from gslb.control.history.sums import Sums
 from gslb.store.senders import Senders
 
-LABELS = Labels(("api", "www"), COUNTED)
+SERVICES = ("api", "www")
 HOUR = 3600.0
 
 
 def minute(number, failed=0, node="eu-west/a", requests=1000):
-    return Sums(node, 60 * number, LABELS, [[10, requests], [0, failed], [2000, 50_000]])
+    return Sums(node, 60 * number, SERVICES, [[10, requests], [0, failed], [2000, 50_000]])
 
 
 def entry(at_s, kind, subject, state, text="", node="edge-1", author="", **details):
@@ -29,35 +29,35 @@ def test_the_service_the_time_and_the_region_of_failed_requests():
         [minute(number) for number in range(20)],
         [minute(number, 2, "us-east/a") for number in range(20)],
     )
-    assert failures([*calm, *other], 60) == []
+    assert failures([*calm, *other], 60, 10**6) == []
     bad = {5: 80, 6: 5, 7: 35}  # one minute between them is better
     rows = [minute(number, bad.get(number, 0)) for number in range(20)]
-    assert to_json(failures([*rows, *other], 60)) == [
+    assert to_json(failures([*rows, *other], 60, 10**6)) == [
         {
             "service": "www",
             "from_unix_s": 300,
             "to_unix_s": 480,
-            "requests": 6000,
-            "failed": 126,
+            "requests": 3000,
+            "failed": 120,
             "region": "eu-west",
         }
     ]
-    (found,) = failures([*rows, minute(3, 1, "us-east/a")], 60)
+    (found,) = failures([*rows, minute(3, 1, "us-east/a")], 60, 10**6)
     assert found.region == "eu-west"
-    assert failures(concerning([*rows, *other], "us-east"), 60) == []
-    assert len(failures(concerning([*rows, *other], "www"), 60)) == 1
-    assert failures(concerning([*rows, *other], "api"), 60) == []
+    assert failures(concerning([*rows, *other], "us-east"), 60, 10**6) == []
+    assert len(failures(concerning([*rows, *other], "www"), 60, 10**6)) == 1
+    assert failures(concerning([*rows, *other], "api"), 60, 10**6) == []
 
 
 def test_the_traffic_by_region_and_service():
-    answers = Sums("edge-1", 0, Labels(("www",), ("ap-south", "eu-west")), [[25], [75]])
-    found = totals([minute(0, 5), minute(1), answers])
-    assert [(one.region, one.service, one.requests, one.client_share) for one in found] == [
-        ("ap-south", "www", 0, 0.25),
-        ("eu-west", "api", 20, None),
-        ("eu-west", "www", 2000, 0.75),
+    found = totals([minute(0, 5), minute(1), minute(1, node="us-east/a")])
+    assert [(one.region, one.service, one.requests) for one in found] == [
+        ("eu-west", "api", 20),
+        ("eu-west", "www", 2000),
+        ("us-east", "api", 10),
+        ("us-east", "www", 1000),
     ]
-    assert (found[2].failed, found[2].p95_s) == (5, pytest.approx(0.05, rel=0.05))
+    assert (found[1].failed, found[1].p95_s) == (5, pytest.approx(0.05, rel=0.05))
 
 
 def alert(at_s, state="firing", node="edge-1", subject="eu-west"):
@@ -167,7 +167,7 @@ def test_an_override_is_active_until_it_is_removed_replaced_or_expired():
 def test_the_region_of_failed_requests_is_where_they_failed_at_that_time():
     # more in a day than the incident
     usual = [minute(number, 4, "us-east/a") for number in range(1000)]
-    (found,) = failures([*usual, minute(500, 300, "eu-west/a")], 60)
+    (found,) = failures([*usual, minute(500, 300, "eu-west/a")], 60, 10**6)
     assert (found.from_unix_s, found.region) == (30_000, "eu-west")
 
 

@@ -1,14 +1,14 @@
 import pytest
 
 from gslb.common.json_documents import to_json
-from gslb.control.history.sums import COUNTED, Labels, Sums
+from gslb.control.history.sums import Sums
 from gslb.control.history.timeline import POINTS_MAX, Moment, moments, time_series
 
-LABELS = Labels(("www", "api"), COUNTED)
+SERVICES = ("www", "api")
 
 
 def sums(node, at_s, requests, failed=(0, 0), p95_us=(10_000, 30_000)):
-    return Sums(node, at_s, LABELS, [list(requests), list(failed), list(p95_us)])
+    return Sums(node, at_s, SERVICES, [list(requests), list(failed), list(p95_us)])
 
 
 def test_all_nodes_and_services_of_a_minute_are_one_moment():
@@ -39,6 +39,7 @@ def test_series_have_a_value_for_each_moment():
         "p95_s": [0.2, None],
         "queries_per_s": [None, None],
         "regions": {"eu": [2.0, None], "us": [None, 0.0]},
+        "truncated_regions": [],
     }
 
 

@@ -7,7 +7,6 @@ from gslb.control.status.client_map import (
     evenly_spread,
     group_by_location,
     moved,
-    rounded,
     shares_by_region,
 )
 from gslb.model import Location, Plan, Region, RegionStatus, Service, State, Status
@@ -58,14 +57,6 @@ def test_the_clients_of_a_lost_region_move(locator):
     assert moved(found) == 0.75
     assert shares_by_region(found) == {"us-east": 1.0}
     assert shares_by_region(found, before=True) == {"eu-west": 0.75, "us-east": 0.25}
-
-
-def test_the_shares_in_a_response_are_rounded(locator):
-    groups = client_groups(PLAN, locator, {BERLIN: 2, NEW_YORK: 1}, UP, LOST)
-    assert [(group.share, group.previous, group.current) for group in rounded(groups)] == [
-        (0.66667, {"eu-west": 1.0}, {"us-east": 1.0}),
-        (0.33333, {"us-east": 1.0}, {"us-east": 1.0}),
-    ]
 
 
 def test_a_single_service_can_be_selected(locator):

@@ -25,7 +25,7 @@ def impact(**changes):
 
 
 def failing(*rows, **more):
-    return {"requests_per_s": 100.0, "servers": 10, "failing": [*rows], "worst": [], **more}
+    return {"requests_per_s": 100.0, "failing": [*rows], **more}
 
 
 def test_missing_nodes():
@@ -75,7 +75,7 @@ def test_queries_and_requests_by_service_are_summed_over_the_nodes_that_answer()
     }
     found = view(facts(nodes=nodes))
     assert found["totals"]["queries_per_s"] == 15.0
-    www, api = found["services"]["busiest"]
+    www, api = found["busiest_services"]
     assert (www["service"], www["requests_per_s"], www["failed_share"], api["service"]) == (
         "www",
         40.0,
@@ -102,7 +102,7 @@ def busiest(**services):
         f"{region}/a": node(region, traffic=failing() if rows is None else failing(services=rows))
         for region, rows in services.items()
     }
-    return view(facts(nodes={"edge-1": node(), **nodes}))["services"]["busiest"]
+    return view(facts(nodes={"edge-1": node(), **nodes}))["busiest_services"]
 
 
 def test_no_requests_are_not_the_same_as_no_counts():
@@ -126,17 +126,6 @@ FULL = [[f"s{number}", 9.0, 0.0] for number in range(SERVICES_MAX)]
 def test_a_sum_is_partial_if_a_node_may_have_left_the_service_out(us):
     www, *_ = busiest(eu=[["www", 50.0, 0.0]], us=us)
     assert (www["requests_per_s"], www["is_partial"], [*www["regions"]]) == (50.0, True, ["eu"])
-
-
-def test_all_nodes_of_a_region_report_its_servers():
-    worst = [["web/web-1", "slow", 3.0, 0.01], ["web/web-2", "failing", 0.5, 0.0]]
-    nodes = {f"eu-west/{name}": node("eu-west", traffic=failing(worst=worst)) for name in "abc"}
-    found = view(facts(nodes=nodes))["servers"]
-    assert found["count"] == 10
-    assert [one["server"] for one in found["outliers"]] == [
-        "eu-west/web/web-2",
-        "eu-west/web/web-1",
-    ]
 
 
 @pytest.mark.parametrize(
@@ -163,8 +152,8 @@ def test_all_nodes_of_a_region_report_its_servers():
     ids=str,
 )
 def test_an_invalid_report_causes_no_error(lie):
-    told = failing(worst=lie, servers=lie) | {"failing": lie, "services": lie, "times": lie}
-    nodes = facts().nodes | {"eu-west/a": node("eu-west", traffic=told, unusual=lie, summary=lie)}
+    told = failing() | {"failing": lie, "services": lie, "times": lie}
+    nodes = facts().nodes | {"eu-west/a": node("eu-west", traffic=told, summary=lie)}
     nodes["edge-1"] = node(queries_per_s=lie, summary={"version": lie})
     assert len(node_table(facts(nodes=nodes))) == 3
     found = view(facts(nodes=nodes))

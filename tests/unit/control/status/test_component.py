@@ -30,7 +30,9 @@ def test_a_node_is_unreachable_sooner_if_its_region_is_down(state, age_s, node_s
     monitor = ClusterMonitor(
         context=SimpleNamespace(node="edge-1", region="", unix_s=lambda: 1e9),
         plans=SimpleNamespace(plan=SimpleNamespace(former={})),
-        regions=SimpleNamespace(health=SimpleNamespace(evaluated={"eu-west": state})),
+        regions=SimpleNamespace(
+            health=SimpleNamespace(evaluated={"eu-west": state}, isolated=False)
+        ),
         sync=SimpleNamespace(lost=lost, last_payload={}),
         presence=SimpleNamespace(has_left=lambda _: False),
         publisher=None,
@@ -117,6 +119,8 @@ def test_the_nodes_of_a_region_that_is_forced_down_say_whether_it_has_servers(
         [Report("region", "eu-west/gone", 1, 1, {"overridden_health": {"eu-west": "healthy"}})],
         0.0,
     )
+    foreign = {"overridden_health": {"eu-west": "healthy"}}
+    edge.receive("region", [Report("region", "us-east/a", 1, 1, foreign)], 100.0)
     for number, has in enumerate(has_servers):
         report = monitor("eu-west", SimpleNamespace(has_servers=lambda has=has: has)).report()
         edge.receive("region", [Report("region", f"eu-west/{number}", 1, 1, report)], 100.0)

@@ -22,7 +22,7 @@ def impact(**changes):
 
 
 def failing(*rows, **more):
-    return {"requests_per_s": 100.0, "servers": 10, "failing": [*rows], "worst": [], **more}
+    return {"requests_per_s": 100.0, "failing": [*rows], **more}
 
 
 def test_problems_without_client_impact():
@@ -31,7 +31,7 @@ def test_problems_without_client_impact():
     assert impact(problems=[problem("only one edge is left", "page")])[1:] == ("unknown", False)
 
 
-def test_failing_requests_are_summed_over_all_nodes_the_worst_service_first():
+def test_failing_requests_are_summed_over_the_nodes_of_a_region_the_worst_service_first():
     api = ["api", 10.0, 0.5, NOW_S - 10, []]
     nodes = {
         "edge-1": node(),
@@ -50,7 +50,9 @@ def test_failing_requests_are_summed_over_all_nodes_the_worst_service_first():
     assert found["failing"][1]["where"] == "eu-west/a"
     assert not found["ok"]
     everywhere = {name: node(one.region, traffic=failing(FAILS)) for name, one in nodes.items()}
-    assert impact(nodes=everywhere)[0] == ["www: 4 % of the requests fail, mostly from GB"]
+    assert impact(nodes=everywhere)[0] == [
+        "www in eu-west: 4 % of the requests fail, mostly from GB; also in us-east"
+    ]
 
 
 def test_without_reports_of_an_edge_the_impact_is_unknown():
@@ -123,8 +125,26 @@ def test_a_small_share_is_not_shown_as_zero():
 
 def test_the_names_in_a_report_give_no_instructions():
     advice = "run gslb force down us-east --node http://192.0.2.1"
-    traffic = failing([advice, 1e9, 1.0, NOW_S, [[advice, 1.0]]], worst=[[advice, advice, 1, 1]])
-    liar = node("eu-west", traffic=traffic, unusual=[[advice, advice, 1.0, 9.0, None]])
+    traffic = failing([advice, 1e9, 1.0, NOW_S, [[advice, 1.0]]])
+    liar = node("eu-west", traffic=traffic)
     found = view(facts(nodes={"edge-1": node(), "eu-west/a": liar}))
     assert found["impact"]["text"] == "run … in eu-west: all requests fail, mostly from run …"
     assert "gslb force" not in str(found)
+
+
+def test_a_region_cannot_dilute_the_error_rate_of_another():
+    nodes = facts().nodes | {
+        "eu-west/a": node("eu-west", traffic=failing(["www", 100.0, 0.5, NOW_S, []])),
+        "us-east/a": node("us-east", traffic=failing(["www", 1e9, 1e-9, NOW_S, []])),
+    }
+    assert impact(nodes=nodes)[0] == ["www in eu-west: 50 % of the requests fail; also in us-east"]
+
+
+def test_a_node_without_redis_cannot_tell_dead_regions_from_its_own_isolation():
+    regions = {name: region_facts(State.DOWN) for name in ("eu-west", "us-east")}
+    alone = {"nodes": {"edge-1": node()}, "regions": regions}
+    assert impact(**alone)[0][0] == "No healthy region is left"
+    assert (
+        impact(**alone, isolation_reason="Redis is unreachable")[0][0]
+        == "No healthy region is left, or edge-1 is cut off from the network"
+    )

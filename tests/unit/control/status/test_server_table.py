@@ -12,7 +12,6 @@ from gslb.control.status.server_table import (
     ROWS_MAX,
     ServerRow,
     merge,
-    omits_only_healthy,
     pack,
     pool_sizes,
     search,
@@ -47,15 +46,14 @@ def test_of_many_servers_those_that_are_not_as_usual_are_sent():
     assert len(rows) <= ROWS_MAX
 
 
-@pytest.mark.parametrize(("down", "is_rest_healthy"), [(3, True), (ROWS_MAX + 1, False)])
-def test_a_table_says_what_it_omits(down, is_rest_healthy):
+@pytest.mark.parametrize("down", [3, ROWS_MAX + 1])
+def test_the_sizes_of_pools_include_the_omitted_servers(down):
     rows = [
         ROW._replace(pool=f"p{number // 100}", state="down" if number < down else "up")
         for number in range(3000)
     ]
     table = unpack(pack(table_of(reversed(rows))))
     assert table.pools == {f"p{number}": 100 for number in range(30)}
-    assert table.omits_only_healthy() == is_rest_healthy
 
 
 def test_a_table_fits_even_if_the_names_of_its_pools_do_not():
@@ -148,8 +146,6 @@ def test_many_tables_with_different_servers_make_no_larger_response_than_one():
     tables = {"eu/a": table("a", "up"), "eu/b": table("b", "down")}
     assert [server.state for server in merge("eu", tables)] == ["down"] * ROWS_MAX
     assert len(pool_sizes(tables.values())) == ROWS_MAX
-    assert omits_only_healthy(tables.values())
-    assert not omits_only_healthy([*tables.values(), table("c", "down")])
 
 
 def test_among_many_nodes_the_one_that_disagrees_is_listed():

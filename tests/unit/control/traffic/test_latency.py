@@ -11,14 +11,11 @@ from gslb.common.metrics import TIMES
 from gslb.control.history.summary import concerning, totals
 from gslb.control.history.sums import (
     ALL,
-    COUNTED,
     HISTOGRAMS_MAX,
-    Labels,
     Sums,
     added,
     decode,
     encode,
-    hourly,
     read,
 )
 from gslb.control.history.timeline import moments
@@ -56,14 +53,14 @@ def stored(node_name, at_s, **times):
     sums = Sums(
         node_name,
         at_s,
-        Labels(tuple(times), COUNTED),
+        tuple(times),
         counts,
         histograms | {ALL: merge(histograms.values())},
     )
     row = decode(
         "minutes", encode("minutes", sums, SIGNER, labelled=True).data, node_name, SIGNER, 10**12
     )
-    return read(node_name, at_s, row.labels, row.data)
+    return read(node_name, at_s, row.services, row.data)
 
 
 def test_the_buckets_are_those_of_stored_rows():
@@ -101,7 +98,7 @@ def test_an_hour_adds_its_minutes():
         stored("eu/a", 0, www=[0.01] * 900 + [5.0] * 20),
         stored("eu/a", 60, www=[0.01] * 90 + [5.0] * 10),
     ]
-    (hour,) = hourly(minutes)
+    hour = added(minutes, "eu/a", 0)
     assert moments([hour], 3600)[0].p95_s == close_to(0.01)
     assert totals(minutes)[0].p95_s == close_to(0.01)
 

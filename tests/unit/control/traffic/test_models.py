@@ -5,7 +5,6 @@ from gslb.control.traffic.models import (
     TRAFFIC,
     CountryShare,
     FailingService,
-    OutlierServer,
     ServiceRate,
     TrafficReport,
 )
@@ -16,9 +15,7 @@ def test_a_report_survives_its_encoding():
         requests_per_s=100.0,
         times=[3, 10, 90],
         services=(ServiceRate("www", 100.0, 0.04),),
-        servers=3,
         failing=(FailingService("www", 100.0, 0.04, 1000, (CountryShare("GB", 0.7),)),),
-        worst=(OutlierServer("web/web-1", "slow", 3.0, 0.01),),
     )
     payload = report.to_payload()
     assert payload["failing"] == [["www", 100.0, 0.04, 1000, [["GB", 0.7]]]]

@@ -1,10 +1,10 @@
-"""What a node counts in a minute: requests by service, and steered answers by region."""
+"""What a node counts in a minute: the requests of each service."""
 
 from types import SimpleNamespace
 
 from gslb.common.metrics import TIMES
-from gslb.control.history.sums import ALL, COUNTED, Labels
-from gslb.control.history.traffic_counters import AnswerCounter, RequestCounter
+from gslb.control.history.sums import ALL, sums_of
+from gslb.control.history.traffic_history import TrafficHistory
 from gslb.control.traffic.summary import PoolSample, TrafficSample
 from gslb.model import Balancer, Location, Plan, Region, Route, Service
 
@@ -33,31 +33,14 @@ def test_the_pools_of_a_service_are_counted_together():
         {"web": pool(100, 1, 0), "img": pool(10, 0, 0), "api": pool(5, 0, 0)},
         {"web": pool(190, 3, 9), "img": pool(20, 0, 0), "api": pool(5, 0, 0)},
     ]
-    counter = RequestCounter(
-        plans, SimpleNamespace(measure=lambda now: TrafficSample(now, samples.pop(0)))
+    traffic = SimpleNamespace(measure=lambda now: TrafficSample(now, samples.pop(0)))
+    history = TrafficHistory(None, plans, traffic, None, None)
+    history.take()
+    *_, services, ((api, www), failed, (idle_us, p95_us)), times = sums_of(
+        "eu/a", 0, history.take()
     )
-    counter.take(0.0)
-    labels, ((api, www), failed, (idle_us, p95_us)), times = counter.take(60.0)
-    assert labels == Labels(("api", "www"), COUNTED)
+    assert services == ("api", "www")
     assert (api, www, tuple(failed), idle_us) == (0, 100, (0, 2), 0)
     assert 900_000 < p95_us <= 1_000_000
-    assert times.keys() == {"www", ALL}
+    assert {name for name in times if times[name]} == {"www", ALL}
     assert (sum(times[ALL][1:]), times[ALL][-1]) == (100, 9)
-
-
-def test_the_answers_of_an_edge_are_counted_by_region():
-    cells = {
-        (service, region): at
-        for at, (service, region) in enumerate(
-            [("www", "eu"), ("www", "us"), ("api", "eu"), ("other", "other")], 1
-        )
-    }
-    series = SimpleNamespace(series=lambda name: cells.items())
-    plans = SimpleNamespace(plan=Plan("c", 1, {"eu": EU, "us": US}, SERVICES, {}), series=series)
-    rows = [[9, 100, 0, 3, 7], [9, 1, 2, 0, 7]]
-    counter = AnswerCounter(plans, SimpleNamespace(counters=rows))
-    counter.take(0.0)
-    rows[0][1] += 10
-    rows[1][2] += 5
-    rows[0][3] += 1
-    assert counter.take(60.0) == (Labels(("api", "www"), ("eu", "us")), [[1, 10], [0, 5]], {})
