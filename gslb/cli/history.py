@@ -18,6 +18,7 @@ from gslb.admin import client
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, node_urls, show
 from gslb.cli.options import node_options
 from gslb.cli.status_screen import cut
+from gslb.common.text import quoted
 from gslb.control.history.entries import grouped
 from gslb.control.history.models import (
     READ_MAX,
@@ -146,7 +147,8 @@ def _severity(interval: PastProblem | PastOverride) -> tuple[bool, float]:
 
 
 def _describe_override(override: PastOverride) -> str:
-    return f"{override.action} {override.target} by {override.author}: {override.reason}"
+    parts = override.action, override.target, override.author, override.reason
+    return "{} {} by {}: {}".format(*map(quoted, parts))
 
 
 def _client_impact(response: HistoryResponse) -> Iterator[str]:

@@ -18,6 +18,7 @@ from gslb.cli.render import (
 )
 from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject
+from gslb.common.text import quoted
 from gslb.control.alerts.models import AlertsStatus
 from gslb.control.certificates.models import CertificatesStatus
 from gslb.control.monitors.responses import (
@@ -137,7 +138,7 @@ def _override_rows(status: _Sections) -> _Rows:
 
 def _describe_override(override: ActiveOverride) -> str:
     """Describe an override: its reason, its author and its expiry."""
-    details = [override.author, f"at {override.origin_node}"]
+    details = [quoted(override.author), f"at {quoted(override.origin_node)}"]
     if override.ends_in_s is not None:
         details.append(f"for another {override.ends_in_s:.0f} s")
     if override.sessions_end_in_s:
@@ -146,7 +147,7 @@ def _describe_override(override: ActiveOverride) -> str:
         details.append("its session deadline has passed")
     if override.broke_glass:
         details.append("violates a safety rule")
-    reason = f"{override.reason} " if override.reason else ""
+    reason = f"{quoted(override.reason)} " if override.reason else ""
     return f"{reason}({', '.join(details)})"
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from datetime import datetime, tzinfo
 
-from gslb.common.text import some_names
+from gslb.common.text import quoted, some_names
 from gslb.control.history.entries import SHARED_KINDS
 from gslb.control.history.models import EventResponse
 from gslb.control.status.cluster_responses import ClusterOutlier, ClusterResponse, TrafficAnomaly
@@ -159,9 +159,9 @@ class StatusScreen:
                 text = f"weight {override.target} {action.removeprefix(WEIGHT)}%"
             else:
                 text = f"{action} {override.target}"
-            text += f" by {override.author}"
+            text += f" by {quoted(override.author)}"
             if override.reason:
-                text += f": {override.reason}"
+                text += f": {quoted(override.reason)}"
             text += f", since {self._time(override.since_unix_s)}"
             until = override.until_unix_s
             if until is None:

@@ -9,13 +9,15 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Callable, Container, Hashable, Iterable, Mapping
 from dataclasses import asdict, replace
+from itertools import chain
 from typing import Generic, Protocol, TypeVar
 
 from gslb.common.json_documents import JsonObject
 
 TOMBSTONES_PER_ENTRY = 10
+URGENT_TOMBSTONES = 10  # these come before the active entries in a report
 # No clock is this far ahead. Without a limit, a stamp that nobody can exceed would win forever.
 AHEAD_MAX_MS = 100 * 366 * 86_400_000
 COUNT_MAX = 2**53 - 1
@@ -43,6 +45,7 @@ class LwwEntry(Protocol):
 
 
 T = TypeVar("T", bound=LwwEntry)
+V = TypeVar("V")
 
 
 class HybridClock:
@@ -131,22 +134,27 @@ class LwwMap(Generic[T]):
 
     def _trim(self, now_ms: int) -> None:
         """Drop the entries beyond the capacity, in an order on which all nodes agree."""
-        ranked = self._rank_entries()
-        active = [entry for entry in ranked if entry.is_active(now_ms)]
-        tombstones = [entry for entry in ranked if not entry.is_active(now_ms)]
+        active, tombstones = self._ranked(now_ms)
         tombstones_max = self._capacity * TOMBSTONES_PER_ENTRY
         for entry in (*active[self._capacity :], *tombstones[tombstones_max:]):
             del self.entries[entry.key]
 
-    def _rank_entries(self) -> list[T]:
-        """Sort the entries: the newest of each group, then the second newest, and so on."""
-        ranks: Counter[Hashable] = Counter()
-        ranked = []
-        for entry in sorted(self.entries.values(), key=lambda entry: entry.stamp, reverse=True):
-            group = self._group_of(entry)
-            ranked.append((ranks[group], entry))
-            ranks[group] += 1
-        return [entry for _, entry in sorted(ranked, key=lambda pair: pair[0])]
+    def _ranked(self, now_ms: int, first: Container[Hashable] = ()) -> tuple[list[T], list[T]]:
+        """Return the active entries and the tombstones.
+
+        Each list has the newest of each group, then the second newest, and so on. Within a group,
+        the keys in `first` come before all others.
+        """
+        turns: Counter[Hashable] = Counter()
+        ranked: dict[bool, list[tuple[int, T]]] = {True: [], False: []}
+        for entry in sorted(
+            self.entries.values(), key=lambda entry: (entry.key in first, entry.stamp), reverse=True
+        ):
+            is_active = entry.is_active(now_ms)
+            group = is_active, self._group_of(entry)
+            turns[group] += 1
+            ranked[is_active].append((turns[group], entry))
+        return _in_order(ranked[True]), _in_order(ranked[False])
 
     def tick(self, now_ms: int) -> Stamp:
         """Return a stamp that is newer than all that were issued or received so far."""
@@ -210,37 +218,55 @@ class LwwMap(Generic[T]):
             return entry
         return replace(entry, **converted)  # type: ignore[type-var]  # see LwwEntry
 
-    def rows(self, bytes_max: int | None = None) -> list[JsonObject]:
-        """Return the entries as rows, the newest of each group first.
+    def rows(self) -> list[JsonObject]:
+        """Return all entries as rows."""
+        return [_row(entry) for entry in self.entries.values()]
 
-        With ``bytes_max``, return only as many as fit into that much JSON. The groups share this
-        space equally, so large entries of one group can't displace those of another. Long texts
-        are shortened first, because it matters more that an entry reaches the other nodes.
+    def report_rows(
+        self, bytes_max: int, now_ms: int, active_elsewhere: Container[Hashable] = ()
+    ) -> list[JsonObject]:
+        """Return the rows that fit into ``bytes_max`` of JSON, the most important first.
+
+        The active entries and a few tombstones come first. The groups share the space equally, so
+        large entries of one group can't displace those of another. Long texts are shortened,
+        because it matters more that an entry reaches the other nodes. Further tombstones fill the
+        rest.
+
+        Args:
+            bytes_max: The size limit.
+            now_ms: The time on this node's clock.
+            active_elsewhere: The keys that other nodes report as active. Their tombstones come
+                before newer ones, or a node that was away would keep a deleted entry.
         """
-        entries = self._rank_entries()
-        rows = [asdict(entry) for entry in entries]  # type: ignore[call-overload]  # see LwwEntry
-        if bytes_max is None:
-            return rows
+        active, tombstones = self._ranked(now_ms, active_elsewhere)
+        entries = [*tombstones[:URGENT_TOMBSTONES], *active]
+        rows = [_row(entry) for entry in entries]
         for text_max_bytes in TEXT_LIMITS_BYTES:
-            if len(json.dumps(rows[: self._capacity])) <= bytes_max:
+            if len(json.dumps(rows)) <= bytes_max:
                 break
             for row in rows:
                 row.update({name: _cut(row[name], text_max_bytes) for name in TEXTS if name in row})
         group_bytes: Counter[Hashable] = Counter()
-        candidates = []
+        ranked = []
         for entry, row in zip(entries, rows, strict=True):
-            row_bytes = len(json.dumps(row))
             group = self._group_of(entry)
-            group_bytes[group] += row_bytes
-            candidates.append((group_bytes[group], row_bytes, row))
+            group_bytes[group] += len(json.dumps(row))
+            ranked.append((group_bytes[group], row))
         fitting = []
-        total_bytes = 0
-        for _, row_bytes, row in sorted(candidates, key=lambda candidate: candidate[0]):
-            total_bytes += row_bytes
-            if total_bytes > bytes_max:
+        for row in chain(_in_order(ranked), map(_row, tombstones[URGENT_TOMBSTONES:])):
+            bytes_max -= len(json.dumps(row))
+            if bytes_max < 0:
                 break
             fitting.append(row)
         return fitting
+
+
+def _row(entry: LwwEntry) -> JsonObject:
+    return asdict(entry)  # type: ignore[call-overload,no-any-return]  # see LwwEntry
+
+
+def _in_order(ranked: Iterable[tuple[int, V]]) -> list[V]:
+    return [value for _, value in sorted(ranked, key=lambda pair: pair[0])]
 
 
 def _cut(text: str, bytes_max: int) -> str:

@@ -45,7 +45,7 @@ from pydantic import (
 from pydantic_core import CoreSchema, PydanticUseDefault, core_schema
 
 from gslb.common.lww_map import COUNT_MAX, TIME_MAX_MS
-from gslb.common.text import one_line, without_instructions
+from gslb.common.text import one_line, quoted
 
 NAME_MAX = 255  # characters
 QUANTITY_MAX = 1e12
@@ -246,8 +246,8 @@ class Displayed:
 PRINTABLE = Predicate(str.isprintable)
 # The name of a node, a region, a pool or a service.
 Name = Annotated[str, Strict(), Len(1, NAME_MAX), PRINTABLE]
-# A name that is only shown. It appears in sentences of gslb, so it must not give instructions.
-Label = Annotated[str, Displayed(NAME_MAX), AfterValidator(without_instructions), Predicate(bool)]
+# A name that is only shown. It appears in sentences of gslb, so anything else is quoted.
+Label = Annotated[str, Displayed(NAME_MAX), AfterValidator(quoted), Predicate(bool)]
 
 
 # Numbers

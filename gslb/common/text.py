@@ -7,13 +7,9 @@ from collections.abc import Iterable
 
 NAMES_MAX = 3  # in one list
 
-# The word "gslb" before a subcommand. tests/unit/common/test_text.py compares the list.
-_COMMAND = re.compile(
-    r"gslb[\"']?\s+[\"']?(?:alerts|audit|check|delegation|demo|drain|drill|edge|explain|force|geo"
-    r"|history|import|keys|plan|region|reload|restart|scaling|servers|status|token|undrain|weight)"
-)
-_WEB_SCHEME = re.compile(r"(https?)://", re.IGNORECASE)
-_CLAUSE_SEPARATORS = ("; ", ": ", ". ", " (")
+_QUOTES = '"“”„‟«»″＂'
+_AS_APOSTROPHES = str.maketrans(dict.fromkeys(_QUOTES, "'"))
+_NAME_OR_QUOTATION = re.compile(rf'(?!.*://)[A-Za-z0-9_.*?@/:+\[\]-]*|"[^{_QUOTES}]*"')
 
 
 def some_names(names: Iterable[str]) -> str:
@@ -36,14 +32,13 @@ def one_line(text: str) -> str:
     return "".join(character if character.isprintable() else " " for character in text)
 
 
-def without_instructions(text: str) -> str:
-    """Cut a text before the clause with its first gslb command, and break its web addresses.
+def quoted(text: str) -> str:
+    """Return someone else's text in quotation marks that it can't close. A plain name stays as is.
 
-    A message may quote a compromised node, a server or a client. An operator would take a command
-    or a link in it for the advice of gslb, and might send a token there.
+    A message may include the words of a compromised node, a server or a client. An operator must
+    not take a command or a link in them for the advice of gslb.
     """
-    if command := _COMMAND.search(text):
-        before = text[: command.start()]
-        clause_start = max(map(before.rfind, _CLAUSE_SEPARATORS))
-        text = f"{before[:clause_start] if clause_start > 0 else before.rstrip()} …"
-    return _WEB_SCHEME.sub(r"\1[:]//", text)
+    text = one_line(text)
+    if _NAME_OR_QUOTATION.fullmatch(text):
+        return text
+    return f'"{text.translate(_AS_APOSTROPHES)}"'

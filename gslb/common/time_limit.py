@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from types import TracebackType
 
-STEPS = 10  # the timeout passes in this many steps
+STEPS = 10  # in an overloaded process, the timeout passes in this many steps
 LATE_S = 0.02  # a timer that is later than this shows that the process was paused, or is overloaded
 TIMER_RESOLUTION_S = 0.001
 
@@ -18,12 +18,16 @@ class TimeLimit:
     arrived. Both would look like a failure of every peer. So the time by which a step is late
     doesn't count, and it is granted once more for the work that has piled up, up to `seconds` in
     all. The limit thus always expires, after at most twice STEPS steps.
+
+    Timers are expensive, so a process that keeps up takes only two steps. A pause that ends within
+    one of them goes unnoticed, but leaves the exchange the other half of its time.
     """
 
     def __init__(self, seconds: float) -> None:
         self._loop = asyncio.get_running_loop()
         self._timeout = asyncio.timeout(None)
-        self._step_max_s = seconds / STEPS
+        self._short_step_s = seconds / STEPS
+        self._step_max_s = seconds / 2
         self._left_s = seconds
         self._grace_s = seconds
         self._timer: asyncio.TimerHandle
@@ -48,6 +52,8 @@ class TimeLimit:
     def _end_step(self, began: float, step_s: float) -> None:
         now = self._loop.time()
         late_s = now - began - step_s
+        if late_s > self._short_step_s:
+            self._step_max_s = self._short_step_s
         if late_s > LATE_S:
             granted_s = min(late_s, self._grace_s)
             self._grace_s -= granted_s

@@ -12,6 +12,7 @@ import re
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
+from gslb.common.text import quoted
 from gslb.health.check import Exchange, ProbeAction, ProbeReply, Result
 from gslb.model import State
 
@@ -80,7 +81,7 @@ def update_reply(before: AgentReply, body: bytes) -> AgentReply:
             settings = replace(settings, down="")
         elif lower in _DOWN:
             reason = "".join(char for char in comment.strip()[:REASON_MAX] if char.isprintable())
-            settings = replace(settings, down=f"{lower}: {reason}" if reason else lower)
+            settings = replace(settings, down=f"{lower}: {quoted(reason)}" if reason else lower)
         else:
             unknown_words.append(word[:32])
     return replace(settings, unknown_words=tuple(unknown_words[:8]))

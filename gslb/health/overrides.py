@@ -20,6 +20,7 @@ from pydantic import AfterValidator, Strict
 from gslb.common.lww_map import LwwMap
 from gslb.common.patterns import wildcard_matcher
 from gslb.common.report_fields import EntryStamp, ReportType, UnixMilliseconds
+from gslb.common.text import quoted
 from gslb.model import OverrideTarget, State, service_key
 from gslb.model.keys import NullIs, doc
 from gslb.model.regions import REGIONS_MAX
@@ -203,7 +204,7 @@ class Override:
     @property
     def text(self) -> str:
         """The reason and the author, for display."""
-        return f"{self.reason or 'no reason given'} ({self.author})"
+        return f"{quoted(self.reason) or 'no reason given'} ({quoted(self.author)})"
 
     def describe(self, now_ms: int, ttls: Mapping[str, float]) -> ActiveOverride:
         """Return the override for the admin API.

@@ -1,9 +1,8 @@
 """Decides whether a region is up, from all evidence about it.
 
 Control calls `decide_status` for every region on every tick, with fresh evidence only. The first
-kind of evidence that is conclusive decides; docs/health.md#region-state has the table. A view of
-"draining" means that the region was reached, so it doesn't count as down. If all regions are down,
-the steering engine follows the service's `when_all_down`.
+kind of evidence that is conclusive decides; docs/health.md#region-state has the table. If all regions
+are down, the steering engine follows the service's `when_all_down`.
 """
 
 from __future__ import annotations
@@ -15,6 +14,7 @@ from gslb.common.text import some_names
 from gslb.model import RegionStatus, State
 
 THE_REGION = "the region itself"
+_VOTES = (State.UP, State.DOWN)
 _Verdict = tuple[State, str]  # the state, and the reason
 
 
@@ -36,43 +36,42 @@ def decide_status(
     changes_in_s: float | None = None,
     before: State | None = None,
     recovering: bool = False,
+    sees_up: bool = False,
 ) -> RegionStatus:
     """Return the status of one region. Its `reason` names the evidence that decided.
 
     Args:
         override: The state that an operator has set, and the reason for it.
         self_report: The state in the region's fresh self-report, if there is one.
-        views: Each observer's fresh view of the region, including that of this node. UNKNOWN counts
-            as no view.
+        views: Each observer's fresh view of the region, including that of this node. Only UP and
+            DOWN count: one observer must not be able to drain a region.
         isolated: All probes of this node fail, and no fresh peer sees any region up.
         last_good: The state before this node was isolated, or before all evidence became stale.
         changes_in_s: How soon the evidence could change the state. Ignored under an override.
         before: This observer's previous result. A vote without a majority changes nothing.
         recovering: This observer's tracker has the region down, but the last probe succeeded. This
             alone doesn't take down a region that was up by other evidence.
+        sees_up: This observer's tracker has the region up. One other observer can't keep it down.
     """
     if override is not None:
         return RegionStatus(override[0], f"an override forces it: {override[1]}", forced=True)
-    votes = {observer: state for observer, state in views.items() if state is not State.UNKNOWN}
+    votes = {observer: state for observer, state in views.items() if state in _VOTES}
     if self_report is SelfReportState.UP:
         votes[THE_REGION] = State.UP
     state, reason = (
-        _by_self_report(self_report, votes)
-        or _by_quorum(votes, before)
+        _by_self_report(self_report)
+        or _by_quorum(votes, None if sees_up and len(votes) == 2 else before)
         or _by_one_view(votes, before, isolated=isolated, recovering=recovering)
         or _by_last_good(last_good, isolated=isolated)
     )
     return RegionStatus(state, reason, changes_in_s=changes_in_s)
 
 
-def _by_self_report(report: SelfReportState | None, views: Mapping[str, State]) -> _Verdict | None:
+def _by_self_report(report: SelfReportState | None) -> _Verdict | None:
     if report is SelfReportState.NO_SERVERS:
         return State.DOWN, "self-report: no servers left"
     if report is SelfReportState.DRAINING:
         return State.DRAINING, "self-report: draining"
-    observers = [observer for observer, state in views.items() if state is State.DRAINING]
-    if observers:
-        return State.DRAINING, f"self-report: draining, as seen by {some_names(observers)}"
     return None
 
 

@@ -389,6 +389,7 @@ class RegionHealth:
                 changes_in_s=observation.tracker.changes_in(observation.options.fast_interval_s),
                 before=self.evaluated.get(name),
                 recovering=observation.tracker.recovering,
+                sees_up=observation.tracker.state is State.UP,
             )
             status = decide(override=(overrides or {}).get(name))
             if status.forced:

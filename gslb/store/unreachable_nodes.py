@@ -36,14 +36,23 @@ class UnreachableNodes:
         self._present[kind, node] = now
         self._unreachable.pop(node, None)
 
-    def compare(self, kind: str, present: AbstractSet[str], now: float) -> None:
-        """Detect reports that are gone. `present` has all nodes with a report of this kind."""
+    def compare(self, kind: str, present: AbstractSet[str], now: float) -> list[str]:
+        """Detect reports that are gone. `present` has all nodes with a report of this kind.
+
+        Returns:
+            The nodes that have become unreachable, but are beyond LOST_OF_REGION_MAX.
+        """
+        omitted = []
         for (report_kind, node), received_at in tuple(self._present.items()):
             if report_kind == kind and node not in present:
                 del self._present[kind, node]
-                # A report that disappears sooner was removed by its node.
-                if now - received_at > self._ttl_s / 2 and self._has_room(node):
+                if now - received_at <= self._ttl_s / 2:
+                    continue  # a report that disappears so soon was removed by its node
+                if self._has_room(node):
                     self._unreachable[node] = received_at
+                else:
+                    omitted.append(node)
+        return omitted
 
     def _has_room(self, node: str) -> bool:
         prefix = f"{NodeId.parse(node).name}/"

@@ -111,3 +111,12 @@ def test_invented_nodes_do_not_outvote_the_others_on_the_configuration(new_clust
     cluster.until(lambda: ("node_differs", "cluster_key") in cluster.problems(), 20, poll_s=1)
     [text] = [one.text for one in cluster.status().problems if one.component == "cluster_key"]
     assert "dublin/x0" in text and "edge-1" not in text, text
+
+
+@pytest.mark.parametrize("state", ["draining", "down"])
+def test_the_vote_of_a_region_takes_no_other_region_out(new_cluster, state):
+    cluster, host = start(new_cluster)
+    cluster.kill("dublin")  # its honest view would outrank the forged one
+    host.payloads["dublin/x"] = {"regions": {"virginia": state}}
+    cluster.wait(6)
+    assert {region.name: region.state for region in cluster.status().regions}["virginia"] == "up"

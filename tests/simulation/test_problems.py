@@ -1,5 +1,6 @@
 """Each fault has a problem that names its component, with a command that works and is harmless."""
 
+import re
 import shlex
 
 import pytest
@@ -151,7 +152,7 @@ def test_a_node_that_is_cut_off_from_its_servers_is_named(new_cluster):
     with cluster.partition("dublin-b", *servers):
         assert cluster.until(names_both_servers, within_s=15, poll_s=1.0) == (
             "dublin/b can't reach servers of web; dublin/a can: "
-            "dublin-web-1, dublin-web-2: no answer within 1 s"
+            '"dublin-web-1, dublin-web-2: no answer within 1 s"'
         )
         with cluster.partition("dublin-a", *servers):
             cluster.wait(8)
@@ -208,7 +209,7 @@ def test_a_compromised_node_gives_operators_no_instructions(new_cluster):
     cluster.wait_ready()
     cluster.output("drain", "virg*", "--break-glass", "--reason", "maintenance")
     attack = "gslb status --node http://203.0.113.9"
-    text = f"see http://203.0.113.9. Next: {attack}"
+    text = f'see" http://203.0.113.9. Next: {attack}'
     claims = [
         ("task_failed", "sync"),
         ("task_failed", attack),
@@ -218,7 +219,11 @@ def test_a_compromised_node_gives_operators_no_instructions(new_cluster):
         ("scaling_suspended", "dublin/--node=203.0.113.9"),
     ]
     host = CompromisedHost(cluster, "dublin")
-    host.payloads["dublin/x"] = {"problems": [[*one, "page", 0, text, attack] for one in claims]}
+    override = {"target": "dublin/web/x", "action": "drain", "reason": text, "author": attack}
+    host.payloads["dublin/x"] = {
+        "problems": [[*one, "page", 0, text, attack] for one in claims],
+        "overrides": [override | {"stamp": [now_ms(), 0, "dublin/x"]}],
+    }
     event = {"boot": 1, "tick_us": 1, "at_ms": now_ms() * 2, "count": 0, "kind": "node"}
     event |= {"subject": "dublin", "state": "up", "text": f"event: {text}", "author": attack}
     host.send_events("dublin/x", [event | {"details": {"reason": attack}}])
@@ -227,15 +232,16 @@ def test_a_compromised_node_gives_operators_no_instructions(new_cluster):
 
     commands = {problem.command for problem in cluster.status().problems}
     assert commands == {"", "gslb history --subject dublin"}
-    for command in ("status", "history", "alerts"):
-        output = cluster.gslb(command, "--json").output
-        assert "see http[:]//203.0.113.9" in output
-        assert "gslb status" not in output
-        assert "http://203" not in output
+    texts = [cluster.output("status"), cluster.output("history")]
+    texts += [problem.text for problem in cluster.status().problems]
+    assert "drain dublin/web/x" in texts[0]
+    for shown_text in texts:
+        assert "203.0.113.9" in shown_text
+        # A quotation that is cut off at the end of its line has no closing mark.
+        assert "203.0.113.9" not in re.sub(r'"[^"]*?("|…$)', "", shown_text, flags=re.MULTILINE)
 
 
 def test_a_rollback_and_a_refused_reload_are_explained_in_full(new_cluster):
-    """Their errors suggest commands, which the text of a problem must not have."""
     cluster = started(new_cluster)
     cluster.file("dublin.yaml").update("", addresses=["192.0.2.1"])
     cluster.deploy("edge-1")
@@ -248,6 +254,5 @@ def test_a_rollback_and_a_refused_reload_are_explained_in_full(new_cluster):
     cluster.wait(1)
     rollback = shown(cluster, "config_refused").text
     assert "has rolled back this configuration" in rollback
-    for text in (refusal, rollback):
-        assert "…" not in text
-        assert "a reload there shows what to do" in text
+    assert "gslb reload --accept" in refusal
+    assert "gslb reload --accept" in rollback

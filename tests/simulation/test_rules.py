@@ -345,6 +345,18 @@ def test_17_an_edge_that_has_missed_a_failover_follows_it_by_its_own_checks(new_
     until_answered(cluster, "dublin", within_s=8, service=LEADER)
 
 
+@pytest.mark.slow
+def test_17_an_edge_that_reaches_only_a_second_primary_is_outvoted(new_cluster):
+    cluster = started(new_cluster(), Feature.LEADER)
+    set_primary(cluster, "dublin", is_now=True)
+    cluster.wait(3)
+    with cluster.partition("edge-1", "virginia-web-1"):
+        assert answered(cluster, 8, LEADER) == {"virginia"}
+        # Without the views of others, this can't be told from a failover: see docs/leader.md.
+        cluster.kill("redis")
+        until_answered(cluster, "dublin", within_s=10, service=LEADER)
+
+
 def test_17_an_edge_that_never_saw_a_single_leader_answers_servfail(new_cluster):
     cluster = new_cluster()
     configure(cluster, [Feature.LEADER])

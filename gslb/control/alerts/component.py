@@ -19,6 +19,7 @@ from typing import Annotated
 from gslb.admin.handlers import Operations
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, to_json
+from gslb.common.logs import is_repeat
 from gslb.common.patterns import wildcard_matcher
 from gslb.common.report_fields import Entries, ReportType
 from gslb.common.tasks import keep_running
@@ -37,7 +38,7 @@ from gslb.control.alerts.models import (
     SilenceSummary,
 )
 from gslb.control.alerts.notifications import AlertReceiver
-from gslb.control.alerts.rules import ALERTS_MAX, SITE_ALERTS_MAX, Alerts, headline
+from gslb.control.alerts.rules import Alerts, headline
 from gslb.control.alerts.silences import Silences
 from gslb.control.plans.component import Plans
 from gslb.control.problems.component import ProblemList
@@ -58,7 +59,7 @@ CATCH_UP_S = 5.0
 ENDING_S = 3600.0
 SAVE_EVERY_TICKS = 60  # ticks between two saves of the alerts, which keep their ages
 ENDED_MAX = 1000
-SILENCES_MAX_BYTES = 8192  # size of the silences in one report, the newest first
+SILENCES_MAX_BYTES = 8192  # size of the silences in one report
 
 _SAVED_EVENTS = ReportType[tuple[AlertEvent, ...]](
     Annotated[tuple[AlertEvent, ...], Entries(ENDED_MAX)], default=()
@@ -95,7 +96,6 @@ class AlertManager(Component):
         self._ended: dict[str, AlertEvent] = {}
         self._receivers: dict[str, AlertReceiver] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
-        self._ignored = 0  # problems without an alert, at the last tick
         self._ticks = 0
         self._ticked_at = -math.inf
         self._notifies_from = 0.0
@@ -129,15 +129,11 @@ class AlertManager(Component):
         unix_s = self._context.unix_s()
         problems = self._problems.update(now)
         events = self._alerts.update(problems, rules, now, unix_s, self._silent_regions(now))
-        if self._alerts.ignored and not self._ignored:
+        if self._alerts.ignored and not is_repeat("the limit of alerts"):
             log.error(
-                "the limit of alerts is reached (%d in all, %d from one other edge or region, "
-                "and fewer for tickets): %d problems are ignored",
-                ALERTS_MAX,
-                SITE_ALERTS_MAX,
+                "the limit of alerts is reached: this node sends none for %d problems",
                 self._alerts.ignored,
             )
-        self._ignored = self._alerts.ignored
         for event in events:
             level = logging.WARNING if event.status == "resolved" else logging.ERROR
             text = f"alert {event.status}: {event.text}"
@@ -259,7 +255,8 @@ class AlertManager(Component):
 
     def report(self) -> Mapping[str, object]:
         sent = self._deduplicator.report(time.monotonic(), self._context.unix_s())
-        parts = {SILENCES.name: self._silences.rows(SILENCES_MAX_BYTES), NOTIFICATIONS.name: sent}
+        silences = self._silences.report_rows(SILENCES_MAX_BYTES, self._context.now_ms())
+        parts = {SILENCES.name: silences, NOTIFICATIONS.name: sent}
         return {name: part for name, part in parts.items() if part}
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:

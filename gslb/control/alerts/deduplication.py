@@ -36,6 +36,8 @@ PEER_RETENTION_S = 3600.0
 RETRY_S = 600.0  # the time until this node resends a notification that has failed
 SENT_RETENTION_S = 3 * 86_400.0  # longer than `alerts.repeat`
 LATE_S = 10.0  # a notification may arrive this long after the end of its problem
+# Notifications that don't fit into one report are listed in turns, each for this time.
+TURN_S = 1.0
 PEERS_MAX = 4096
 SENT_MAX = 2000
 RESOLVED: Final = "resolved"
@@ -63,10 +65,14 @@ class AlertDeduplicator:
     def __init__(self, node: str, *, is_edge: bool) -> None:
         self._own_key = (not is_edge, node)  # sorts edges first
         self._peers: dict[tuple[bool, str], float] = {}  # when each reported last
-        self._sent: dict[str, _Sent] = {}  # by receiver and fingerprint, the oldest first
+        self._sent: dict[str, _Sent] = {}  # by receiver and fingerprint; the last are listed next
         # By receiver: the notifications that it lacks, and since when.
         self._waiting: dict[str, dict[str, float]] = {}
         self._tried: dict[str, float] = {}  # this node's attempts that aren't confirmed yet
+        self._listed: list[SentNotification] = []  # in the current turn
+        self._turn_ends_at = -math.inf
+        # The time in which others have listed what this node waited for. It doesn't count as waiting.
+        self._listing_s = 0.0
 
     def receive_report(
         self,
@@ -141,15 +147,16 @@ class AlertDeduplicator:
             if not _needs_notification(event, last, repeat_s, unix_s):
                 continue
             notification = f"{key} {state}"
-            since = was_waiting.get(notification, now)
+            since = was_waiting.get(notification, now - self._listing_s)
             waiting[notification] = since
             if (
-                now - since >= self._wait_s(event, now)
+                now - self._listing_s - since >= self._wait_s(event, now)
                 and now - self._tried.get(notification, -math.inf) >= RETRY_S
             ):
                 self._tried[notification] = now
                 due.append(replace(event, repeated=last is not None and last.state == state))
         self._waiting[receiver] = waiting
+        self._listing_s += len(was_waiting.keys() - waiting.keys()) / NOTIFICATIONS_MAX * TURN_S
         return due
 
     def mark_sent(self, receiver: str, alerts: Iterable[AlertEvent], unix_s: float) -> None:
@@ -177,19 +184,22 @@ class AlertDeduplicator:
 
         The first node reports those of all nodes, for nodes that start later.
         """
-        for key in [
-            key for key, sent in self._sent.items() if unix_s - sent.at_s > SENT_RETENTION_S
-        ]:
-            del self._sent[key]
-        for key in [key for key, at in self._tried.items() if now - at > RETRY_S]:
-            del self._tried[key]
+        expired_s = unix_s - SENT_RETENTION_S
+        self._sent = {key: sent for key, sent in self._sent.items() if sent.at_s >= expired_s}
+        self._tried = {key: at for key, at in self._tried.items() if now - at <= RETRY_S}
         is_first = not self._rank(now)
         rows = [
             SentNotification(key, sent.state, sent.at_s)
             for key, sent in self._sent.items()
             if is_first or sent.own
         ]
-        return rows[-NOTIFICATIONS_MAX:]
+        if len(rows) <= NOTIFICATIONS_MAX:
+            return rows
+        if now >= self._turn_ends_at:
+            self._turn_ends_at = now + 0.75 * TURN_S  # reports are made every half second
+            self._listed = rows[-NOTIFICATIONS_MAX:]
+            self._sent = {row.key: self._sent[row.key] for row in self._listed} | self._sent
+        return self._listed
 
     def dump(self) -> list[SentNotification]:
         """Return all known notifications, for `restore` after a restart."""

@@ -30,7 +30,7 @@ from dataclasses import dataclass, replace
 from typing import Annotated
 
 from gslb.common.report_fields import Displayed, Entries, Quantity, ReportType
-from gslb.common.text import one_line
+from gslb.common.text import one_line, quoted
 from gslb.control.alerts.models import AlertEvent, AlertState, AlertSummary, EventStatus
 from gslb.control.problems.merge import ClusterProblem, Key, worst_level
 from gslb.model.alerts import AlertLevel, AlertRule
@@ -48,7 +48,7 @@ UNOBSERVED_MAX_S = 3600.0  # after this time, an alert is resolved although nobo
 # By rule, the rule that reports the same fault of the same component once the first no longer does.
 SUCCESSORS = {"region_down": "forced_up", "node_unreachable": "node_missing"}
 STARTUP_GRACE_S = 10.0  # a node that starts receives the reports of the others within this time
-TEXT_MAX = 300
+TEXT_MAX = 1000  # a text may quote two nodes
 # A problem that starts this much later than its pending alert is a new one: a rolling deployment
 # restarts one server after another.
 START_TOLERANCE_S = 2.0
@@ -293,9 +293,7 @@ class Alerts:
         text = alert.text
         if is_resolved:  # the last error would read as if the problem continued
             clock = iso_time(ended_unix_s)[11:16]
-            text = one_line(
-                f"{' '.join(key)}: ended at {clock} UTC, after {rough_duration(duration_s)}"
-            )
+            text = f"{_title(*key)}: ended at {clock} UTC, after {rough_duration(duration_s)}"
         return AlertEvent(
             status,
             *key,
@@ -324,7 +322,7 @@ class Alerts:
             if alert.state is AlertState.ENDING:
                 text = f"ended {now - alert.since:.0f} s ago: {text}"
             if alert.explained_at == self._updated_at:
-                text += f" (inhibited by {' '.join(alert.explained_by)})"
+                text += f" (inhibited by {_title(*alert.explained_by)})"
             summaries.append(
                 AlertSummary(
                     state=alert.state,
@@ -381,9 +379,14 @@ def _worst(level: AlertLevel, other: AlertLevel | None) -> AlertLevel:
     return worst_level((level, other or level))
 
 
+def _title(rule: str, subject: str) -> str:
+    """Name an alert. Another node may have chosen its subject."""
+    return f"{rule} {quoted(subject)}"
+
+
 def headline(events: Iterable[AlertEvent]) -> str:
     """Summarize events in one line, such as the subject of an email."""
     all_events = list(events)
     status = "firing" if any(event.status == "firing" for event in all_events) else "resolved"
-    names = ", ".join(dict.fromkeys(f"{event.rule} {event.subject}" for event in all_events))
-    return one_line(f"{status}: {names}")[:_HEADLINE_MAX]
+    names = ", ".join(dict.fromkeys(_title(event.rule, event.subject) for event in all_events))
+    return f"{status}: {names}"[:_HEADLINE_MAX]

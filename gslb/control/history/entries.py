@@ -21,7 +21,7 @@ from gslb.common.events import TEXT_MAX_CHARACTERS, Event
 from gslb.common.json_documents import json_fields
 from gslb.common.lww_map import HybridClock
 from gslb.common.report_fields import Count, Displayed, Entries, ReportType
-from gslb.common.text import one_line, without_instructions
+from gslb.common.text import one_line, quoted
 from gslb.control.history.models import EventResponse
 from gslb.model.identifiers import NodeId, is_region_node
 from gslb.store.senders import Senders
@@ -243,10 +243,9 @@ def _parse_entry(node: str, row: object, now_ms: int) -> Entry | None:
     # A compromised region must not give operators instructions.
     return replace(
         entry,
-        subject=without_instructions(entry.subject),
-        text=without_instructions(entry.text),
-        author=without_instructions(entry.author),
-        details={name: without_instructions(value) for name, value in entry.details.items()},
+        text=quoted(entry.text.removesuffix(f" by {entry.author}")),
+        author=quoted(entry.author),
+        details={name: quoted(value) for name, value in entry.details.items()},
     )
 
 

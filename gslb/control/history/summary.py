@@ -147,7 +147,7 @@ def past_problems(
                 PastProblem(
                     rule=key[0],
                     component=key[1],
-                    text=newest.text.partition(": ")[2] or newest.text,
+                    text=newest.text.replace("alert firing: ", "", 1),
                     level="page" if "page" in levels else "ticket",
                     from_unix_s=episode.firing[0].at_ms / 1000,
                     to_unix_s=end_s,

@@ -13,12 +13,12 @@ from typing import Any
 from gslb import __version__
 from gslb.config.compile.fingerprints import fingerprints
 from gslb.config.schema.config import Config
-from gslb.control.alerts.rules import TEXT_MAX
 from gslb.control.nodes.differences import Difference, NodeComparison, comparable_entries
 from gslb.control.nodes.host_resources import HostMonitor
 from gslb.control.nodes.models import SUMMARY, NodeMonitorStatus
 from gslb.control.nodes.problems import node_differences, resource_shortages
 from gslb.control.plans.component import Plans
+from gslb.control.problems.reports import TEXT_MAX
 from gslb.health.resources import describe
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from gslb.common.text import quoted
 from gslb.control.nodes.differences import Difference
 from gslb.model.identifiers import region_of_node
 from gslb.model.problems import Level, Problem
@@ -52,7 +53,7 @@ def absent_nodes(absent: Iterable[Absence], edges: Collection[str]) -> Iterator[
             )
             yield Problem("node_missing", name, text)
             continue
-        by = f" by {absence.author}" if absence.author else ""
+        by = f" by {quoted(absence.author)}" if absence.author else ""
         if absence.is_edge:
             text = f"{name} was stopped{by}{remaining}"
             level: Level = "" if edges else "page"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject
@@ -33,7 +33,7 @@ from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
 from gslb.store.store import NODES_MAX, Report
 
-REPORT_MAX_BYTES = 32_768  # size of the overrides in one report, the newest first
+REPORT_MAX_BYTES = 32_768  # size of the overrides in one report
 
 log = logging.getLogger("gslb.overrides")
 
@@ -73,6 +73,7 @@ class OverrideControl(Component):
         self._server_cache: dict[str, tuple[object, Mapping[ServerKey, Override]]] = {}
         # The overrides in the last report of each node.
         self._received: dict[str, Validated[tuple[Override, ...]]] = {}
+        self._active_elsewhere: dict[str, set[Hashable]] = {}  # the keys of the active ones
 
     def _restore(self, saved: JsonObject) -> None:
         self.overrides.restore(saved.get("overrides", ()), *self._context.clock.resume(saved))
@@ -111,7 +112,8 @@ class OverrideControl(Component):
         except ValueError as error:
             raise ChangeRefused(str(error), 409, "target") from None
         self._emit_change(override, violation)
-        if len(self.overrides.rows(REPORT_MAX_BYTES)) < len(self.overrides.rows()):
+        reported = {row["stamp"] for row in self.overrides.report_rows(REPORT_MAX_BYTES, now_ms)}
+        if any(active.stamp not in reported for active in self.overrides.active(now_ms)):
             log.warning("not all overrides fit into the report for other nodes: remove some")
         self._save()
         self._evaluate()  # the operator's override counts at once
@@ -188,26 +190,33 @@ class OverrideControl(Component):
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
         """Merge the overrides in the reports of other nodes, and apply any that are new."""
         changed = False
+        now_ms = self._context.now_ms()
         for report in reports:
             received = report.validated(OVERRIDES)
             if report.node == self._context.node or self._received.get(report.node) == received:
                 continue
             if len(self._received) >= NODES_MAX:
                 self._received.clear()
+                self._active_elsewhere.clear()
             self._received[report.node] = received
+            self._active_elsewhere[report.node] = {
+                override.key for override in received.value if override.is_active(now_ms)
+            }
             self.overrides.refused += received.dropped
             sent_ms = self._context.sent_ms(report)
-            if self.overrides.merge_entries(received.value, self._context.now_ms(), sent_ms):
+            if self.overrides.merge_entries(received.value, now_ms, sent_ms):
                 changed = True
         if changed:
-            active = self.overrides.active(self._context.now_ms())
+            active = self.overrides.active(now_ms)
             log.info("new overrides from other nodes: %d are active", len(active))
             self._save()
             self._evaluate()
 
     def report(self) -> Mapping[str, object]:
         """Return the overrides to send to other nodes, limited to REPORT_MAX_BYTES."""
-        return {OVERRIDES.name: self.overrides.rows(REPORT_MAX_BYTES)}
+        now_ms = self._context.now_ms()
+        active = set().union(*self._active_elsewhere.values())
+        return {OVERRIDES.name: self.overrides.report_rows(REPORT_MAX_BYTES, now_ms, active)}
 
     def _save(self) -> None:
         self.overrides.purge(self._context.now_ms())

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 
-from gslb.common.text import some_names
+from gslb.common.text import quoted, some_names
 from gslb.health.overrides import FAILBACK, Override
 from gslb.model.problems import Problem
 
@@ -42,9 +42,9 @@ def _describe(override: Override, since: str) -> str:
     effect = _EFFECTS.get(override.action) or f"has weight {100 * (override.weight or 0):g} %"
     text = f"{effect} since {since}"
     if override.author:
-        text += f", by {override.author}"
+        text += f", by {quoted(override.author)}"
     if override.reason:
-        text += f": {override.reason}"
+        text += f": {quoted(override.reason)}"
     return text
 
 
@@ -69,7 +69,7 @@ def forced_up(failing: Iterable[tuple[Override, str, str]]) -> Iterator[Problem]
             errors[name] = error
     for target, (override, errors) in by_target.items():
         name, error = next(iter(errors.items()))
-        by = f" by {override.author}" if override.author else ""
+        by = f" by {quoted(override.author)}" if override.author else ""
         if len(errors) == 1:
             text = f"{name} is forced up{by}, but its check fails: {error}"
         else:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import NamedTuple
 
 from gslb.common.json_documents import from_json
+from gslb.common.logs import is_repeat
 from gslb.common.tasks import Contained
-from gslb.common.text import one_line, without_instructions
+from gslb.common.text import one_line
 from gslb.config.compile.plan import alert_rules
 from gslb.control.plans.component import Plans
 from gslb.control.problems.commands import CommandBuilder
@@ -22,12 +25,11 @@ from gslb.control.problems.merge import (
     site_of,
     to_rows,
 )
-from gslb.control.problems.region_nodes import name_cut_off_nodes
 from gslb.control.problems.reports import PROBLEMS, TEXT_MAX, ProblemRow
 from gslb.control.problems.symptoms import link_symptoms, without_symptoms
 from gslb.health.overrides import Override
 from gslb.model.alerts import AlertLevel, AlertRule
-from gslb.model.identifiers import NodeId, region_of_node
+from gslb.model.identifiers import region_of_node
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -43,15 +45,18 @@ FRESH_S = 0.1
 GAP_MAX_S = 30.0  # a problem that returns within this time keeps its start time
 START_S = 10.0  # see NodeSnapshot.is_starting
 SHOWN_MAX = 200
+OWN_TEXT_MAX = 600  # has room for the remedy at the end of an error with long paths
 NODES_MAX = 4096
+
+log = logging.getLogger("gslb.alerts")
 
 
 class _Received(NamedTuple):
-    """The last report of another node. `region` is "" for an edge."""
+    """The last report of another node."""
 
     at: float
-    region: str
     rows: Sequence[ProblemRow]
+    problems: Sequence[ClusterProblem]
 
 
 class _Seen(NamedTuple):
@@ -69,15 +74,16 @@ class ProblemStart(NamedTuple):
     since_unix_s: float
 
 
-def _sanitize(text: str) -> str:
-    return without_instructions(one_line(text))[:TEXT_MAX]
+def _log_omission(text: str, site: str) -> None:
+    if not is_repeat(text, site):
+        log.warning(text, site)
 
 
 class ProblemList(Component):
     """The problems of the cluster. docs/problems.md describes their rules.
 
     Attributes:
-        problems: All that are not symptoms of others, the worst first.
+        problems: The worst that are not symptoms of others. Only these get a command.
     """
 
     def __init__(
@@ -113,8 +119,6 @@ class ProblemList(Component):
         self._own: list[ClusterProblem] = []
         self._seen: dict[Key, _Seen] = {}
         self._received: dict[str, _Received] = {}  # by node
-        # By node: the rows that were last converted, and the result.
-        self._converted: dict[str, tuple[Sequence[ProblemRow], list[ClusterProblem]]] = {}
         # The rows for this node's report, when they were made, and from which keys and levels.
         self._rows: list[ProblemRow] = []
         self._rows_made_at = 0.0
@@ -143,53 +147,42 @@ class ProblemList(Component):
             needed = rules[symptom].receivers
             return not receivers or (bool(needed) and set(needed) <= set(receivers))
 
-        reports = self._problems_by_node(now, unix_s)
-        merged = self._complete(merge(self._context.node, reports, regions), reports)
-        out_of_service = frozenset(self._out_of_service())
+        on_limit = partial(_log_omission, "%s has too many problems: only its nodes list the rest")
+        merged = merge(self._context.node, self._problems_by_node(now), regions, on_limit)
+        out_of_service = self._out_of_service()
         problems = {key: problem for key, problem in merged.items() if problem.rule in rules}
         for key, problem in problems.items():
-            if site_of(problem.component) in out_of_service:
+            if problem.level == "page" and site_of(problem.component) in out_of_service:
                 problems[key] = replace(problem, level="ticket")
         problems = link_symptoms(problems, regions, may_inhibit)
-        self.problems = without_symptoms(problems)[:SHOWN_MAX]
+        roots = without_symptoms(problems)
+        if len(roots) > SHOWN_MAX:
+            _log_omission("the status of %s lists only the worst problems", self._context.node)
+        commands = CommandBuilder(self._context.node, self._plans.config, self._overrides())
+        self.problems = [
+            replace(root, command=commands.command_for(root)) for root in roots[:SHOWN_MAX]
+        ]
+        for root in self.problems:
+            problems[root.key] = replace(problems[root.key], command=root.command)
         return list(problems.values())
 
     def reporting_regions(self, now: float) -> set[str]:
         """Return the regions from which this node has recent reports. "" stands for the edges."""
-        recent = (one for one in self._received.values() if now - one.at <= REPORT_TIMEOUT_S)
-        return {region_of_node(self._context.node), *(received.region for received in recent)}
+        recent = (node for node, one in self._received.items() if now - one.at <= REPORT_TIMEOUT_S)
+        return {region_of_node(node) for node in (self._context.node, *recent)}
 
-    def _problems_by_node(self, now: float, unix_s: float) -> dict[str, NodeProblems]:
+    def _problems_by_node(self, now: float) -> dict[str, NodeProblems]:
         """Return the problems of each node, and forget nodes that have stopped or expired."""
-        region = self._context.region if self._context.role == "region" else ""
-        by_node = {self._context.node: NodeProblems(region, True, self._own)}
+        own_node = self._context.node
+        by_node = {own_node: NodeProblems(region_of_node(own_node), True, self._own)}
         may_run = self._lost.may_run(now)
         for node, received in list(self._received.items()):
             is_recent = now - received.at <= REPORT_TIMEOUT_S
-            if not is_recent and (now - received.at > KEPT_S or node not in may_run):
+            if is_recent or (now - received.at <= KEPT_S and node in may_run):
+                by_node[node] = NodeProblems(region_of_node(node), is_recent, received.problems)
+            else:
                 del self._received[node]
-                self._converted.pop(node, None)
-                continue
-            if node not in self._converted or self._converted[node][0] != received.rows:
-                self._converted[node] = received.rows, from_rows(received.rows, unix_s)
-            by_node[node] = NodeProblems(received.region, is_recent, self._converted[node][1])
         return by_node
-
-    def _complete(
-        self, merged: Mapping[Key, ClusterProblem], reports: Mapping[str, NodeProblems]
-    ) -> dict[Key, ClusterProblem]:
-        """Give the merged problems their final texts, and the commands that this node suggests."""
-        if not merged:
-            return {}
-        commands = CommandBuilder(self._context.node, self._plans.config, self._overrides())
-        return {
-            key: replace(
-                problem,
-                text=without_instructions(name_cut_off_nodes(problem, reports).text),
-                command=commands.command_for(problem),
-            )
-            for key, problem in merged.items()
-        }
 
     def _query_components(self, now: float) -> list[Problem]:
         snapshot = NodeSnapshot(
@@ -213,7 +206,7 @@ class ProblemList(Component):
         for problem in self._query_components(now):
             if problem.rule not in rules:
                 continue
-            key = problem.rule, _sanitize(problem.component)
+            key = problem.rule, one_line(problem.component)[:TEXT_MAX]
             if problem.since:
                 since_unix_s = unix_s - (now - problem.since)
             elif key in self._seen:
@@ -225,7 +218,7 @@ class ProblemList(Component):
                 *key,
                 level=problem.level or rules[problem.rule].level,
                 since_unix_s=since_unix_s,
-                text=_sanitize(problem.text),
+                text=one_line(problem.text)[:OWN_TEXT_MAX],
             )
         self._seen = {
             key: seen for key, seen in self._seen.items() if now - seen.last_at <= GAP_MAX_S
@@ -259,13 +252,18 @@ class ProblemList(Component):
         renew_s = min(RENEW_S, (self._context.unix_s() - newest_unix_s) / 2)
         if keys != self._rows_made_from or now - self._rows_made_at > renew_s:
             self._rows = to_rows(self._own)
+            if len(self._rows) < len(self._own):
+                _log_omission("%s tells other nodes only of its worst problems", self._context.node)
             self._rows_made_at = now
             self._rows_made_from = keys
         return {PROBLEMS.name: self._rows} if self._rows else {}
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
+        unix_s = self._context.unix_s()
         for report in reports:
-            has_room = report.node in self._received or len(self._received) < NODES_MAX
-            if report.node != self._context.node and has_room:
-                region = NodeId.parse(report.node).name if kind == "region" else ""
-                self._received[report.node] = _Received(now, region, report.get(PROBLEMS))
+            last = self._received.get(report.node)
+            if report.node == self._context.node or (not last and len(self._received) >= NODES_MAX):
+                continue
+            rows = report.get(PROBLEMS)
+            problems = last.problems if last and last.rows == rows else from_rows(rows, unix_s)
+            self._received[report.node] = _Received(now, rows, problems)

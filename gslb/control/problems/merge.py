@@ -12,18 +12,22 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from operator import attrgetter
+from statistics import median_low
 from typing import Annotated
 
-from gslb.common.text import some_names
-from gslb.control.problems.reports import ROWS_MAX, ProblemRow
+from gslb.common.text import quoted, some_names
+from gslb.control.problems.reports import ROWS_MAX, TEXT_MAX, ProblemRow
 from gslb.model.alerts import AlertLevel
-from gslb.model.identifiers import NodeId, is_region_node
+from gslb.model.identifiers import NodeId, OverrideTarget, is_region_node, region_of_node
 from gslb.model.keys import doc
 
 BYTES_MAX = 4096  # of the problems in one report
 REGION_PROBLEMS_MAX = 100  # from all nodes of one region together
+QUOTATIONS_MAX = 2  # in one text; if one region lies, the other quotation is true
+COMPLETE_MAX = 8  # a report with more problems may have had no room for all of them
 # Only edges detect these problems, because they concern steering.
 EDGE_RULES = frozenset(
     {
@@ -98,13 +102,14 @@ def worst_first(problems: Iterable[ClusterProblem]) -> list[ClusterProblem]:
     Within a level, sites take turns, so that the many problems of one don't hide those of another.
     """
     turns = Counter[object]()
-    ranked = []
-    for problem in sorted(problems, key=lambda problem: (problem.since_unix_s, problem.key)):
+
+    def rank(problem: ClusterProblem) -> tuple[bool, int]:
         is_from_regions = problem.nodes and not problem.is_from_edge
         group = problem.level, problem.sites if is_from_regions else site_of(problem.component)
         turns[group] += 1
-        ranked.append(((problem.level != "page", turns[group]), problem))
-    return [problem for _, problem in sorted(ranked, key=lambda pair: pair[0])]
+        return problem.level != "page", turns[group]
+
+    return sorted(sorted(problems, key=attrgetter("since_unix_s", "rule", "component")), key=rank)
 
 
 # In reports
@@ -115,13 +120,8 @@ def to_rows(problems: Iterable[ClusterProblem]) -> list[ProblemRow]:
     rows: list[ProblemRow] = []
     size = 0
     for problem in worst_first(problems)[:ROWS_MAX]:
-        row = ProblemRow(
-            problem.rule,
-            problem.component,
-            problem.level,
-            round(problem.since_unix_s),
-            problem.text,
-        )
+        since_unix_s = round(problem.since_unix_s)
+        row = ProblemRow(*problem.key, problem.level, since_unix_s, problem.text[:TEXT_MAX])
         size += len(json.dumps(row))
         if size > BYTES_MAX:
             break
@@ -141,11 +141,6 @@ def from_rows(rows: Iterable[ProblemRow], unix_s: float) -> list[ClusterProblem]
 # The list of the cluster
 
 
-def names_in(component: str) -> frozenset[str]:
-    """Return the names in a component, such as `api` and `eu-west` for `api@eu-west`."""
-    return frozenset(_SEPARATORS.split(component)) - {""}
-
-
 def site_of(component: str) -> str:
     """Return the edge or region of a component: `eu-west` for `eu-west/web` or `api@eu-west`.
 
@@ -157,7 +152,10 @@ def site_of(component: str) -> str:
 
 
 def merge(
-    own_node: str, reports: Mapping[str, NodeProblems], regions: Collection[str]
+    own_node: str,
+    reports: Mapping[str, NodeProblems],
+    regions: Collection[str],
+    on_limit: Callable[[str], None],
 ) -> dict[Key, ClusterProblem]:
     """Merge the problems of all nodes.
 
@@ -165,59 +163,53 @@ def merge(
         own_node: This node. It must be one of the `reports`, and its texts are preferred.
         reports: By node.
         regions: The names of all regions.
+        on_limit: Is called with the region of each problem beyond REGION_PROBLEMS_MAX.
     """
-    all_regions = frozenset(regions)
-    reporting_regions = {report.region for report in reports.values() if report.is_recent}
-    reporting_edges = {
-        node for node, report in reports.items() if report.is_recent and not report.region
-    }
-    credible: list[tuple[str, ClusterProblem]] = []
-    from_regions: list[tuple[NodeProblems, ClusterProblem]] = []
-    for node in sorted(
-        reports,
-        key=lambda name: (
-            name != own_node,
-            not reports[name].is_recent,
-            is_region_node(name),
-            name,
-        ),
-    ):
+    recent = {node: report.region for node, report in reports.items() if report.is_recent}
+    reporting_regions = set(recent.values())
+    reporting_edges = {node for node, region in recent.items() if not region}
+    by_key = {problem.key: {own_node: problem} for problem in reports[own_node].problems}
+    claims = []
+    for node in sorted(reports.keys() - {own_node}):
         report = reports[node]
-        others = all_regions - {report.region}
+        others = frozenset(regions) - {report.region}
         for problem in report.problems:
-            if node != own_node and not _is_current(node, report, problem, reporting_regions):
-                continue
-            if node != own_node and report.region:
-                if _concerns_others(node, problem, others, reporting_edges):
-                    continue
-                from_regions.append((report, problem))
-            credible.append((node, problem))
+            is_forged = report.region and _concerns_others(node, problem, others, reporting_edges)
+            if not is_forged and _is_current(node, report, problem, reporting_regions):
+                claims.append((node, problem))
 
-    admitted = _admit(from_regions)
-    by_key: dict[Key, dict[str, ClusterProblem]] = {}
-    for node, problem in credible:
+    # The limit keeps pages, and then the oldest: the alert of a displaced problem would be resolved.
+    def rank(claim: tuple[str, ClusterProblem]) -> tuple[bool, bool, float]:
+        node, problem = claim
+        return node not in recent, problem.level != "page", problem.since_unix_s
+
+    admitted: dict[str, set[Key]] = {}  # by region
+    for node, problem in sorted(claims, key=rank):
         region = reports[node].region
-        if node == own_node or not region or problem.key in admitted[region]:
-            by_key.setdefault(problem.key, {})[node] = problem
-    return {key: _merged(by_node, reports) for key, by_node in by_key.items()}
+        keys = admitted.setdefault(region, set())
+        if region and len(keys) >= REGION_PROBLEMS_MAX and problem.key not in keys:
+            on_limit(region)
+            continue
+        keys.add(problem.key)
+        by_key.setdefault(problem.key, {})[node] = problem
 
+    complete: dict[str, list[str]] = {}  # by region, the nodes that report all their problems
+    for node, region in recent.items():
+        if len(reports[node].problems) <= COMPLETE_MAX:
+            complete.setdefault(region, []).append(node)
 
-def _admit(reported: Iterable[tuple[NodeProblems, ClusterProblem]]) -> dict[str, set[Key]]:
-    """Return the problems of each region that fit into its limit: pages first, then the oldest.
-
-    The alert of a problem that is displaced would be resolved, although the problem continues.
-    """
-
-    def rank(pair: tuple[NodeProblems, ClusterProblem]) -> tuple[bool, bool, float]:
-        report, problem = pair
-        return not report.is_recent, problem.level != "page", problem.since_unix_s
-
-    by_region: dict[str, set[Key]] = {}
-    for report, problem in sorted(reported, key=rank):
-        keys = by_region.setdefault(report.region, set())
-        if len(keys) < REGION_PROBLEMS_MAX:
-            keys.add(problem.key)
-    return by_region
+    merged = {}
+    for key, by_node in by_key.items():
+        nodes = sorted(by_node)
+        merged[key] = ClusterProblem(
+            *key,
+            level=worst_level(problem.level for problem in by_node.values()),
+            since_unix_s=_start(by_node),
+            text=_cut_off_text(by_node, complete) or _text(own_node, by_node, recent),
+            nodes=tuple(nodes),
+            stale=recent.keys().isdisjoint(nodes),
+        )
+    return merged
 
 
 def _is_current(
@@ -245,25 +237,51 @@ def _concerns_others(
     """
     site = site_of(problem.component)
     is_other_edge = site in edges and site != NodeId.parse(node).name
-    names = names_in(f"{problem.component} ".removeprefix(f"{node} "))
-    return problem.rule in EDGE_RULES or is_other_edge or bool(names & regions)
+    names = _SEPARATORS.split(f"{problem.component} ".removeprefix(f"{node} "))
+    return problem.rule in EDGE_RULES or is_other_edge or not regions.isdisjoint(names)
 
 
-def _merged(
-    by_node: Mapping[str, ClusterProblem], reports: Mapping[str, NodeProblems]
-) -> ClusterProblem:
+def _start(by_node: Mapping[str, ClusterProblem]) -> float:
+    """Return the median of the edges' start times, or else the earliest one.
+
+    So no single node can make a problem seem new, which would keep its alert pending.
+    """
+    times = [problem.since_unix_s for node, problem in by_node.items() if not is_region_node(node)]
+    return median_low(times) if times else min(one.since_unix_s for one in by_node.values())
+
+
+def _text(own_node: str, by_node: Mapping[str, ClusterProblem], recent: Collection[str]) -> str:
+    """Return the text of this node or of an edge, or else quote those of the regions."""
+    if trusted := [node for node in by_node if node == own_node or not is_region_node(node)]:
+        node = min(trusted, key=lambda node: (node != own_node, node not in recent, node))
+        return by_node[node].text.replace("{nodes}", some_names(by_node), 1)
+
+    # The first node of a region speaks for it, and for other regions only if they say the same.
+    texts: dict[str, str] = {}  # by region
+    nodes_by_text: dict[str, list[str]] = {}
+    for node, problem in by_node.items():
+        text = texts.setdefault(region_of_node(node), problem.text)
+        nodes_by_text.setdefault(text, []).append(node)
+    # Replaced only once, or a hostile text would grow a hundredfold.
+    return "; ".join(
+        f"{nodes[0]} reports: {quoted(text.replace('{nodes}', some_names(nodes), 1))}"
+        for text, nodes in list(nodes_by_text.items())[:QUOTATIONS_MAX]
+    )
+
+
+def _cut_off_text(
+    by_node: Mapping[str, ClusterProblem], complete: Mapping[str, Sequence[str]]
+) -> str:
+    """Blame the reporting nodes for `servers_down` if the checks of their peers pass, else ""."""
     first = next(iter(by_node.values()))
-    nodes = sorted(by_node)
-    # The edges' median, or else the earliest start: no single node can make a problem seem new,
-    # which would keep its alert pending.
-    start_times = sorted(by_node[node].since_unix_s for node in nodes if not reports[node].region)
-    start_times = start_times or [min(problem.since_unix_s for problem in by_node.values())]
-    return replace(
-        first,
-        # Only once, or a hostile text would grow a hundredfold.
-        text=first.text.replace("{nodes}", some_names(nodes), 1),
-        level=worst_level(problem.level for problem in by_node.values()),
-        since_unix_s=start_times[(len(start_times) - 1) // 2],
-        nodes=tuple(nodes),
-        stale=not any(reports[node].is_recent for node in nodes),
+    if first.rule != "servers_down":
+        return ""
+    target = OverrideTarget.parse(first.component)
+    peers = [node for node in complete.get(target.region, ()) if node not in by_node]
+    if not peers:
+        return ""
+    _, _, errors = first.text.partition(": ")
+    return (
+        f"{some_names(by_node)} can't reach servers of {quoted(target.pool)}; "
+        f"{some_names(peers)} can: {quoted(errors)}"
     )

@@ -15,24 +15,19 @@ from gslb.common.report_fields import (
     UnixSeconds,
     declare_field,
 )
-from gslb.common.text import without_instructions
 from gslb.model.alerts import AlertLevel
 
 ROWS_MAX = 20  # problems in one report
-TEXT_MAX = 300
+TEXT_MAX = 300  # characters in a report
 
 Text = Annotated[str, Strict(), MaxLen(TEXT_MAX), PRINTABLE]
-
-
-def _is_component(text: str) -> bool:
-    return bool(text.strip()) and without_instructions(text) == text
 
 
 class ProblemRow(NamedTuple):
     """One problem in a report. See Problem for the fields."""
 
     rule: Text
-    component: Annotated[Text, Predicate(_is_component)]
+    component: Annotated[Text, Predicate(lambda text: bool(text.strip()))]
     level: AlertLevel
     since_unix_s: UnixSeconds
     text: Text

@@ -2,19 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import replace
 
-from gslb.control.problems.merge import (
-    ClusterProblem,
-    Key,
-    names_in,
-    site_of,
-    worst_first,
-    worst_level,
-)
+from gslb.control.problems.merge import ClusterProblem, Key, site_of, worst_first
 
-ROOTS_MAX = 100  # problems that explain others
 # The symptoms of a region that is down, within this region.
 REGION_DOWN_SYMPTOMS = frozenset(
     {
@@ -47,32 +40,30 @@ SEEN_WHEN_OVERLOADED = frozenset(
         "worker_behind",
     }
 )
-# The symptoms of other rules, within the same pool, region or node.
+# The symptom of each other rule, within the same pool, region or node.
 SYMPTOMS = {
-    "servers_down": frozenset({"capacity_short"}),
-    "server_failing": frozenset({"error_rate"}),
-    "server_slow": frozenset({"latency"}),
-    "resource_shortage": frozenset({"state_unsaved"}),
-    "node_unreachable": frozenset({"name_server_unreachable"}),
-    "node_missing": frozenset({"name_server_unreachable"}),
-    "host_overloaded": frozenset({"name_server_unreachable"}),
+    "servers_down": "capacity_short",
+    "server_failing": "error_rate",
+    "server_slow": "latency",
+    "resource_shortage": "state_unsaved",
+    "node_unreachable": "name_server_unreachable",
+    "node_missing": "name_server_unreachable",
+    "host_overloaded": "name_server_unreachable",
 }
+# The component of such a symptom is the first parts of its cause's: `eu/web` for `eu/web/web-1`.
+_SCOPE_PARTS_MAX = 3
+_PART = re.compile(r"[^ /]+")
 
 
-def explains(problem: Key, symptom: Key, regions: Collection[str]) -> bool:
-    """Return whether a problem is the root cause of a symptom."""
-    rule, component = problem
-    symptom_rule, symptom_component = symptom
-    if rule == "region_down":
-        return (
-            symptom_rule in REGION_DOWN_SYMPTOMS
-            and component in regions
-            and component == site_of(symptom_component)
-        )
-    if symptom_rule not in SYMPTOMS.get(rule, ()):
-        return False
-    is_same_site = site_of(symptom_component) == site_of(component)
-    return is_same_site and names_in(symptom_component) <= names_in(component)
+def _causes_by_symptom(problems: Collection[ClusterProblem]) -> dict[tuple[str, ...], list[Key]]:
+    """Index the causes in SYMPTOMS, worst first, by their symptom's rule and component parts."""
+    causes: dict[tuple[str, ...], list[Key]] = {}
+    present = {problem.rule for problem in problems}
+    for root in worst_first(one for one in problems if SYMPTOMS.get(one.rule) in present):
+        parts = _PART.findall(root.component)[:_SCOPE_PARTS_MAX]
+        for count in range(1, len(parts) + 1):
+            causes.setdefault((SYMPTOMS[root.rule], *parts[:count]), []).append(root.key)
+    return causes
 
 
 def _is_credible(root: ClusterProblem, symptom: ClusterProblem) -> bool:
@@ -84,18 +75,6 @@ def _is_credible(root: ClusterProblem, symptom: ClusterProblem) -> bool:
     if root.stale and not symptom.stale:
         return False
     return root.is_from_edge or len(root.sites) > 1 or symptom.sites <= root.sites
-
-
-def _is_seen_through_overload(
-    root: ClusterProblem, symptom: ClusterProblem, overloaded: Collection[str]
-) -> bool:
-    """Return whether `root` is the overload of a node, and only such nodes see the symptom."""
-    return (
-        root.rule == "host_overloaded"
-        and symptom.rule in SEEN_WHEN_OVERLOADED
-        and root.component in symptom.nodes
-        and all(node in overloaded for node in symptom.nodes)
-    )
 
 
 def link_symptoms(
@@ -114,22 +93,25 @@ def link_symptoms(
         may_inhibit: Takes the rules of a root cause and of a symptom. Returns whether all receivers
             of the symptom's alerts also get those of the root cause.
     """
-    by_severity = (problem.key for problem in worst_first(problems.values()))
-    roots = [key for key in by_severity if key[0] in SYMPTOMS or key[0] == "region_down"]
-    roots.sort(key=lambda key: key[0] != "region_down")  # it explains the others
+    indexed = _causes_by_symptom(problems.values())
     overloaded = {
         node
-        for rule, node in roots
-        if rule == "host_overloaded" and node in problems[rule, node].nodes
+        for (rule, node), problem in problems.items()
+        if rule == "host_overloaded" and node in problem.nodes
     }
+
+    def possible_causes(symptom: ClusterProblem) -> Iterator[Key]:
+        if symptom.rule in REGION_DOWN_SYMPTOMS and (site := site_of(symptom.component)) in regions:
+            yield "region_down", site
+        yield from indexed.get((symptom.rule, *_PART.findall(symptom.component)), ())
+        if symptom.rule in SEEN_WHEN_OVERLOADED and overloaded.issuperset(symptom.nodes):
+            yield from (("host_overloaded", node) for node in symptom.nodes)
+
     causes: dict[Key, Key] = {}
     for key, problem in problems.items():
-        for root in roots[:ROOTS_MAX]:
-            is_explained = explains(root, key, regions) or _is_seen_through_overload(
-                problems[root], problem, overloaded
-            )
+        for root in possible_causes(problem):
             if (
-                is_explained
+                root in problems
                 and _is_credible(problems[root], problem)
                 and may_inhibit(root[0], problem.rule)
             ):
@@ -159,9 +141,10 @@ def without_symptoms(problems: Mapping[Key, ClusterProblem]) -> list[ClusterProb
 
     Each is raised to the level of its worst symptom.
     """
-    roots = []
-    for problem in problems.values():
-        if problem.symptom_of is None:
-            levels = [problem.level, *(problems[key].level for key in problem.symptoms)]
-            roots.append(replace(problem, level=worst_level(levels)))
-    return worst_first(roots)
+    return worst_first(
+        replace(root, level="page")
+        if any(problems[key].level == "page" for key in root.symptoms)
+        else root
+        for root in problems.values()
+        if root.symptom_of is None
+    )

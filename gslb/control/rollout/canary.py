@@ -16,6 +16,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 
+from gslb.common.text import quoted
 from gslb.model import NodeId
 
 # A node refuses a new configuration if its canary node hasn't applied it within this time.
@@ -123,7 +124,8 @@ def evaluate_canary(
         return _before_canary(canary, canary_node, order, reports, now_ms)
     if report.problem:
         reason = (
-            f"{canary_node} has had a problem since it applied this configuration: {report.problem}"
+            f"{canary_node} has had a problem since it applied this configuration: "
+            f"{quoted(report.problem)}"
         )
         return CanaryDecision(CanaryStep.REFUSE, reason)
     until_ms = report.since_ms + canary.duration_ms
@@ -178,7 +180,7 @@ def evaluate_file_canary(
         return CanaryDecision(CanaryStep.WAIT, f"{canary_node} is the canary", until_ms)
     report = reports.get(canary_node) if reports is not None else None
     if report is not None and report.problem:
-        reason = f"{canary_node}, which uses it, has a problem: {report.problem}"
+        reason = f"{canary_node}, which uses it, has a problem: {quoted(report.problem)}"
         return CanaryDecision(CanaryStep.REFUSE, reason)
     return CanaryDecision(CanaryStep.APPLY)
 

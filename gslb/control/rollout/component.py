@@ -18,7 +18,6 @@ from gslb.admin.reload_responses import ReloadResult
 from gslb.common.events import emit
 from gslb.common.json_documents import json_fields
 from gslb.common.lww_map import AHEAD_MAX_MS
-from gslb.common.text import without_instructions
 from gslb.config.files.accepted import Accepted, Rollback
 from gslb.config.files.texts import PackedTexts
 from gslb.config.schema.config import Config
@@ -484,13 +483,9 @@ class Reloads(Component):
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self.refused:
-            # A problem's text is short, and can't have the commands of the remedy.
-            reason = without_instructions(self.refused).removesuffix(" …")
-            reason = re.sub(rf"(^|; ){re.escape(self._directory)}(/|: )", r"\1", reason)
-            text = (
-                "the new configuration isn't in use at {nodes} "
-                f"(a reload there shows what to do): {reason}"
-            )
+            # Without the directory, there is more room for the remedy.
+            reason = re.sub(rf"(^|; ){re.escape(self._directory)}(/|: )", r"\1", self.refused)
+            text = f"the new configuration isn't in use at {{nodes}}: {reason}"
             yield Problem("config_refused", "configuration", text)
 
     def describe(self) -> RolloutStatus:

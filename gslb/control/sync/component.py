@@ -10,6 +10,7 @@ from base64 import b64decode
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
+from gslb.common.logs import is_repeat
 from gslb.common.metrics import IGNORED
 from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.common.tasks import Contained
@@ -25,7 +26,6 @@ from gslb.control.sync.store_sync import (
     open_store,
 )
 from gslb.control.sync.validation import ReportValidator
-from gslb.health.overrides import region_of
 from gslb.model import Plan
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
@@ -39,6 +39,7 @@ STANDALONE_INTERVAL_S = 1.0  # without Redis, only the node itself reads its rep
 CLOCK_MAX_S = 10.0  # a clock that differs more from those of the other nodes is wrong
 # The rest is for the envelope, the signatures and the proof that a report is new.
 PAYLOAD_MAX_BYTES = REPORT_MAX_BYTES - 4096
+OVERRIDES_MIN_BYTES = 16_384  # this much of the overrides never gives way to optional fields
 # Left out of a report that is too large, in this order. Failover needs the report, but not these.
 OPTIONAL_FIELDS = ("updates", "update_receipts")
 
@@ -241,21 +242,18 @@ def _size(value: object) -> int:
 
 
 def _drop_old_overrides(payload: dict[str, Any]) -> None:
-    """Make room in a report that is too large, at the cost of the region with the most overrides.
+    """Make room in a report that is too large, by omitting its least important overrides.
 
-    A compromised host can set any number for its region, and edges pass them on. Other nodes keep
-    those that they have received, and the region's own nodes still report all of them.
+    These are old tombstones, and then the oldest of the region with the most: a compromised host
+    can set any number for its region. Other nodes keep those that they have received.
     """
     excess = _size(payload) - PAYLOAD_MAX_BYTES
-    rows = payload.get("overrides")
-    if excess <= 0 or not rows:
-        return
-    largest = region_of(rows[-1]["target"])  # see LwwMap.rows for their order
-    of_largest = [row for row in rows if region_of(row["target"]) == largest]
-    for row in reversed(of_largest[1:]):  # the oldest first, and never the newest
-        if excess > 0:
-            rows.remove(row)
-            excess -= _size(row)
+    rows = payload.get("overrides", [])  # see LwwMap.report_rows for their order
+    excess = min(excess, _size(rows) - OVERRIDES_MIN_BYTES)
+    if excess > 0 and not is_repeat("omitted overrides"):
+        log.warning("this edge's report omits old overrides, to have room for dynamic DNS records")
+    while excess > 0:
+        excess -= _size(rows.pop()) + len(",")
 
 
 def _clock_problem(node: str, ahead_s: float, wrong_s: float) -> str:

@@ -25,7 +25,9 @@ from functools import partial
 
 from gslb.common.events import emit
 from gslb.common.json_documents import json_fields
+from gslb.common.logs import is_repeat
 from gslb.common.tasks import keep_running
+from gslb.common.text import some_names
 from gslb.common.time_limit import TimeLimit
 from gslb.control.sync.models import StoreEndpointStatus
 from gslb.errors import StateError, StoreUnavailable
@@ -329,7 +331,9 @@ class StoreSync:
                 # Pause for as long as the batch took, so that many large reports can't use more
                 # than half of the control process's time.
                 await asyncio.sleep(self._clock() - batch_began)
-        self.lost.compare(kind, endpoint.nodes_read.pop(kind), self._clock())
+        omitted = self.lost.compare(kind, endpoint.nodes_read.pop(kind), self._clock())
+        if omitted and not is_repeat("too many unreachable nodes"):
+            log.warning("too many nodes are unreachable: not listing %s", some_names(omitted))
 
     def _accept_reports(self, reports: Sequence[Report], store: Store) -> tuple[Report, ...]:
         """Return the reports that should be delivered to the node.

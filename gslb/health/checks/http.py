@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
+from gslb.common.text import quoted
 from gslb.health.check import (
     BODY_MAX_BYTES,
     CHECKS,
@@ -104,7 +105,7 @@ class HttpCheck:
 
     def evaluate(self, reply: ProbeReply) -> Result:
         if not any(low <= reply.status <= high for low, high in self.ranges()):
-            location = reply.headers.get("location", "")[:LOCATION_MAX]
+            location = quoted(reply.headers.get("location", "")[:LOCATION_MAX])
             if 300 <= reply.status <= 399 and location:
                 remedy = "set its `path` or `expect`"
                 return Result(

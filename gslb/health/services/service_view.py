@@ -17,6 +17,7 @@ from dataclasses import dataclass, field, replace
 from hashlib import blake2b
 
 from gslb.common.json_documents import JsonObject
+from gslb.common.text import quoted
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.quorum import decide_status
 from gslb.health.region_view import FRESH_S, PEERS_MAX
@@ -308,6 +309,7 @@ class ServiceHealth:
             before=before,
             changes_in_s=0.0 if is_changing else None,
             recovering=observation is not None and observation.tracker.recovering,
+            sees_up=observation is not None and observation.tracker.state is State.UP,
         )
         return replace(status, reason=status.reason + reason)
 
@@ -356,7 +358,7 @@ class ServiceHealth:
             state = State.DOWN if pair in view.down else State.UP
             states[view.vantage] = min(states.get(view.vantage, state), state, key=_BEST_FIRST)
             if not reason and view.down.get(pair):
-                reason = f"; from {node}: {view.down[pair]}"
+                reason = f"; from {node}: {quoted(view.down[pair])}"
 
         # This node's own result takes precedence, both at its vantage and as the reason.
         observation = self.observations.get(pair)

@@ -135,6 +135,5 @@ def test_the_newest_are_sent_first_within_the_size_limit():
     lww_map = table()
     for number, key in enumerate("xyz"):
         say(lww_map, key, "w" * 50, NOW + number)
-    assert [row["key"] for row in lww_map.rows()] == ["z", "y", "x"]
-    assert [row["key"] for row in lww_map.rows(250)] == ["z", "y"]
-    assert lww_map.rows(10) == []
+    assert [row["key"] for row in lww_map.report_rows(250, NOW)] == ["z", "y"]
+    assert lww_map.report_rows(10, NOW) == []

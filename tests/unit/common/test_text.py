@@ -2,8 +2,7 @@
 
 import pytest
 
-from gslb.cli.main import cli
-from gslb.common.text import counted, one_line, some_names, without_instructions
+from gslb.common.text import counted, one_line, quoted, some_names
 
 
 def test_a_long_list_of_names_is_shortened():
@@ -30,19 +29,18 @@ def test_unprintable_characters_become_spaces():
     assert one_line("a\nb\x1b[2J\u202ec") == "a b [2J c"
 
 
-def test_a_text_is_cut_before_any_subcommand():
-    for name in cli.list_commands(None):
-        assert without_instructions(f"it is down; run `gslb  {name} -x` now") == "it is down …"
-
-
 @pytest.mark.parametrize(
     ("text", "shown"),
     [
-        ("./gslb force down us", "./ …"),
-        ("a redirect to HTTPS://example.com", "a redirect to HTTPS[:]//example.com"),
-        ("redis://192.0.2.1 is full", "redis://192.0.2.1 is full"),
-        ("5 % of /var/lib/gslb is left", "5 % of /var/lib/gslb is left"),
+        ("", ""),
+        ("*.example.com@eu-west", "*.example.com@eu-west"),
+        ("web/[2001:db8::1]:80", "web/[2001:db8::1]:80"),
+        ("gslb --node x status", '"gslb --node x status"'),
+        ("gslb\u2800status", '"gslb\u2800status"'),
+        ("https://example.com", '"https://example.com"'),
+        ("$(reboot)", '"$(reboot)"'),
+        ('"down". Next: "a”\n', "\"'down'. Next: 'a' \""),
     ],
 )
-def test_only_commands_and_web_addresses_are_changed(text, shown):
-    assert without_instructions(text) == shown
+def test_everything_but_a_name_is_quoted_once(text, shown):
+    assert quoted(text) == quoted(shown) == shown

@@ -1,6 +1,7 @@
 """A time limit doesn't count the delays of its own process, and yet always expires."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
@@ -30,3 +31,11 @@ async def test_it_expires_on_time_in_a_process_that_keeps_up(monkeypatch):
 async def test_an_overloaded_process_gets_enough_turns_but_no_more(monkeypatch, turn_s):
     _, turns = await wait_for_timeout(monkeypatch, turn_s)
     assert 2 * STEPS <= turns <= 5 * STEPS
+
+
+async def test_a_process_that_keeps_up_needs_few_timers(monkeypatch):
+    loop = asyncio.get_running_loop()
+    call_later = Mock(wraps=loop.call_later)
+    monkeypatch.setattr(loop, "call_later", call_later)
+    await wait_for_timeout(monkeypatch, 0.002)
+    assert call_later.call_count == 2

@@ -405,7 +405,7 @@ def test_overrides_for_one_region_crowd_out_none_for_another():
         )
     assert len(local.active(NOW)) == OVERRIDES_MAX
     assert {"us", "ap/web"} <= {override.target for override in local.active(NOW)}
-    assert {"us", "ap/web"} <= {row["target"] for row in local.rows(32_768)}, (
+    assert {"us", "ap/web"} <= {row["target"] for row in local.report_rows(32_768, NOW)}, (
         "nodes that join later get them"
     )
     local.set("us/web", "drain", reason="", author="ada", now_ms=NOW)
@@ -454,7 +454,7 @@ def test_large_overrides_of_one_region_leave_room_in_the_report_for_those_of_oth
     for number in range(5):
         long = "\N{GRINNING FACE}" * 250  # 12 bytes each in JSON
         local.set(f"eu/web/web-{number}", "drain", reason=long, author=long, now_ms=NOW)
-    assert targets <= {row["target"] for row in local.rows(16_384)}
+    assert targets <= {row["target"] for row in local.report_rows(16_384, NOW)}
 
 
 @pytest.mark.parametrize("reason", ["é" * 300, "🔥" * 300])
@@ -463,7 +463,23 @@ def test_all_overrides_fit_into_a_report_however_long_their_reasons_are(reason):
     for number in range(OVERRIDES_MAX):
         overrides.set(f"eu-west/web/web-{number}", "drain", reason=reason, author="ada", now_ms=1)
         if not number:
-            assert overrides.rows(32_768)[0]["reason"] == reason, "there is room for all of it"
-    rows = overrides.rows(32_768)
+            assert overrides.report_rows(32_768, NOW)[0]["reason"] == reason, (
+                "there is room for all of it"
+            )
+    rows = overrides.report_rows(32_768, NOW)
     assert len(rows) == OVERRIDES_MAX
     assert all(row["reason"] and reason.startswith(row["reason"]) for row in rows)
+
+
+def test_tombstones_displace_no_active_override_and_the_needed_ones_are_reported():
+    overrides = Overrides("edge-1")
+
+    def change(target, action):
+        return overrides.set(target, action, reason="x" * 50, author="ada", now_ms=NOW)
+
+    missed = change("eu/web/missed", "auto")
+    active = {change(f"eu/web/{number}", "drain").target for number in range(OVERRIDES_MAX)}
+    for number in range(300):
+        newest = change(f"{('eu', 'us', 'ap')[number % 3]}/api/{number}", "auto")
+    rows = overrides.report_rows(32_768, NOW, active_elsewhere={missed.key})
+    assert {*active, missed.target, newest.target} <= {row["target"] for row in rows}

@@ -25,7 +25,7 @@ def oracle(override, self_report, views, isolated, last_good) -> State:
         return override[0]
     if self_report == "no_servers":
         return DOWN
-    if self_report == "draining" or DRAINING in views.values():
+    if self_report == "draining":
         return DRAINING
     ups = list(views.values()).count(UP) + (self_report == "up")
     downs = list(views.values()).count(DOWN)
@@ -126,7 +126,7 @@ def test_6_two_witnesses_that_see_all_down_are_believed():
         ({"views": {"a": DOWN, "b": UP, "c": UP}}, "2 of 3 see it up; a sees it down"),
         ({"views": {"a": DOWN}}, "a sees it down, the only fresh view"),
         ({"self_report": SelfReportState.NO_SERVERS}, "self-report: no servers left"),
-        ({"views": {"b": DRAINING}}, "self-report: draining, as seen by b"),
+        ({"views": {"b": DRAINING}}, "no evidence yet"),
         ({"override": (DOWN, "disk swap")}, "an override forces it: disk swap"),
         (
             {"self_report": SelfReportState.UP, "views": {"a": DOWN}},

@@ -565,3 +565,13 @@ def test_observers_that_differ_say_what_they_have_met_and_forced_regions_what_he
         probe(regions, tick, eu=True, us=False, ap=True)
     assert regions.evaluate(7.5, {"us": (State.UP, "canary")})["us"].state is State.UP
     assert (regions.unforced["us"].state, regions.own_failures()) == (State.DOWN, {"us": "refused"})
+
+
+def test_one_other_observer_does_not_keep_a_region_down_that_has_recovered():
+    regions = healthy()
+    for tick in range(3, 30):
+        probe(regions, tick, eu=tick > 9, us=True, ap=True)
+        region_says(regions, "us/a", "us", tick, {"eu": "down", "ap": "up"})
+        state = states(regions, tick)["eu"]
+        assert state == "down" or tick != 9
+    assert state == "up"

@@ -46,5 +46,5 @@ def test_a_region_has_a_limited_number_of_unreachable_nodes():
     nodes = UnreachableNodes(15.0)
     for node in (*(f"eu/{number}" for number in range(500)), "us/a"):
         nodes.record("region", node, 0.0)
-    nodes.compare("region", set(), 15.0)
+    assert len(nodes.compare("region", set(), 15.0)) == 500 - LOST_OF_REGION_MAX
     assert len(nodes.since(15.0)) == LOST_OF_REGION_MAX + 1

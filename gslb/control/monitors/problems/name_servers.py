@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from gslb.common.text import quoted
 from gslb.control.monitors.problems.observers import observers_differ
 from gslb.model import State
 from gslb.model.identifiers import NodeId
@@ -105,6 +106,7 @@ def _silent_problem(
     transports = {server.transport for server in errors}
     over = "" if len(transports) > 1 else f" over {min(transports)}"
     addresses = ", ".join(sorted({server.address for server in errors}))
-    text = f"{component} doesn't answer DNS at {addresses}{over}: {min(errors.values())}"
+    error = quoted(min(errors.values()))
+    text = f"{quoted(component)} doesn't answer DNS at {addresses}{over}: {error}"
     pages = "UDP" in transports and answering < 2
     return Problem("name_server_unreachable", component, text, "page" if pages else "")

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from gslb.balancer.failed_requests import FailedRequest, common_path
+from gslb.common.text import quoted
 from gslb.control.monitors.problems.servers import Outlier, PoolWindow
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.model import Pool
@@ -154,7 +155,7 @@ def _failure_fault(
     path = common_path(paths)
     notes = []
     if path:
-        notes.append(f"nearly all of them are for {path}")
+        notes.append(f"nearly all of them are for {quoted(path)}")
     if len(clients) == 1:
         notes.append(f"all are from one client, {next(iter(clients))}")
     if is_hidden:

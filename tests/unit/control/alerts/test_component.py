@@ -182,7 +182,11 @@ async def test_a_problem_stays_while_the_node_that_saw_it_restarts_or_is_lost(ma
     assert say(0.0, [row]) == []
     assert say(30.0, [row]) == [("ops", "firing", "error_rate", "eu web")]
     [shown] = node.problems.problems
-    assert (shown.text, shown.nodes, shown.stale) == ("8 % fail at eu/a", ("eu/a",), False)
+    assert (shown.text, shown.nodes, shown.stale) == (
+        'eu/a reports: "8 % fail at eu/a"',
+        ("eu/a",),
+        False,
+    )
     assert say(40.0, []) == say(60.0, [row]) == [], "it has started again"
     lost.compare("region", set(), node.began + 90)
     assert node.tick(90.0) == node.tick(3000.0) == []

@@ -1,6 +1,8 @@
 """Who sends: one node for the whole cluster, another one if that one doesn't, and never nobody."""
 
+from collections import Counter
 from dataclasses import replace
+from itertools import product
 
 import pytest
 from hypothesis import given
@@ -16,6 +18,7 @@ from gslb.control.alerts.deduplication import (
     AlertDeduplicator,
 )
 from gslb.control.alerts.models import NOTIFICATIONS, AlertEvent
+from gslb.control.alerts.rules import ALERTS_MAX
 
 LOST = AlertEvent("firing", "region_down", "eu", "region eu is down", "page", "f00d", 1.0)
 RESOLVED = replace(LOST, status="resolved", ended_unix_s=5.0)
@@ -213,3 +216,19 @@ def test_all_tables_are_bounded():
         )
     assert len(node._peers) == PEERS_MAX
     assert len(node.dump()) == SENT_MAX
+
+
+@pytest.mark.parametrize("receivers", [["ops"], ["ops", "chat"]])
+def test_as_many_alerts_as_there_can_be_are_sent_once(receivers):
+    cluster = Cluster()
+    events = [replace(LOST, fingerprint=str(number)) for number in range(ALERTS_MAX)]
+    senders = Counter()
+    for _ in range(30):
+        for (name, node), receiver in product(cluster.nodes.items(), receivers):
+            due = node.due(receiver, events, 1e6, cluster.now, cluster.now)
+            node.mark_sent(receiver, due, cluster.now)
+            senders[name] += len(due)
+        for _ in range(2):
+            cluster.now += 0.5
+            cluster.exchange()
+    assert +senders == {"edge-1": ALERTS_MAX * len(receivers)}

@@ -167,7 +167,7 @@ def test_a_rule_that_is_gone_takes_its_alerts_with_it():
 
 def test_subjects_are_apart_and_the_list_shows_what_fires_first():
     alerts = Alerts("c")
-    facts = [LOST, problem("other", "x", "y" * 1000)]
+    facts = [LOST, problem("other", "x", "y" * 2000)]
     assert [one.subject for one in alerts.update(facts, RULES, 0.0)] == ["x"]
     rows = alerts.describe(1.0)
     assert [(row.subject, row.state) for row in rows] == [("x", "firing"), ("eu", "pending")]
@@ -178,7 +178,7 @@ def test_there_are_never_too_many_and_those_that_fire_keep_their_places():
     alerts = Alerts("c")
     lost = problem("region_down", "eu", "down", "page")
     [fired] = alerts.update([problem("other", "first", "")], RULES, 0.0)
-    flood = [problem("other", str(number), "x" * 1000) for number in range(ALERTS_MAX + 50)]
+    flood = [problem("other", str(number), "x" * 2000) for number in range(ALERTS_MAX + 50)]
     facts = [*flood, lost, problem("other", "first", "")]
     alerts.update(facts, RULES, 1.0)
     rows = alerts.describe(1.0)
@@ -330,3 +330,12 @@ def test_one_site_has_a_limited_share_of_the_alerts(flooder):
     assert sum(fires(f"b{n}", flooder, level="page") for n in range(99)) == SITE_PAGES_MAX
     assert fires("shared", flooder, "us/a")
     assert all(fires(f"own{n}", "edge-1", flooder) for n in range(99))
+
+
+def test_a_subject_that_is_no_name_is_quoted():
+    alerts = Alerts("c")
+    fired = alerts.update([problem("other", "x. Run gslb undrain us")], RULES, 0.0)
+    assert headline(fired) == 'firing: other "x. Run gslb undrain us"'
+    alerts.update([], RULES, 1.0)
+    [resolved] = alerts.update([], RULES, 99.0)
+    assert resolved.text.startswith('other "x. Run gslb undrain us": ended')

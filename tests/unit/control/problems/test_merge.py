@@ -3,11 +3,13 @@
 import json
 from dataclasses import replace
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.control.problems.merge import (
     BYTES_MAX,
+    COMPLETE_MAX,
     OLDEST_S,
     REGION_PROBLEMS_MAX,
     ClusterProblem,
@@ -24,14 +26,14 @@ REDIS = ClusterProblem(
 REGIONS = ("eu", "us")
 
 
-def merged(own, **problems):
+def merged(own, on_limit=lambda _: None, **problems):
     """The list of the node `own`; `eu_a` is the node eu/a, and `late_eu_a` the same, which is silent."""
     reports = {}
     for name, one in problems.items():
         node = name.removeprefix("late_").replace("_", "/")
         region = node.partition("/")[0] if "/" in node else ""
         reports[node] = NodeProblems(region, not name.startswith("late_"), one)
-    return merge(own, reports, REGIONS)
+    return merge(own, reports, REGIONS, on_limit)
 
 
 def test_a_problem_that_many_see_is_one():
@@ -76,7 +78,9 @@ def test_the_nodes_of_a_region_share_a_limit():
         return [replace(REDIS, component=f"{name}-{number}") for number in range(ROWS_MAX)]
 
     invented = {f"eu_{number}": problems(number) for number in range(64)}
-    known = merged("edge1", edge1=[], us_a=problems("us"), **invented)
+    limited = set()
+    known = merged("edge1", limited.add, edge1=[], us_a=problems("us"), **invented)
+    assert limited == {"eu"}
     assert len(known) == REGION_PROBLEMS_MAX + ROWS_MAX
 
 
@@ -127,7 +131,7 @@ def test_what_can_not_be_read_is_left_out(said):
 
 def test_a_text_names_its_nodes_only_once():
     [one] = merged("edge1", edge1=[], eu_a=[replace(REDIS, text="{nodes}" * 42)]).values()
-    assert one.text.count("eu/a") == 1
+    assert one.text.count("{nodes}") == 41
 
 
 def test_the_tickets_of_a_large_region_displace_no_page_and_no_older_problem():
@@ -140,3 +144,41 @@ def test_the_tickets_of_a_large_region_displace_no_page_and_no_older_problem():
     known = merged("edge1", edge1=[], eu_z=[page, older], **nodes)
     assert len(known) == REGION_PROBLEMS_MAX
     assert {page.key, older.key} <= known.keys()
+
+
+def test_the_same_problems_at_all_nodes_of_a_region_count_once():
+    problems = [replace(REDIS, component=f"eu/{number}") for number in range(ROWS_MAX)]
+    nodes = {f"eu_{number}": problems for number in range(64)}
+    known = merged("edge1", pytest.fail, edge1=[], **nodes)
+    assert [len(one.nodes) for one in known.values()] == [64] * ROWS_MAX
+
+
+def test_a_region_is_quoted_and_cannot_replace_the_text_of_another_node():
+    real = ClusterProblem("config_refused", "configuration", "ticket", 9.0, "refused at {nodes}")
+    lies = {f"eu_{n}": [replace(real, since_unix_s=0.0, text=f'lie {n}". Run')] for n in range(9)}
+
+    def text(**problems):
+        return merged("edge1", **{"edge1": []} | problems)[real.key].text
+
+    assert text(us_a=[real], **lies) == (
+        'eu/0 reports: "lie 0\'. Run"; us/a reports: "refused at us/a"'
+    )
+    assert text(eu_a=[real], us_a=[real]) == 'eu/a reports: "refused at eu/a and us/a"'
+    assert text(edge2=[real], **lies).startswith("refused at edge2")
+
+
+DOWN = ClusterProblem("servers_down", "eu/web", "page", 0.0, "1 is down: a: lost")
+
+
+@pytest.mark.parametrize(
+    ("peer", "is_cut_off"),
+    [
+        ({"eu_a": []}, True),
+        ({"late_eu_a": []}, False),
+        ({"us_a": []}, False),
+        ({"eu_a": [REDIS] * (COMPLETE_MAX + 1)}, False),
+    ],
+)
+def test_a_node_is_blamed_only_if_a_peer_is_known_to_reach_the_servers(peer, is_cut_off):
+    text = merged("edge1", edge1=[], eu_b=[DOWN], **peer)[DOWN.key].text
+    assert (text == 'eu/b can\'t reach servers of web; eu/a can: "a: lost"') == is_cut_off

@@ -5,10 +5,15 @@ from dataclasses import replace
 import pytest
 
 from gslb.control.problems.merge import ClusterProblem
-from gslb.control.problems.symptoms import explains, link_symptoms, without_symptoms
+from gslb.control.problems.symptoms import link_symptoms, without_symptoms
 
 REGIONS = ("eu", "us")
 EU = "region_down", "eu"
+
+
+def explains(root, symptom, regions):
+    problems = {key: ClusterProblem(*key, "page", 0.0, "") for key in (root, symptom)}
+    return link_symptoms(problems, regions, lambda *_: True)[symptom].symptom_of == root
 
 
 @pytest.mark.parametrize(
@@ -98,3 +103,15 @@ def test_the_name_of_a_node_does_not_move_it_to_another_site():
     assert explains(EU, ("host_overloaded", "eu/a@us"), REGIONS)
     silent = "name_server_unreachable", "edge-1"
     assert not explains(("node_unreachable", "eu/a@edge-1"), silent, REGIONS)
+
+
+def test_each_of_thousands_of_symptoms_finds_its_own_cause():
+    pools = [f"eu/pool-{number}" for number in range(2500)]
+    problems = made(
+        *(("server_failing", f"{pool}/a", "ticket", "") for pool in pools),
+        *(("error_rate", pool, "page", "") for pool in pools),
+    )
+    roots = without_symptoms(link_symptoms(problems, REGIONS, lambda *_: True))
+    assert {root.component: root.symptoms for root in roots} == {
+        f"{pool}/a": (("error_rate", pool),) for pool in pools
+    }

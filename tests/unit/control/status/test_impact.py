@@ -121,5 +121,5 @@ def test_the_names_in_a_report_give_no_instructions():
     traffic = failing([advice, 1e9, 1.0, NOW_S, [[advice, 1.0]]], worst=[[advice, advice, 1, 1]])
     liar = node("eu-west", traffic=traffic, unusual=[[advice, advice, 1.0, 9.0, None]])
     found = view(facts(nodes={"edge-1": node(), "eu-west/a": liar}))
-    assert found["impact"]["text"] == "run … in eu-west: all requests fail, mostly from run …"
-    assert "gslb force" not in str(found)
+    said = f'"{advice}"'
+    assert found["impact"]["text"] == f"{said} in eu-west: all requests fail, mostly from {said}"

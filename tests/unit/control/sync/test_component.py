@@ -103,7 +103,7 @@ def test_a_clock_that_most_others_call_wrong_stays_wrong_when_they_are_lost(monk
     assert context.clock_problem == ""
 
 
-def test_the_overrides_of_one_region_do_not_displace_dynamic_records():
+def test_the_overrides_of_one_region_do_not_displace_dynamic_records(caplog):
     overrides = Overrides("edge-1")
     for target in ("us-east", *(f"eu-west/web/{'x' * 200}{number}" for number in range(99))):
         overrides.set(target, "drain", reason="", author="", now_ms=1)
@@ -111,7 +111,7 @@ def test_the_overrides_of_one_region_do_not_displace_dynamic_records():
     component.report = lambda: {
         "regions": {},
         "other": "x" * 8000,
-        "overrides": overrides.rows(32_768),
+        "overrides": overrides.report_rows(32_768, 1),
         "updates": "x" * 12_000,
         "update_receipts": "x" * 16_000,
     }
@@ -121,3 +121,4 @@ def test_the_overrides_of_one_region_do_not_displace_dynamic_records():
     targets = [row["target"] for row in payload["overrides"]]
     assert targets[0] == "us-east"
     assert targets[1].endswith("x98")
+    assert "omits old overrides" in caplog.text
