@@ -101,7 +101,7 @@ FAULTS = {
     "a wrong certificate": r"pay-1: TLS failed: its certificate is not valid for '127\.0\.0\.1'",
     "a check that redirects": rf"2 of 4 servers of web in ap-south are down: web-1 and web-2: {REDIRECT}",
     "a dead server that is forced up": r"web-3 in ap-south is forced up by .*chaos, but its check fails: no connection",
-    "a forgotten drain": r"us-east/shop/shop-2 is drained since \S+ \d\d:\d\d UTC, by ada: new disks",
+    "a forgotten drain": r"us-east/shop/shop-2 is drained since \S+ \d\d:\d\d UTC, by ada: \"new disks\"",
     "a weight that was left at 10 %": r"ap-south has weight 10 % since \S+ \d\d:\d\d UTC, by ada: canary",
     "a full Redis": r"redis://10\.99\.7\.3:6379 is full",
     "a read-only Redis": r"redis://10\.99\.7\.9:6379 is read-only",
@@ -109,8 +109,8 @@ FAULTS = {
     "another cookie key": r"the cookie key of ap-south/a differs from that of 4 other nodes",
     "a wrong clock": r"the clock of us-east/a is \d+ s ahead",
     "a full disk": r"edge-1: \d+ % of the disk of \S+ is left",
-    "a firewall that drops DNS": r"edge-2 doesn't answer DNS at 10\.99\.7\.2: no answer within 2 s",
-    "a path that is refused": r"edge-2 can't reach ap-south: Connection refused \(3 others can\)",
+    "a firewall that drops DNS": r"edge-2 doesn't answer DNS at 10\.99\.7\.2: \"no answer within 2 s\"",
+    "a path that is refused": r"edge-2 can't reach ap-south: \"Connection refused\" \(3 others can\)",
 }
 
 

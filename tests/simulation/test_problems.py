@@ -152,7 +152,7 @@ def test_a_node_that_is_cut_off_from_its_servers_is_named(new_cluster):
     with cluster.partition("dublin-b", *servers):
         assert cluster.until(names_both_servers, within_s=15, poll_s=1.0) == (
             "dublin/b can't reach servers of web; dublin/a can: "
-            '"dublin-web-1, dublin-web-2: no answer within 1 s"'
+            '"dublin-web-1 and dublin-web-2: no answer within 1 s"'
         )
         with cluster.partition("dublin-a", *servers):
             cluster.wait(8)
@@ -222,7 +222,7 @@ def test_a_compromised_node_gives_operators_no_instructions(new_cluster):
     override = {"target": "dublin/web/x", "action": "drain", "reason": text, "author": attack}
     host.payloads["dublin/x"] = {
         "problems": [[*one, "page", 0, text, attack] for one in claims],
-        "overrides": [override | {"stamp": [now_ms(), 0, "dublin/x"]}],
+        "overrides": [override | {"stamp": [now_ms(), 0, "dublin/x"], "since_ms": now_ms()}],
     }
     event = {"boot": 1, "tick_us": 1, "at_ms": now_ms() * 2, "count": 0, "kind": "node"}
     event |= {"subject": "dublin", "state": "up", "text": f"event: {text}", "author": attack}

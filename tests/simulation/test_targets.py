@@ -170,7 +170,7 @@ def test_a_region_whose_target_leads_nowhere_is_down_with_the_reason(new_cluster
     cluster.start()
     cluster.wait(FAILOVER_S)
     for region, reason in {
-        "virginia": f"the check got a redirect (301) to https://{NEAREST}/: ",
+        "virginia": f'the check got a redirect (301) to "https://{NEAREST}/": ',
         "mumbai": "nowhere.example.net: it has no address",
         "tokyo": "local.example.net has no address that clients can use",
         "sydney": f"circle.example.net: it points back to the service {NEAREST}",

@@ -95,7 +95,7 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
         "  page    web-1 in eu-west takes 3.1 s, its peers 0.042 s; since 04:02",
         "          → gslb drain eu-west/web/web-1",
         "Active overrides",
-        "  drain eu-west by ada: new disks, since 02:10, for another 40 min; healthy",
+        '  drain eu-west by ada: "new disks", since 02:10, for another 40 min; healthy',
         "  weight us-east 10% by ada, since yesterday 03:12, without expiry; healthy",
         "Unusual traffic (2 services as usual)",
         "  www in eu-west: 4 % of the requests fail, 1 h ago 0.04 %",

@@ -86,7 +86,7 @@ def test_3_silence_is_not_down():
 
 def test_5_one_vantage_point_never_takes_a_region_down():
     for case in every_combination():
-        seen = [view for view in case["views"].values() if view is not UNKNOWN]
+        seen = [view for view in case["views"].values() if view in {UP, DOWN}]
         if (
             case["override"] is None
             and case["self_report"] is not SelfReportState.NO_SERVERS

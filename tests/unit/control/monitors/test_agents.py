@@ -54,7 +54,7 @@ def test_without_a_reply_the_last_one_holds():
     agents.record_reply(A, False, "connection refused", None, 7.0)
     assert agents.states() == {"web/a": State.DOWN}
     assert agents.rows(8.0)["web/a"] == AgentStatus(
-        "down: no disk, 100%", "connection refused", 3.0
+        'down: "no disk", 100%', "connection refused", 3.0
     )
 
 

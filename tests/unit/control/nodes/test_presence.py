@@ -57,7 +57,7 @@ def test_a_node_that_says_that_it_stops_is_missing_at_once_until_it_starts(edge)
     edge.receive("edge-2", stopped_by="ada\n")
     edge.receive("eu-west/a", stopped_by="")
     assert edge.missing(1.1) == {
-        "edge-2": "edge-2 was stopped by ada ",
+        "edge-2": 'edge-2 was stopped by "ada "',
         "eu-west": "the nodes of eu-west were stopped",
     }
     assert edge.presence.stopped() == {"edge-2"}, "which pages nobody"

@@ -340,3 +340,21 @@ def test_a_drain_beyond_the_limit_of_overrides_is_refused_with_the_reason(tmp_pa
     with pytest.raises(ChangeRefused, match="remove one first") as refused:
         node.apply("eu-west", "drain")
     assert refused.value.status == 409
+
+
+def test_a_node_that_was_away_for_hundreds_of_removals_catches_up(tmp_path):
+    here, away = Node(tmp_path), Node(tmp_path, "eu-west/b")
+
+    def change(target, action):
+        now_ms = int(time.time() * 1000)
+        here.overrides.overrides.set(target, action, reason="x", author="ada", now_ms=now_ms)
+
+    change("eu-west/web/removed", "drain")
+    away.receive_from(here)
+    here.receive_from(away)
+    change("eu-west/web/removed", "auto")
+    change("eu-west/web/added", "drain")
+    for number in range(300):
+        change(f"eu-west/web/{number}", "auto")
+    away.receive_from(here)
+    assert [one.target for one in away.overrides.describe().overrides] == ["eu-west/web/added"]

@@ -99,7 +99,7 @@ async def test_a_configuration_with_which_the_canary_has_a_problem_is_refused(se
     asyncio.get_running_loop().call_later(0.1, first_reports, second, NEW, 2, "a worker died")
     with pytest.raises(
         ConfigError,
-        match="edge-1 has had a problem since it applied this configuration: a worker died",
+        match='edge-1 has had a problem since it applied this configuration: "a worker died"',
     ):
         await second.reload()
     assert "gslb reload --skip-canary" in second.refused

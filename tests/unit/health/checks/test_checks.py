@@ -224,5 +224,5 @@ def test_a_redirect_that_is_no_success_names_its_target():
     result = HttpCheck(expect="200-299").evaluate(reply)
     assert result == Result(
         False,
-        "the check got a redirect (301) to https://www.example.com/healthz: set its `path` or `expect`",
+        'the check got a redirect (301) to "https://www.example.com/healthz": set its `path` or `expect`',
     )

@@ -84,7 +84,7 @@ def test_the_views_of_others_are_enough_and_end_with_their_reports():
         probe(node_health, EU, False, False, False, True)
     deliver_reports(health, *others)
     assert health.choose(1.0)
-    assert down(health) == {"api@eu": "2 of 2 see it down; from edge-2: status 503"}
+    assert down(health) == {"api@eu": '2 of 2 see it down; from edge-2: "status 503"'}
     assert health.choose(1.0 + FRESH_S + 0.1)
     # silence changes nothing
     assert down(health)["api@eu"].startswith("no fresh evidence; last known good")

@@ -30,7 +30,7 @@ def problems(**views):
 
 def test_what_most_see_is_a_problem_at_the_node_behind_it():
     lost = seen((NS2, "UDP", "TCP"))
-    text = "edge-2 doesn't answer DNS at 10.0.0.2: no answer within 2 s"
+    text = 'edge-2 doesn\'t answer DNS at 10.0.0.2: "no answer within 2 s"'
     # edge-2 reaches itself: there is no firewall between
     found = problems(edge_1=lost, edge_2=seen(), eu=lost)
     assert found == [("name_server_unreachable", "edge-2", "page", text)]
@@ -49,7 +49,7 @@ def test_tcp_alone_does_not_page():
     [found] = problems(eu=seen((NS1, "TCP")), us=seen((NS1, "TCP")))
     assert found[2:] == (
         "",
-        "edge-1 doesn't answer DNS at 10.0.0.1 over TCP: no answer within 2 s",
+        'edge-1 doesn\'t answer DNS at 10.0.0.1 over TCP: "no answer within 2 s"',
     )
 
 
@@ -57,7 +57,7 @@ def test_one_observer_of_several_has_a_path_that_is_refused():
     found = problems(
         eu=seen((NS1, "UDP"), reason="no connection: Connection refused"), us=seen(), asia=seen()
     )
-    text = "eu can't reach ns1.example.com over UDP: Connection refused (2 others can)"
+    text = 'eu can\'t reach ns1.example.com over UDP: "Connection refused" (2 others can)'
     assert found == [("quorum_split", "ns1.example.com over UDP", "", text)]
 
 

@@ -14,13 +14,13 @@ UP, DOWN = State.UP, State.DOWN
         (
             {"edge-1": UP, "edge-2": DOWN, "eu-west": UP},
             {"edge-2": "no connection: Connection refused"},
-            "edge-2 can't reach ap-south: Connection refused (2 others can)",
+            'edge-2 can\'t reach ap-south: "Connection refused" (2 others can)',
         ),
         ({"edge-1": UP, "edge-2": DOWN}, {}, "edge-2 can't reach ap-south (1 other can)"),
         (
             {"edge-1": UP, "edge-2": DOWN, "eu-west": DOWN},
             {"eu-west": "status 503"},
-            "edge-2 and eu-west can't reach ap-south: status 503 (1 other can)",
+            'edge-2 and eu-west can\'t reach ap-south: "status 503" (1 other can)',
         ),
     ],
 )
