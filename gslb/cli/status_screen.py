@@ -199,7 +199,8 @@ class StatusScreen:
 
     def _event(self, event: EventResponse) -> str:
         """Describe an event on one line, with its author and as much of the reason as fits."""
-        node = "" if event.kind in SHARED_KINDS else f"{event.node}: "
+        is_quoted = event.text.startswith('"')
+        node = f"{event.node}: " if is_quoted or event.kind not in SHARED_KINDS else ""
         author = f" by {event.author}" if event.author else ""
         reason = event.details.get("reason", "")
         text = f"  {self._time(event.at, seconds=True)}  {node}{event.text.removesuffix(author)}"
@@ -277,7 +278,12 @@ def change_key(cluster: ClusterResponse) -> Hashable:
 
 def cut(text: str, width: int) -> str:
     """Truncate a text to ``width`` columns, ending it with an ellipsis if it is too long."""
-    return text if len(text) <= width else text[: width - 1] + "…"
+    if len(text) <= width:
+        return text
+    start = text[: width - 1]
+    if start.count('"') % 2:  # an open quotation would turn the next one inside out
+        start = start[:-1]
+    return f'{start}…"' if start.count('"') % 2 else f"{start}…"
 
 
 def _as_usual(count: int, noun: str) -> str:

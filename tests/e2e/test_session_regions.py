@@ -142,7 +142,7 @@ def test_a_region_with_a_new_name_keeps_its_users_and_its_drain(sandbox, shops):
             5,
             "it still drains",
         )
-        assert sandbox.status("9471")["drain"]["reason"].startswith("new disks")
+        assert sandbox.status("9471")["drain"]["reason"].startswith('"new disks"')
         assert sandbox.gslb("undrain", "dublin").returncode == 0
         until(lambda: states("9470")["dublin"] == "up", 10, "the drain is over")
 

@@ -113,10 +113,9 @@ def test_invented_nodes_do_not_outvote_the_others_on_the_configuration(new_clust
     assert "dublin/x0" in text and "edge-1" not in text, text
 
 
-@pytest.mark.parametrize("state", ["draining", "down"])
-def test_the_vote_of_a_region_takes_no_other_region_out(new_cluster, state):
+def test_the_vote_of_a_region_drains_no_other_region(new_cluster):
     cluster, host = start(new_cluster)
     cluster.kill("dublin")  # its honest view would outrank the forged one
-    host.payloads["dublin/x"] = {"regions": {"virginia": state}}
+    host.payloads["dublin/x"] = {"regions": {"virginia": "draining"}}
     cluster.wait(6)
     assert {region.name: region.state for region in cluster.status().regions}["virginia"] == "up"

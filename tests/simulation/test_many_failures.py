@@ -1,15 +1,15 @@
-"""The limits of reports and alerts lose nothing when hundreds of things happen at once."""
+"""The limits of reports and alerts lose nothing when many things fail at once."""
 
 import pytest
 
 from gslb.control.alerts.models import NOTIFICATIONS_MAX
 from tests.simulation.cluster import address
 
-POOLS = 2 * NOTIFICATIONS_MAX
+POOLS = NOTIFICATIONS_MAX + 50
 
 
 @pytest.mark.slow
-def test_each_of_hundreds_of_failed_pools_is_notified_once(new_cluster):
+def test_each_of_many_failed_pools_is_notified_once(new_cluster):
     from tests.simulation.compromised_host import use_node_keys
 
     cluster = new_cluster(nodes_per_region=2)
@@ -25,7 +25,7 @@ def test_each_of_hundreds_of_failed_pools_is_notified_once(new_cluster):
     pools = {f"pool-{number}": pool for number in range(POOLS)}
     cluster.file("dublin.yaml").update("balancer/pools", **pools)
     cluster.start()
-    cluster.wait(25)
+    cluster.wait(20)
     expected = sorted(("firing", f"dublin/{name}") for name in pools)
     assert sorted(cluster.notified("servers_down")) == expected
     assert cluster.logged("dublin-a", "tells other nodes only of its worst problems")

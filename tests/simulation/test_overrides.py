@@ -52,7 +52,7 @@ def test_a_drain_is_obeyed_and_shown_everywhere_until_it_is_removed(new_cluster)
     assert dns_region(cluster) == redirect_region(cluster) == "virginia"
     author = f"{client.operator()} for ada"
     reason = region_status(cluster, "dublin")["reason"]
-    assert f"an override forces it: new disks ({author})" in reason
+    assert f'an override forces it: "new disks" ({author})' in reason
     assert cluster.metric('gslb_overrides{action="drain"}') == 1
     [dublin] = (row for row in explain(cluster, "141.20.1.1")["regions"] if row["name"] == "dublin")
     assert any("new disks" in note["reason"] for note in dublin["notes"])
@@ -60,7 +60,7 @@ def test_a_drain_is_obeyed_and_shown_everywhere_until_it_is_removed(new_cluster)
     cluster.wait(SPREAD_S)
     assert cluster.get("dublin", "/.well-known/gslb").json()["state"] == "draining"
     assert cluster.get("dublin").status == 200
-    assert f"drain dublin by {author}: new disks, since " in cluster.output("status")
+    assert f'drain dublin by {author}: "new disks", since ' in cluster.output("status")
 
     assert "known: dublin, virginia" in cluster.output("undrain", "dubln", exit_code=1)
     assert "but drain dublin: use the exact target" in cluster.output("undrain", "du*", exit_code=1)

@@ -232,13 +232,12 @@ def test_a_compromised_node_gives_operators_no_instructions(new_cluster):
 
     commands = {problem.command for problem in cluster.status().problems}
     assert commands == {"", "gslb history --subject dublin"}
-    texts = [cluster.output("status"), cluster.output("history")]
+    texts = [cluster.output("status", exit_code=1), cluster.output("history")]
     texts += [problem.text for problem in cluster.status().problems]
     assert "drain dublin/web/x" in texts[0]
     for shown_text in texts:
         assert "203.0.113.9" in shown_text
-        # A quotation that is cut off at the end of its line has no closing mark.
-        assert "203.0.113.9" not in re.sub(r'"[^"]*?("|…$)', "", shown_text, flags=re.MULTILINE)
+        assert "203.0.113.9" not in re.sub(r'"[^"]*"', "", shown_text)
 
 
 def test_a_rollback_and_a_refused_reload_are_explained_in_full(new_cluster):

@@ -33,7 +33,7 @@ def test_a_drained_region_forwards_its_clients_until_they_have_left(cluster):
     cluster.until(lambda: client.region == "dublin", within_s=1)
     cluster.output("drain", "dublin", "--reason", "new disks", on="dublin")
     cluster.until(lambda: client.region == "virginia", within_s=1)
-    assert node_status(cluster, "dublin")["drain"]["reason"].startswith("new disks")
+    assert node_status(cluster, "dublin")["drain"]["reason"].startswith('"new disks"')
     cluster.until(lambda: node_status(cluster, "dublin")["drain"]["region_failover"]["proxied"], 2)
     assert "proxied to other regions" in node_report(cluster, "dublin")
     client.stop()
