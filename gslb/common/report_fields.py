@@ -246,8 +246,15 @@ class Displayed:
 PRINTABLE = Predicate(str.isprintable)
 # The name of a node, a region, a pool or a service.
 Name = Annotated[str, Strict(), Len(1, NAME_MAX), PRINTABLE]
+
+
+def _quoted_label(label: str) -> str:
+    name = label.removeprefix("pool ")  # requests without a service are counted by their pool
+    return label.removesuffix(name) + quoted(name)
+
+
 # A name that is only shown. It appears in sentences of gslb, so anything else is quoted.
-Label = Annotated[str, Displayed(NAME_MAX), AfterValidator(quoted), Predicate(bool)]
+Label = Annotated[str, Displayed(NAME_MAX), AfterValidator(_quoted_label), Predicate(bool)]
 
 
 # Numbers

@@ -64,7 +64,7 @@ def test_a_drain_is_remembered_after_its_edge_has_died_and_redis_has_lost_it(new
 
     cluster.until(lambda: "missing: edge-2 (" in status_screen(), within_s=20, poll_s=2)
     assert re.search(
-        r"drain dublin by \w+ for ada: new disks, since .*, without expiry; ", status_screen()
+        r'drain dublin by "\w+ for ada": "new disks", since .*, without expiry; ', status_screen()
     )
     cluster.output("undrain", "dublin", on="virginia")
     cluster.wait(2)
@@ -114,7 +114,7 @@ def test_a_problem_ends_in_the_history_before_its_alert_is_resolved(new_cluster)
         return cluster.gslb("reload", "--node", admin_url(cluster.nodes["edge-1"])).exit_code
 
     def ends_of_the_problem():
-        problems = json.loads(cluster.output("history", "--json"))["problems"]
+        problems = json.loads(cluster.gslb("history", "--json").stdout)["problems"]
         return [problem["to_unix_s"] for problem in problems if problem["rule"] == "config_refused"]
 
     cluster.start("edge-1")
