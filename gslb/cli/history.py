@@ -20,6 +20,7 @@ from gslb.cli.options import node_options
 from gslb.cli.status_screen import cut, describe_event
 from gslb.common.text import some_names
 from gslb.control.history.entries import grouped, leave_room
+from gslb.common.text import quoted
 from gslb.control.history.models import (
     READ_MAX,
     EventResponse,
@@ -150,7 +151,8 @@ def _severity(interval: PastProblem | PastOverride) -> tuple[bool, float]:
 
 
 def _describe_override(override: PastOverride) -> str:
-    return f"{override.action} {override.target} by {override.author}: {override.reason}"
+    parts = override.action, override.target, override.author, override.reason
+    return "{} {} by {}: {}".format(*map(quoted, parts))
 
 
 def _client_impact(response: HistoryResponse) -> Iterator[str]:

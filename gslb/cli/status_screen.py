@@ -11,7 +11,7 @@ from collections.abc import Hashable
 from dataclasses import dataclass, field
 from datetime import datetime, tzinfo
 
-from gslb.common.text import some_names
+from gslb.common.text import quoted, some_names
 from gslb.control.history.entries import SHARED_KINDS
 from gslb.control.history.models import EventResponse
 from gslb.control.status.cluster_responses import ClusterResponse
@@ -157,9 +157,9 @@ class StatusScreen:
                 text = f"weight {override.target} {action.removeprefix(WEIGHT)}%"
             else:
                 text = f"{action} {override.target}"
-            text += f" by {override.author}"
+            text += f" by {quoted(override.author)}"
             if override.reason:
-                text += f": {override.reason}"
+                text += f": {quoted(override.reason)}"
             text += f", since {self._time(override.since_unix_s)}"
             until = override.until_unix_s
             if until is None:
@@ -179,7 +179,8 @@ class StatusScreen:
         )
 
     def _event(self, event: EventResponse) -> str:
-        node = "" if event.kind in SHARED_KINDS else f"{event.node}: "
+        is_quoted = event.text.startswith('"')
+        node = f"{event.node}: " if is_quoted or event.kind not in SHARED_KINDS else ""
         start = f"  {self._time(event.at, seconds=True)}  {node}"
         return start + describe_event(event, self._width - len(start))
 
@@ -252,7 +253,12 @@ def change_key(cluster: ClusterResponse) -> Hashable:
 
 def cut(text: str, width: int) -> str:
     """Truncate a text to ``width`` columns, ending it with an ellipsis if it is too long."""
-    return text if len(text) <= width else text[: width - 1] + "…"
+    if len(text) <= width:
+        return text
+    start = text[: width - 1]
+    if start.count('"') % 2:  # an open quotation would turn the next one inside out
+        start = start[:-1]
+    return f'{start}…"' if start.count('"') % 2 else f"{start}…"
 
 
 def describe_event(event: EventResponse, width: int) -> str:

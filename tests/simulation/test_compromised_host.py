@@ -111,3 +111,11 @@ def test_invented_nodes_do_not_outvote_the_others_on_the_configuration(new_clust
     cluster.until(lambda: ("node_differs", "cluster_key") in cluster.problems(), 20, poll_s=1)
     [text] = [one.text for one in cluster.status().problems if one.component == "cluster_key"]
     assert "dublin/x0" in text and "edge-1" not in text, text
+
+
+def test_the_vote_of_a_region_drains_no_other_region(new_cluster):
+    cluster, host = start(new_cluster)
+    cluster.kill("dublin")  # its honest view would outrank the forged one
+    host.payloads["dublin/x"] = {"regions": {"virginia": "draining"}}
+    cluster.wait(6)
+    assert {region.name: region.state for region in cluster.status().regions}["virginia"] == "up"
