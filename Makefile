@@ -11,7 +11,7 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo check test test-all lint format reference lint-ci docs guards image screenshots bench compare-failures sessions clients drill-report simulate soak attack combinations differential failover-load apps fuzz fuzz-codec lock newest clean fresh oldest
+.PHONY: help .venv demo check test test-all lint format reference lint-ci docs guards image screenshots bench compare-failures sessions clients drill-report simulate soak attack combinations differential failover-load apps testssl fuzz fuzz-codec lock newest clean fresh oldest
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 18
@@ -89,6 +89,9 @@ test: .venv/.tools  ## run the tests that need nothing outside .venv, as any use
 
 test-all: .venv/.tools  ## run all tests, also those that need other programs, root or real time; lists what it had to skip
 	@.ci/apt $$($(BIN)/python -m tests.support.needs) || true
+	@# Debian has no Traefik. Without it and without micromamba, its test is skipped.
+	@command -v traefik .cache/traefik/bin/traefik >/dev/null || ! command -v micromamba >/dev/null \
+		|| micromamba create -qy -p $(CURDIR)/.cache/traefik -c conda-forge 'traefik=3' || true
 	$(BIN)/pytest $(REPEATABLE) $(IN_PARALLEL) $(call workers,3) $(PYTEST)
 
 guards: .venv/.tools  ## remove each guard from a copy of the code: a test must fail
@@ -152,6 +155,10 @@ apps: .venv/.tools  ## run git, S3, Django, etcd and a browser behind a region a
 	@# Debian has no SeaweedFS. Without it and without micromamba, S3 fails.
 	-command -v weed .cache/seaweedfs/bin/weed || micromamba create -qy -p .cache/seaweedfs -c conda-forge seaweedfs
 	PATH="$$PATH:$(CURDIR)/.cache/seaweedfs/bin" $(BIN)/python -m tests.apps $(APPS)
+
+testssl: .venv/.tools  ## scan a TLS listener and nginx with testssl.sh: it must find nothing more in gslb; TESTSSL="--protocols" runs some sections
+	.ci/apt testssl:testssl.sh nginx:nginx
+	$(BIN)/python -m tests.testssl $(TESTSSL)
 
 fuzz: .venv/.tools  ## search for inputs that are slow to process, for MINUTES
 	$(BIN)/python -m tests.attack.fuzz --minutes $(MINUTES)

@@ -91,7 +91,7 @@ async def _post_webhook(driver: ScalingDriver, body: bytes) -> bytes:
     if driver.token:
         headers["Authorization"] = f"Bearer {driver.token}"
     try:
-        tls = ssl.create_default_context(cafile=driver.ca) if driver.ca else True
+        tls = _trusting(driver.ca) if driver.ca else True
         async with (
             aiohttp.ClientSession() as session,
             session.post(
@@ -173,3 +173,10 @@ async def _read_limited(stream: asyncio.StreamReader) -> bytes:
 
 def _excerpt(content: bytes) -> str:
     return content.decode("utf-8", "replace").strip()[:REASON_MAX_CHARACTERS]
+
+
+def _trusting(ca: str) -> ssl.SSLContext:
+    """Return a client context that trusts the root and intermediate certificates in a file."""
+    context = ssl.create_default_context(cafile=ca)
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    return context

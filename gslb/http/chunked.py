@@ -14,7 +14,7 @@ from enum import Enum, auto
 
 from gslb.errors import HttpError
 from gslb.http.compression import Coder
-from gslb.http.request_head import FIELD, TOKEN, names
+from gslb.http.request_head import CLIENT_CERT, FIELD, TOKEN, names
 
 # This limits the line with a chunk's size, including its extensions.
 SIZE_LINE_BYTES_MAX = 1_024
@@ -110,7 +110,7 @@ _AUTHENTICATION = names(
     b"proxy-authentication-info",
 )
 _IS_FORBIDDEN = re.compile(
-    b"|".join((_FRAMING, _ROUTING, _AUTHENTICATION)), re.IGNORECASE
+    b"|".join((_FRAMING, _ROUTING, _AUTHENTICATION, CLIENT_CERT)), re.IGNORECASE
 ).fullmatch
 
 

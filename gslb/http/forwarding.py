@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from gslb.http.client_address import HOPS_MAX, forwarded_hops
+from gslb.http.client_certificate import NO_CERTIFICATE, ClientCertificate
 from gslb.http.request_head import CHUNKED, HOST, Field, RequestHead
 from gslb.http.response_head import ResponseHead, bad_response
 
@@ -68,6 +69,7 @@ class Peer:
             written other fields with addresses itself.
         via: Whether servers get a Via field.
         from_edge: Whether the front door of an edge has forwarded the request.
+        certificate: The certificate that it has presented.
     """
 
     address: bytes
@@ -77,6 +79,7 @@ class Peer:
     real_ip_header: str = "x-forwarded-for"
     via: bool = False
     from_edge: bool = False
+    certificate: ClientCertificate = NO_CERTIFICATE
 
 
 # Requests
@@ -204,15 +207,18 @@ def _is_dropped(name: bytes, head: RequestHead, peer: Peer) -> bool:
     if name == b"trailer":
         return head.length != CHUNKED
 
-    # Apart from Content-Length, only other X-Forwarded-* fields remain. They are kept if they come
-    # from a trusted proxy.
-    return not peer.trusted and name != b"content-length"
+    if name == b"content-length":
+        return False
+
+    # Only Client-Cert and other X-Forwarded-* fields remain. The latter are kept if they come from
+    # a trusted proxy.
+    return not (peer.trusted and name.startswith(b"x"))
 
 
 def _forwarding_lines(
     peer: Peer, host: bytes, trusted_fields: dict[bytes, bytes], client: bytes, scheme: bytes
 ) -> bytes:
-    """Return the lines with the client's address, Host and scheme.
+    """Return the lines with the client's address, Host, scheme and certificate.
 
     These are Forwarded (RFC 7239) and the older X- fields. All of them say the same, because
     applications differ in which one they read.
@@ -254,6 +260,7 @@ def _forwarding_lines(
             element,
             b"\r\nVia: " + VIA if peer.via else b"",
             b"\r\n",
+            peer.certificate.lines,
         )
     )
 

@@ -9,6 +9,9 @@ field.
 `;session=stays` before the signature means that the first region can't reach its servers for the
 moment, but keeps the client's sticky session.
 
+`;cert=…` before the signature is the digest of the fields with the client's certificate. Without
+it, the receiver removes them (see client_certificate.py).
+
 The front door of an edge signs the requests that it forwards with `from=_edge`. That doesn't count
 as a hop: the request may still go to the region of its session, or leave a draining region.
 
@@ -36,10 +39,10 @@ MISDIRECTED = 421
 AGE_MAX_S = 60  # the clocks of regions may differ by this
 MAC_BYTES = 12
 # The groups are: all signed parameters, the time, the client's address, its scheme, the mark of a
-# session that stays, and the signature.
+# session that stays, the digest of a certificate, and the signature.
 _match_value = re.compile(
     rb"(1;from=[A-Za-z0-9._-]{1,64};at=([0-9]{1,12});for=([0-9A-Fa-f.:]{2,45});proto=(https?)"
-    rb"(;session=stays)?);sig=([A-Za-z0-9_-]{16})"
+    rb"(;session=stays)?(?:;cert=([0-9a-f]{32}))?);sig=([A-Za-z0-9_-]{16})"
 ).fullmatch
 _FROM_EDGE = b"1;from=%b;" % EDGE.encode()
 _HOST_LINE = re.compile(rb"\r\nhost:[^\r\n]*", re.IGNORECASE)
@@ -54,12 +57,14 @@ class RegionHop(NamedTuple):
         scheme: The scheme of its request to the first region.
         keeps_session: Its sticky session stays in the first region.
         from_edge: An edge has forwarded the request, not a region.
+        certificate_digest: See ClientCertificate; b"" if it has presented none.
     """
 
     address: bytes
     scheme: bytes
     keeps_session: bool = False
     from_edge: bool = False
+    certificate_digest: bytes = b""
 
 
 def sign(
@@ -85,6 +90,8 @@ def sign(
     )
     if client.keeps_session:
         parameters += b";session=stays"
+    if client.certificate_digest:
+        parameters += b";cert=" + client.certificate_digest
     end = request.index(b"\r\n\r\n")
     method, target, _ = request[: request.index(b"\r\n")].split(b" ")
     host_line = _HOST_LINE.search(request, 0, end)
@@ -124,8 +131,10 @@ def verify(
     ):
         return None
     for key in (secret, *old):
-        if hmac.compare_digest(match[6], _mac(match[1], method, host, target, key)):
-            return RegionHop(match[3], match[4], bool(match[5]), value.startswith(_FROM_EDGE))
+        if hmac.compare_digest(match[7], _mac(match[1], method, host, target, key)):
+            return RegionHop(
+                match[3], match[4], bool(match[5]), value.startswith(_FROM_EDGE), match[6] or b""
+            )
     return None
 
 

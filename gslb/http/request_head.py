@@ -88,6 +88,10 @@ def ordinary_field(
     return other_letter + second + rest, not_special + rest
 
 
+# The fields of client_certificate.py. Some servers read any punctuation in a name as a hyphen.
+_HYPHEN = rb"[!#$%&'*+\-.^_`|~]"
+CLIENT_CERT = rb"client" + _HYPHEN + rb"cert(?:" + _HYPHEN + rb"(?:chain|subject))?"
+
 REQUEST_SPECIAL = (
     names(
         b"host",
@@ -108,7 +112,8 @@ REQUEST_SPECIAL = (
         b"x-gslb-hop",
         b"x-gslb-probe",
     )
-    + rb"|x[-_]forwarded[-_][a-z0-9_-]*"
+    + rb"|x[-_]forwarded[-_][a-z0-9_-]*|"
+    + CLIENT_CERT
 )
 
 # NTLM and Kerberos (Negotiate, Nego2) authenticate the connection to the server, and not the

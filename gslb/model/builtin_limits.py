@@ -67,6 +67,11 @@ class BuiltinLimit(Enum):
         "balancer.pools.NAME.servers.max_connections",
         "",
     )
+    SNI_CONNECTIONS = (
+        "a server has too many idle connections for different hosts: the oldest are closed",
+        "balancer.pools.NAME.connections.idle",
+        "",
+    )
     QUEUE_SIZE = (
         "the servers of a pool and its queue are full: requests are refused",
         "balancer.pools.NAME.queue.size",

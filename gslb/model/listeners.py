@@ -23,6 +23,8 @@ UNIX = "unix:"  # the prefix of a Unix socket's address
 UNIX_PATH_BYTES_MAX = 107  # sun_path, unix(7)
 CERTIFICATES_MAX = 10_000  # certificates of one listener
 NETWORKS_MAX = 1000
+# Those of Mozilla's "intermediate" configuration: only with forward secrecy, and without CBC.
+DEFAULT_CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"
 
 _CIPHERS = re.compile(r"[A-Za-z0-9:+!@=,_-]{1,1024}").fullmatch
 _MODE = re.compile(r"0?[0-7]{3}")
@@ -139,22 +141,39 @@ class ListenTls:
         Hint("`auto` or list"),
         doc(
             "chosen by the server name that the client sends (SNI): an exact name, then a "
-            "wildcard, else the first",
+            "wildcard, else the first. A name may have an RSA and an ECDSA certificate",
             name="certificates",
         ),
     ]
     min_version: Annotated[
         Literal["1.2", "1.3"], doc("the lowest TLS version that is accepted")
     ] = "1.2"
-    ciphers: Annotated[Ciphers, NullIs(""), doc("ciphers of TLS 1.2; default: OpenSSL's")] = ""
+    ciphers: Annotated[
+        Ciphers, NullIs(""), doc(f"ciphers of TLS 1.2; default: `{DEFAULT_CIPHERS}`")
+    ] = ""
     client_ca: Annotated[
         FilePath,
         NullIs(""),
         doc(
-            "PEM file of certificate authorities: clients must send a certificate of one of them "
-            "(mTLS)"
+            "PEM file of the certificate authorities that issue the certificates of clients "
+            "(mTLS): see docs/tls.md"
         ),
     ] = ""
+    client_certificate: Annotated[
+        Literal["required", "optional"],
+        doc("with `client_ca`: whether a client without a certificate is refused or served"),
+    ] = "required"
+
+    def __post_init__(self) -> None:
+        """Raise `ValueError` if client certificates can't be verified."""
+        if self.client_certificate == "optional" and not self.client_ca:
+            raise ValueError(
+                "client_certificate needs the authorities that issue them: add client_ca"
+            )
+
+    @property
+    def requires_client_certificate(self) -> bool:
+        return bool(self.client_ca) and self.client_certificate == "required"
 
     @property
     def is_automatic(self) -> bool:
@@ -237,10 +256,14 @@ class ServerTls:
             "server's `host`"
         ),
     ] = ""
+    sni_from_host: Annotated[
+        bool,
+        doc("use each request's host instead of `server_name`, as Apache needs: see docs/tls.md"),
+    ] = False
     ca: Annotated[
         FilePath,
         NullIs(""),
-        doc("PEM file of trusted certificate authorities; default: the system's"),
+        doc("PEM file of trusted authorities, roots or intermediate ones; default: the system's"),
     ] = ""
     pair: Annotated[KeyPair | None, Internal()] = None  # the client certificate
     certificate: Annotated[
@@ -252,7 +275,12 @@ class ServerTls:
     ] = ""
 
     def __post_init__(self) -> None:
-        """Set ``pair``. Raise `ValueError` if only the certificate or only the key is given."""
+        """Set ``pair``. Raise `ValueError` if a setting lacks another one that it needs."""
+        if self.sni_from_host and not self.server_name:
+            raise ValueError(
+                "sni_from_host needs a name for health checks and for requests without a host "
+                "name: add server_name, such as www.example.com"
+            )
         if bool(self.certificate) != bool(self.key):
             raise ValueError("a certificate and its key belong together: write both, or neither")
         if self.certificate:

@@ -51,13 +51,17 @@ class Issued:
 class Authority:
     """A certificate authority; clients trust its `file`."""
 
-    def __init__(self, folder: Path, name: str = "gslb test authority") -> None:
+    def __init__(
+        self, folder: Path, name: str = "gslb test authority", issuer: Authority | None = None
+    ) -> None:
+        """With an `issuer`, it is an intermediate authority."""
         folder.mkdir(parents=True, exist_ok=True)
         self._folder = folder
         self._name = _name(name)
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._made = 0
-        self.certificate = self._sign(self._name, self._key.public_key(), authority=True)
+        signer = issuer or self
+        self.certificate = signer._sign(self._name, self._key.public_key(), authority=True)
         self.file = folder / f"{name.replace(' ', '-')}.pem"
         self.file.write_bytes(self.certificate.public_bytes(Encoding.PEM))
 

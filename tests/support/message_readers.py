@@ -13,6 +13,8 @@ from typing import NamedTuple
 from gslb.balancer.failed_requests import FailureTable
 from gslb.balancer.limits.load_shedding import priority_of
 from gslb.balancer.proxy.protocols import UpstreamProtocol, needs_alternative
+from gslb.balancer.proxy.sni import server_name_for
+from gslb.balancer.proxy.upstream import ServerConnections
 from gslb.balancer.routing.rewrite import HeaderEdits, RequestRewrite, TargetRewrite
 from gslb.balancer.selection.load_report import REPORT_BYTES_MAX, parse_report
 from gslb.balancer.sessions.session import session_of
@@ -50,6 +52,7 @@ from gslb.health.targets import Targets
 from gslb.http import grpc
 from gslb.http.chunked import ChunkedBody, ChunkedEncoder
 from gslb.http.client_address import NOBODY, client_end, parse_networks
+from gslb.http.client_certificate import forwarded_certificate
 from gslb.http.compression import Compression, coded_head, not_modified_head
 from gslb.http.cookies import cookie_set_by, with_cookie, without_cookie
 from gslb.http.forwarding import (
@@ -74,7 +77,7 @@ from gslb.http.request import Request
 from gslb.http.request_head import CHUNKED, HEAD_BYTES_MAX, PLAIN_REQUEST, parse_request
 from gslb.http.response_head import PLAIN_RESPONSE, RESPONSE_HEAD_BYTES_MAX, parse_response
 from gslb.http.websocket import frames_end
-from gslb.model import CompressionRule, HeadEdits, RegionAddresses, Rewrite
+from gslb.model import CompressionRule, Connections, HeadEdits, RegionAddresses, Rewrite, ServerTls
 from gslb.store import store
 from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
@@ -99,6 +102,9 @@ EDITS = HeaderEdits(HeadEdits((("X-A", "b"),), (), ("X-Test",)))
 REWRITE = RequestRewrite(
     TargetRewrite(Rewrite(regex="/(.*)", substitute=r"/v1/\1"), "/*"), "inside", EDITS
 )
+FOLLOWING_HOST = ServerConnections(
+    "192.0.2.1", 443, ServerTls(server_name="a", sni_from_host=True), "", False, Connections()
+)
 
 
 def read_request(data: bytes) -> None:
@@ -117,12 +123,14 @@ def read_request(data: bytes) -> None:
     PATHS.matching(request.path)
     is_plain(head)
     verify(request.header(b"x-gslb-hop") or b"", head.method, head.host, head.target, b"secret", 1)
+    forwarded_certificate(head.specials, b"digest")
     peer = Peer(b"192.0.2.1", trusted=True)
     sent = request_head(data, head, peer, b"host", b"id", upgrades(head, frozenset({b"websocket"})))
     REWRITE.apply(without_cookie(sent, b"session"), head.target)
     escaped(data)
     FailureTable().add("pool", "server", "500", "host", sent, b"192.0.2.1")
     grpc.is_call(sent)
+    server_name_for(FOLLOWING_HOST, sent)
     needs_alternative(UpstreamProtocol.HTTP2_UNSHARED, sent)
     is_form(without_expect(sent))
     has_token(data, [b"token"])

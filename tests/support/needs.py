@@ -12,7 +12,10 @@ import subprocess
 from pathlib import Path
 
 # The PATH with which the run began. Tests get another one (selection.py), so a pytest inside a test sees less.
-FULL_PATH = os.pathsep.join((os.environ.get("PATH", os.defpath), "/usr/sbin", "/sbin"))
+_TRAEFIK_BIN = str(Path(__file__).resolve().parents[2] / ".cache/traefik/bin")  # see the Makefile
+FULL_PATH = os.pathsep.join(
+    (os.environ.get("PATH", os.defpath), "/usr/sbin", "/sbin", _TRAEFIK_BIN)
+)
 
 # Every Linux on which `make test` can be typed has these, so any test may use them.
 BASIC_PROGRAMS = (
@@ -22,6 +25,7 @@ BASIC_PROGRAMS = (
 )  # fmt: skip
 
 PACKAGES = {  # Debian's package for each program
+    "apache2": "apache2-bin",
     "certbot": "certbot",
     "certbot-dns-rfc2136": "python3-certbot-dns-rfc2136",
     "chromium": "chromium",
@@ -53,6 +57,7 @@ PACKAGES = {  # Debian's package for each program
     "ss": "iproute2",
     "systemd-analyze": "systemd",
     "taskset": "util-linux",
+    "traefik": "",  # Debian has none: `make test-all` installs it from conda-forge
     "unbound": "unbound",
     "unshare": "util-linux",
     "wrk": "wrk",
@@ -113,4 +118,10 @@ def description(need: str) -> str:
 
 
 if __name__ == "__main__":
-    print(*(f"{PLUGINS.get(program, program)}:{package}" for program, package in PACKAGES.items()))
+    print(
+        *(
+            f"{PLUGINS.get(program, program)}:{package}"
+            for program, package in PACKAGES.items()
+            if package
+        )
+    )

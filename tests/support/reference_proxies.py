@@ -1,4 +1,4 @@
-"""nginx and HAProxy, each as a plain proxy before one backend: tests compare gslb with them."""
+"""Runs nginx, HAProxy, Traefik and Apache: tests compare gslb with them, or use them as servers."""
 
 from __future__ import annotations
 
@@ -103,6 +103,28 @@ def haproxy_at(
     return _running(
         "haproxy", folder, port, ["haproxy", "-db", "-f", f"{folder}/haproxy.cfg"], host
     )
+
+
+def apache_at(folder: Path, config: str, port: int) -> contextlib.AbstractContextManager[None]:
+    """Runs Apache with mod_ssl, mod_http2 and these directives, which must listen on `port`."""
+    modules = "".join(
+        f"LoadModule {name}_module /usr/lib/apache2/modules/mod_{name}.so\n"
+        for name in ("mpm_event", "authz_core", "ssl", "http2", "headers")
+    )
+    (folder / "apache.conf").write_text(
+        f"{modules}ServerRoot {folder}\nDefaultRuntimeDir {folder}\nPidFile pid\nErrorLog error.log\n"
+        f"ServerName localhost\nDocumentRoot {folder}\nUser nobody\nGroup nogroup\nStartServers 1\n{config}"
+    )
+    # NO_DETACH gives it a session of its own: when it stops, it signals its whole process group.
+    command = ["apache2", "-D", "NO_DETACH", "-f", f"{folder}/apache.conf"]
+    return _running("apache2", folder, port, command)
+
+
+def traefik_at(folder: Path, config: str, port: int) -> contextlib.AbstractContextManager[None]:
+    """Runs Traefik with this static configuration. It loads its routers a moment after it listens."""
+    (folder / "traefik.yaml").write_text(config)
+    command = ["traefik", "--configFile", f"{folder}/traefik.yaml"]
+    return _running("traefik", folder, port, command)
 
 
 @contextlib.contextmanager

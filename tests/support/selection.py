@@ -129,7 +129,9 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     terminalreporter.section("skipped on this machine")
     for need, count in skipped.most_common():
         terminalreporter.line(f"{count:5} need {description(need)}")
-    if packages := sorted({PACKAGES[need] for need in skipped if need in PACKAGES}):
+    if packages := sorted({PACKAGES[need] for need in skipped if PACKAGES.get(need)}):
         terminalreporter.line(
             f"To install the programs on Debian: apt-get install {' '.join(packages)}"
         )
+    if "traefik" in skipped:
+        terminalreporter.line("`make test-all` installs Traefik if micromamba is installed.")

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import replace
 
 from gslb.balancer.proxy.connector import PrivateConnections
 from gslb.balancer.proxy.response_writer import ResponseWriter
@@ -143,6 +144,8 @@ class Connection(HttpConnection):
         super().connection_made(transport)
         runtime = self.runtime
         self.peer = runtime.peer(self.address, self._scheme)
+        if self._scheme == b"https" and transport.get_extra_info("peercert"):
+            self.peer = replace(self.peer, certificate=self.socket.certificate())
 
         # A trusted proxy may have terminated TLS, so accept absolute targets with any scheme.
         if self.peer.trusted:

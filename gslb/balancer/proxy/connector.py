@@ -172,10 +172,9 @@ class Connector:
         else:
             # Adapt the patience to this server, which may be far away. A new stream on an open
             # HTTP/2 connection takes no time, so it must not lower the estimate.
-            patience_min_s = (
-                connections.patience_s if connections.http2 else connections.rule.slow_s
-            )
-            connections.patience_s = max(patience_min_s, 2 * dial.silent_s())
+            timing = dial.timing
+            patience_min_s = timing.patience_s if connections.http2 else connections.rule.slow_s
+            timing.patience_s = max(patience_min_s, 2 * dial.silent_s())
             dial.succeeded()
         finally:
             dial.leave_waiting()
@@ -209,6 +208,9 @@ class Connector:
 
         if isinstance(error, ssl.SSLError | _ClosedInHandshake):
             self._log_tls_failure(connections, error)
+            # The client has chosen the name, and may have invented one that the server lacks.
+            if connections.parent is not None:
+                return _unreachable("tls_failed", "client")
             reason = "tls_failed" if isinstance(error, ssl.SSLError) else "connect_failed"
             return _unreachable(reason, "server")
 
@@ -226,14 +228,17 @@ class Connector:
     def _log_tls_failure(self, connections: ServerConnections, error: OSError) -> None:
         """Log a failed TLS handshake, at most once in FAULTS_APART_S for each server."""
         now = self._runtime.clock()
-        if now < connections.tls_log_due:
+        timing = connections.parent or connections
+        if now < timing.tls_log_due:
             return
-        connections.tls_log_due = now + FAULTS_APART_S
+        timing.tls_log_due = now + FAULTS_APART_S
 
         if isinstance(error, ssl.SSLError):
             reason = tls_reason(error)
         else:
             reason = "it closed the connection in the handshake"
+        if connections.parent is not None:
+            reason += f" (for the host {connections.server_name})"
         server = host_port(connections.host, connections.port)
         log.warning("server %s: no TLS connection", server, extra={"reason": reason})
 
@@ -293,7 +298,7 @@ class Connector:
                 raise ssl.SSLError("a reload has changed the TLS settings of this server")
             handshake = _ServerHandshake(
                 context,
-                connections.tls.server_name or connections.host,
+                connections.server_name,
                 protocol,
                 header,
                 is_surplus,
@@ -390,6 +395,7 @@ class _Dial:
         "_timer",
         "connections",
         "request",
+        "timing",
     )
 
     def __init__(
@@ -397,6 +403,8 @@ class _Dial:
     ) -> None:
         self._runtime = runtime
         self.connections = connections
+        # All names of a server share what is known about its speed.
+        self.timing = connections.parent or connections
         self.request = request
         self._attempt = request.attempt if request is not None else 0
         self._is_slow = False
@@ -437,7 +445,7 @@ class _Dial:
     def succeeded(self) -> None:
         """Record the times of a completed TLS handshake, which `silent_s` uses."""
         if self.connections.tls is not None:
-            self.connections.handshakes.append((self._started_at, self._runtime.clock()))
+            self.timing.handshakes.append((self._started_at, self._runtime.clock()))
 
     def waited_s(self) -> float:
         """Return how long the attempt has waited for the server."""
@@ -457,9 +465,7 @@ class _Dial:
         burst, so each of them restarts the time. Leaving such a server would waste its work, and
         bring the burst to the next server.
         """
-        earlier = [
-            ended for began, ended in self.connections.handshakes if began <= self._started_at
-        ]
+        earlier = [ended for began, ended in self.timing.handshakes if began <= self._started_at]
         since_progress_s = self._runtime.clock() - max(earlier, default=-math.inf)
         return min(self.waited_s(), since_progress_s)
 
@@ -472,7 +478,7 @@ class _Dial:
         """
         self._started_at = self._runtime.clock()
         self._schedule_check(
-            min(self.connections.patience_s, self._runtime.balancer.timeouts.connect_failover_s)
+            min(self.timing.patience_s, self._runtime.balancer.timeouts.connect_failover_s)
         )
 
         # The timeout has no deadline of its own. `_check_timeouts` triggers it.
@@ -501,7 +507,7 @@ class _Dial:
 
         silent_s = self.silent_s()
         timeouts = self._runtime.balancer.timeouts
-        patience_s = self.connections.patience_s
+        patience_s = self.timing.patience_s
         failover_s = timeouts.connect_failover_s
 
         if self._has_timed_out(silent_s):

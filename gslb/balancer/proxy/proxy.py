@@ -29,6 +29,7 @@ from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.service_cells import ServiceCells
+from gslb.balancer.proxy.sni import ConnectionsByName
 from gslb.balancer.proxy.stream import SharedComponents
 from gslb.balancer.proxy.streams.mirror import Mirrors
 from gslb.balancer.proxy.tunnel import TunnelDrain
@@ -220,8 +221,7 @@ class Proxy:
         After a shift of load, the connections to other servers need their descriptors.
         """
         for connections in self._server_connections.values():
-            for upstream in tuple(connections.idle):
-                upstream.abort()
+            connections.close_idle()
 
     def _counters(self, plan: Plan) -> Counters:
         return Counters(self._cells, plan.counters or self._slots)
@@ -326,8 +326,14 @@ class Proxy:
         If the previous Plan had connections with the same address and settings, they are reused.
         """
         if key not in in_use:
-            in_use[key] = self._server_connections.get(key) or ServerConnections(*key)
+            in_use[key] = self._server_connections.get(key) or self._new_connections(key)
         return in_use[key]
+
+    def _new_connections(self, key: _ConnectionsKey) -> ServerConnections:
+        _, _, tls, *_ = key
+        if tls is not None and tls.sni_from_host:
+            return ConnectionsByName(self.runtime.limit_log, *key)
+        return ServerConnections(*key)
 
     def _report_region(self) -> None:
         """Rebuild the self-report, which the region serves at its well-known URL."""
@@ -458,8 +464,7 @@ class Proxy:
         """Close expired idle connections, or all idle ones if clients need their descriptors."""
         open_count = 0
         for connections in self._server_connections.values():
-            connections.sweep(now)
-            open_count += connections.open
+            open_count += connections.sweep(now)
         if open_count > self.runtime.clients.capacity:
             self._close_idle()
 

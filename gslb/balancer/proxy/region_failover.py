@@ -26,6 +26,7 @@ from gslb.balancer.sessions.stickiness import MOVES, STAYS
 from gslb.common.telemetry import Cells, Counters
 from gslb.http import grpc, region_hop
 from gslb.http.client_address import NOBODY, parse_address
+from gslb.http.client_certificate import forwarded_certificate
 from gslb.http.forwarding import Peer, client_scheme, uses_tls
 from gslb.http.own_responses import ERRORS
 from gslb.http.request import host_name
@@ -225,6 +226,7 @@ class RegionFailover:
                 keeps_session=client.keeps_session,
                 trusted=False,
                 from_edge=client.from_edge,
+                certificate=forwarded_certificate(head.specials, client.certificate_digest),
             )
         return None
 
@@ -423,13 +425,16 @@ class RegionFailover:
 
     def _identify_client(self, request: bytes, peer: Peer) -> region_hop.RegionHop:
         """Return the client's address and scheme, from the headers if `peer` is trusted."""
+        digest = peer.certificate.digest
         if not peer.trusted:
-            return region_hop.RegionHop(peer.address, peer.scheme)
+            return region_hop.RegionHop(peer.address, peer.scheme, certificate_digest=digest)
 
         specials = request_specials(request[: request.index(b"\r\n\r\n") + 4])
         address, forwarded_scheme = self._runtime.client_end(peer, specials)
         has_tls = uses_tls(client_scheme(specials, peer, forwarded_scheme))
-        return region_hop.RegionHop(address, b"https" if has_tls else b"http")
+        return region_hop.RegionHop(
+            address, b"https" if has_tls else b"http", certificate_digest=digest
+        )
 
     def _find_service(self, host: str) -> tuple[str, bool]:
         """Find the service that a Host stands for.

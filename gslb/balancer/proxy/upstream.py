@@ -171,6 +171,8 @@ class ServerConnections:
         protocol: The version of HTTP. With HTTP/2, each Upstream is a stream.
 
     Attributes:
+        server_name: The name for TLS (SNI), which the server's certificate must have.
+        parent: If a request has chosen that name, the connections of the configured one (sni.py).
         idle: The idle connections in order of use. The most recent one is reused first, which
             lets surplus connections time out.
         private: The idle connections that belong to one client each, in order of use.
@@ -197,6 +199,7 @@ class ServerConnections:
         "idle",
         "idle_max",
         "open",
+        "parent",
         "patience_s",
         "port",
         "private",
@@ -205,6 +208,7 @@ class ServerConnections:
         "reports",
         "retired",
         "rule",
+        "server_name",
         "shared",
         "streams_max",
         "tls",
@@ -229,6 +233,8 @@ class ServerConnections:
         self.host = host
         self.port = port
         self.tls = tls
+        self.server_name = (tls.server_name if tls is not None else "") or host
+        self.parent: ServerConnections | None = None
         self.proxy_protocol = proxy_protocol
         self.reports = reports
         self.rule = rule
@@ -267,6 +273,11 @@ class ServerConnections:
         ):
             return other
         return self
+
+    def close_idle(self) -> None:
+        """Close the idle connections that any client may use."""
+        for upstream in tuple(self.idle):
+            upstream.abort()
 
     def retire(self) -> None:
         """Close idle connections now, and busy ones after their response.
@@ -329,11 +340,12 @@ class ServerConnections:
         elif upstream in self.idle:
             self.idle.remove(upstream)
 
-    def sweep(self, now: float) -> None:
-        """Close the connections that have been idle for too long."""
+    def sweep(self, now: float) -> int:
+        """Close the connections that have been idle for too long, and return how many are open."""
         # The list starts with the oldest connection, and `abort` removes it from the list.
         while self.idle and self.idle[0].idle_until < now:
             self.idle[0].abort()
+        return self.open
 
 
 class Upstream(SocketReader, asyncio.Protocol):

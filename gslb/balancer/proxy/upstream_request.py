@@ -478,6 +478,8 @@ class UpstreamRequest:
 
         if error.blame == "server" and self.pool and self.server:
             self.pool.state.suspect(self.server.id, self.runtime.clock())
+        elif error.blame == "client":
+            self.mark_paced()
         self._retry_or_fail("connect", error.reason)
 
     def _fall_back_to_http1(self) -> bool:

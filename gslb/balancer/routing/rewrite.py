@@ -40,6 +40,8 @@ FORWARDING = frozenset(
         "x-real-ip",
         "x-request-id",
         "via",
+        "client-cert",
+        "client-cert-subject",
     }
 )
 UNTOUCHABLE_REQUEST = _CONNECTION_AND_FRAMING | FORWARDING | {"expect", "host"}

@@ -154,12 +154,25 @@ def _validate_parameter_name(name: str) -> str:
     return name
 
 
+def _refuse_client_cert(name: str) -> str:
+    if name.lower() in {"client-cert", "client-cert-subject"}:
+        raise refusal(
+            f"a route would match the {name} that a client has written, not its certificate",
+            "check this header in the server, or use a listener that requires client certificates",
+        )
+    return name
+
+
 ConditionValue = Annotated[
     Any,
     PlainValidator(_parse_condition),
     Hint("value, or `{prefix: …}`, `{regex: …}`, `{present: true}`"),
 ]
-Headers = Annotated[dict[FieldName, ConditionValue], MinLen(1), MaxLen(CONDITIONS_MAX)]
+Headers = Annotated[
+    dict[Annotated[FieldName, AfterValidator(_refuse_client_cert)], ConditionValue],
+    MinLen(1),
+    MaxLen(CONDITIONS_MAX),
+]
 Query = Annotated[
     dict[
         Annotated[str, AfterValidator(_validate_parameter_name), Hint("parameter")], ConditionValue

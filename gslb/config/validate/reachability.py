@@ -26,7 +26,7 @@ from gslb.config.validate.urls import has_front_door
 from gslb.config.validate.zones import key_as_written
 from gslb.errors import TlsError
 from gslb.health.check import Handshake
-from gslb.http.tls.contexts import SniTable, verification_error
+from gslb.http.tls.contexts import certificates_by_name, verification_error
 from gslb.model import UNIX, Listener, ListenTls, Service, host_of
 from gslb.model.units import host_port
 
@@ -166,7 +166,7 @@ def _node_conflict(listener: Listener) -> Conflict | None:
         return Conflict(
             "which forwards TCP connections to servers", "write the port of a listener for HTTP"
         )
-    if listener.tls is not None and listener.tls.client_ca:
+    if listener.tls is not None and listener.tls.requires_client_certificate:
         remedy = (
             "nodes have none: give the region's url a listener without client_ca. Send clients to "
             "this one by the `urls` of their service, with frontdoor: {mode: redirect}"
@@ -193,18 +193,19 @@ def _certificate_conflict(
     try:
         # Clients send no SNI for an address, so they get the first certificate.
         pairs = tls.pairs[:1] if _is_address(name) else tls.pairs
-        presented = SniTable(
-            (material.facts.names, material) for material in map(read_pair, pairs)
-        ).own(name)
+        presented = certificates_by_name([read_pair(pair) for pair in pairs]).own(name)
         if presented is None:
             return Conflict(
                 f"whose certificate is not for {name}",
                 "add this name to it; for an address, the first one counts",
             )
 
+        # Which one of an RSA and an ECDSA certificate a node gets depends on its OpenSSL.
         error = None
-        if by_nodes:
-            error = verification_error(presented, read_authorities(ca) if ca else None, name)
+        for material in presented if by_nodes else ():
+            error = error or verification_error(
+                material, read_authorities(ca) if ca else None, name
+            )
     except (TlsError, ssl.SSLError):
         # keys.py reports the files that can't be used.
         return None

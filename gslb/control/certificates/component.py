@@ -264,8 +264,12 @@ class CertificateWatcher(Component):
 
     def gauge(self, put: Callable[..., None]) -> None:
         metric = "gslb_tls_certificate_expiry_seconds"
+        # An RSA and an ECDSA certificate have the same labels. The one that expires first counts.
+        expiries: dict[tuple[str, str], float] = {}
         for user, name, info in self._certificate_uses():
-            put(metric, info.expires, listener=user, certificate=name)
+            expiries[user, name] = min(info.expires, expiries.get((user, name), info.expires))
+        for (user, name), expires in expiries.items():
+            put(metric, expires, listener=user, certificate=name)
         put("gslb_tls_certificates_ok", not self.errors)
 
     def describe(self) -> CertificatesStatus:

@@ -20,9 +20,11 @@ from gslb.control.monitors.probes import Probes, SendProbe
 from gslb.control.monitors.problems.checks import region_capacity_short, servers_down
 from gslb.control.monitors.problems.state_changes import StateChanges, flapping_servers
 from gslb.control.monitors.responses import MonitoredServer, ServerHealthSection
+from gslb.health.checks.http import HttpCheck
 from gslb.health.connection_burst import ConnectionBurst
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.tracker import Tracker, server_state
+from gslb.http.request import host_name
 from gslb.model import Balancer, HealthCheck, Plan, Pool, Server, State
 from gslb.model.identifiers import ServerKey
 from gslb.model.problems import Problem
@@ -374,9 +376,13 @@ def _probe_target(pool: Pool, server: Server, health: HealthCheck) -> ProbeTarge
         return ProbeTarget(health.check, health.url, *times)
     tls = pool.tls_to(server)
     name = "" if tls is None else tls.server_name
-    return ProbeTarget(
-        health.check, _url(pool, server, health), *times, tls, name, pool.proxy_protocol
-    )
+    check = health.check
+
+    # Such a server expects the same name in the handshake and in the request.
+    if tls is not None and tls.sni_from_host and isinstance(check, HttpCheck):
+        check = replace(check, host=check.host or name)
+        name = host_name(check.host)
+    return ProbeTarget(check, _url(pool, server, health), *times, tls, name, pool.proxy_protocol)
 
 
 def _url(pool: Pool, server: Server, health: HealthCheck) -> str:

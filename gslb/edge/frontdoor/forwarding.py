@@ -198,6 +198,7 @@ class ForwardingStream(Stream):
 
     __slots__ = (
         "_admitted_number",
+        "_certificate_digest",
         "_choice",
         "_client_address",
         "_peer_address",
@@ -220,6 +221,7 @@ class ForwardingStream(Stream):
         # The number of the last request that `_admit` has let through.
         self._admitted_number = 0
         self._peer_address = connection.address
+        self._certificate_digest = connection.peer.certificate.digest
         self._client_address: Address = connection.address
         # The inputs and the result of the last steering decision, which the next request may reuse.
         self._steering_query: object = None
@@ -269,6 +271,8 @@ class ForwardingStream(Stream):
         client = region_hop.RegionHop(
             self._address(specials), b"https" if self._client_uses_tls else b"http"
         )
+        if self._certificate_digest:
+            client = client._replace(certificate_digest=self._certificate_digest)
         secret = proxy.world.plan.session_secret
         request.message = region_hop.sign(
             request.message, region_hop.EDGE, client, secret, runtime.wall_s

@@ -115,7 +115,7 @@ class Prober:
         if not (target.url.startswith("https:") or isinstance(action, Handshake)):
             return None
         # All server names share one context.
-        tls = replace(target.tls or ServerTls(), server_name="")
+        tls = replace(target.tls or ServerTls(), server_name="", sni_from_host=False)
         return self._cached_context(
             tls, action.alpn if isinstance(action, Exchange) else HTTP, target.token
         )

@@ -6,6 +6,7 @@ import asyncio
 import socket
 import struct
 
+from gslb.http.client_certificate import ClientCertificate, presented_certificate
 from gslb.http.proxy_protocol import ConnectionAddresses
 from gslb.http.socket_reader import (
     LONG_READ_BYTES,
@@ -48,6 +49,12 @@ class ClientSocket(SocketReader):
         client_port = peername[1] if has_port and isinstance(peername, tuple) else 0
         local = sockname if isinstance(sockname, tuple) else ("", 0)
         return ConnectionAddresses(client, client_port, *local[:2])
+
+    def certificate(self) -> ClientCertificate:
+        """Return the certificate of the client, whose connection must have TLS."""
+        connection = self.transport.get_extra_info("http2")
+        transport = self.transport if connection is None else connection.transport
+        return presented_certificate(transport.get_extra_info("ssl_object"))
 
     @property
     def is_stream(self) -> bool:

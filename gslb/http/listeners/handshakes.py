@@ -62,7 +62,7 @@ class Handshakes:
         serve: Creates the protocol of a connection from its scheme and its client's address.
         clients: All connections of the worker.
         scheme: The scheme of the listener.
-        context: The TLS context, if the listener has TLS.
+        context: The TLS context, if the listener has TLS. The attribute may be replaced.
         head_s: The timeout of a handshake.
         in_progress: Limits the handshakes that have allocated their memory; None for no limit.
         limit_log: The worker's; by default, one that only logs.
@@ -88,16 +88,16 @@ class Handshakes:
         self._serves = serves
         self._serve = serve
         self._scheme = scheme
-        self._context = context
+        self.context = context
         self._begun: Counter[bytes] = Counter()  # sockets from the current burst, by client
         self._probers: set[bytes] = set()
         self._tasks: set[asyncio.Task[None]] = set()
 
     def protocol(self, source: str = "") -> asyncio.BaseProtocol:
         """Return a connection's first protocol. `source` is the client in a PROXY header."""
-        if self._context is None:
+        if self.context is None:
             return self._serve(self._scheme, source)
-        return _ClientHandshake(self, self._context, source)
+        return _ClientHandshake(self, self.context, source)
 
     def begin(self, sock: socket.socket, source: str = "") -> None:
         """Adopt a socket that the event loop hasn't accepted itself. See `protocol`."""

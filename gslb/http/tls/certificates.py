@@ -57,6 +57,7 @@ def facts(certificate: bytes, key: bytes, passphrase: bytes | None) -> Certifica
         _subject_names(leaf),
         leaf.not_valid_before_utc.timestamp(),
         leaf.not_valid_after_utc.timestamp(),
+        type(leaf.public_key()).__name__,
     )
 
 

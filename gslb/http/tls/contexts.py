@@ -5,10 +5,15 @@ context, and takes them from the context with which a connection began. So the s
 listener's context before it forks, and this context is never replaced. The tickets of one worker
 are then valid at all others, at their successors, and after a reload.
 
-Each certificate has its own context, to which the SNI callback switches. It is created at the first
-handshake that needs it, since that takes 1 ms and 21 KiB. If there are many, the least recently
-used ones are dropped. When certificates change, all are created again, so nothing is left of the
-old ones. Open connections keep their context.
+A listener with `client_ca` is the exception. OpenSSL doesn't verify a client again when it resumes
+a session, and renews its ticket each time. So a client could stay after its certificate has expired
+or its CA was removed, or resume a session from before certificates were required. Such a listener
+therefore issues no tickets, and gets a new context, without cached sessions, with each change.
+
+The certificates of a name have their own context, to which the SNI callback switches. It is created
+at the first handshake that needs it, since that takes 1 ms and 21 KiB. If there are many, the least
+recently used ones are dropped. When certificates change, all are created again, so nothing is left
+of the old ones. Open connections keep their context.
 """
 
 from __future__ import annotations
@@ -17,7 +22,7 @@ import logging
 import os
 import ssl
 import tempfile
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import lru_cache, partial
 from typing import Generic, TypeVar
@@ -26,6 +31,7 @@ from gslb.common import linux
 from gslb.errors import TlsError
 from gslb.http.tls.material import CertifiedKey, TlsSecrets
 from gslb.model import ListenTls, ServerTls
+from gslb.model.listeners import DEFAULT_CIPHERS
 
 # A listener keeps at most this many contexts in each worker.
 CONTEXTS_MAX = 1_000
@@ -42,6 +48,9 @@ _UNKNOWN_AUTHORITY = {18, 19, 20, 21}
 
 T = TypeVar("T")
 
+# The certificates for one name, with different types of keys. OpenSSL picks one for each client.
+Alternatives = tuple[CertifiedKey, ...]
+
 log = logging.getLogger("gslb.worker")
 
 
@@ -53,16 +62,16 @@ class TlsTerminator:
 
     Attributes:
         context: The context with which every connection begins. During the handshake, the
-            connection switches to the context of the certificate for its server name.
+            connection switches to the context of the certificate for its server name. `update` may
+            replace it.
     """
 
     def __init__(self) -> None:
-        self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self.context.options |= ssl.OP_NO_RENEGOTIATION
-        self.context.sni_callback = self._select_certificate
+        self._shared_context = self._first_context()
+        self.context = self._shared_context
 
-        self._names: SniTable[CertifiedKey] = SniTable(())
-        self._context_of: Callable[[CertifiedKey], ssl.SSLContext | None] = lambda _: None
+        self._names: SniTable[Alternatives] = SniTable(())
+        self._context_of: Callable[[Alternatives], ssl.SSLContext | None] = lambda _: None
         # `update` remembers what it last applied, so that it can skip a call without changes.
         self._inputs: object = None
 
@@ -84,18 +93,33 @@ class TlsTerminator:
             return
 
         available = [keys.pairs[pair] for pair in tls.pairs if pair in keys.pairs]
-        self._configure(self.context, tls, keys, http2)
-        self._names = SniTable((material.facts.names, material) for material in available)
+        context = self._context_without_tickets() if tls.client_ca else self._shared_context
+        self._configure(context, tls, keys, http2)
+        self.context = context
+        self._names = certificates_by_name(available)
         self._context_of = lru_cache(CONTEXTS_MAX)(partial(self._create_context, tls, keys, http2))
         self._inputs = inputs
+
+    def _first_context(self) -> ssl.SSLContext:
+        """Create a context with which connections can begin."""
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.options |= ssl.OP_NO_RENEGOTIATION
+        context.sni_callback = self._select_certificate
+        return context
+
+    def _context_without_tickets(self) -> ssl.SSLContext:
+        context = self._first_context()
+        context.options |= ssl.OP_NO_TICKET  # for TLS 1.2
+        context.num_tickets = 0  # for TLS 1.3
+        return context
 
     def _select_certificate(
         self, connection: ssl.SSLObject, name: str | None, context: ssl.SSLContext
     ) -> int | None:
         """The SNI callback, which is called for every handshake, with or without a name."""
         del context
-        material = self._names.find(name)
-        selected = self._context_of(material) if material is not None else None
+        alternatives = self._names.find(name)
+        selected = self._context_of(alternatives) if alternatives is not None else None
         if selected is None:
             return ssl.ALERT_DESCRIPTION_INTERNAL_ERROR
 
@@ -111,19 +135,21 @@ class TlsTerminator:
         """
         name = getattr(connection, _SNI_ATTRIBUTE, None)
         own = self._names.own(host)
-        return not name or own is None or own is self._names.find(name)
+        return not name or own is None or own == self._names.find(name)
 
     def _create_context(
-        self, tls: ListenTls, keys: TlsSecrets, http2: bool, material: CertifiedKey
+        self, tls: ListenTls, keys: TlsSecrets, http2: bool, alternatives: Alternatives
     ) -> ssl.SSLContext | None:
-        """Create the context for one certificate.
+        """Create the context for the certificates of one name.
 
         It needs the listener's settings, too, because OpenSSL reads some after the switch.
         """
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        material = alternatives[0]
         try:
             self._configure(context, tls, keys, http2)
-            load_pair(context, material)
+            for material in alternatives:
+                load_pair(context, material)
         except TlsError as error:
             # This is unexpected, because the control process has checked the certificate.
             log.error(
@@ -136,9 +162,10 @@ class TlsTerminator:
     def _configure(context: ssl.SSLContext, tls: ListenTls, keys: TlsSecrets, http2: bool) -> None:
         context.set_alpn_protocols([HTTP2, HTTP] if http2 else [HTTP])
         context.minimum_version = _VERSIONS[tls.min_version]
-        set_ciphers(context, tls.ciphers)
-        context.verify_mode = ssl.CERT_REQUIRED if tls.client_ca else ssl.CERT_NONE
+        set_ciphers(context, tls.ciphers or DEFAULT_CIPHERS)
         if tls.client_ca:
+            is_required = tls.requires_client_certificate
+            context.verify_mode = ssl.CERT_REQUIRED if is_required else ssl.CERT_OPTIONAL
             _load_authorities(context, keys.authorities.get(tls.client_ca))
 
 
@@ -299,12 +326,36 @@ def _load_authorities(context: ssl.SSLContext, pem: bytes | None) -> None:
     if pem is None:
         return
 
+    # Without this flag, OpenSSL trusts an intermediate certificate only together with its root.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
         context.load_verify_locations(cadata=pem.decode("ascii", "replace"))
     except ssl.SSLError as error:
         raise TlsError(
             f"authorities are refused by OpenSSL: {error.reason}", "write them in PEM", "ca"
         ) from error
+
+
+def certificates_by_name(certificates: Sequence[CertifiedKey]) -> SniTable[Alternatives]:
+    """Return a table in which each name has its first certificate of each type of key.
+
+    The default is the first certificate, with its alternatives that have all its names.
+    """
+    if not certificates:
+        return SniTable(())
+
+    first = certificates[0]
+    default = {first.facts.key_type: first}
+    by_name: dict[str, dict[str, CertifiedKey]] = {}
+    for material in certificates:
+        facts = material.facts
+        if facts.key_type not in default and set(first.facts.names) <= set(facts.names):
+            default[facts.key_type] = material
+        for name in facts.names:
+            by_name.setdefault(name.lower().rstrip("."), {}).setdefault(facts.key_type, material)
+
+    named = (((name,), tuple(by_type.values())) for name, by_type in by_name.items())
+    return SniTable((((), tuple(default.values())), *named))
 
 
 class SniTable(Generic[T]):

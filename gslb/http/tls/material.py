@@ -19,11 +19,15 @@ CertificateSource = KeyPair
 
 @dataclass(frozen=True, slots=True)
 class CertificateInfo:
-    """The DNS names and IP addresses of a certificate, and its validity in Unix seconds."""
+    """The DNS names and IP addresses of a certificate, and its validity in Unix seconds.
+
+    `key_type` differs between certificates whose keys have different algorithms, such as RSA.
+    """
 
     names: tuple[str, ...]
     not_before: float
     expires: float
+    key_type: str = ""
 
     @property
     def label(self) -> str:

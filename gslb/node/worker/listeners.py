@@ -47,6 +47,7 @@ class Listeners:
         self.default_buffer_bytes = self._limits.default_buffer_bytes
         self.clients = self._limits.clients
         self._acceptors: dict[str, ProxyProtocolAcceptor] = {}
+        self._handshakes: dict[str, Handshakes] = {}
         self._redirects: dict[str, HttpsRedirect] = {}
         self._stop_accepting_callbacks: list[Callable[[], None]] = []
 
@@ -109,6 +110,7 @@ class Listeners:
             limit_log=self._limits.limit_log,
             serves=terminator.serves if terminator is not None else lambda *_: True,
         )
+        self._handshakes[listener.address] = handshakes
         if listener.proxy_networks:
             acceptor = ProxyProtocolAcceptor(sock, handshakes.begin, self.clients, head_s=head_s)
             acceptor.allow(listener.proxy_networks)
@@ -152,6 +154,8 @@ class Listeners:
                         address,
                         error,
                     )
+                if address in self._handshakes:
+                    self._handshakes[address].context = terminator.context
             if address in self._acceptors and listener.proxy_networks:
                 self._acceptors[address].allow(listener.proxy_networks)
             if address in self._redirects and listener.redirect:

@@ -188,6 +188,7 @@ def make_environment(
     tls = ssl.create_default_context()
     if config.probe.ca:
         tls.load_verify_locations(config.probe.ca)
+        tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if node:
         region_urls = {
             **region_urls,

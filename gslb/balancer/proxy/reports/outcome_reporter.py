@@ -109,12 +109,13 @@ def blamed(reason: str, size: int, *, unfinished: bool, is_late: bool, is_paced:
         unfinished: The request's body is incomplete.
         is_late: The body was complete long after the head.
         is_paced: The client sent its body or read the response in parts, or it may have requested
-            an event stream.
+            an event stream, or a host for which the server has no certificate.
     """
     excused = {
         "upstream_closed": unfinished or is_paced or size > SMALL_BYTES_MAX,
         "truncated": unfinished or is_paced,
         "idle_timeout": is_paced,
+        "tls_failed": is_paced,
         # If the body is unfinished, the server has not read it.
         "total_timeout": is_late and not unfinished,
     }

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 
 from gslb.balancer.proxy.connector import refuse_admin
 from gslb.balancer.proxy.pool import ProxyPool
+from gslb.balancer.proxy.sni import server_name_for
 from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.common.metrics import MIRRORED
 from gslb.common.telemetry import Cells, Counters
@@ -78,11 +79,12 @@ class Mirrors:
 
     async def _send(self, pool: ProxyPool, server: Server, request: bytes) -> None:
         """Send one copy on a new connection, and read and discard the response."""
-        tls = pool.connections[server.id].tls
+        connections = pool.connections[server.id]
+        tls = connections.tls
         transport = None
         first_data = b""
         context = self._context(tls) if tls is not None else None
-        name = None if tls is None else tls.server_name or server.host
+        name = None if tls is None else server_name_for(connections, request)
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 reader, writer = await asyncio.open_connection(

@@ -7,7 +7,7 @@ import pytest
 
 from gslb.config.compile.plan import compile_plan, edge_settings, region_settings
 from gslb.model import KeyPair, Listener, ListenTls, ServerTls
-from tests.support.config_files import changed, loaded, problems
+from tests.support.config_files import FILES, changed, loaded, problems
 
 SHORT = 'listen: ["127.0.0.1:8101"]'
 LONG = """listen:
@@ -83,6 +83,19 @@ def test_tls_to_servers(tmp_path):
     assert (balancer.pools["api"].tls, balancer.pools["api"].proxy_protocol) == (None, "")
 
 
+@pytest.mark.parametrize(
+    ("old", "new", "words"),
+    [
+        ("retries: {attempts: 3}", "tls: {sni_from_host: true}", "add server_name"),
+        ("match: {", "match: {headers: {client-cert: {present: true}}, ", "not its certificate"),
+    ],
+)
+def test_tls_settings_that_would_not_work_are_refused(tmp_path, old, new, words):
+    text = FILES["west.yaml"].replace(old, new, 1)
+    [problem] = problems(tmp_path, {"west.yaml": text})
+    assert words in str(problem)
+
+
 def test_what_a_reload_can_change(tmp_path):
     first = Listener("127.0.0.1:1")
     second = Listener("127.0.0.1:1", ListenTls(()))
@@ -105,6 +118,11 @@ def test_what_a_reload_can_change(tmp_path):
         ('{mode: "600"}', "'address' is missing", "0.0.0.0:443"),
         ('{address: "127.0.0.1:1", tsl: {}}', "unknown key 'tsl'", "did you mean 'tls'?"),
         ('{address: "127.0.0.1:1", tls: {certificates: []}}', "is empty", "at least one"),
+        (
+            '{address: "127.0.0.1:1", tls: {certificates: [{certificate: a, key: b}], client_certificate: optional}}',
+            "client_certificate needs the authorities",
+            "add client_ca",
+        ),
         (
             '{address: "127.0.0.1:1", tls: {certificates: [{certificate: a}]}}',
             "'key' is missing",

@@ -45,6 +45,21 @@ def test_a_touched_file_is_no_new_certificate(tmp_path, caplog):
     assert len(sent) == 2
 
 
+def test_two_certificates_of_one_name_are_one_series_with_the_earlier_expiry(tmp_path):
+    authority = Authority(tmp_path)
+    issued = [authority.issue("www.example.com", days=days) for days in (30, 90)]
+    pairs = tuple(KeyPair(str(one.certificate), str(one.key)) for one in issued)
+    listeners = (Listener("127.0.0.1:8443", tls=ListenTls(pairs)),)
+    watcher = CertificateWatcher("edge-1", SimpleNamespace(config=CONFIG), [], ())
+    watcher.configure(
+        SimpleNamespace(listeners=listeners, balancer=None, services={}, aliases={}, regions={})
+    )
+    series = []
+    watcher.gauge(lambda name, value, **labels: series.append((name, value)))
+    expiries = [value for name, value in series if name == "gslb_tls_certificate_expiry_seconds"]
+    assert expiries == [watcher.keys.pairs[pairs[0]].facts.expires]
+
+
 def test_a_renewed_certificate_without_a_name_in_use_is_refused_until_another_has_it(tmp_path):
     authority = Authority(tmp_path)
     both = authority.issue("www.example.com", "api.example.com")
