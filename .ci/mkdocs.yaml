@@ -49,6 +49,7 @@ nav:
       - Set up:
           - Deploy and upgrade: deploy.md
           - Migrate a domain: migration.md
+          - Come from nginx, HAProxy or Traefik: coming-from.md
           - Run behind a load balancer: behind-a-balancer.md
           - Secure the admin API: admin.md
           - Follow a database primary: leader.md
