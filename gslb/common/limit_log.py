@@ -46,13 +46,19 @@ class LimitLog:
             for limit in BuiltinLimit
         }
 
-    def reached(self, limit: BuiltinLimit, **details: object) -> None:
-        """Report one event. ``details``, such as ``client`` or ``pool``, are added to the log."""
+    def reached(self, limit: BuiltinLimit, *, key: str = "", **details: object) -> None:
+        """Report one event.
+
+        Args:
+            limit: The limit.
+            key: The key of a route or a pool, if that has replaced the limit's usual one.
+            details: Are added to the log, such as ``client`` or ``pool``.
+        """
         if self._counters is not None:
             self._counters.add(self._cells[limit])
         if not self._throttle.allows(limit, self._clock()):
             return
-        key = limit.key(at_edge=self._at_edge)
+        key = key or limit.key(at_edge=self._at_edge)
         log.warning(
             "limit reached: %s", limit.effect, extra={"limit": limit.label, "key": key, **details}
         )

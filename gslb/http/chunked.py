@@ -9,8 +9,10 @@ other load balancers do. Its output is always valid.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from enum import Enum, auto
+from functools import cache
+from itertools import repeat
 
 from gslb.errors import HttpError
 from gslb.http.compression import Coder
@@ -367,6 +369,69 @@ class ChunkedBody:
     def _error(self, message: str) -> HttpError:
         status = 400 if self._blame == "client" else 502
         return HttpError(message, blame=self._blame, status=status, reason="bad_chunk")
+
+
+class ObservedChunks:
+    """A ChunkedBody that shows each part to `observe` before it is forwarded.
+
+    `observe` may raise HttpError.
+    """
+
+    __slots__ = ("_body", "_observe")
+
+    def __init__(self, body: ChunkedBody, observe: Callable[[bytes], None]) -> None:
+        self._body = body
+        self._observe = observe
+
+    @property
+    def done(self) -> bool:
+        return self._body.done
+
+    def feed(self, data: bytes) -> tuple[list[bytes | memoryview], int]:
+        """See `ChunkedBody.feed`."""
+        pieces, used = self._body.feed(data)
+        self._observe(b"".join(pieces))
+        return pieces, used
+
+
+@cache
+def _one_small_chunk() -> re.Pattern[bytes]:
+    """Compile this large pattern on first use, because few configurations need it."""
+    return re.compile(_small_chunks(), re.DOTALL)
+
+
+class PayloadCounter:
+    """Measures a chunked body without its framing.
+
+    It reads what `ChunkedBody` forwards, which is valid, and never ends within a size line.
+    `ChunkedBody` doesn't count by itself, so that bodies without a size limit cost no more.
+    """
+
+    __slots__ = ("_chunk_remaining", "_size_bytes")
+
+    def __init__(self) -> None:
+        self._size_bytes = 0
+        # This many bytes of the current chunk are still to come, including its CRLF.
+        self._chunk_remaining = 0
+
+    def add(self, data: bytes) -> int:
+        """Count the next part, and return the size of all chunks that have begun so far."""
+        offset = self._chunk_remaining
+        while (line := _PLAIN_SIZE_LINE(data, offset)) and (size := int(line[1], 16)):
+            run = _SMALL_CHUNKS(data, offset) if size <= SMALL_BYTES_MAX else None
+            if run is None:
+                self._size_bytes += size
+                offset = line.end() + size + 2
+                continue
+
+            # Count a run of small chunks without a loop in Python: see _SMALL_CHUNKS.
+            chunks = _one_small_chunk().findall(data, offset, run.end())
+            digits = sum(map(bytes.index, chunks, repeat(b"\r")))
+            self._size_bytes += run.end() - offset - digits - len(b"\r\n\r\n") * len(chunks)
+            offset = run.end()
+
+        self._chunk_remaining = max(0, offset - len(data))
+        return self._size_bytes
 
 
 class ChunkedEncoder:

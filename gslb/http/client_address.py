@@ -81,17 +81,21 @@ def is_trusted(address: Address, trusted: Sequence[Network]) -> bool:
 
 
 def client_end(
-    specials: Sequence[Field], peer: Address, trusted: Sequence[Network], header: str
+    specials: Sequence[Field],
+    peer: Address,
+    trusted: Sequence[Network],
+    header: str,
+    unknown: Address | None = None,
 ) -> tuple[Address, bytes]:
     """Find the client of a request.
-
-    An invalid address ends the search at the proxy that reported it.
 
     Args:
         specials: The special fields of the request.
         peer: The address of the connection. It is the client unless it is a trusted proxy.
         trusted: The networks of the trusted proxies.
         header: The lower-case name of the field in which they report the client.
+        unknown: The result if a proxy reports an invalid address; by default, that proxy. A client
+            can cause this, by beginning a Forwarded line that the proxy extends.
 
     Returns:
         The client's address, and the scheme that the same proxy reports, or b"".
@@ -109,7 +113,7 @@ def client_end(
         text, scheme = hops.pop()
         address = parse_address(text)
         if address is None:
-            break
+            return unknown or client, scheme
         client = address
     return client, scheme
 

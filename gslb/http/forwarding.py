@@ -327,6 +327,11 @@ def with_content_length(message: bytes) -> bytes:
     return b"".join((head, b"\r\n", *payloads))
 
 
+def is_chunked(head: bytes) -> bool:
+    """Return whether a valid request head announces a chunked body."""
+    return _CODING_LINE.search(head) is not None
+
+
 def is_form(head: bytes) -> bool:
     """Return whether the body is an HTML form, which clients send without waiting for a reply."""
     return _FORM_LINE(head) is not None

@@ -18,8 +18,10 @@ RETRY_AFTER_S = 1
 
 # The codes of the proxy's own errors, with their status and detail.
 ERRORS = {
+    "forbidden": (403, "this client's address is not allowed here"),
     "no_route": (404, "no route matches this request"),
     "request_timeout": (408, "the request did not arrive in time"),
+    "body_too_large": (413, "the request's body is larger than is allowed here"),
     "bad_rewrite": (500, "the route's rewrite made the request target invalid"),
     "rate_limited": (429, "too many requests; try again after the time in Retry-After"),
     "connect_failed": (502, "the server could not be reached"),

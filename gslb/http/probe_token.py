@@ -7,6 +7,10 @@ ClientHello, before it spends time on the handshake.
 The token is derived from `secrets.cookie`, so a client can't use the reserve for probes by
 imitating one. It is not encrypted: whoever reads it on the network gains a slot in a short queue,
 and nothing else.
+
+The check of a service must also pass `allow` and `deny`, so it has a signature after the token.
+That is valid only for the check's method, host and target, and TLS encrypts it. It has no time, so
+that a wrong clock can't take a service down.
 """
 
 from __future__ import annotations
@@ -14,9 +18,12 @@ from __future__ import annotations
 import hmac
 from collections.abc import Iterable
 
+from gslb.http.request import Request
+
 FIELD = "X-Gslb-Probe"
 SEARCHED_BYTES = 4_096  # a ClientHello, or the head of a probe, is shorter
 _TOKEN_DIGITS = 24
+_SIGNATURE = b";sig="
 
 
 def probe_tokens(cluster: str, secrets: Iterable[str]) -> tuple[bytes, ...]:
@@ -35,3 +42,20 @@ def has_token(data: bytes, tokens: Iterable[bytes]) -> bool:
         if data.find(token, 0, SEARCHED_BYTES) >= 0:
             return True
     return False
+
+
+def check_signature(secret: bytes, method: bytes, host: str, target: bytes) -> bytes:
+    """Return what the check of a service appends to its token."""
+    message = b"\n".join((b"gslb check", method, host.lower().encode(), target))
+    return _SIGNATURE + hmac.digest(secret, message, "sha256").hex()[:_TOKEN_DIGITS].encode()
+
+
+def is_signed_check(request: Request, secrets: Iterable[bytes]) -> bool:
+    """Whether a request is the check of a service, signed with one of these secrets."""
+    _, mark, digits = (request.header(FIELD.encode()) or b"").partition(_SIGNATURE)
+    return bool(mark) and any(
+        hmac.compare_digest(
+            mark + digits, check_signature(secret, request.method, request.host, request.target)
+        )
+        for secret in secrets
+    )

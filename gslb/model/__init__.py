@@ -9,6 +9,7 @@ Import the types from here, not from the submodules.
 
 from __future__ import annotations
 
+from gslb.model.access import AccessRule, NetworkSet
 from gslb.model.admin_access import AdminAccess, Operator, Scope
 from gslb.model.autoscaling import ScalingDriver, ScalingRule, Thresholds
 from gslb.model.balancing import (
@@ -50,6 +51,7 @@ from gslb.model.regions import (
 )
 from gslb.model.request_logs import RequestLogRule
 from gslb.model.routes import (
+    UNLIMITED_BYTES,
     CompressionRule,
     Condition,
     HeadEdits,
@@ -58,6 +60,7 @@ from gslb.model.routes import (
     Respond,
     Rewrite,
     Route,
+    RouteTimeouts,
     Split,
 )
 from gslb.model.steering import (

@@ -4,19 +4,20 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Annotated, Any, Literal
 
 from annotated_types import Ge, Le, MaxLen
 from pydantic import PlainValidator, Strict
 
+from gslb.model.access import AccessRule
 from gslb.model.autoscaling import ScalingRule
 from gslb.model.breakers import BreakerRule, OutlierRule, SlowStart
 from gslb.model.identifiers import ServerKey
 from gslb.model.keys import IN_FILES, FromText, Hint, Internal, NullIs, doc, refusal
 from gslb.model.limits import Limits
 from gslb.model.listeners import ServerTls
-from gslb.model.routes import Route
+from gslb.model.routes import HeadEdits, Route, RouteTimeouts
 from gslb.model.steering import Service
 from gslb.model.types import (
     PORT_MAX,
@@ -344,6 +345,7 @@ class Pool:
         http2: Whether to use HTTP/2 to the servers.
         http2_for_grpc: Without ``http2``: whether gRPC calls use it, if the server supports it.
         zone_share: While this share of the zone's servers is available, only they are used.
+        body_bytes_max: The largest request body, or 0 for the limit of the balancer.
     """
 
     name: str
@@ -370,6 +372,8 @@ class Pool:
     http2: bool = False
     http2_for_grpc: bool = False
     zone_share: float = 1.0
+    timeouts: RouteTimeouts = field(default_factory=RouteTimeouts)
+    body_bytes_max: int = 0
 
     @property
     def wants_reports(self) -> bool:
@@ -440,6 +444,11 @@ class Timeouts:
     def connect_limit_s(self) -> float:
         """The connect timeout if the request has nowhere else to go."""
         return self.connect_s or CONNECT_S
+
+    def overridden_by(self, own: RouteTimeouts) -> Timeouts:
+        """Return these timeouts with the values that a route or a pool sets."""
+        written = own.written
+        return replace(self, **{f"{key}_s": written[key] for key in written}) if written else self
 
 
 @dataclass(frozen=True, slots=True)
@@ -544,6 +553,9 @@ class Balancer:
         via: Whether requests to servers get a Via field.
         admins: The admin addresses of all nodes, which no server may have.
         was: The region's former name.
+        access: The clients that may send requests, or None for all.
+        body_bytes_max: The largest request body, or 0 for no limit.
+        response_fields: Changes to the responses of all routes, and to the proxy's own ones.
     """
 
     region: str
@@ -561,6 +573,9 @@ class Balancer:
     limits: Limits = field(default_factory=Limits)
     region_failover: RegionFailoverRule = field(default_factory=RegionFailoverRule)
     was: str = ""
+    access: AccessRule | None = None
+    body_bytes_max: int = 0
+    response_fields: HeadEdits | None = None
 
     @property
     def server_tls(self) -> set[ServerTls]:

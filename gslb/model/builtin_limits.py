@@ -62,6 +62,11 @@ class BuiltinLimit(Enum):
         "balancer.buffers.body",
         "",
     )
+    BODY_SIZE = (
+        "the body of a request is too large",
+        "balancer.max_body_size",
+        "",
+    )
     SERVER_SLOTS = (
         "a pool has too few free slots: requests wait or are refused, and stalled ones are closed",
         "balancer.pools.NAME.servers.max_connections",

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import math
 import re
-from dataclasses import dataclass
-from typing import Annotated, Literal
+from dataclasses import dataclass, fields
+from typing import Annotated, Any, Literal
 
 from annotated_types import Ge, Le, MaxLen, MinLen
-from pydantic import Strict
+from pydantic import Strict, ValidatorFunctionWrapHandler, WrapValidator
 
+from gslb.model.access import AccessRule
 from gslb.model.breakers import BreakerRule
-from gslb.model.keys import Hint, doc, fitting
+from gslb.model.keys import Hint, NullIs, doc, fitting
 from gslb.model.limits import Priority
-from gslb.model.types import Name
+from gslb.model.types import LongTime, Name, ShortTime
+from gslb.model.units import Size, SizeRange
+
+UNLIMITED_BYTES = 1 << 62
 
 COMPRESSED = frozenset(
     {
@@ -41,6 +46,61 @@ MediaType = Annotated[
         "write one in lower case, such as application/json or text/*",
     ),
 ]
+
+
+def _or_unlimited(unlimited: float) -> WrapValidator:
+    """Create a validator that also accepts the keyword `unlimited`, which has this value."""
+
+    def validate(value: Any, handler: ValidatorFunctionWrapHandler) -> Any:
+        return unlimited if value == "unlimited" else handler(value)
+
+    return WrapValidator(validate)
+
+
+# The value of `max_body_size`. It is 0 if the key is omitted.
+BodySize = Annotated[
+    Size,
+    SizeRange("1KiB", "1024GiB"),
+    _or_unlimited(UNLIMITED_BYTES),
+    NullIs(0),
+    Hint("size, 1KiB to 1024GiB, or `unlimited`"),
+]
+
+
+@dataclass(frozen=True, slots=True)
+class RouteTimeouts:
+    """Timeouts of a route or a pool.
+
+    A route's value replaces that of its pool, which replaces that of the balancer.
+    """
+
+    connect_s: Annotated[
+        ShortTime, NullIs(0.0), doc("for the connection to a server, with its TLS handshake")
+    ] = 0.0
+    first_byte_s: Annotated[
+        LongTime, NullIs(0.0), doc("from the request's end to the response's first byte")
+    ] = 0.0
+    idle_s: Annotated[
+        LongTime, NullIs(0.0), doc("without any data in either direction, during a request")
+    ] = 0.0
+    tunnel_s: Annotated[
+        LongTime,
+        NullIs(0.0),
+        doc("without any data in either direction, on a WebSocket or another tunnel"),
+    ] = 0.0
+    total_s: Annotated[
+        LongTime,
+        _or_unlimited(math.inf),
+        NullIs(0.0),
+        Hint("duration, 10ms to 1d, or `unlimited`"),
+        doc("from a request's head to the end of its response"),
+    ] = 0.0
+
+    @property
+    def written(self) -> dict[str, float]:
+        """The timeouts that are set, by their keys in YAML."""
+        values = {key.name.removesuffix("_s"): getattr(self, key.name) for key in fields(self)}
+        return {key: value for key, value in values.items() if value}
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +177,10 @@ class Rewrite:
 
 @dataclass(frozen=True, slots=True)
 class HeadEdits:
-    """Header fields to set (replacing existing ones), to add, and to remove."""
+    """Header fields to set (replacing existing ones), to add, and to remove.
+
+    The values are templates: see http/variables.py.
+    """
 
     set: tuple[tuple[str, str], ...] = ()
     add: tuple[tuple[str, str], ...] = ()
@@ -176,6 +239,8 @@ class Route:
         forward_host: The Host that servers get, or "" to keep the client's.
         limits: The names of the limits that its requests must pass.
         priority: Decides how early its requests are refused under overload.
+        access: The clients that may use it, or None for all.
+        body_bytes_max: The largest request body, or 0 for the limit of the pool.
     """
 
     pool: str = ""
@@ -194,6 +259,9 @@ class Route:
     priority: Priority = "normal"
     breaker: BreakerRule | None = None
     compression: CompressionRule | None = None
+    access: AccessRule | None = None
+    timeouts: RouteTimeouts = RouteTimeouts()
+    body_bytes_max: int = 0
 
     @property
     def conditional(self) -> bool:

@@ -72,8 +72,8 @@ class Cluster:
                 "cluster": "test",
                 "edge": {"frontdoor": dict(door)},
                 "secrets": {"cookie": {"env": "KEY"}},
-                **dict(top),
                 "zones": {"example.com": {"nameservers": {"ns1": ["192.0.2.53"]}}},
+                **dict(top),
                 "services": {WWW: steered},
             }
         }

@@ -45,8 +45,9 @@ class Reply:
 class Http2Client:
     """`async with Http2Client(port) as client: reply = await client.get("/")`"""
 
-    def __init__(self, port: int, *, reads: bool = True) -> None:
+    def __init__(self, port: int, *, reads: bool = True, source: str = "127.0.0.1") -> None:
         """`reads`: whether it lets the server send more than the first window."""
+        self._source = source
         self._port = port
         self._reads = reads
         config = H2Configuration(validate_outbound_headers=False, normalize_outbound_headers=False)
@@ -63,7 +64,9 @@ class Http2Client:
         self.goaway = self.closed = False
 
     async def __aenter__(self) -> Self:
-        self._reader, self._writer = await asyncio.open_connection("127.0.0.1", self._port)
+        self._reader, self._writer = await asyncio.open_connection(
+            "127.0.0.1", self._port, local_addr=(self._source, 0)
+        )
         self.h2.initiate_connection()
         self.flush()
         self._task = asyncio.create_task(self._read())
@@ -121,13 +124,14 @@ class Http2Client:
         method: str = "GET",
         headers: Sequence[tuple[str, str]] = (),
         end: bool = True,
+        host: str = "eu.example.test",
     ) -> int:
         """Sends the head of a request; returns its stream."""
         stream = self.h2.get_next_available_stream_id()
         first = [
             (":method", method),
             (":scheme", "https"),
-            (":authority", "eu.example.test"),
+            (":authority", host),
             (":path", path),
         ]
         self.h2.send_headers(stream, [*first, *headers], end_stream=end)

@@ -13,10 +13,12 @@ from typing import NamedTuple
 from gslb.balancer.failed_requests import FailureTable
 from gslb.balancer.limits.load_shedding import priority_of
 from gslb.balancer.proxy.protocols import UpstreamProtocol, needs_alternative
+from gslb.balancer.routing.access import AccessControl
 from gslb.balancer.routing.rewrite import HeaderEdits, RequestRewrite, TargetRewrite
 from gslb.balancer.selection.load_report import REPORT_BYTES_MAX, parse_report
 from gslb.balancer.sessions.session import session_of
 from gslb.common.patterns import PatternSet
+from gslb.common.request_logs.access_lines import Details
 from gslb.common.request_logs.line_format import escaped
 from gslb.common.resolver.dns_query import parse_reply
 from gslb.control.history import entries, sums
@@ -48,12 +50,13 @@ from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
 from gslb.health.targets import Targets
 from gslb.http import grpc
-from gslb.http.chunked import ChunkedBody, ChunkedEncoder
+from gslb.http.chunked import ChunkedBody, ChunkedEncoder, ObservedChunks, PayloadCounter
 from gslb.http.client_address import NOBODY, client_end, parse_networks
 from gslb.http.compression import Compression, coded_head, not_modified_head
 from gslb.http.cookies import cookie_set_by, with_cookie, without_cookie
 from gslb.http.forwarding import (
     Peer,
+    is_chunked,
     is_form,
     is_plain,
     request_head,
@@ -67,14 +70,24 @@ from gslb.http.http2 import messages
 from gslb.http.http2.codec import Http2Codec
 from gslb.http.http2.frames import PREFACE
 from gslb.http.http2.multiplexer import PART_BYTES_MAX
-from gslb.http.probe_token import has_token
+from gslb.http.probe_token import check_signature, has_token
 from gslb.http.proxy_protocol import V2_BODY_BYTES_MAX, ProxyHeader
 from gslb.http.region_hop import verify
 from gslb.http.request import Request
 from gslb.http.request_head import CHUNKED, HEAD_BYTES_MAX, PLAIN_REQUEST, parse_request
 from gslb.http.response_head import PLAIN_RESPONSE, RESPONSE_HEAD_BYTES_MAX, parse_response
+from gslb.http.variables import HeaderTemplate, RequestVariables
 from gslb.http.websocket import frames_end
-from gslb.model import CompressionRule, HeadEdits, RegionAddresses, Rewrite
+from gslb.model import (
+    AccessRule,
+    Balancer,
+    CompressionRule,
+    HeadEdits,
+    NetworkSet,
+    RegionAddresses,
+    Rewrite,
+    Route,
+)
 from gslb.store import store
 from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
@@ -96,6 +109,9 @@ TRUSTED = parse_networks(["0.0.0.0/0"])
 PATHS = PatternSet(("/a/[^/]*", ".*b.*c.*"))
 COMPRESSION = Compression(CompressionRule(types=frozenset({"text/*"}), min_bytes=0))
 EDITS = HeaderEdits(HeadEdits((("X-A", "b"),), (), ("X-Test",)))
+TEMPLATE = HeaderTemplate("{target} {header:X-Test} {cookie:session} {query:q}")
+RESTRICTED = Route("web", path="/a/*", access=AccessRule(deny=NetworkSet.of(["0.0.0.0/0"])))
+ACCESS = AccessControl(Balancer("eu", (RESTRICTED,), {}), (b"secret",))
 REWRITE = RequestRewrite(
     TargetRewrite(Rewrite(regex="/(.*)", substitute=r"/v1/\1"), "/*"), "inside", EDITS
 )
@@ -121,6 +137,11 @@ def read_request(data: bytes) -> None:
     sent = request_head(data, head, peer, b"host", b"id", upgrades(head, frozenset({b"websocket"})))
     REWRITE.apply(without_cookie(sent, b"session"), head.target)
     escaped(data)
+    Details().with_headers(request.header)
+    TEMPLATE.of(RequestVariables(request, has_tls=False, request_id=b"id", region="eu"))
+    ACCESS.permits(RESTRICTED, request, NOBODY)
+    check_signature(b"secret", head.method, request.host, head.target)
+    is_chunked(sent)
     FailureTable().add("pool", "server", "500", "host", sent, b"192.0.2.1")
     grpc.is_call(sent)
     needs_alternative(UpstreamProtocol.HTTP2_UNSHARED, sent)
@@ -153,7 +174,7 @@ def read_response(data: bytes) -> None:
 
 
 def read_chunks(data: bytes, blame: str = "client") -> None:
-    body = ChunkedBody(blame)
+    body = ObservedChunks(ChunkedBody(blame), PayloadCounter().add)
     pieces, _ = body.feed(data)
     if body.done:
         with_content_length(

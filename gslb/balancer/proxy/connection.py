@@ -13,7 +13,7 @@ Measurements show that it is fast because of these choices:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from gslb.balancer.proxy.connector import PrivateConnections
 from gslb.balancer.proxy.response_writer import ResponseWriter
@@ -32,7 +32,7 @@ from gslb.balancer.proxy.upstream_request import (
 )
 from gslb.common.fair_share import Progress
 from gslb.errors import HttpError
-from gslb.http.chunked import ChunkedBody
+from gslb.http.chunked import ChunkedBody, ObservedChunks
 from gslb.http.client_address import client_key
 from gslb.http.forwarding import is_plain, plain_suffix
 from gslb.http.listeners.http_server import (
@@ -126,7 +126,7 @@ class Connection(HttpConnection):
         self._cached_fields = b""
 
         # This parses the body of the current request, if that is chunked.
-        self._chunks: ChunkedBody | None = None
+        self._chunks: ChunkedBody | ObservedChunks | None = None
         # This becomes true when the peer turns out to be an edge or another region.
         self._is_forwarder = False
         # This becomes true when the client sends an invalid request.
@@ -471,6 +471,11 @@ class Connection(HttpConnection):
             self._is_forwarder = True
             self.runtime.clients.add_forwarder(self.address)
 
+    def observe_chunks(self, observe: Callable[[bytes], None]) -> None:
+        """Show the rest of a chunked body to `observe`, which may refuse it with an HttpError."""
+        if isinstance(self._chunks, ChunkedBody):
+            self._chunks = ObservedChunks(self._chunks, observe)
+
     def pause_body(self, reason: int) -> None:
         self.socket.pause(reason)
 
@@ -628,7 +633,7 @@ class Connection(HttpConnection):
             return False
 
         now = self.runtime.now
-        timeouts = self.runtime.balancer.timeouts
+        timeouts = self.request.deadlines.timeouts
         timeout_s = timeouts.idle_s
         if self._is_forwarder:
             # Another node reads in large steps for a slow client, and ends the request itself if
@@ -658,7 +663,7 @@ class Connection(HttpConnection):
     def resume_writing(self) -> None:
         self.write_paused = False
         if self.phase == BUSY:
-            self.request.deadline = self.runtime.idle_deadline
+            self.request.deadline = self.request.deadlines.idle_deadline
             if self.request.upstream is not None:
                 self.request.upstream.resume(SLOW_SINK)
         elif self.phase == FLUSHING:
@@ -726,7 +731,7 @@ class Connection(HttpConnection):
         elif self.waits_for_client():
             # The deadline may have been that of a try, which limits the server but not the client.
             # The client gets the rest of the idle timeout.
-            left_s = runtime.balancer.timeouts.idle_s - request.idle_s
+            left_s = request.deadlines.timeouts.idle_s - request.idle_s
             if left_s > 0:
                 request.deadline = runtime.now + left_s
             else:
@@ -745,7 +750,9 @@ class Connection(HttpConnection):
         """Log that the timeout `limit` has expired for this client."""
         pool = self.request.pool if self.phase in (BUSY, TUNNEL) else None
         details = {} if pool is None else {"pool": pool.name}
-        self.runtime.limit_log.reached(limit, client=self.client_address().decode(), **details)
+        key = self.request.deadlines.limit_keys.get(limit, "")
+        client = self.client_address().decode()
+        self.runtime.limit_log.reached(limit, key=key, client=client, **details)
 
     def drain(self, idle_deadline: float) -> None:
         """Make the next response the last one. An idle connection is closed at `idle_deadline`.

@@ -18,7 +18,7 @@ from typing import Protocol
 
 from gslb.balancer.own_address import HostPort, is_reached
 from gslb.balancer.proxy.pool import FAULTS_APART_S, ProxyPool
-from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.proxy.runtime import Deadlines, Runtime
 from gslb.balancer.proxy.upstream import (
     CLOSED,
     PRIVATE,
@@ -58,6 +58,8 @@ log = logging.getLogger("gslb.worker")
 
 class ConnectingRequest(ConnectionWaiter, Protocol):
     """What the Connector needs from a request that waits for a connection. See UpstreamRequest."""
+
+    deadlines: Deadlines
 
     @property
     def wants_upgrade(self) -> bool: ...
@@ -204,7 +206,8 @@ class Connector:
 
         if isinstance(error, TimeoutError):
             if dial.is_wanted:
-                limit_log.reached(BuiltinLimit.CONNECT_TIMEOUT, server=server)
+                key = dial.deadlines.limit_keys.get(BuiltinLimit.CONNECT_TIMEOUT, "")
+                limit_log.reached(BuiltinLimit.CONNECT_TIMEOUT, key=key, server=server)
             return _unreachable("connect_timeout", "server")
 
         if isinstance(error, ssl.SSLError | _ClosedInHandshake):
@@ -389,6 +392,7 @@ class _Dial:
         "_timeout",
         "_timer",
         "connections",
+        "deadlines",
         "request",
     )
 
@@ -398,6 +402,7 @@ class _Dial:
         self._runtime = runtime
         self.connections = connections
         self.request = request
+        self.deadlines = request.deadlines if request is not None else runtime
         self._attempt = request.attempt if request is not None else 0
         self._is_slow = False
 
@@ -472,7 +477,7 @@ class _Dial:
         """
         self._started_at = self._runtime.clock()
         self._schedule_check(
-            min(self.connections.patience_s, self._runtime.balancer.timeouts.connect_failover_s)
+            min(self.connections.patience_s, self.deadlines.timeouts.connect_failover_s)
         )
 
         # The timeout has no deadline of its own. `_check_timeouts` triggers it.
@@ -500,7 +505,7 @@ class _Dial:
             self._own_delay_s += late_s
 
         silent_s = self.silent_s()
-        timeouts = self._runtime.balancer.timeouts
+        timeouts = self.deadlines.timeouts
         patience_s = self.connections.patience_s
         failover_s = timeouts.connect_failover_s
 
@@ -528,7 +533,7 @@ class _Dial:
 
     def _has_timed_out(self, silent_s: float) -> bool:
         """Whether the attempt must be given up after `silent_s` without progress."""
-        timeouts = self._runtime.balancer.timeouts
+        timeouts = self.deadlines.timeouts
         if self.waited_s() >= timeouts.connect_limit_s:
             return True
         if silent_s < timeouts.connect_failover_s:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import math
 import time
 from collections.abc import Callable, Sequence
 from typing import cast
@@ -282,7 +281,8 @@ class Proxy:
         # Compile the routes last, because they refer to the pools, limits and breakers.
         self.limiter.probe_tokens = plan.probe_tokens
         self.limiter.configure(balancer, counters)
-        self._rules.configure(balancer, self.pools, breakers)
+        secrets = plan.session_secret, *plan.old_session_secrets
+        self._rules.configure(balancer, self.pools, breakers, secrets)
         self._tick()
 
     def _update_pool(
@@ -472,7 +472,7 @@ class Proxy:
         closing_idle = 0
         expirations: list[Callable[[], None]] = []
         paused: list[Connection] = []
-        started_before = now - (self.runtime.balancer.timeouts.total_s or math.inf)
+        tunnel_s = self.runtime.timeouts.tunnel_s
 
         for pool in pools:
             pool.active = 0
@@ -486,13 +486,16 @@ class Proxy:
                 if request.server is not None and request.pool is not None:
                     requests += 1
                     request.pool.active += 1
-                    if request.started - request.collected_s < started_before:
+                    total_s = request.deadlines.timeouts.total_s
+                    if total_s and request.started - request.collected_s + total_s < now:
                         expirations.append(request.expire_total)
                         continue
                 if connection.socket.paused:
                     paused.append(connection)
             elif connection.phase == TUNNEL:
                 tunnels += 1
+                # A tunnel always sets its deadline by the balancer's timeout.
+                deadline += connection.request.deadlines.timeouts.tunnel_s - tunnel_s
             elif connection.phase == IDLE and connection.writer.closing and connection.peer.trusted:
                 closing_idle += 1
             if deadline < now:

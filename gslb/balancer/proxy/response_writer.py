@@ -24,8 +24,8 @@ class ResponseWriter:
 
     A plain response is written unchanged by `plain`. For any other final response of a server,
     `frame` builds the head and chooses a framing that the client understands, `body` forwards each
-    part of the body, and `end_body` completes it. Methods such as `error` and `redirect` write
-    gslb's own responses.
+    part of the body, and `end_body` completes it. Methods such as `error` and `redirect` build
+    gslb's own responses, which `respond` writes.
     """
 
     __slots__ = ("_encoder", "_write", "closing", "minor", "runtime", "sent_bytes", "transport")
@@ -126,10 +126,10 @@ class ResponseWriter:
         *,
         to_head: bool,
         fields: bytes | None = None,
-    ) -> None:
-        """Write an error. `fields` replace the usual header fields of its status."""
+    ) -> bytes:
+        """Build an error. `fields` replace the usual header fields of its status."""
         date = self.runtime.date
-        response = error_response(
+        return error_response(
             status,
             reason,
             detail,
@@ -139,20 +139,20 @@ class ResponseWriter:
             to_head=to_head,
             fields=fields,
         )
-        self.respond(response)
 
     def fixed(
         self, answer: FixedResponse, request: Request, scheme: bytes, request_id: bytes
-    ) -> None:
-        """Write the redirect or the fixed response of a route."""
+    ) -> bytes:
+        """Build the redirect or the fixed response of a route."""
         fields = b"Date: %b\r\nX-Request-Id: %b\r\n" % (self.runtime.date, request_id)
-        self.respond(answer.reply(request, scheme, fields + self.ending))
+        return answer.reply(request, scheme, fields + self.ending)
 
-    def redirect(self, start: bytes) -> None:
-        """Write a redirect to another region. `start` is its status line and first fields."""
-        self.respond(
-            b"%bDate: %b\r\nContent-Length: 0\r\nCache-Control: no-store\r\n%b"
-            % (start, self.runtime.date, self.ending)
+    def redirect(self, start: bytes) -> bytes:
+        """Build a redirect to another region. `start` is its status line and first fields."""
+        return b"%bDate: %b\r\nContent-Length: 0\r\nCache-Control: no-store\r\n%b" % (
+            start,
+            self.runtime.date,
+            self.ending,
         )
 
     def self_report(self, *, to_head: bool, padded: bool) -> None:

@@ -6,7 +6,7 @@ from typing import Protocol
 
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS
-from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.proxy.runtime import Deadlines, Runtime
 from gslb.balancer.proxy.upstream import ServerConnections
 from gslb.balancer.retry_policy import RetryState, Successor
 from gslb.http import grpc
@@ -19,6 +19,7 @@ class RetriedRequest(Protocol):
     """What RequestRetries needs from its request. See UpstreamRequest."""
 
     runtime: Runtime
+    deadlines: Deadlines
     message: bytes
     key: bytes | None
     started: float
@@ -59,7 +60,7 @@ class RequestRetries:
     def __init__(
         self, request: RetriedRequest, pool: ProxyPool, first: Server, successor: Successor
     ) -> None:
-        deadline = request.started + request.runtime.balancer.timeouts.first_byte_s
+        deadline = request.started + request.deadlines.timeouts.first_byte_s
         self._request = request
         self._pool = pool
         self._state = RetryState(pool.state.pool.retries, deadline, first, successor)

@@ -8,7 +8,7 @@ decides, and the Stream carries out the decisions.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import cast
 
 from gslb.balancer.breakers.route_breaker import Permit, RouteBreaker
@@ -21,11 +21,13 @@ from gslb.balancer.proxy.reports.sessions import (
     SessionSender,
     UsedSessionSender,
 )
-from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.proxy.runtime import RouteDeadlines, Runtime
 from gslb.balancer.proxy.upstream_request import UpstreamRequest
+from gslb.balancer.routing.access import AccessControl
 from gslb.balancer.routing.actions import RouteActions, compile_actions
 from gslb.balancer.routing.fixed_response import FixedResponse
-from gslb.balancer.routing.rewrite import HeaderEdits
+from gslb.balancer.routing.request_limits import request_limits
+from gslb.balancer.routing.rewrite import HeaderEdits, own_response_edits
 from gslb.balancer.routing.router import Router
 from gslb.balancer.routing.split import TrafficSplitter
 from gslb.balancer.sessions.session import ID_BYTES, Session, session_unit
@@ -50,12 +52,17 @@ class RouteEntry:
         pool: The first pool of the route. It is None if the route answers by itself.
         limits: The limits of the route, and those of its pool if it has only one.
         pool_limits: If it has several pools, their limits by name.
+        request_limits: Its timeouts and its limit on the size of bodies.
+        deadlines: The Runtime, unless its timeouts differ from the balancer's.
+        is_screened: Whether requests pass through `Stream._screen`: because of access rules, a body
+            size limit, their own timeouts, variables, or headers in the access log.
+        is_checked: Whether requests are screened or validated strictly.
         inspects_response: Whether a rule reads or changes the heads of responses.
         has_rules: Whether a rule reads or changes requests.
         applies_rules: Whether requests pass through `Rules.apply`. They do if the route has rules,
             if the worker is overloaded, or if the region drains.
         inspects_request: Whether requests leave the fast path, either for `Rules.apply` or because
-            they are validated strictly or logged.
+            they are checked or logged.
         only_logs: Whether a plain request needs nothing but its line in the access log.
         has_only_sessions: Whether the only rule is stickiness by our cookie (see KnownSession).
         only_sessions: Like `has_only_sessions`, but false during an overload or a drain.
@@ -66,28 +73,36 @@ class RouteEntry:
         "applies_rules",
         "breaker",
         "compression",
+        "deadlines",
         "has_only_sessions",
         "has_rules",
         "inspects_request",
         "inspects_response",
+        "is_checked",
+        "is_screened",
         "limits",
         "only_logs",
         "only_sessions",
         "pool",
         "pool_limits",
+        "request_limits",
         "route",
     )
 
     def __init__(
         self,
         route: Route,
+        runtime: Runtime,
         pools: Mapping[str, ProxyPool],
         limiter: Limiter,
         breaker: RouteBreaker | None = None,
     ) -> None:
         self.route = route
         self.breaker = breaker
-        self.actions = compile_actions(route)
+        self.actions = compile_actions(route, runtime.balancer.response_fields)
+        self.request_limits = request_limits(runtime.balancer, route)
+        has_timeouts = self.request_limits.timeouts != runtime.timeouts
+        self.deadlines = RouteDeadlines(runtime, self.request_limits) if has_timeouts else runtime
         route_pools = [pools[name] for name in route.pools]
         self.pool = cast("ProxyPool", route_pools[0] if route_pools else None)
 
@@ -118,6 +133,7 @@ class RouteEntry:
             or self.limits.needed
             or breaker is not None
             or bool(self.pool_limits)
+            or has_timeouts
         )
         self.has_rules = has_own_rules or any(map(_inspects_request, route_pools))
         self.has_only_sessions = (
@@ -125,6 +141,14 @@ class RouteEntry:
             and self.pool.key is None
             and isinstance(self.pool.stickiness, CookieStickiness)
         )
+
+        # `Rules.configure` adds the reasons that don't depend on this route alone.
+        self.is_screened = (
+            has_timeouts
+            or bool(self.request_limits.body_bytes_max)
+            or (self.actions is not None and self.actions.has_variables)
+        )
+        self.is_checked = self.is_screened
 
         # `Rules.inspect_all` updates these flags when an overload or a drain begins or ends.
         self.applies_rules = self.has_rules
@@ -267,6 +291,9 @@ class Rules:
         choose: Returns the first route whose conditions all match a request.
         pools: The worker's pools, by name.
         session_share: The share of the sessions that stay during a drain. See Status.
+        access: The access rules, if the balancer or any route has some.
+        own_edits: The changes to the proxy's own errors and redirects.
+        screens: Whether any request is screened. See `RouteEntry.is_screened`.
     """
 
     find: Callable[[str, str], RouteEntry | None]
@@ -286,8 +313,9 @@ class Rules:
         self._lookups = lookups
         self.pools: Mapping[str, ProxyPool] = {}
         self._entries: list[RouteEntry] = []
-        self._strict_targets = False
-        self._inspects_all = False
+        self.access: AccessControl | None = None
+        self.own_edits: HeaderEdits | None = None
+        self.screens = False
         self.session_share = 1.0
         self._used_sessions = used_sessions
 
@@ -296,37 +324,60 @@ class Rules:
         balancer: Balancer,
         pools: Mapping[str, ProxyPool],
         breakers: Iterable[RouteBreaker | None],
+        secrets: Sequence[bytes],
     ) -> None:
-        """Compile the routes of a new Plan. `breakers` has an entry for each route, in order."""
-        self.pools = pools
-        self._strict_targets = balancer.strict_targets
-        self._inspects_all = self._strict_targets or self._runtime.access_log is not None
+        """Compile the routes of a new Plan.
 
+        `breakers` has an entry for each route, in order. For `secrets`, see AccessControl.
+        """
+        self.pools = pools
         self._entries = [
-            RouteEntry(route, pools, self._limiter, breaker)
+            RouteEntry(route, self._runtime, pools, self._limiter, breaker)
             for route, breaker in zip(balancer.routes, breakers, strict=True)
         ]
         router = Router(balancer.routes, self._entries)
         self.find = router.find
         self.choose = router.choose
 
+        has_access_rules = balancer.access or any(route.access for route in balancer.routes)
+        self.access = AccessControl(balancer, secrets) if has_access_rules else None
+        self.own_edits = own_response_edits(balancer.response_fields)
+        self._choose_screening(strict_targets=balancer.strict_targets)
+
+    def _choose_screening(self, *, strict_targets: bool) -> None:
+        """Decide for which routes requests are screened."""
+        log = self._runtime.access_log
+        screens_all = (
+            self.access is not None
+            or (self.own_edits is not None and self.own_edits.has_variables)
+            or (log is not None and log.lines.has_headers)
+        )
+        self.screens = screens_all or any(entry.is_screened for entry in self._entries)
+
+        for entry in self._entries:
+            # If a route's conditions don't hold, its request may belong to any other route.
+            entry.is_screened |= screens_all or (self.screens and entry.route.conditional)
+            entry.is_checked = entry.is_screened or strict_targets
+
     def inspect_all(self, everything: bool) -> None:
         """Set whether all routes are treated as if they had rules, as in overload or a drain."""
+        is_logged = self._runtime.access_log is not None
         for entry in self._entries:
             entry.applies_rules = entry.has_rules or everything
             entry.only_sessions = entry.has_only_sessions and not everything
-            entry.inspects_request = entry.applies_rules or self._inspects_all
-            entry.only_logs = entry.inspects_request and not (
-                entry.applies_rules or self._strict_targets
-            )
+            entry.inspects_request = entry.applies_rules or entry.is_checked or is_logged
+            entry.only_logs = is_logged and not (entry.applies_rules or entry.is_checked)
 
     # Requests
 
+    def find_route(self, request: Request) -> RouteEntry | None:
+        """Return the first route that matches a request, including its conditions."""
+        entry = self.find(request.host, request.path.decode("latin-1"))
+        return self.choose(request) if entry is not None and entry.route.conditional else entry
+
     def find_pool(self, request: Request) -> ProxyPool | None:
         """Return the first pool of the request's route; None if no server gets the request."""
-        entry = self.find(request.host, request.path.decode("latin-1"))
-        if entry is not None and entry.route.conditional:
-            entry = self.choose(request)
+        entry = self.find_route(request)
         return entry.pool if entry is not None else None
 
     def apply(
@@ -399,7 +450,7 @@ class Rules:
 
         if actions.request is not None:
             try:
-                routed.request = actions.request.apply(routed.request, request.target)
+                routed.request = actions.request.apply(routed.request, request.target, request)
             except HttpError as error:
                 return error.reason
         routed.edits = actions.response
@@ -549,7 +600,7 @@ class Rules:
         if routed.compression is not None:
             head = routed.coded(head)
         if routed.edits is not None:
-            head = routed.edits.apply(head)
+            head = routed.edits.apply(head, routed.received)
 
         stickiness = routed.pool.stickiness
         wall_s = self._runtime.wall_s

@@ -6,9 +6,10 @@ compute them.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from gslb.balancer.failed_requests import FailureTable
+from gslb.balancer.routing.request_limits import RequestLimits
 from gslb.common.metrics import CODES
 from gslb.common.request_logs.access_lines import AccessLines
 from gslb.common.request_logs.request_log import renewed
@@ -19,7 +20,7 @@ from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.http_server import HttpConnection, HttpServer
 from gslb.http.request_head import Field
 from gslb.http.scheduler import TurnWatch, get_scheduler
-from gslb.model import Address, Balancer, Plan
+from gslb.model import Address, Balancer, BuiltinLimit, Plan, Timeouts
 
 
 class Runtime(HttpServer):
@@ -30,6 +31,7 @@ class Runtime(HttpServer):
     """
 
     balancer: Balancer
+    timeouts: Timeouts  # those of the balancer
     default_host: bytes  # used for an HTTP/1.0 request without a Host
     upgrades: frozenset[bytes]
 
@@ -55,6 +57,7 @@ class Runtime(HttpServer):
         # The deadlines of a wait that begins now. They are set by `tick`.
         self.first_byte_deadline: float
         self.tunnel_deadline: float
+        self.limit_keys: Mapping[BuiltinLimit, str] = {}  # always empty; see RouteDeadlines
 
     # Configuration
 
@@ -62,6 +65,7 @@ class Runtime(HttpServer):
         """Apply the timeouts, trusted proxies, access log and metrics of a new Plan."""
         self.balancer = balancer
         timeouts = balancer.timeouts
+        self.timeouts = timeouts
         self.head_s = timeouts.head_s
         self.keepalive_s = timeouts.keepalive_s
         self.idle_s = timeouts.idle_s
@@ -89,11 +93,16 @@ class Runtime(HttpServer):
         self._received_cell = index("gslb_http_received_bytes_total")
         self._sent_cell = index("gslb_http_sent_bytes_total")
 
-    def client_end(self, peer: Peer, specials: Sequence[Field]) -> tuple[bytes, bytes]:
-        """Return the canonical address and the scheme of a client behind trusted proxies."""
+    def client_end(
+        self, peer: Peer, specials: Sequence[Field], unknown: Address | None = None
+    ) -> tuple[bytes, bytes]:
+        """Return the canonical address and the scheme of a client behind trusted proxies.
+
+        See `client_address.client_end` for `unknown`.
+        """
         address = parse_address(peer.address.decode()) or NOBODY
         client, scheme = client_end(
-            specials, address, self._trusted_networks, self.balancer.real_ip_header
+            specials, address, self._trusted_networks, self.balancer.real_ip_header, unknown
         )
         return str(client).encode(), scheme
 
@@ -135,3 +144,30 @@ class Runtime(HttpServer):
         timeouts = self.balancer.timeouts
         self.first_byte_deadline = now + timeouts.first_byte_s
         self.tunnel_deadline = now + timeouts.tunnel_s
+
+
+class RouteDeadlines:
+    """Takes the place of the Runtime's deadlines for a route with its own timeouts.
+
+    Attributes:
+        limit_keys: See `RequestLimits.keys`.
+    """
+
+    __slots__ = ("_runtime", "limit_keys", "timeouts")
+
+    def __init__(self, runtime: Runtime, limits: RequestLimits) -> None:
+        self._runtime = runtime
+        self.timeouts = limits.timeouts
+        self.limit_keys = limits.keys
+
+    @property
+    def first_byte_deadline(self) -> float:
+        return self._runtime.now + self.timeouts.first_byte_s
+
+    @property
+    def idle_deadline(self) -> float:
+        return self._runtime.now + self.timeouts.idle_s
+
+
+# The source of a request's timeouts. Most requests use the Runtime, which has the deadlines ready.
+Deadlines = Runtime | RouteDeadlines

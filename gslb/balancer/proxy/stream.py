@@ -22,6 +22,7 @@ from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.rules import RoutedRequest, RouteEntry, Rules
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.streams.access_log import StreamLogger
+from gslb.balancer.proxy.streams.body_limit import BodyLimit
 from gslb.balancer.proxy.streams.check_request import recognise_check
 from gslb.balancer.proxy.streams.known_session import KnownSession, known_session
 from gslb.balancer.proxy.streams.mirror import MirroredRequest, Mirrors
@@ -36,9 +37,10 @@ from gslb.balancer.proxy.upstream_request import (
     UpstreamRequest,
 )
 from gslb.balancer.routing.fixed_response import FixedResponse
+from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.balancer.sessions.stickiness import STAYS
 from gslb.errors import HttpError
-from gslb.http.client_address import client_key
+from gslb.http.client_address import NOBODY, client_key, parse_address
 from gslb.http.forwarding import (
     client_scheme,
     request_head,
@@ -59,7 +61,8 @@ from gslb.http.request_head import (
     is_strict_target,
 )
 from gslb.http.response_head import ResponseHead
-from gslb.model import BuiltinLimit, Server
+from gslb.http.variables import RequestVariables
+from gslb.model import Address, BuiltinLimit, Server
 
 # These errors also count as failures for the route's circuit breaker.
 _NO_SERVER = frozenset({"no_healthy_server", "servers_full"})
@@ -80,6 +83,7 @@ class StreamConnection(Downstream, UploadSource, Protocol):
 
     def response_done(self) -> None: ...
     def mark_forwarder(self) -> None: ...
+    def observe_chunks(self, observe: Callable[[bytes], None]) -> None: ...
     def switch_protocol(
         self, upstream: Upstream, early: bytes, session: bytes, *, websocket: bool
     ) -> None: ...
@@ -169,7 +173,8 @@ class Stream:
         entry = self._rules.find(request.host, path)
         if entry is None:
             self._begin_log(target, specials)
-            self.fail("no_route")
+            if not self._rules.screens or self._screen(target, data[:end], specials) is not None:
+                self.fail("no_route")
             return
 
         request.inspects_response = entry.inspects_response or self._writer.closing
@@ -230,11 +235,11 @@ class Stream:
         """Whether the server may switch protocols."""
         return self.extras is not None and bool(self.extras.upgrade)
 
-    def _address(self, specials: Sequence[Field]) -> bytes:
-        """Return the client's address, also behind trusted proxies."""
+    def _address(self, specials: Sequence[Field], unknown: Address | None = None) -> bytes:
+        """Return the client's address, also behind trusted proxies. See `client_end`."""
         peer = (self.extras or NO_EXTRAS).peer or self._connection.peer
         if peer.trusted and specials:
-            return self._runtime.client_end(peer, specials)[0]
+            return self._runtime.client_end(peer, specials, unknown)[0]
         return peer.address
 
     def _begin_log(self, target: bytes, specials: Sequence[Field] = ()) -> None:
@@ -303,7 +308,11 @@ class Stream:
             self.dispatch(target, data, end, specials)
             return
 
+        # Refuse a request before its body is read, and before `100 Continue` asks for it.
         self._begin_log(target, specials)
+        if self._rules.screens and self._screen(target, head, specials) is None:
+            return
+
         request.pool = pool
         request.started = self._runtime.clock()
 
@@ -372,11 +381,13 @@ class Stream:
     ) -> bool:
         """Validate the target and apply the rules. Return whether the request is handled."""
         self._begin_log(target, specials)
-        if self._runtime.balancer.strict_targets and not is_strict_target(target):
-            self.refuse(
-                bad_request("bad_target", "the query has a byte or an escape that is not allowed")
-            )
-            return True
+        if entry.is_checked:
+            if self._runtime.balancer.strict_targets and not is_strict_target(target):
+                message = "the query has a byte or an escape that is not allowed"
+                self.refuse(bad_request("bad_target", message))
+                return True
+            if entry.is_screened:
+                return self._screen_and_apply_rules(entry, target, data[:end], specials)
 
         request = self.request
         if not (entry.applies_rules or request.private):
@@ -391,6 +402,92 @@ class Stream:
         address = self._address(specials)
         self._apply_rules(entry, Request(request.method, request.host, target, data[:end], address))
         return True
+
+    def _screen_and_apply_rules(
+        self, entry: RouteEntry, target: bytes, head: bytes, specials: Sequence[Field]
+    ) -> bool:
+        """The rest of `_inspect` for a route whose requests are screened."""
+        received = self._screen(target, head, specials)
+        if received is None:
+            return True
+
+        request = self.request
+        if not (entry.applies_rules or request.private):
+            return False
+        self._apply_rules(entry, received)
+        if request.deadlines is not self._runtime:
+            request.apply_route_timeout()
+        return True
+
+    def _screen(
+        self, target: bytes, head: bytes, specials: Sequence[Field]
+    ) -> RequestVariables | None:
+        """Apply the access rules and the body size limit, and choose the request's timeouts.
+
+        This comes before all other rules, so a refused request never reaches a server, a mirror or
+        another region. An upload is screened both before and after its body is buffered.
+
+        Returns:
+            The request, or None if it was refused.
+        """
+        request = self.request
+        is_first_time = self.extras is None or self.extras.received is None
+        received = self._describe(target, head, specials)
+        entry = self._rules.find_route(received)
+        request.pool = None  # it may still be that of the previous request
+
+        access = self._rules.access
+        route = entry.route if entry is not None else None
+        if access is not None and not access.permits(route, received, self._verified(specials)):
+            self.shed("forbidden")
+            return None
+        if entry is None:
+            return received
+
+        request.deadlines = entry.deadlines
+        bytes_max = entry.request_limits.body_bytes_max
+        if bytes_max and is_first_time and (request.body_left or len(request.message) > bytes_max):
+            limit = BodyLimit(entry.request_limits, self._runtime.limit_log, received.address)
+            try:
+                limit.check_start(request.message, request.body_left)
+            except HttpError as error:
+                self.refuse(error)
+                return None
+            self._connection.observe_chunks(limit.check_chunks)
+        return received
+
+    def _verified(self, specials: Sequence[Field]) -> Address:
+        """Return the client's address for access rules, or NOBODY if it is unknown.
+
+        It is unknown if a node's signature or a trusted proxy's report is invalid. Their own
+        addresses must not count instead, because these are often in an allowed network.
+        """
+        has_invalid_signature = (self.extras or NO_EXTRAS).peer is self._connection.peer
+        if has_invalid_signature and not self.request.is_check:
+            return NOBODY
+        return parse_address(self._address(specials, NOBODY).decode()) or NOBODY
+
+    def _describe(self, target: bytes, head: bytes, specials: Sequence[Field]) -> RequestVariables:
+        """Keep the request in the extras, for variables and for the access log."""
+        request = self.request
+        extras = self._make_extras()
+        extras.received = self._variables(
+            Request(request.method, request.host, target, head, self._address(specials))
+        )
+
+        # The logger looks at the extras only if the request has an assigned id.
+        log = self._runtime.access_log
+        if log is not None and log.lines.has_headers:
+            extras.request_id = extras.received.request_id
+        return extras.received
+
+    def _variables(self, received: Request) -> RequestVariables:
+        return RequestVariables(
+            received,
+            has_tls=self._client_uses_tls,
+            request_id=self._request_id,
+            region=self._runtime.balancer.region,
+        )
 
     def _apply_rules(self, entry: RouteEntry, received: Request) -> None:
         """Apply the rules of the route and its pool, and carry out their decision."""
@@ -533,8 +630,8 @@ class Stream:
             self._send_error(answer.status, answer.reason, ERRORS[answer.reason][1], answer.fields)
         else:
             scheme = b"https" if self._client_uses_tls else b"http"
-            write = partial(self._writer.fixed, answer, received, scheme)
-            self._respond(answer.status, "route", write)
+            build = partial(self._writer.fixed, answer, received, scheme)
+            self._respond(answer.status, "route", build, answer.edits)
 
     # Responses that are not plain
 
@@ -734,13 +831,16 @@ class Stream:
             request.try_next(decision.pool, decision.server)
         else:
             self._respond(
-                decision.status, "region_failover", lambda _: self._writer.redirect(decision.start)
+                decision.status,
+                "region_failover",
+                lambda _: self._writer.redirect(decision.start),
+                self._rules.own_edits,
             )
 
     # Gslb's own responses
 
     def shed(self, reason: str) -> None:
-        """Answer with one of `own_responses.ERRORS` because this worker lacks a resource."""
+        """Answer with one of `own_responses.ERRORS` before the request has got a server."""
         status, detail = ERRORS[reason]
         self._runtime.count_refused(status)
         self._send_error(status, reason, detail)
@@ -776,18 +876,36 @@ class Stream:
         """Write and log an error. `fields` replace the usual header fields of its status."""
         pool = self.request.pool
         to_head = self.request.method == b"HEAD"
-        request_id = self._begin_own_response()
-        self._writer.error(status, reason, detail, request_id, to_head=to_head, fields=fields)
-        self._logger.log_unserved(request_id, status, reason, pool)
+        build = partial(self._writer.error, status, reason, detail, to_head=to_head, fields=fields)
+        request_id, received = self._write_own_response(build, self._rules.own_edits)
+        self._logger.log_unserved(request_id, status, reason, pool, received)
         self._connection.response_done()
 
-    def _respond(self, status: int, reason: str, write: Callable[[bytes], None]) -> None:
-        """Write and log a redirect or a fixed response. `write` gets the request's id."""
+    def _respond(
+        self, status: int, reason: str, build: Callable[[bytes], bytes], edits: HeaderEdits | None
+    ) -> None:
+        """Write and log a redirect or a fixed response. `build` gets the request's id."""
         self._runtime.count_refused(status)
-        request_id = self._begin_own_response()
-        write(request_id)
-        self._logger.log_unserved(request_id, status, reason, None, sample=True)
+        request_id, received = self._write_own_response(build, edits)
+        self._logger.log_unserved(request_id, status, reason, None, received, sample=True)
         self._connection.response_done()
+
+    def _write_own_response(
+        self, build: Callable[[bytes], bytes], edits: HeaderEdits | None
+    ) -> tuple[bytes, RequestVariables | None]:
+        """Write a response of our own. Return the request's id and `RequestExtras.received`."""
+        received = (self.extras or NO_EXTRAS).received
+        if edits is not None and received is None:
+            # The request may be invalid, so the variables for its head stay empty.
+            client = self._connection.client_address()
+            received = self._variables(Request(b"", "", b"", b"", client))
+
+        request_id = self._begin_own_response()
+        response = build(request_id)
+        if edits is not None:
+            response = edits.apply_to_message(response, received)
+        self._writer.respond(response)
+        return request_id, received
 
     def _begin_own_response(self) -> bytes:
         """Release everything that the request holds, and return its id."""
@@ -832,6 +950,7 @@ class Stream:
         extras = self.extras
         if extras is None:
             return
+        request.deadlines = self._runtime
         if extras.unfinished is not None:
             extras.unfinished.release()
         if extras.routed is not None:
@@ -840,7 +959,7 @@ class Stream:
     def close(self) -> None:
         """Log an incomplete response after the connection has closed, and free the Stream."""
         if self._logger.target:
-            self._logger.log_closed(self._request_id)
+            self._logger.log_closed(self._request_id, (self.extras or NO_EXTRAS).received)
         if self.request.private is not None:
             self.request.private.close()
 

@@ -17,7 +17,7 @@ from typing import Protocol, cast
 
 from gslb.balancer.proxy.protocols import UpstreamProtocol, needs_alternative
 from gslb.balancer.proxy.response_writer import ResponseWriter
-from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.proxy.runtime import Deadlines, Runtime
 from gslb.balancer.selection.load_report import FIELD
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
@@ -75,6 +75,7 @@ class ResponseReceiver(Protocol):
     """
 
     runtime: Runtime
+    deadlines: Deadlines
     writer: ResponseWriter
     method: bytes
     body_left: int
@@ -636,7 +637,7 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     def _forward_body(self, request: ResponseReceiver, data: bytes) -> None:
         """Forward a part of the body without copying it."""
-        request.deadline = request.runtime.idle_deadline
+        request.deadline = request.deadlines.idle_deadline
         rest = b""
         received = len(data)
         if received > LARGE_READ_BYTES:

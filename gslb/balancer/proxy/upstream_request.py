@@ -13,6 +13,7 @@ from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.reports.outcome_reporter import SMALL_BYTES_MAX, blamed
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.retry import RequestRetries
+from gslb.balancer.proxy.runtime import Deadlines
 from gslb.balancer.proxy.upstream import ServerConnections, Upstream
 from gslb.balancer.server_stats import TLS_CONNECTS
 from gslb.errors import HttpError
@@ -90,6 +91,7 @@ class UpstreamRequest:
         started: When the request was dispatched, in monotonic seconds.
         collected_s: How long its body was buffered before that.
         deadline: When the current `phase` times out.
+        deadlines: The timeouts that apply: those of the balancer, unless the route has its own.
         attempt: Changes whenever a wait ends or begins. Callbacks for another value are stale.
         paced: The `number` of the last request whose client sent or read in parts, so that the
             server had to wait.
@@ -108,6 +110,7 @@ class UpstreamRequest:
         "body_left",
         "collected_s",
         "deadline",
+        "deadlines",
         "fail",
         "host",
         "inspects_response",
@@ -160,6 +163,7 @@ class UpstreamRequest:
         self.started = 0.0
         self.collected_s = 0.0
         self.deadline = 0.0
+        self.deadlines: Deadlines = self.runtime
         self.attempt = 0
         self.paced = 0
         self.pool: ProxyPool | None = None
@@ -272,8 +276,17 @@ class UpstreamRequest:
 
         self._end_wait()
 
+    def apply_route_timeout(self) -> None:
+        """Replace the deadline that `send` has just set with that of the route's own timeouts."""
+        if self.phase == WAITING and self.pool is not None:
+            first_byte_s = self.deadlines.timeouts.first_byte_s
+            per_try_s = self.pool.state.pool.retries.per_try_s or first_byte_s
+            self.deadline = self.runtime.now + min(per_try_s, first_byte_s)
+
     def _end_wait(self) -> None:
         """Resume reading the body, and limit the new try to the deadline of all tries."""
+        if self.deadlines is not self.runtime:
+            self.apply_route_timeout()
         if self.retries is not None:
             self.deadline = min(self.deadline, self.retries.deadline)
         if self.phase == WAITING and self.body_left:
@@ -282,7 +295,7 @@ class UpstreamRequest:
     def connect(self, pool: ProxyPool, connections: ServerConnections) -> None:
         """Open a new connection. Until then the body is not read."""
         # This deadline is only a backstop, because the Connector has a shorter timeout.
-        self.pause(self.runtime.first_byte_deadline)
+        self.pause(self.deadlines.first_byte_deadline)
         self._connecting = connections
 
         pool.cells[pool.connects] += 1
@@ -347,9 +360,9 @@ class UpstreamRequest:
 
         # The wait for the response's first byte starts when the body is complete.
         if self.body_left or self.phase == STREAMING:
-            self.deadline = self.runtime.idle_deadline
+            self.deadline = self.deadlines.idle_deadline
         else:
-            self.deadline = self.runtime.first_byte_deadline
+            self.deadline = self.deadlines.first_byte_deadline
 
         if pieces and self.upstream is not None:
             self.upstream.transport.writelines(pieces)
@@ -362,7 +375,7 @@ class UpstreamRequest:
 
     def resume_body(self) -> None:
         self._downstream.resume_body(SLOW_SERVER)
-        self.deadline = self.runtime.idle_deadline
+        self.deadline = self.deadlines.idle_deadline
 
     def response_started(self) -> None:
         """Note that a final head was written to the client. There are no retries after that."""

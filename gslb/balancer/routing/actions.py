@@ -7,13 +7,17 @@ names a pool has no RouteActions. The proxy executes them in balancer/proxy/rule
 from __future__ import annotations
 
 from gslb.balancer.routing.fixed_response import FixedResponse
-from gslb.balancer.routing.rewrite import HeaderEdits, RequestRewrite, TargetRewrite
+from gslb.balancer.routing.rewrite import HeaderEdits, RequestRewrite, TargetRewrite, combined_edits
 from gslb.balancer.routing.split import PercentSampler, TrafficSplitter
-from gslb.model import Route, Split
+from gslb.model import HeadEdits, Route, Split
 
 
 class RouteActions:
     """The compiled actions of one route. An action that the route lacks is None.
+
+    Args:
+        route: The route.
+        for_all: The changes to the responses of all routes.
 
     Attributes:
         split: Chooses one of the route's pools.
@@ -28,26 +32,31 @@ class RouteActions:
 
     __slots__ = ("answer", "mirror", "mirror_pool", "request", "response", "split")
 
-    def __init__(self, route: Route) -> None:
+    def __init__(self, route: Route, for_all: HeadEdits | None = None) -> None:
         action = route.action
         self.split = TrafficSplitter(action) if isinstance(action, Split) else None
         self.answer: FixedResponse | None = None
         if action is not None and not isinstance(action, Split):
-            self.answer = FixedResponse(action, route.path)
+            self.answer = FixedResponse(action, route.path, for_all)
         target = TargetRewrite(route.rewrite, route.path) if route.rewrite is not None else None
         edits = HeaderEdits(route.request_fields) if route.request_fields is not None else None
         is_changed = target is not None or edits is not None or route.forward_host
         self.request = RequestRewrite(target, route.forward_host, edits) if is_changed else None
-        self.response: HeaderEdits | None = None
-        if route.response_fields is not None:
-            self.response = HeaderEdits(route.response_fields)
+        response_fields = combined_edits(for_all, route.response_fields)
+        self.response = HeaderEdits(response_fields) if response_fields is not None else None
         self.mirror = PercentSampler(route.mirror.percent) if route.mirror is not None else None
         self.mirror_pool = route.mirror.pool if route.mirror is not None else ""
 
+    @property
+    def has_variables(self) -> bool:
+        """Whether the value of any header depends on the request."""
+        edits = self.request, self.response, self.answer.edits if self.answer is not None else None
+        return any(part is not None and part.has_variables for part in edits)
 
-def compile_actions(route: Route) -> RouteActions | None:
+
+def compile_actions(route: Route, for_all: HeadEdits | None = None) -> RouteActions | None:
     """Return the actions of a route, or None if it only names a pool."""
     parts = (route.action, route.rewrite, route.request_fields, route.response_fields, route.mirror)
-    if route.forward_host or any(part is not None for part in parts):
-        return RouteActions(route)
+    if route.forward_host or any(part is not None for part in (*parts, for_all)):
+        return RouteActions(route, for_all)
     return None

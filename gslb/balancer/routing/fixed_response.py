@@ -11,10 +11,16 @@ from __future__ import annotations
 import re
 from http import HTTPStatus
 
-from gslb.balancer.routing.rewrite import replaced_prefix
+from gslb.balancer.routing.rewrite import (
+    DESCRIBING,
+    HeaderEdits,
+    combined_edits,
+    replaced_prefix,
+    without_fields,
+)
 from gslb.http.request import Request, host_name
 from gslb.http.request_head import HOST, is_strict_target
-from gslb.model import Redirect, Respond
+from gslb.model import HeadEdits, Redirect, Respond
 
 BODILESS = frozenset({204, 205, 304})  # RFC 9110 §15.3.5, §15.3.6, §15.4.5
 _NO_LENGTH = frozenset({204, 304})
@@ -99,11 +105,18 @@ class FixedResponse:
     Args:
         action: The redirect or the response.
         route_path: The path of the route. It is a prefix if the redirect replaces the prefix.
+        for_all: The changes to the responses of all routes.
+
+    Attributes:
+        edits: What has to be applied to the result of `reply`.
     """
 
-    __slots__ = ("_body", "_head_start", "_location", "_prefix", "_route_prefix", "status")
+    __slots__ = ("_body", "_head_start", "_location", "_prefix", "_route_prefix", "edits", "status")
 
-    def __init__(self, action: Redirect | Respond, route_path: str) -> None:
+    def __init__(
+        self, action: Redirect | Respond, route_path: str, for_all: HeadEdits | None = None
+    ) -> None:
+        edits = without_fields(for_all, DESCRIBING) if for_all is not None else None
         self.status = action.status
         self._location: RedirectLocation | None = None
         self._prefix: str | None = None
@@ -120,7 +133,12 @@ class FixedResponse:
                 lines.append(f"Content-Length: {len(self._body)}")
             if self._body:
                 lines.append(f"Content-Type: {action.content_type}")
-            lines += [f"{name}: {value}" for name, value in action.fields]
+            # Headers are part of the prepared head if nothing else affects them.
+            if edits is None and not any("{" in text or "}" in text for _, text in action.fields):
+                lines += [f"{name}: {value}" for name, value in action.fields]
+            else:
+                edits = combined_edits(edits, HeadEdits(set=action.fields))
+        self.edits = HeaderEdits(edits) if edits is not None else None
         self._head_start = "\r\n".join(lines).encode("latin-1") + b"\r\n"
 
     def reply(self, request: Request, scheme: bytes, end: bytes) -> bytes:

@@ -8,11 +8,14 @@ validation rejects the names in `UNTOUCHABLE_…`. Those of the last kind can be
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 
 from gslb.balancer.routing.normal_path import normal_path
 from gslb.common.patterns import compile_pattern
 from gslb.errors import HttpError
+from gslb.http.request import Request
 from gslb.http.request_head import TARGET_BYTES_MAX, is_target
+from gslb.http.variables import HeaderTemplate, RequestVariables
 from gslb.model import HeadEdits, Rewrite
 
 # Connection headers (RFC 9110 §7.6.1) and framing headers (RFC 9112 §6).
@@ -44,6 +47,8 @@ FORWARDING = frozenset(
 )
 UNTOUCHABLE_REQUEST = _CONNECTION_AND_FRAMING | FORWARDING | {"expect", "host"}
 UNTOUCHABLE_RESPONSE = _CONNECTION_AND_FRAMING | {"date"}
+# The edits for all routes leave these alone where gslb has written the response.
+DESCRIBING = frozenset({"content-type", "content-encoding", "location"})
 _HOST_LINE = re.compile(rb"\r\nhost:[^\r\n]*", re.IGNORECASE)
 _GROUP_REFERENCE = re.compile(r"\\(.)", re.DOTALL)
 _HEAD_END = b"\r\n\r\n"
@@ -58,28 +63,76 @@ def canonical(name: bytes) -> bytes:
 
 
 class HeaderEdits:
-    """Sets, adds and removes headers."""
+    """Sets, adds and removes headers.
 
-    __slots__ = ("_added", "_removed")
+    Attributes:
+        has_variables: Whether `apply` needs the request, as RequestVariables.
+    """
+
+    __slots__ = ("_added", "_removed", "_templates", "has_variables")
 
     def __init__(self, edits: HeadEdits) -> None:
         self._removed = frozenset(
             canonical(name.encode("ascii")) for name in (*dict(edits.set), *edits.remove)
         )
-        lines = (f"{name}: {value}" for name, value in (*edits.set, *edits.add))
-        self._added = tuple(line.encode("latin-1") for line in lines)
+        self._added: list[bytes] = []
+        self._templates: list[tuple[bytes, HeaderTemplate]] = []
+        for name, value in (*edits.set, *edits.add):
+            start = f"{name}: ".encode("ascii")
+            template = HeaderTemplate(value)
+            if template.constant is None:
+                self._templates.append((start, template))
+            else:
+                self._added.append(start + template.constant)
+        self.has_variables = bool(self._templates)
 
-    def apply(self, head: bytes) -> bytes:
-        """Apply the edits to a complete, valid head."""
+    def apply(self, head: bytes, request: Request | None = None) -> bytes:
+        """Apply the edits to a complete, valid head. Variables that yield nothing add no header."""
         lines = head.split(b"\r\n")  # the last two are empty
         removed = self._removed
         kept = [line for line in lines[1:-2] if canonical(line.partition(b":")[0]) not in removed]
+        if self.has_variables:
+            assert isinstance(request, RequestVariables)
+            values = ((start, template.of(request)) for start, template in self._templates)
+            kept += [start + value for start, value in values if value]
         return b"\r\n".join((lines[0], *kept, *self._added, b"", b""))
 
-    def apply_to_message(self, message: bytes) -> bytes:
+    def apply_to_message(self, message: bytes, request: Request | None = None) -> bytes:
         """Apply the edits to a head that may be followed by a part of the body."""
         end = message.index(_HEAD_END) + len(_HEAD_END)
-        return self.apply(message[:end]) + message[end:]
+        return self.apply(message[:end], request) + message[end:]
+
+
+def without_fields(edits: HeadEdits, names: Collection[str]) -> HeadEdits:
+    """Return the edits that concern none of these headers."""
+    excluded = {canonical(name.encode()) for name in names}
+
+    def is_kept(name: str) -> bool:
+        return canonical(name.encode()) not in excluded
+
+    return HeadEdits(
+        tuple(field for field in edits.set if is_kept(field[0])),
+        tuple(field for field in edits.add if is_kept(field[0])),
+        tuple(filter(is_kept, edits.remove)),
+    )
+
+
+def combined_edits(for_all: HeadEdits | None, own: HeadEdits | None) -> HeadEdits | None:
+    """Return the edits for all routes, followed by those of one route."""
+    if for_all is None or own is None:
+        return for_all or own
+    first = without_fields(for_all, (*dict(own.set), *own.remove))
+    return HeadEdits(first.set + own.set, first.add + own.add, first.remove + own.remove)
+
+
+def own_response_edits(for_all: HeadEdits | None) -> HeaderEdits | None:
+    """Compile the edits for gslb's errors, and for its redirects to a region or to HTTPS.
+
+    They can't make these responses cacheable, because a cache would keep an outage alive.
+    """
+    if for_all is None:
+        return None
+    return HeaderEdits(without_fields(for_all, DESCRIBING | {"cache-control"}))
 
 
 # Targets
@@ -188,20 +241,22 @@ class TargetRewrite:
 class RequestRewrite:
     """All changes that one route makes to requests. An empty `host` keeps the client's Host."""
 
-    __slots__ = ("_edits", "_host", "_target")
+    __slots__ = ("_edits", "_host", "_target", "has_variables")
 
     def __init__(self, target: TargetRewrite | None, host: str, edits: HeaderEdits | None) -> None:
         self._target = target
         self._edits = edits
         self._host = b"\r\nHost: " + host.encode("ascii") if host else b""
+        self.has_variables = edits is not None and edits.has_variables
 
-    def apply(self, sent: bytes, target: bytes) -> bytes:
+    def apply(self, sent: bytes, target: bytes, request: Request | None = None) -> bytes:
         """Rewrite a request before it is sent.
 
         Args:
             sent: The complete head from `http/forwarding.py`, with one Host header, and possibly a
                 part of the body.
             target: The target in that head.
+            request: The request as the client sent it, for variables.
 
         Raises:
             HttpError: The new target is invalid (500).
@@ -214,5 +269,5 @@ class RequestRewrite:
         if self._host:
             head = _HOST_LINE.sub(lambda _: self._host, head, count=1)
         if self._edits is not None:
-            head = self._edits.apply(head)
+            head = self._edits.apply(head, request)
         return head + sent[end:]

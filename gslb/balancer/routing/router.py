@@ -79,6 +79,11 @@ class _PathIndex:
             self._exact.get(path, ()), *prefixes, *self._by_pattern(path)
         )
 
+    def every(self) -> Iterator[int]:
+        """Yield the indexes of the routes for all paths."""
+        for indexes in (*self._exact.values(), *self._prefixes.values(), *self._patterns):
+            yield from indexes
+
     def _by_pattern(self, path: str) -> list[list[int]]:
         """Return the route indexes of each pattern that matches `path`."""
         if not self._pattern_set:
@@ -159,6 +164,10 @@ class Router(Generic[T]):
             if conditions is None or conditions(request):
                 return self._values[index]
         return None
+
+    def of_host(self, host: str) -> list[T]:
+        """Return the values of the routes that match a host, with any path and any conditions."""
+        return [self._values[index] for paths in self._indexes_for(host) for index in paths.every()]
 
 
 def _matches_any_target(route: Route) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import chain, groupby
 from typing import Any, NamedTuple
 
@@ -14,6 +14,7 @@ from gslb.common.request_logs.line_format import (
     iso_time,
     json_template,
     needs_escaping,
+    template_fields,
 )
 
 FIELDS = {
@@ -32,6 +33,10 @@ FIELDS = {
     "tries": kinds.INTEGER,
     "retry_seconds": kinds.SECONDS,
 }
+# These fields make a request search its head, so the format `json` doesn't have them.
+HEADER_FIELDS = {"user_agent": kinds.TEXT, "referer": kinds.TEXT}
+JSON_EXTENDED = "json_extended"
+HEADER_BYTES_MAX = 512  # with both headers, a line still fits into PIPE_BUF
 
 
 class Details(NamedTuple):
@@ -42,6 +47,16 @@ class Details(NamedTuple):
     reason: str = ""  # why gslb responded itself, or why the response is incomplete
     tries: int = 1
     retry_seconds: float = 0.0  # the duration of all tries before the last one
+    # Only if `AccessLines.has_headers`, these have the request's headers: see `with_headers`.
+    user_agent: bytes = b""
+    referer: bytes = b""
+
+    def with_headers(self, header: Callable[[bytes], bytes | None]) -> Details:
+        """Add the headers of a request, which `header` finds by their names."""
+        return self._replace(
+            user_agent=escaped(header(b"user-agent") or b"", HEADER_BYTES_MAX),
+            referer=escaped(header(b"referer") or b"", HEADER_BYTES_MAX),
+        )
 
 
 # One request and its response. It is a plain tuple, because one is created for each request.
@@ -71,9 +86,12 @@ class AccessLines:
     """Formats access records. Those without `Details` take a faster path.
 
     Args:
-        template: "json", or a template for `LineFormat`.
+        template: "json", "json_extended", or a template for `LineFormat`.
         id_prefix: Precedes a request's number to form its ID. None if requests have no IDs and go
             to no server.
+
+    Attributes:
+        has_headers: Whether the lines have one of HEADER_FIELDS.
 
     Raises:
         ValueError: If the template is invalid, with a message for its author.
@@ -82,11 +100,18 @@ class AccessLines:
     def __init__(self, template: str, id_prefix: bytes | None = None) -> None:
         if template == kinds.JSON:
             template = json_template(FIELDS)
-        self._detailed_format = LineFormat(template, FIELDS)
+        elif template == JSON_EXTENDED:
+            template = json_template(FIELDS | HEADER_FIELDS)
+        self.has_headers = not template_fields(template).isdisjoint(HEADER_FIELDS)
         usual = {**FIELDS, "reason": "", "tries": "0", "retry_seconds": "0"}
+        usual |= dict.fromkeys(HEADER_FIELDS, "")
         if id_prefix is not None:
             usual |= {"request_id": id_prefix.decode("ascii") + kinds.HEXADECIMAL, "tries": "1"}
         self._usual_format = LineFormat(template, usual)
+        self._detailed_format = LineFormat(
+            template, FIELDS | HEADER_FIELDS if self.has_headers else FIELDS
+        )
+        self._expand = _with_details_and_headers if self.has_headers else _with_details
         self.width = self._usual_format.width
 
     def __call__(self, values: list[Any]) -> bytes:
@@ -110,7 +135,7 @@ class AccessLines:
         records = zip(*[iter(values)] * self.width, strict=True)
         for kind, group in groupby(records, lambda record: type(record[_DETAILS])):
             if kind is Details:
-                expanded = [value for record in group for value in _with_details(*record)]
+                expanded = [value for record in group for value in self._expand(*record)]
                 texts.append(self._detailed_format(expanded))
             else:
                 texts.append(self._usual_format([*chain.from_iterable(group)]))
@@ -119,8 +144,12 @@ class AccessLines:
 
 def _with_details(time: bytes, details: Details, *others: Any) -> tuple[Any, ...]:
     """Return the values of a record, with its `Details` expanded into separate fields."""
-    request_id, reason, tries, retry_seconds = details
+    request_id, reason, tries, retry_seconds, _, _ = details
     return time, escaped(request_id), *others, reason.encode(), tries, retry_seconds
+
+
+def _with_details_and_headers(time: bytes, details: Details, *others: Any) -> tuple[Any, ...]:
+    return *_with_details(time, details, *others), details.user_agent, details.referer
 
 
 def _format_times(ends: Iterable[float]) -> list[bytes]:

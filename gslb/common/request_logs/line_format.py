@@ -32,13 +32,13 @@ TIME = "%b"
 needs_escaping = re.compile(rb'["\\\x00-\x1f\x7f-\xff]').search  # whether a value must be escaped
 
 
-def escaped(value: bytes) -> bytes:
-    """Escape a value like a JSON string, and truncate it to `VALUE_BYTES_MAX`."""
-    if len(value) <= VALUE_BYTES_MAX and needs_escaping(value) is None:
+def escaped(value: bytes, bytes_max: int = VALUE_BYTES_MAX) -> bytes:
+    """Escape a value like a JSON string, and truncate the result to `bytes_max`."""
+    if len(value) <= bytes_max and needs_escaping(value) is None:
         return value  # the common case, ten times as fast
-    for length in (VALUE_BYTES_MAX, VALUE_BYTES_MAX // _ESCAPE_BYTES_MAX):
+    for length in (bytes_max, bytes_max // _ESCAPE_BYTES_MAX):
         text = json.dumps(value[:length].decode("utf-8", "replace"))[1:-1].encode()
-        if len(text) <= VALUE_BYTES_MAX:
+        if len(text) <= bytes_max:
             break
     return text
 
@@ -108,6 +108,11 @@ def _parse_template(template: str) -> list[tuple[str, str | None, str | None, st
         return list(Formatter().parse(template))
     except ValueError as error:
         raise ValueError(f"{error}: write {{{{ and }}}} for braces that are no field") from None
+
+
+def template_fields(template: str) -> set[str]:
+    """Return the names that a template has in braces. Raises ValueError if it is malformed."""
+    return {field for _, field, _, _ in _parse_template(template) if field}
 
 
 def json_template(fields: Mapping[str, str]) -> str:

@@ -12,7 +12,7 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.match import Regex
 from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.region import BalancerSection
-from gslb.config.schema.routes import RouteSection
+from gslb.config.schema.routes import RouteSection, access_rule
 from gslb.model import (
     Balancer,
     ConcurrencyLimit,
@@ -41,7 +41,9 @@ def compile_balancer(
         services: All services, by name.
         region_ca: The CA file for verifying other regions, or "" for the system's CAs.
     """
-    routes = tuple(compile_route(route, region, services) for route in balancer.routes)
+    routes = tuple(
+        route for section in balancer.routes for route in compile_routes(section, region, services)
+    )
     pools = {
         name: _compile_pool(name, pool, balancer.zone or "")
         for name, pool in balancer.pools.items()
@@ -64,27 +66,30 @@ def compile_balancer(
             balancer.region_failover, region, services, sessions=forwards, ca=region_ca
         ),
         was=region.was,
+        access=access_rule(balancer.allow, balancer.deny),
+        body_bytes_max=balancer.body_bytes_max,
+        response_fields=balancer.response_headers.rule() if balancer.response_headers else None,
     )
 
 
-def compile_route(route: RouteSection, region: Region, services: Mapping[str, Service]) -> Route:
-    """Compile a route.
+def compile_routes(
+    route: RouteSection, region: Region, services: Mapping[str, Service]
+) -> list[Route]:
+    """Compile a route into one `Route` for each of its paths.
 
-    If its host is a service, the route also matches the service's aliases and the hosts to which
-    the front door redirects its clients.
+    If a host is a service, the route also matches the service's aliases and the hosts to which the
+    front door redirects its clients.
     """
     match = route.match
     hosts: list[str] = []
-    if match.host is not None:
-        hosts.append(match.host)
-        for service in _matching_services(match.host, services):
+    for host in match.hosts:
+        hosts.append(host)
+        for service in _matching_services(host, services):
             if region in service.regions:
                 hosts += [*authorities(service, region, services), *service.aliases]
-    return Route(
+    for_any_path = Route(
         pool=route.pool or "",
         hosts=tuple(dict.fromkeys(hosts)),
-        path="" if isinstance(match.path, Regex) else match.path or "",
-        pattern=match.path.text if isinstance(match.path, Regex) else "",
         methods=match.method or (),
         conditions=match.conditions,
         action=_compile_action(route),
@@ -97,7 +102,16 @@ def compile_route(route: RouteSection, region: Region, services: Mapping[str, Se
         priority=route.priority,
         compression=route.compression,
         breaker=route.breaker,
+        access=access_rule(route.allow, route.deny),
+        timeouts=route.timeouts,
+        body_bytes_max=route.body_bytes_max,
     )
+    return [
+        replace(for_any_path, pattern=path.text)
+        if isinstance(path, Regex)
+        else replace(for_any_path, path=path)
+        for path in match.paths
+    ] or [for_any_path]
 
 
 def _matching_services(host: str, services: Mapping[str, Service]) -> list[Service]:

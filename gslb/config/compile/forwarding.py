@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import fields, replace
+from dataclasses import replace
 from functools import cache
 
 from gslb.config.compile.region_failover import region_pool, region_server
 from gslb.config.compile.region_names import direct_addresses
 from gslb.config.schema.cluster import FrontDoorSection
 from gslb.config.schema.config import Config
+from gslb.config.schema.region import BalancerSection
 from gslb.model import (
     Balancer,
     Forwarding,
@@ -74,6 +75,7 @@ def compile_forwarding(
         real_ip_header=door.real_ip_header.lower(),
         upgrades=tuple(dict.fromkeys(("websocket", *upgrades))),
         admins=admins,
+        response_fields=door.response_headers.rule() if door.response_headers else None,
     )
     return Forwarding(modes, balancer, door.max_rate or 0)
 
@@ -92,19 +94,22 @@ def frontdoor_timeouts(config: Config, door: FrontDoorSection) -> Timeouts:
     """Return the timeouts of forwarded requests. By default, they outlast those of all regions."""
     if door.timeouts is not None:
         return door.timeouts
-    of_regions = [balancer.timeouts for balancer in config.balancers.values()] or [Timeouts()]
-    longest = Timeouts(
-        **{
-            key.name: max(getattr(timeouts, key.name) for timeouts in of_regions)
-            for key in fields(Timeouts)
-        }
-    )
+    used = [
+        timeouts for balancer in config.balancers.values() for timeouts in all_timeouts(balancer)
+    ] or [Timeouts()]
     return Timeouts(
-        first_byte_s=longest.first_byte_s + MARGIN_S,
-        idle_s=longest.idle_s + MARGIN_S,
-        tunnel_s=longest.tunnel_s + MARGIN_S,
-        worker_shutdown_s=longest.worker_shutdown_s,
+        first_byte_s=max(timeouts.first_byte_s for timeouts in used) + MARGIN_S,
+        idle_s=max(timeouts.idle_s for timeouts in used) + MARGIN_S,
+        tunnel_s=max(timeouts.tunnel_s for timeouts in used) + MARGIN_S,
+        worker_shutdown_s=max(timeouts.worker_shutdown_s for timeouts in used),
     )
+
+
+def all_timeouts(balancer: BalancerSection) -> list[Timeouts]:
+    """Return the timeouts of a balancer, and those that its pools and routes make of them."""
+    own = {pool.timeouts for pool in balancer.pools.values()}
+    own |= {route.timeouts for route in balancer.routes}
+    return [balancer.timeouts, *map(balancer.timeouts.overridden_by, own)]
 
 
 def _routes(services: Iterable[Service]) -> tuple[Route, ...]:

@@ -21,6 +21,7 @@ from gslb.config.schema.listeners import (
 )
 from gslb.config.schema.match import HostPattern
 from gslb.config.schema.region import CorrectionSection
+from gslb.config.schema.routes import ResponseHeaders
 from gslb.config.schema.services import (
     Contact,
     Owner,
@@ -156,6 +157,9 @@ class FrontDoorSection(Section):
             "timeouts of forwarded requests; default: slightly longer than the longest ones of "
             "the regions"
         ),
+    )
+    response_headers: ResponseHeaders | None = Field(
+        None, description="changes of the front door's own redirects and errors"
     )
     trusted_proxies: TrustedProxies = ()
     real_ip_header: RealIpHeader = "X-Forwarded-For"

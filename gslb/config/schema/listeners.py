@@ -50,8 +50,11 @@ class AccessLog(RequestLogRule):
     format: Annotated[
         str,
         AfterValidator(_formatted_by(AccessLines)),
-        Hint("`json` or template"),
-        doc("a template is like `{client} {method} {target} {status}`"),
+        Hint("`json`, `json_extended` or template"),
+        doc(
+            "`json_extended` adds User-Agent and Referer; a template is like `{client} {method} "
+            "{target} {status}`"
+        ),
     ] = "json"
     sample: Annotated[
         Percentage,

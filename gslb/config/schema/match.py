@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Annotated, Any
+from typing import Annotated, Any, TypeVar
 
 from annotated_types import MaxLen, MinLen
 from pydantic import AfterValidator, Field, PlainValidator
+from pydantic_core import PydanticCustomError
 
 from gslb.balancer.routing.normal_path import normal_path
 from gslb.common.patterns import compile_pattern, is_glob
-from gslb.config.schema.plugins import suggest
+from gslb.config.schema.plugins import refusal_at, suggest
 from gslb.model import Condition
 from gslb.model.keys import Hint, Section, refusal
 from gslb.model.types import HOST_NAME_MAX, URL_MAX, FieldName, host_name
 
+T = TypeVar("T")
+
+ALTERNATIVES_MAX = 100  # hosts or paths in one `match`
 METHODS_MAX = 16
 CONDITIONS_MAX = 16
 VALUE_MAX = 1024
@@ -68,6 +72,44 @@ def _validate_host_pattern(text: str) -> str:
 HostPattern = Annotated[
     str, AfterValidator(_validate_host_pattern), Hint("DNS name, or `*.` and one")
 ]
+
+
+def _parse_host(value: object) -> str:
+    if not isinstance(value, str):
+        raise refusal("this is not a host name", "write one, or a list: [a.test, b.test]")
+    return _validate_host_pattern(value)
+
+
+def _one_or_list(parse: Callable[[object], T]) -> PlainValidator:
+    """Create a validator that returns a tuple for a single value or a list of different ones."""
+
+    def validate(value: object) -> tuple[T, ...]:
+        if not isinstance(value, list):
+            return () if value is None else (parse(value),)
+        if not 0 < len(value) <= ALTERNATIVES_MAX:
+            raise refusal(
+                f"this list has {len(value)} entries",
+                f"write 1 to {ALTERNATIVES_MAX}, or leave the key out to match all",
+            )
+
+        entries: list[T] = []
+        for index, item in enumerate(value):
+            try:
+                entry = parse(item)
+            except PydanticCustomError as error:
+                context = error.context or {}
+                raise refusal_at((index,), context["text"], context["remedy"]) from None
+            if entry in entries:
+                raise refusal_at((index,), "this is in the list twice", "remove one")
+            entries.append(entry)
+        return tuple(entries)
+
+    return PlainValidator(validate)
+
+
+def plain_path(path: str | Regex) -> str:
+    """Return a path if it is exact or a prefix, "*" if it matches all, and "" for a pattern."""
+    return "" if isinstance(path, Regex) or is_glob(path) else path or "*"
 
 
 def _parse_path(value: object) -> str | Regex:
@@ -172,14 +214,22 @@ Query = Annotated[
 class MatchSection(Section):
     """The conditions of a route. All must hold; without any, the route matches all requests."""
 
-    host: HostPattern | None = Field(
-        None,
+    hosts: Annotated[
+        tuple[str, ...],
+        _one_or_list(_parse_host),
+        Hint("DNS name, or `*.` and one; or list of them"),
+    ] = Field(
+        (),
+        alias="host",
         description=(
             "a host name; the name of a service also matches its `aliases` and this region's `url`"
         ),
     )
-    path: Annotated[Any, PlainValidator(_parse_path), Hint("path, glob or `{regex: …}`")] = Field(
-        None,
+    paths: Annotated[
+        Any, _one_or_list(_parse_path), Hint("path, glob or `{regex: …}`; or list of them")
+    ] = Field(
+        (),
+        alias="path",
         description=(
             "an exact path, all below (`/api/*`), a glob (`/v*/photo`), or a regular expression"
         ),
@@ -193,10 +243,14 @@ class MatchSection(Section):
     )
 
     @property
-    def plain_path(self) -> str:
-        """The path if it is exact or a prefix, "*" if any path matches, and "" for a pattern."""
-        path = self.path or "*"
-        return "" if isinstance(path, Regex) or is_glob(path) else path
+    def host_patterns(self) -> tuple[str, ...]:
+        """The hosts, of which one must match; "*" if any host does."""
+        return self.hosts or ("*",)
+
+    @property
+    def path_patterns(self) -> tuple[str | Regex, ...]:
+        """The paths, of which one must match; "*" if any path does."""
+        return tuple(self.paths) or ("*",)
 
     @property
     def conditions(self) -> tuple[Condition, ...]:

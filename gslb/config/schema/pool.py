@@ -25,6 +25,7 @@ from gslb.model import (
     OutlierRule,
     Queue,
     Retries,
+    RouteTimeouts,
     ScalingRule,
     Server,
     ServerTls,
@@ -33,6 +34,7 @@ from gslb.model import (
     Thresholds,
 )
 from gslb.model.keys import Hint, Section, fields_of, refusal
+from gslb.model.routes import BodySize
 from gslb.model.types import PORT_MAX, TOKEN, Name, Percentage, ServerHost, ServerId
 from gslb.model.units import host_port
 
@@ -177,6 +179,14 @@ class PoolSection(Section):
     )
     limits: Annotated[tuple[Name, ...], Strict(False), MaxLen(LIMITS_MAX)] = Field(
         (), description="names of limits for its requests"
+    )
+    timeouts: RouteTimeouts = Field(
+        RouteTimeouts(), description="timeouts that replace those of the balancer"
+    )
+    body_bytes_max: BodySize = Field(
+        0,
+        alias="max_body_size",
+        description="a request with a larger body gets 413; default: that of the balancer",
     )
     tls: ServerTls | None = Field(
         None, description="HTTPS to the servers, also for health checks; default: HTTP"

@@ -14,10 +14,11 @@ from gslb.config.schema.limits import LIMITS_MAX, LimitSection
 from gslb.config.schema.listeners import Listeners, OptionalAccessLog, RealIpHeader, TrustedProxies
 from gslb.config.schema.plugins import refusal_at
 from gslb.config.schema.pool import PoolSection
-from gslb.config.schema.routes import RouteSection
+from gslb.config.schema.routes import Networks, ResponseHeaders, RouteSection
 from gslb.health.check import CHECKS, CheckRule
 from gslb.model import Buffers, InternalAddresses, Location, Shedding, Timeouts
 from gslb.model.keys import Hint, Section, refusal
+from gslb.model.routes import BodySize
 from gslb.model.types import (
     Address,
     Country,
@@ -200,6 +201,22 @@ class BalancerSection(Section):
     )
     timeouts: Timeouts = Field(Timeouts(), description="timeouts of a request")
     buffers: Buffers = Field(Buffers(), description="memory for requests and responses")
+    body_bytes_max: BodySize = Field(
+        0,
+        alias="max_body_size",
+        description="a request with a larger body gets 413; default: no limit",
+    )
+    allow: Networks = Field(
+        (),
+        description="only clients in these networks are served: see docs/routing.md; default: all",
+    )
+    deny: Networks = Field(
+        (), description="clients in these networks are refused, even if they are in `allow`"
+    )
+    response_headers: ResponseHeaders | None = Field(
+        None,
+        description="changes of the responses of all routes, and of gslb's errors and redirects",
+    )
     routes: Annotated[tuple[RouteSection, ...], MaxLen(ROUTES_MAX)] = Field(
         (),
         description=(

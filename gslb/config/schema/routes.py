@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Annotated, Any, Literal
 
 from annotated_types import Ge, Le, MaxLen, MinLen
@@ -21,14 +22,29 @@ from gslb.balancer.routing.rewrite import (
 from gslb.balancer.routing.split import POOLS_MAX
 from gslb.common.patterns import compile_pattern
 from gslb.config.schema.limits import LIMITS_MAX
-from gslb.config.schema.match import MatchSection, field_value, regex
-from gslb.config.schema.plugins import refusal_at
+from gslb.config.schema.match import MatchSection, field_value, plain_path, regex
+from gslb.config.schema.plugins import refusal_at, suggest
 from gslb.http.request_head import HOST, is_strict_target
-from gslb.model import BreakerRule, CompressionRule, HeadEdits, Mirror, Redirect, Respond, Rewrite
+from gslb.http.variables import VARIABLES, HeaderTemplate, UnknownVariable
+from gslb.model import (
+    AccessRule,
+    BreakerRule,
+    CompressionRule,
+    HeadEdits,
+    Mirror,
+    NetworkSet,
+    Redirect,
+    Respond,
+    Rewrite,
+    RouteTimeouts,
+)
 from gslb.model.keys import Hint, Section, refusal
-from gslb.model.types import PORT_MAX, URL_MAX, FieldName, Name, host_name
+from gslb.model.routes import BodySize
+from gslb.model.types import PORT_MAX, URL_MAX, FieldName, Name, Network, host_name
 
 FIELDS_MAX = 32
+NETWORKS_MAX = 50_000
+NETWORK_SETS_KEPT = 64
 WEIGHT_MAX = 10_000
 DESTINATIONS = ("pool", "pools", "redirect", "respond")
 # The keys of a route that make sense only if it sends requests to a pool.
@@ -40,9 +56,28 @@ _KEYS_FOR_POOL_ROUTES = (
     "mirror",
     "breaker",
     "compression",
+    "timeouts",
+    "body_bytes_max",
 )
+
+
+def _validate_template(value: object) -> str:
+    text = field_value(value)
+    braces = "write {{ and }} for literal braces"
+    try:
+        HeaderTemplate(text)
+    except UnknownVariable as error:
+        raise refusal(str(error), f"{suggest(error.name, VARIABLES)}; {braces}") from None
+    except ValueError:
+        raise refusal("a brace in this value has no partner", braces) from None
+    return text
+
+
 FieldValue = Annotated[str, PlainValidator(field_value), Hint("text")]
-Fields = Annotated[dict[FieldName, FieldValue], MaxLen(FIELDS_MAX)]
+FieldTemplate = Annotated[
+    str, PlainValidator(_validate_template), Hint("text with [variables](routing.md#variables)")
+]
+Fields = Annotated[dict[FieldName, FieldTemplate], MaxLen(FIELDS_MAX)]
 Pattern = Annotated[str, PlainValidator(regex), Hint("RE2 expression")]
 
 
@@ -248,12 +283,46 @@ class HeadersSection(Section):
         return HeadEdits(tuple(self.set.items()), tuple(self.add.items()), self.remove)
 
 
+def _validate_edits(untouchable: frozenset[str]) -> AfterValidator:
+    """Create a validator that refuses edits of the headers that only the proxy may set."""
+
+    def validate(edits: HeadersSection) -> HeadersSection:
+        _check_editable(("set",), edits.set, untouchable)
+        _check_editable(("add",), edits.add, untouchable)
+        _check_editable(("remove",), edits.remove, untouchable - FORWARDING)
+        return edits
+
+    return AfterValidator(validate)
+
+
+RequestHeaders = Annotated[HeadersSection, _validate_edits(UNTOUCHABLE_REQUEST)]
+ResponseHeaders = Annotated[HeadersSection, _validate_edits(UNTOUCHABLE_RESPONSE)]
+
+
 def _check_editable(path: tuple[str, ...], names: Any, untouchable: frozenset[str]) -> None:
     for index, name in enumerate(names):
         if canonical(name.encode()).decode() in untouchable:
             field_path = (*path, name if isinstance(names, Mapping) else index)
             remedy = "use the key host of the route" if name.lower() == "host" else "leave it out"
             raise refusal_at(field_path, f"only the proxy sets {name}", remedy)
+
+
+# Access rules
+
+Networks = Annotated[tuple[Network, ...], Strict(False), MinLen(1), MaxLen(NETWORKS_MAX)]
+
+# Routes often share a long list, and each Plan needs it again.
+_network_set = lru_cache(NETWORK_SETS_KEPT)(NetworkSet.of)
+
+
+def access_rule(allow: tuple[str, ...], deny: tuple[str, ...]) -> AccessRule | None:
+    """Compile the keys `allow` and `deny`. Return None if there is neither."""
+    if not allow and not deny:
+        return None
+    return AccessRule(_network_set(allow) if allow else None, _network_set(deny))
+
+
+# Routes
 
 
 def _validate_split_key(text: str) -> str:
@@ -308,11 +377,25 @@ class RouteSection(Section):
     host: Annotated[str, AfterValidator(_validate_forward_host), Hint("host")] | None = Field(
         None, description="the Host field for the server; default: the client's"
     )
-    request_headers: HeadersSection | None = Field(
+    request_headers: RequestHeaders | None = Field(
         None, description="changes of the request's header fields"
     )
-    response_headers: HeadersSection | None = Field(
+    response_headers: ResponseHeaders | None = Field(
         None, description="changes of the response's header fields"
+    )
+    allow: Networks = Field(
+        (), description="only clients in these networks may use it, others get 403; default: all"
+    )
+    deny: Networks = Field(
+        (), description="clients in these networks get 403, even if they are in `allow`"
+    )
+    timeouts: RouteTimeouts = Field(
+        RouteTimeouts(), description="timeouts that replace those of the pool and the balancer"
+    )
+    body_bytes_max: BodySize = Field(
+        0,
+        alias="max_body_size",
+        description="a request with a larger body gets 413; default: that of the pool",
     )
     mirror: Mirror | None = Field(
         None, description="copy requests to another pool, and ignore its responses"
@@ -343,8 +426,9 @@ class RouteSection(Section):
                 raise refusal("this route has no destination", remedy)
             raise refusal(f"both {written[0]} and {written[1]}", remedy)
         if written[0] in {"redirect", "respond"}:
-            for key in (*_KEYS_FOR_POOL_ROUTES, "by"):
-                if key in self.model_fields_set:
+            for name in (*_KEYS_FOR_POOL_ROUTES, "by"):
+                if name in self.model_fields_set:
+                    key = type(self).model_fields[name].alias or name
                     raise refusal_at(
                         (key,),
                         f"{key} is for routes to pools",
@@ -357,34 +441,22 @@ class RouteSection(Section):
         if self.pools is not None and not any(self.pools.values()):
             raise refusal_at(("pools",), "no pool has a weight", "give one of them a weight over 0")
         self._check_url_parts()
-        for key, untouchable in (
-            ("request_headers", UNTOUCHABLE_REQUEST),
-            ("response_headers", UNTOUCHABLE_RESPONSE),
-        ):
-            edits = getattr(self, key)
-            if edits is not None:
-                for part, protected in (
-                    ("set", untouchable),
-                    ("add", untouchable),
-                    ("remove", untouchable - FORWARDING),
-                ):
-                    _check_editable((key, part), getattr(edits, part), protected)
         return self
 
     def _check_url_parts(self) -> None:
         """Ensure that redirects and rewrites use only parts of the URL that the match defines."""
-        path = self.match.plain_path
+        has_pattern = not all(map(plain_path, self.match.path_patterns))
         redirect = self.redirect
         rewrite = self.rewrite
         for key, section in (("redirect", redirect), ("rewrite", rewrite)):
-            if section is not None and section.prefix is not None and not path:
+            if section is not None and section.prefix is not None and has_pattern:
                 raise refusal_at(
                     (key, "prefix"), "a pattern has no prefix", "use regex and substitute, or path"
                 )
         if redirect is None:
             return
         location = RedirectLocation(redirect.location)
-        if location.names_host and self.match.host is None:
+        if location.names_host and not self.match.hosts:
             remedy = "write the host in match, or the new host in the redirect"
             raise refusal_at(
                 ("redirect",), "this would redirect to any host that a client sends", remedy

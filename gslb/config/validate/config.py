@@ -25,8 +25,9 @@ from gslb.config.schema.plugins import KeyPath, suggest
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.services import ServiceSection
 from gslb.config.validate.restrictions import check_restrictions, check_secondaries
-from gslb.config.validate.routes import check_routes
+from gslb.config.validate.routes import check_routes, parts_with_access_rules
 from gslb.config.validate.services import check_services
+from gslb.config.validate.urls import has_front_door
 from gslb.config.validate.zones import check_aliases, check_zones, key_as_written
 from gslb.health.services.reports import STATES_MAX_BYTES, states_bytes
 from gslb.model import UNIX, Policy, SharedBytes
@@ -79,6 +80,9 @@ def check_all(
         balancer = source.model.balancer if source.model is not None else None
         if balancer is not None and not cluster.secrets.cookie:
             _check_sessions(source.document, balancer)
+            has_checks = any(service.check is not None for service in cluster.services.values())
+            if len(regions) > 1 or has_front_door(cluster) or has_checks:
+                _check_unsigned_clients(source.document, balancer)
     if cluster.node_keys:
         _check_node_keys(main.document, cluster, regions)
     _check_safety(main.document, cluster, region_names)
@@ -88,7 +92,7 @@ def check_all(
         main.document, cluster, [source.model.url for source in regions if source.model is not None]
     )
 
-    images, notes = check_zones(main, cluster, texts, zones)
+    images, notes = check_zones(main, cluster, texts, zones, has_front_door=has_front_door(cluster))
     config = _build_config(cluster, regions, images, notes)
     check_restrictions(main.document, config)
 
@@ -355,6 +359,17 @@ def _check_sessions(document: Document, balancer: BalancerSection) -> None:
             )
             remedy = "in gslb.yaml write secrets: {cookie: {file: …}}, or leave the domain out"
             document.add_at(("balancer", "pools", name, "sticky", "domain"), message, remedy)
+
+
+def _check_unsigned_clients(document: Document, balancer: BalancerSection) -> None:
+    """Report access rules in a cluster whose nodes can't prove to each other who a client is."""
+    for path, part in parts_with_access_rules(balancer)[:1]:
+        message = (
+            "the nodes share no secret, so this would refuse all requests that an edge or another "
+            "region forwards, and the checks of services"
+        )
+        remedy = "in gslb.yaml write secrets: {cookie: {file: …}}"
+        document.add_at((*path, "allow" if part.allow else "deny"), message, remedy)
 
 
 def _check_limits(document: Document, balancer: BalancerSection, limits: frozenset[str]) -> None:

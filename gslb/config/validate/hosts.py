@@ -29,7 +29,7 @@ def check_hosts(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]]
             continue
         if any(listener.pool for listener in balancer.listen):
             continue  # a service may use only TCP
-        hosts = {route.match.host or "*" for route in balancer.routes}
+        hosts = {host for route in balancer.routes for host in route.match.host_patterns}
         if not hosts:
             continue  # the only pool serves all hosts
         for name, service in services.items():

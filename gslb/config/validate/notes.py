@@ -13,7 +13,7 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import suggest
 from gslb.config.schema.services import UpdateKeySection
 from gslb.config.validate.region_notes import region_notes
-from gslb.config.validate.urls import forwarding_notes, has_front_door
+from gslb.config.validate.urls import forwarding_notes, frontdoor_timeout_notes, has_front_door
 from gslb.edge.dns.records import tokens
 from gslb.edge.dns.wire import ALIAS, CNAME, HTTPS, MX, NS, SRV, decode_name
 from gslb.edge.dns.zone_builder import wire_name
@@ -67,12 +67,14 @@ def notes(config: Config) -> list[str]:
         *_note_unquoted_txt(config),
         *_note_missing_targets(config, plan),
         *_note_public_names(config, plan),
+        *_note_services_outside_zones(config),
         *_note_untrusted_proxies(config),
         *_note_missing_geo(config),
         *_note_missing_families(config, plan),
         *_note_wildcard_urls(config),
         *region_notes(config),
         *forwarding_notes(config),
+        *frontdoor_timeout_notes(config),
         *_note_shared_fences(plan),
     ]
 
@@ -308,6 +310,16 @@ def _note_https_records(config: Config) -> Iterator[str]:
             )
 
 
+def _note_services_outside_zones(config: Config) -> Iterator[str]:
+    """Note services that only the front door serves. Their zone may be missing or mistyped."""
+    outside = [name for name in config.services if zone_of(name, config.zones) is None]
+    if outside:
+        yield (
+            f"{_abbreviate(outside)}: in none of the `zones`, so only the front door steers "
+            "clients. At your DNS provider, point each name to the addresses of the edges"
+        )
+
+
 def _note_untrusted_proxies(config: Config) -> Iterator[str]:
     """Note regions behind a balancer that terminates TLS and isn't a trusted proxy."""
     for name, balancer in config.balancers.items():
@@ -344,8 +356,8 @@ def _note_missing_targets(config: Config, plan: Plan) -> Iterator[str]:
     """Note routes, targets and records that refer to names without records."""
     zones = Zones(plan.zones.values(), plan.services.values())
     for region, balancer in config.balancers.items():
-        for host in dict.fromkeys(route.match.host for route in balancer.routes):
-            if not host or "*" in host:
+        for host in dict.fromkeys(host for route in balancer.routes for host in route.match.hosts):
+            if "*" in host:
                 continue
 
             # Report the host only if a service has a similar name, which suggests a typo.

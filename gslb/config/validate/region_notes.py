@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from urllib.parse import urlsplit
 
 from gslb.balancer.own_address import is_loopback
+from gslb.config.compile.forwarding import all_timeouts
 from gslb.config.files.zone_names import inside
 from gslb.config.schema.config import Config
 from gslb.config.schema.pool import PoolSection
@@ -39,6 +40,7 @@ def region_notes(config: Config) -> Iterator[str]:
         )
         yield from (f"{name}: {note}" for note in notes)
     yield from _note_sessions(config)
+    yield from _note_unrestricted_regions(config)
 
 
 def _note_addresses(config: Config) -> Iterator[str]:
@@ -145,7 +147,8 @@ def _note_listeners(config: Config, name: str) -> Iterator[str]:
                     f'Add "{wildcard}:{port}"'
                 )
     for key in ("first_byte", "idle", "total", "tunnel"):
-        after_s = getattr(balancer.timeouts, f"{key}_s")
+        used = (getattr(timeouts, f"{key}_s") for timeouts in all_timeouts(balancer))
+        after_s = min(filter(None, used), default=0.0)
         if 0 < after_s < TIMEOUT_MIN_S:
             yield f"timeouts.{key} ends requests after {after_s * 1000:g} ms"
 
@@ -186,29 +189,30 @@ def _note_redirects(balancer: BalancerSection) -> Iterator[str]:
     for route in balancer.routes:
         if route.redirect is None or route.redirect.prefix is not None:
             continue
-        host = route.match.host or "{host}"
-        template = route.redirect.location.replace(host, "{host}")
-        if template.startswith("https://{host}{path}") and not route.match.conditions:
-            yield (
-                f"the route that redirects {host} to HTTPS does so for clients that use HTTPS, "
-                "too, again and again. Write redirect_to_https at the listener for HTTP instead"
-            )
+        for host in route.match.hosts or ("{host}",):
+            template = route.redirect.location.replace(host, "{host}")
+            if template.startswith("https://{host}{path}") and not route.match.conditions:
+                yield (
+                    f"the route that redirects {host} to HTTPS does so for clients that use HTTPS, "
+                    "too, again and again. Write redirect_to_https at the listener for HTTP instead"
+                )
 
 
 def _note_paths(config: Config, region: str) -> Iterator[str]:
     """Note unreachable routes, and services with only exact paths, where ``/`` should be ``/*``."""
     taken: set[str] = set()
     for route in config.balancers[region].routes:
-        host = route.match.host or "*"
-        if serves(taken, host):
-            yield (
-                f"a route for {host} gets no requests: one before it, with the path /*, takes "
-                "them all"
-            )
+        for host in route.match.host_patterns:
+            if serves(taken, host):
+                yield (
+                    f"a route for {host} gets no requests: one before it, with the path /*, takes "
+                    "them all"
+                )
         if takes_all(route):
-            taken.add(host)
+            taken.update(route.match.host_patterns)
     for name, service in config.services.items():
-        paths = {route.match.path for route in _routes_serving(config.balancers[region], name)}
+        routes = _routes_serving(config.balancers[region], name)
+        paths = {path for route in routes for path in route.match.path_patterns}
         exact = {path for path in paths if isinstance(path, str) and "*" not in path}
         directories = sorted(path for path in exact if path.endswith("/"))
         if region in service.regions and directories and paths == exact:
@@ -220,7 +224,27 @@ def _note_paths(config: Config, region: str) -> Iterator[str]:
 
 
 def _routes_serving(balancer: BalancerSection, service: str) -> list[RouteSection]:
-    return [route for route in balancer.routes if serves({route.match.host or "*"}, service)]
+    return [route for route in balancer.routes if serves({*route.match.host_patterns}, service)]
+
+
+def _note_unrestricted_regions(config: Config) -> Iterator[str]:
+    """Note services that have access rules in some of their regions only."""
+    for name, service in config.services.items():
+        is_restricted = {
+            region: any(part.allow or part.deny for part in _parts_serving(balancer, name))
+            for region, balancer in config.balancers.items()
+            if region in service.regions
+        }
+        if any(is_restricted.values()) and not all(is_restricted.values()):
+            unrestricted = ", ".join(region for region, has in is_restricted.items() if not has)
+            yield (
+                f"{name}: there is no `allow` or `deny` in {unrestricted}, so clients that other "
+                "regions refuse are served there"
+            )
+
+
+def _parts_serving(balancer: BalancerSection, service: str) -> list[BalancerSection | RouteSection]:
+    return [balancer, *_routes_serving(balancer, service)]
 
 
 def _note_sessions(config: Config) -> Iterator[str]:

@@ -1,15 +1,17 @@
-"""Checks routes for unknown pools, and finds routes that no request can reach."""
+"""Checks routes for unknown pools and conflicting settings, and finds routes that no request can reach."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from gslb.common.patterns import PatternSet, glob_pattern, is_glob
 from gslb.config.files.yaml_reader import Document
-from gslb.config.schema.match import MatchSection, Regex
+from gslb.config.schema.match import MatchSection, Regex, plain_path
 from gslb.config.schema.plugins import KeyPath, suggest
-from gslb.config.schema.region import BalancerSection
-from gslb.config.schema.routes import RouteSection
+from gslb.config.schema.region import ROUTES_MAX, BalancerSection
+from gslb.config.schema.routes import RouteSection, access_rule
+from gslb.model import UNLIMITED_BYTES
 
 _ROUTES: KeyPath = ("balancer", "routes")
 
@@ -50,10 +52,9 @@ def check_routes(
             document.add_at(
                 (*_ROUTES, index, "mirror", "pool"), message, "mirror to a pool without http2"
             )
-    for index, covering in _find_unreachable(document, balancer, aliases):
-        line = document.line(*_ROUTES, covering)
-        message = f"this route is unreachable: the one on line {line} takes them all"
-        document.add_at((*_ROUTES, index), message, "put it before that one, or remove it")
+        _check_pools_agree(document, index, route, balancer)
+    _check_access_rules(document, balancer)
+    _check_reachability(document, balancer, aliases)
 
 
 def _pools_named(route: RouteSection) -> Iterator[tuple[KeyPath, str]]:
@@ -65,94 +66,195 @@ def _pools_named(route: RouteSection) -> Iterator[tuple[KeyPath, str]]:
         yield ("mirror", "pool"), route.mirror.pool
 
 
+def _check_pools_agree(
+    document: Document, index: int, route: RouteSection, balancer: BalancerSection
+) -> None:
+    """Report a route whose pools have different limits. These apply before a pool is chosen."""
+    pools = [balancer.pools[name] for name in route.pools or () if name in balancer.pools]
+    timeouts = {
+        balancer.timeouts.overridden_by(pool.timeouts).overridden_by(route.timeouts)
+        for pool in pools
+    }
+    sizes = {
+        route.body_bytes_max or pool.body_bytes_max or balancer.body_bytes_max or UNLIMITED_BYTES
+        for pool in pools
+    }
+    for key, values in (("timeouts", timeouts), ("max_body_size", sizes)):
+        if len(values) > 1:
+            message = f"these pools differ in `{key}`, which must be known before one is chosen"
+            remedy = f"write `{key}` in this route, or the same in all of its pools"
+            document.add_at((*_ROUTES, index, "pools"), message, remedy)
+
+
+# Access rules
+
+
+def parts_with_access_rules(
+    balancer: BalancerSection,
+) -> list[tuple[KeyPath, BalancerSection | RouteSection]]:
+    """Return the balancer and its routes with their paths, if they have `allow` or `deny`."""
+    parts: list[tuple[KeyPath, BalancerSection | RouteSection]] = [(("balancer",), balancer)]
+    parts += [((*_ROUTES, index), route) for index, route in enumerate(balancer.routes)]
+    return [(path, part) for path, part in parts if part.allow or part.deny]
+
+
+def _check_access_rules(document: Document, balancer: BalancerSection) -> None:
+    """Report rules that allow nobody, such as nginx's `allow NETWORK; deny all;` taken literally."""
+    for path, part in parts_with_access_rules(balancer):
+        rule = access_rule(part.allow, part.deny)
+        if rule is not None and rule.allow is not None and rule.deny.includes(rule.allow):
+            message = "this denies all clients in `allow`, because `deny` has precedence"
+            remedy = "remove it: clients outside `allow` are refused anyway"
+            document.add_at((*path, "deny"), message, remedy)
+
+
 # Routes that are never reached
 
 
-def _find_unreachable(
-    document: Document, balancer: BalancerSection, aliases: Mapping[str, str]
-) -> Iterator[tuple[int, int]]:
-    """Yield the index of each route that an earlier one shadows, and that of the first such route.
+class _Case(NamedTuple):
+    """One host and one path of the route with this index. "*" stands for any."""
 
-    A route shadows another if it has the same host or a wildcard for it; the same path, a prefix of
+    route: int
+    host: str
+    path: str | Regex
+    match: MatchSection
+
+
+def _check_reachability(
+    document: Document, balancer: BalancerSection, aliases: Mapping[str, str]
+) -> None:
+    """Report routes, and single hosts and paths of routes, that an earlier route shadows."""
+    matches = [route.match for route in balancer.routes]
+    counts = [len(match.host_patterns) * len(match.path_patterns) for match in matches]
+    if sum(counts) > ROUTES_MAX:
+        message = f"these routes have {sum(counts):,} combinations of a host and a path"
+        document.add_at(_ROUTES, message, f"write at most {ROUTES_MAX:,}")
+        return
+
+    cases = [
+        _Case(index, host, path, match)
+        for index, match in enumerate(matches)
+        for host in match.host_patterns
+        for path in match.path_patterns
+    ]
+    shadowed: dict[int, dict[tuple[str, str | Regex], int]] = {}
+    for case, covering in _find_unreachable(document, cases, aliases):
+        shadowed.setdefault(case.route, {})[case.host, case.path] = covering
+
+    for index, covering_by_case in shadowed.items():
+        line = document.line(*_ROUTES, min(covering_by_case.values()))
+        if len(covering_by_case) == counts[index] and len(set(covering_by_case.values())) == 1:
+            message = f"this route is unreachable: the one on line {line} takes them all"
+            document.add_at((*_ROUTES, index), message, "put it before that one, or remove it")
+        else:
+            _report_unused_entries(document, index, matches[index], covering_by_case)
+
+
+def _report_unused_entries(
+    document: Document,
+    index: int,
+    match: MatchSection,
+    covering_by_case: Mapping[tuple[str, str | Regex], int],
+) -> None:
+    """Report the hosts and paths in a route's lists that are shadowed in every combination."""
+    hosts = match.host_patterns
+    paths = match.path_patterns
+    entries = {
+        "host": [[(host, path) for path in paths] for host in match.hosts],
+        "path": [[(host, path) for host in hosts] for path in match.paths],
+    }
+    for key, cases_by_entry in entries.items():
+        for position, cases in enumerate(cases_by_entry if len(cases_by_entry) > 1 else ()):
+            if all(case in covering_by_case for case in cases):
+                line = document.line(*_ROUTES, covering_by_case[cases[0]])
+                document.add_at(
+                    (*_ROUTES, index, "match", key, position),
+                    f"this {key} is unreachable: the route on line {line} takes its requests",
+                    "put this route before that one, or remove it here",
+                )
+
+
+def _find_unreachable(
+    document: Document, cases: Sequence[_Case], aliases: Mapping[str, str]
+) -> Iterator[tuple[_Case, int]]:
+    """Yield each case that an earlier route shadows, and the index of the first such route.
+
+    A case shadows another if it has the same host or a wildcard for it; the same path, a prefix of
     it, or a pattern that matches an exact path; and no condition that the other lacks. Regular
     expressions aren't compared with each other.
     """
-    routes = balancer.routes
-    patterns = _PathPatterns(document, routes)
-    earlier: dict[tuple[str, str], list[int]] = {}
-    for index, route in enumerate(routes):
-        match = route.match
-        hosts = _covering_hosts(match.host or "", aliases)
-        candidates = {
-            position for key in _covering_keys(match, hosts) for position in earlier.get(key, ())
-        }
-        by_pattern = (position for position in patterns.matching(match) if position < index)
-        candidates.update(
-            position for position in by_pattern if (routes[position].match.host or "") in hosts
-        )
+    patterns = _PathPatterns(document, cases)
+    earlier: dict[tuple[str, str], list[_Case]] = {}
+    for case in cases:
+        hosts = _covering_hosts(case.host, aliases)
+        candidates = [
+            other for key in _covering_keys(case.path, hosts) for other in earlier.get(key, ())
+        ]
+        candidates += [other for other in patterns.matching(case.path) if other.host in hosts]
         covering = min(
             (
-                position
-                for position in candidates
-                if _has_no_extra_conditions(routes[position].match, match)
+                other.route
+                for other in candidates
+                if other.route < case.route and _has_no_extra_conditions(other.match, case.match)
             ),
             default=None,
         )
         if covering is not None:
-            yield index, covering
-        elif not document.any_invalid_in((*_ROUTES, index)):
+            yield case, covering
+        elif not document.any_invalid_in((*_ROUTES, case.route)):
             # Invalid conditions are replaced by defaults, which would match too much.
-            earlier.setdefault((match.host or "", _path_key(match)), []).append(index)
+            earlier.setdefault((case.host, _path_key(case.path)), []).append(case)
 
 
 class _PathPatterns:
     """All globs and regular expressions of a file, to match an exact path in one pass."""
 
-    def __init__(self, document: Document, routes: Iterable[RouteSection]) -> None:
-        patterns = [
-            (index, text) for index, route in enumerate(routes) if (text := _pattern(route.match))
-        ]
-        self._indexes = [index for index, _ in patterns]
+    def __init__(self, document: Document, cases: Iterable[_Case]) -> None:
+        by_pattern: dict[str, list[_Case]] = {}
+        for case in cases:
+            if text := _pattern(case.path):
+                by_pattern.setdefault(text, []).append(case)
+        self._cases = list(by_pattern.values())  # by index in the set
         self._set: PatternSet | None = None
-        if patterns:
+        if by_pattern:
             try:
-                self._set = PatternSet([text for _, text in patterns])
+                self._set = PatternSet(list(by_pattern))
             except ValueError as error:  # each pattern alone was valid
-                remedy = "use fewer or simpler patterns"
-                document.add_at((*_ROUTES, self._indexes[-1], "match", "path"), str(error), remedy)
+                path = (*_ROUTES, self._cases[-1][-1].route, "match", "path")
+                document.add_at(path, str(error), "use fewer or simpler patterns")
 
-    def matching(self, match: MatchSection) -> Iterator[int]:
-        """Yield the indexes of the routes whose pattern matches this exact path."""
-        path = match.plain_path
-        if self._set is not None and path and not path.endswith("*"):
-            for position in self._set.matching(path.encode("ascii")):
-                yield self._indexes[position]
-
-
-def _pattern(match: MatchSection) -> str:
-    if isinstance(match.path, Regex):
-        return match.path.text
-    return glob_pattern(match.path) if match.path is not None and is_glob(match.path) else ""
+    def matching(self, path: str | Regex) -> Iterator[_Case]:
+        """Yield the cases whose pattern matches this exact path."""
+        exact = plain_path(path)
+        if self._set is not None and exact and not exact.endswith("*"):
+            for position in self._set.matching(exact.encode("ascii")):
+                yield from self._cases[position]
 
 
-def _path_key(match: MatchSection) -> str:
+def _pattern(path: str | Regex) -> str:
+    if isinstance(path, Regex):
+        return path.text
+    return glob_pattern(path) if is_glob(path) else ""
+
+
+def _path_key(path: str | Regex) -> str:
     """Return a key for comparing paths. A regular expression never equals a plain path."""
-    return f"regex {match.path.text}" if isinstance(match.path, Regex) else match.path or "*"
+    return f"regex {path.text}" if isinstance(path, Regex) else path
 
 
 def _covering_hosts(host: str, aliases: Mapping[str, str]) -> set[str]:
     """Return the route hosts that include this host: any, itself, wildcards, and its service."""
     labels = host.removeprefix("*.").split(".")
-    hosts = {"", host, *(f"*.{'.'.join(labels[start:])}" for start in range(1, len(labels)))}
+    hosts = {"*", host, *(f"*.{'.'.join(labels[start:])}" for start in range(1, len(labels)))}
     return hosts.union(*(_covering_hosts(aliases[alias], {}) for alias in hosts & aliases.keys()))
 
 
-def _covering_keys(match: MatchSection, hosts: Iterable[str]) -> list[tuple[str, str]]:
-    """Return each host and path that would match all requests of this route."""
-    path = _path_key(match)
+def _covering_keys(path: str | Regex, hosts: Iterable[str]) -> list[tuple[str, str]]:
+    """Return each host and path that would match all requests for this path and these hosts."""
+    key = _path_key(path)
     # Every path that a glob matches starts with this stem.
-    stem = "" if isinstance(match.path, Regex) else path.partition("*")[0]
-    paths = {"*", path, *(f"{stem[:length]}*" for length in range(1, len(stem) + 1))}
+    stem = "" if isinstance(path, Regex) else key.partition("*")[0]
+    paths = {"*", key, *(f"{stem[:length]}*" for length in range(1, len(stem) + 1))}
     return [(host, covering) for host in hosts for covering in paths]
 
 

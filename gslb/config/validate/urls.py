@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
 
 from gslb.balancer.own_address import is_loopback
-from gslb.config.compile.forwarding import frontdoor_modes
+from gslb.config.compile.forwarding import all_timeouts, frontdoor_modes
 from gslb.config.compile.plan import merged
 from gslb.config.files.source import Source
 from gslb.config.files.yaml_reader import Document
@@ -136,6 +136,25 @@ def forwarding_notes(config: Config) -> Iterator[str]:
         )
 
 
+def frontdoor_timeout_notes(config: Config) -> Iterator[str]:
+    """Note timeouts of regions that can't be used up, because those of a front door are shorter."""
+    edges = [merged(config.edge, change) for change in config.edges.values()] or [config.edge]
+    doors = [edge.frontdoor for edge in edges if frontdoor_modes(config, edge.frontdoor)]
+    written = [door.timeouts for door in doors if door.timeouts is not None]
+    used = [timeouts for section in config.balancers.values() for timeouts in all_timeouts(section)]
+    if not written or not used:
+        return
+
+    for key in ("first_byte", "idle", "tunnel"):
+        at_edge_s = min(getattr(timeouts, f"{key}_s") for timeouts in written)
+        longest_s = max(getattr(timeouts, f"{key}_s") for timeouts in used)
+        if at_edge_s < longest_s:
+            yield (
+                f"edge.frontdoor.timeouts.{key} ends forwarded requests after {at_edge_s:g} s, "
+                f"although a region allows {longest_s:g} s. Raise it, or leave `timeouts` out"
+            )
+
+
 def _check_cookies(
     document: Document, balancer: BalancerSection, users: Mapping[str, Sequence[str]]
 ) -> None:
@@ -184,14 +203,16 @@ def _find_captured_services(
 
 
 def _serves(route: RouteSection, name: str) -> bool:
-    host = route.match.host
-    return host is None or host == name or (host.startswith("*.") and name.endswith(host[1:]))
+    return any(
+        host == name or (host.startswith("*") and name.endswith(host[1:]))
+        for host in route.match.host_patterns
+    )
 
 
 def takes_all(route: RouteSection) -> bool:
     """Return whether a route matches all requests for its host."""
     return (
-        route.match.plain_path in {"*", "/*"}
+        not {"*", "/*"}.isdisjoint(route.match.path_patterns)
         and not route.match.method
         and not route.match.conditions
     )

@@ -45,8 +45,12 @@ def check_zones(
     cluster: ClusterFile,
     texts: ConfigTexts,
     cache: ZoneCache | None = None,
+    *,
+    has_front_door: bool,
 ) -> tuple[dict[str, SharedBytes], tuple[str, ...]]:
     """Check every zone, and the name of every service.
+
+    Without a front door, clients can reach only the services that are in a zone.
 
     Returns:
         The image of each zone, and notes about their files. Cached zones produce no notes.
@@ -61,12 +65,14 @@ def check_zones(
     origins = {name.lower().removesuffix(".") for name in main.zones}
     steered = by_zone(cluster.services, origins)
     for name in cluster.services:
-        if zone_of(name, origins) is None:
+        if zone_of(name, origins) is None and not has_front_door:
             path = ("services", key_as_written(document, "services", name))
             message = f"the service {name} is in no configured zone"
-            document.add(
-                document.line(*path), message, f"add its zone; {suggest(name, origins)}", path
+            remedy = (
+                "add its zone, or serve it at the front door by writing edge.frontdoor.listen; "
+                f"{suggest(name, origins)}"
             )
+            document.add(document.line(*path), message, remedy, path)
 
     children = _children_to_delegate(cluster.zones)
     checks = {

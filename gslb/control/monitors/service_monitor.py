@@ -126,6 +126,7 @@ class ServiceMonitor(Component):
                 or self._usable_addresses.get(pair[1])
                 or direct_addresses(regions[pair], plan.services),
                 token=token_for(self._plans.config, plan, pair[1]),
+                signature=probe.signature(plan.session_secret),
             )
             for pair, probe in probes.items()
         }

@@ -19,6 +19,7 @@ from gslb.admin.explanation import (
     NamedLocation,
     SteeringNote,
 )
+from gslb.config.files.zone_names import zone_of
 from gslb.edge.dns.answers import resolve
 from gslb.edge.dns.wire import AAAA, CLASS_IN, A
 from gslb.edge.dns.zone_builder import wire_name
@@ -156,7 +157,7 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
         stale=status.stale,
         regions=_regions(service, location, status, inputs.evidence, decisions),
         answers=answers,
-        family_notes=_family_notes(service),
+        family_notes=_zone_notes(service, plan) or _family_notes(service),
         addresses_by_leader=by_leader,
     )
 
@@ -224,6 +225,13 @@ def _is_covered(name: str, wildcard: Service, zones: Zones) -> bool:
     zone = zones.find(wire)
     node = zone.node(wire) if zone is not None and zone.cut(wire) is None else None
     return zone is None or (node is not None and node.service is wildcard)
+
+
+def _zone_notes(service: Service, plan: Plan) -> list[str]:
+    """Return a note if the edges don't answer DNS queries for a service."""
+    if zone_of(service.name, plan.zones) is not None:
+        return []
+    return ["its name is in none of the zones, so only the front door steers its clients"]
 
 
 def _family_notes(service: Service) -> list[str]:

@@ -76,7 +76,7 @@ class ConditionSummary:
 class RouteSummary:
     """The requests that a route matches, and their destination. Empty criteria match everything."""
 
-    host: str
+    host: Annotated[str, doc("the hosts, separated by commas")]
     path: str
     regex: Annotated[str, doc("a regular expression for the path")]
     methods: Sequence[str]

@@ -6,7 +6,9 @@ be secrets, and the bodies of fixed responses.
 
 from __future__ import annotations
 
-from gslb.config.compile.balancer import compile_route
+from itertools import chain, islice
+
+from gslb.config.compile.balancer import compile_routes
 from gslb.config.schema.region import BalancerSection
 from gslb.control.status.region_responses import ConditionSummary, RegionRoutes, RouteSummary
 from gslb.model import Redirect, Region, Respond, Route, Split
@@ -15,11 +17,16 @@ ROUTES_SHOWN_MAX = 1000
 
 
 def route_table(balancer: BalancerSection, region: Region) -> RegionRoutes:
-    """Return the number of routes, and the first ROUTES_SHOWN_MAX in order of evaluation."""
-    routes = [compile_route(section, region, {}) for section in balancer.routes[:ROUTES_SHOWN_MAX]]
+    """Return the number of routes, and the first ROUTES_SHOWN_MAX in order of evaluation.
+
+    A route with several paths counts as one for each.
+    """
+    compiled = (compile_routes(section, region, {}) for section in balancer.routes)
+    routes = list(islice(chain.from_iterable(compiled), ROUTES_SHOWN_MAX))
+    total = sum(len(section.match.path_patterns) for section in balancer.routes)
     if not routes:  # the only pool serves everything
         routes = [Route(next(iter(balancer.pools)))]
-    return RegionRoutes(max(1, len(balancer.routes)), [_row(route) for route in routes])
+    return RegionRoutes(max(1, total), [_row(route) for route in routes])
 
 
 def _row(route: Route) -> RouteSummary:
@@ -27,7 +34,7 @@ def _row(route: Route) -> RouteSummary:
     weights = action.weights if isinstance(action, Split) else [(pool, 1) for pool in route.pools]
     total_weight = sum(weight for _, weight in weights)
     return RouteSummary(
-        host=route.hosts[0] if route.hosts else "",
+        host=", ".join(route.hosts),
         path=route.path,
         regex=route.pattern,
         methods=list(route.methods),

@@ -265,9 +265,10 @@ class ForwardingStream(Stream):
         if (suspects := pool.state.suspects) and choice.region in suspects:
             choice = self._choose_without(suspects) or choice
 
-        # Add the signed field that tells the region who the client is.
+        # Add the signed field that tells the region who the client is. It must never vouch for a
+        # trusted proxy in place of an unknown client, because access rules rely on it.
         client = region_hop.RegionHop(
-            self._address(specials), b"https" if self._client_uses_tls else b"http"
+            self._address(specials, NOBODY), b"https" if self._client_uses_tls else b"http"
         )
         secret = proxy.world.plan.session_secret
         request.message = region_hop.sign(
@@ -284,6 +285,8 @@ class ForwardingStream(Stream):
         request = self.request
         proxy = self._proxy
         self._begin_log(target, specials)
+        if self._rules.screens:
+            self._describe(target, data[:end], specials)
 
         try:
             service = proxy.redirects.requested(request.method, request.host.encode(), target)
@@ -363,7 +366,7 @@ class ForwardingStream(Stream):
         self._logger.tried = (choice.region,)
         status = HTTPStatus.FOUND if safe else HTTPStatus.TEMPORARY_REDIRECT
         self._respond(
-            status.value, reason, lambda _: self._writer.respond(start + self._writer.ending)
+            status.value, reason, lambda _: start + self._writer.ending, self._rules.own_edits
         )
 
     # Choosing the region

@@ -19,6 +19,7 @@ import time
 from collections.abc import Callable
 
 from gslb.balancer.limits.uploads import MEMORY_DEFAULT_BYTES
+from gslb.balancer.routing.rewrite import own_response_edits
 from gslb.common.request_logs.access_lines import AccessLines
 from gslb.common.request_logs.request_log import renewed
 from gslb.common.telemetry import Counters
@@ -89,6 +90,8 @@ class FrontDoor(RedirectServer):
         self.head_s = balancer.timeouts.head_s
         self.keepalive_s = balancer.timeouts.keepalive_s
         self.head_bytes_max = balancer.buffers.head_bytes
+        edits = own_response_edits(balancer.response_fields)
+        self.edit_response = edits.apply_to_message if edits is not None else None
         self.trusted = parse_networks(world.plan.trusted_proxies)
         self.real_ip_header = world.plan.real_ip_header
         self.cell_302 = counters.index("gslb_frontdoor_requests_total", code=302)
@@ -196,6 +199,7 @@ class FrontDoorConnection(RedirectConnection):
             service_host
             and service_host.mode != "proxy"
             and not redirects.has_session_cookies(service_host.service)
+            and not self.runtime.needs_variables
         ):
             with contextlib.suppress(HttpError):
                 self.redirect = self._find_redirect(service_host, self.address)

@@ -77,6 +77,7 @@ class ProbeTarget:
         addresses: Addresses to try in turn, instead of resolving the URL's host.
         inverted: A success counts as a failure, and a failure as a success.
         token: Identifies the probe to one of our own regions (see http/probe_token.py).
+        signature: Follows the token in an HTTP request, so that it passes access rules.
         notes: Filled in while the probe runs.
     """
 
@@ -92,6 +93,7 @@ class ProbeTarget:
     addresses: tuple[str, ...] = ()
     inverted: bool = False
     token: str = field(default="", repr=False)
+    signature: str = field(default="", repr=False)
     notes: ProbeNotes = field(default_factory=ProbeNotes, compare=False, repr=False)
 
     @property
@@ -138,7 +140,7 @@ async def send_request(
             "Connection": "close",
         }
         if target.token:
-            fields[probe_token.FIELD] = target.token
+            fields[probe_token.FIELD] = target.token + target.signature
 
         lines = "".join(f"{name}: {value}\r\n" for name, value in fields.items())
         path = parts.path.rstrip("/") + request.path

@@ -21,6 +21,7 @@ from gslb.health.checks.http import HttpCheck
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.targets import options_of
 from gslb.http import region_hop
+from gslb.http.probe_token import check_signature
 from gslb.model import Region, Service, host_of
 from gslb.model.units import host_port
 
@@ -58,6 +59,15 @@ class ServiceProbe:
     addresses: tuple[str, ...] = ()
     verify: bool = True
     inverted: bool = False
+
+    def signature(self, secret: bytes) -> str:
+        """Return `ProbeTarget.signature`; "" unless this is an `http` check."""
+        if not isinstance(self.check, HttpCheck):
+            return ""
+        check = self.check
+        return check_signature(
+            secret, check.method.encode(), check.host, check.path.encode()
+        ).decode()
 
 
 def service_probe(

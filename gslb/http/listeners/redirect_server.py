@@ -17,11 +17,14 @@ from gslb.common.limit_log import LimitLog
 from gslb.common.request_logs.access_lines import Details
 from gslb.errors import HttpError
 from gslb.http.client_address import Network, client_end, is_trusted
+from gslb.http.forwarding import Peer, client_scheme, uses_tls
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.client_socket import DRAIN_IDLE_S
 from gslb.http.listeners.http_server import IDLE, HttpConnection, HttpServer
 from gslb.http.own_responses import WELL_KNOWN, error_response
+from gslb.http.request import Request
 from gslb.http.request_head import TARGET_BYTES_MAX, Field, RequestHead, bad_request
+from gslb.http.variables import RequestVariables
 from gslb.model import Address
 
 SWEEP_INTERVAL_S = 0.5
@@ -46,7 +49,16 @@ class RedirectServer(HttpServer, ABC):
         super().__init__(clock, wall_clock, clients, limit_log)
         self.trusted: Sequence[Network] = ()  # the networks of trusted proxies
         self.real_ip_header = ""  # the field in which they name the client
+        self.region = ""  # for the variable of this name
+        # This applies `response_headers` to a complete response.
+        self.edit_response: Callable[[bytes, RequestVariables], bytes] | None = None
         self._sweep()
+
+    @property
+    def needs_variables(self) -> bool:
+        """Whether responses are edited, or the access log has headers of the request."""
+        log = self.access_log
+        return self.edit_response is not None or (log is not None and log.lines.has_headers)
 
     @abstractmethod
     def count(self, status: int) -> None:
@@ -127,10 +139,14 @@ class RedirectConnection(HttpConnection, ABC):
                 raise bad_request("bad_target", "only a path can be redirected")
             response, region = self.respond(head, data, client)
         except HttpError as error:
-            self._answer_error(error, client, head.method, head.host, head.target)
+            self._answer_error(error, client, _request(head, data, client), head.specials)
             return
+        details = None
+        if self.runtime.needs_variables:
+            received = _request(head, data, client)
+            response, details = self._edited(response, Details(tries=0), received, head.specials)
         if head.target != WELL_KNOWN:
-            self.log(client, head.method, head.host, head.target, response, region)
+            self.log(client, head.method, head.host, head.target, response, region, details)
         rest = data[head.end :]
         if rest:
             self._buffer_rest(rest)
@@ -145,18 +161,37 @@ class RedirectConnection(HttpConnection, ABC):
     def _refuse(self, error: HttpError, data: bytes) -> None:
         """See HttpConnection. The log gets the first line of what could not be parsed."""
         method = b"HEAD" if data.startswith(b"HEAD ") else b""
-        self._answer_error(
-            error, self.address, method, b"", data[:TARGET_BYTES_MAX].partition(b"\r")[0]
-        )
+        first_line = data[:TARGET_BYTES_MAX].partition(b"\r")[0]
+        received = Request(method, "", first_line, b"", str(self.address).encode())
+        self._answer_error(error, self.address, received, ())
+
+    def _edited(
+        self, response: bytes, details: Details, received: Request, specials: Sequence[Field]
+    ) -> tuple[bytes, Details]:
+        """Apply `response_headers` to a response, and add the request's headers to `details`."""
+        runtime = self.runtime
+        if runtime.edit_response is not None:
+            peer = Peer(b"", is_trusted(self.address, runtime.trusted), self._scheme)
+            _, named = client_end(specials, self.address, runtime.trusted, runtime.real_ip_header)
+            variables = RequestVariables(
+                received,
+                has_tls=uses_tls(client_scheme(specials, peer, named)),
+                request_id=details.request_id,
+                region=runtime.region,
+            )
+            response = runtime.edit_response(response, variables)
+        if runtime.access_log is not None and runtime.access_log.lines.has_headers:
+            details = details.with_headers(received.header)
+        return response, details
 
     def _answer_error(
-        self, error: HttpError, client: Address, method: bytes, host: bytes, target: bytes
+        self, error: HttpError, client: Address, received: Request, specials: Sequence[Field]
     ) -> None:
         runtime = self.runtime
         runtime.count(error.status)
         runtime.number += 1
         request_id = runtime.request_id(runtime.number)
-        to_head = method == b"HEAD"
+        to_head = received.method == b"HEAD"
         response = error_response(
             error.status,
             error.reason,
@@ -166,9 +201,10 @@ class RedirectConnection(HttpConnection, ABC):
             close=True,
             to_head=to_head,
         )
-        self.log(
-            client, method, host, target, response, "", Details(request_id, error.reason, tries=0)
-        )
+        details = Details(request_id, error.reason, tries=0)
+        response, details = self._edited(response, details, received, specials)
+        host = received.host.encode()
+        self.log(client, received.method, host, received.target, response, "", details)
         self.write(response)
         self._end(linger=True)
 
@@ -180,19 +216,21 @@ class RedirectConnection(HttpConnection, ABC):
         target: bytes,
         response: bytes,
         region: str,
-        error: Details | None = None,
+        details: Details | None = None,
     ) -> None:
         """Log a request: every one with an error, and the configured share of the others."""
         runtime = self.runtime
         log = self.runtime.access_log
-        if log is None or (error is None and log.share < 1.0 and runtime.random() >= log.share):
+        if log is None:
+            return
+        if log.share < 1.0 and not (details and details.reason) and runtime.random() >= log.share:
             return
         if self._logged is None or self._logged[0] is not client:
             self._logged = client, str(client).encode()
         log.add(
             (
                 runtime.wall_clock(),
-                error or b"",
+                details or b"",
                 self._logged[1],
                 method,
                 host.decode("ascii").lower(),
@@ -204,3 +242,8 @@ class RedirectConnection(HttpConnection, ABC):
                 region,
             )
         )
+
+
+def _request(head: RequestHead, data: bytes, client: Address) -> Request:
+    host = head.host.decode("ascii")
+    return Request(head.method, host, head.target, data[: head.end], str(client).encode())

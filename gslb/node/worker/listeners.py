@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from gslb.balancer.routing.rewrite import own_response_edits
 from gslb.common.request_logs.access_lines import AccessLines
 from gslb.common.request_logs.request_log import RequestLog
 from gslb.errors import TlsError
@@ -155,9 +156,13 @@ class Listeners:
             if address in self._acceptors and listener.proxy_networks:
                 self._acceptors[address].allow(listener.proxy_networks)
             if address in self._redirects and listener.redirect:
-                self._redirects[address].swap(listener.redirect, hosts, hop_secrets(plan))
+                redirect = self._redirects[address]
+                redirect.swap(listener.redirect, hosts, hop_secrets(plan))
                 balancer = plan.balancer or plan.forwarding.balancer
-                self._redirects[address].head_bytes_max = balancer.buffers.head_bytes
+                redirect.head_bytes_max = balancer.buffers.head_bytes
+                redirect.region = balancer.region
+                edits = own_response_edits(balancer.response_fields)
+                redirect.edit_response = edits.apply_to_message if edits is not None else None
 
     def log_to(self, log: RequestLog[AccessLines] | None) -> None:
         """Set the access log of the redirects to HTTPS."""

@@ -80,6 +80,8 @@ class RegionPlane(DataPlane):
             self._early_sessions.clear()
             head_s = proxy.runtime.balancer.timeouts.head_s
             forwarder = self._forwarder = Forwarder(lambda: proxy.pools, self._listeners.clients)
+            # Its access rules must apply to the first connection.
+            forwarder.swap(world.plan, Counters(self._row.cells, world.plan.counters))
             await self._listeners.open(
                 world.plan, proxy.protocol, proxy.runtime.count_refused, head_s, forwarder
             )

@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 
 from gslb.common.text import some_names
 from gslb.config.compile.plan import NodeSettings, edge_settings
+from gslb.config.files.zone_names import zone_of
 from gslb.config.schema.config import Config
 from gslb.config.schema.services import ServiceSection
 from gslb.errors import NodeError, UnknownName
@@ -171,9 +172,13 @@ def make_environment(
         )
     with_leader = [name for name in candidates if follows_leader(plan.services[name].chain)]
     preferred = (
-        name for name in candidates if name not in with_leader and not plan.services[name].home
+        name
+        for name in candidates
+        if name not in with_leader and not plan.services[name].home and zone_of(name, plan.zones)
     )
     name = requested or next(preferred, candidates[0])
+    if zone_of(name, plan.zones) is None:
+        raise NodeError(f"{name} is in none of the zones, but the clients of a drill use DNS")
     if name in with_leader:
         reason = f"it follows only its own check, not the state of {region}"
         raise NodeError(

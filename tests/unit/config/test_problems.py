@@ -339,13 +339,6 @@ MISTAKES = [
     ),
     (G, "    ttl: 1h\n", "    recrods: []§\n", "unknown key 'recrods'", "did you mean 'records'?"),
     # Services
-    (
-        G,
-        "  www.example.com:",
-        "§  www.example.org:",
-        "www.example.org is in no configured zone",
-        "known: example.com",
-    ),
     (G, "  www.example.com:", "§  www_.exa mple.com:", "is not a DNS name", "www.example.com"),
     (
         G,

@@ -21,6 +21,8 @@ from gslb.http.chunked import (
     TRAILER_BYTES_MAX,
     TRAILER_FIELDS_MAX,
     ChunkedBody,
+    ObservedChunks,
+    PayloadCounter,
 )
 from tests.support.random_input import RANDOMS, noise
 
@@ -286,3 +288,23 @@ def test_nothing_but_http_error_comes_out(rng):
     for _ in range(40):
         with contextlib.suppress(HttpError):
             run(b"5\r\nhello\r\n" + noise(rng, 60), rng.sample(range(60), rng.randint(0, 4)))
+
+
+PAYLOADS = st.sampled_from([b"x", b"\r\n", b"1\r\nx\r\n"]).flatmap(
+    lambda unit: st.integers(1, 300).map(lambda count: unit * count)
+)
+SIZE_LINES = st.sampled_from([b"%x\r\n", b"00%X\r\n", b"%x;a=b\r\n"])
+
+
+@given(st.lists(st.tuples(SIZE_LINES, PAYLOADS), max_size=12), st.integers(1, 2000))
+@settings(max_examples=60)
+def test_the_payload_is_counted_without_its_framing(chunks, read_bytes):
+    framed = b"".join(line % len(payload) + payload + b"\r\n" for line, payload in chunks)
+    framed += b"0\r\nA: 5\r\n\r\n"
+    counter = PayloadCounter()
+    sizes = []
+    body = ObservedChunks(ChunkedBody("client"), lambda data: sizes.append(counter.add(data)))
+    offset = 0
+    while not body.done:
+        offset += body.feed(framed[offset : offset + read_bytes])[1]
+    assert max(sizes) == sizes[-1] == len(decoded(framed))

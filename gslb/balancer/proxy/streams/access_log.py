@@ -13,6 +13,7 @@ from gslb.balancer.proxy.streams.request_extras import RequestExtras
 from gslb.balancer.proxy.upstream import Upstream
 from gslb.balancer.proxy.upstream_request import STREAMING, UpstreamRequest
 from gslb.common.request_logs.access_lines import Details
+from gslb.http.request import Request
 from gslb.model import Server
 
 CLIENT_CLOSED = 499  # the status of a request without a response, as nginx logs it
@@ -88,14 +89,26 @@ class StreamLogger:
         self.target = b""
 
     def _details(self, extras: RequestExtras | None) -> Details:
-        """Return the id and the tries of a request that was retried or has an assigned id."""
+        """Return the details of a request that was retried or has an assigned id."""
         request = self._request
         request_id = extras.request_id if extras is not None else b""
         request_id = request_id or request.runtime.request_id(request.number)
         retries = request.retries
         if retries is None:
-            return Details(request_id)
-        return Details(request_id, "", len(retries.tried), retries.tried_at - request.started)
+            details = Details(request_id)
+        else:
+            retry_seconds = retries.tried_at - request.started
+            details = Details(request_id, "", len(retries.tried), retry_seconds)
+        if extras is None or extras.received is None:
+            return details
+        return self._with_headers(details, extras.received)
+
+    def _with_headers(self, details: Details, received: Request | None) -> Details:
+        """Add the request's headers, if the log has fields for them."""
+        log = self._request.runtime.access_log
+        if received is None or log is None or not log.lines.has_headers:
+            return details
+        return details.with_headers(received.header)
 
     def note_cancellation(self, reason: str, server: Server, upstream: Upstream | None) -> None:
         """Remember how the request at `server` has ended, for `log_closed`."""
@@ -106,13 +119,14 @@ class StreamLogger:
         else:
             self._cancellation = _Cancellation(reason, CLIENT_CLOSED, has_response_begun=False)
 
-    def log_closed(self, request_id: bytes) -> None:
+    def log_closed(self, request_id: bytes, received: Request | None) -> None:
         """Log a request whose client connection was closed before the end of the response."""
         request = self._request
         reason, status, has_begun = self._cancellation
         if not has_begun:
             request.writer.sent_bytes = 0  # it still has the size of the previous response
-        self.log_unserved(request_id, status, reason or "client_closed", request.pool, sample=True)
+        reason = reason or "client_closed"
+        self.log_unserved(request_id, status, reason, request.pool, received, sample=True)
 
     def log_unserved(
         self,
@@ -120,6 +134,7 @@ class StreamLogger:
         status: int,
         reason: str,
         pool: ProxyPool | None,
+        received: Request | None,
         *,
         sample: bool = False,
     ) -> None:
@@ -130,6 +145,7 @@ class StreamLogger:
             status: The status of our own response, or of the incomplete one.
             reason: Why no server has served the request.
             pool: Its pool, if it got that far.
+            received: See `RequestExtras.received`.
             sample: Apply the sampling of the log. Otherwise the request is always logged.
         """
         request = self._request
@@ -155,7 +171,7 @@ class StreamLogger:
         log.add(
             (
                 runtime.wall_clock(),
-                Details(request_id, reason, len(tried)),
+                self._with_headers(Details(request_id, reason, len(tried)), received),
                 client,
                 request.method,
                 request.host if request.method else "",  # no method: it could not be parsed

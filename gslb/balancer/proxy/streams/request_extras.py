@@ -6,6 +6,7 @@ from gslb.balancer.proxy.rules import RoutedRequest
 from gslb.balancer.proxy.streams.mirror import MirroredRequest
 from gslb.balancer.proxy.streams.uploads import UnfinishedRequest
 from gslb.http.forwarding import Peer
+from gslb.http.variables import RequestVariables
 
 
 class RequestExtras:
@@ -19,6 +20,7 @@ class RequestExtras:
         request_id: The id that a trusted proxy has assigned.
         scheme: The scheme that the client used, if the head had special fields (`client_scheme`).
         upgrade: The protocols that the server may switch to.
+        received: The request as the client sent it, if it was screened (`Stream._screen`).
         routed: What the rules have decided.
         original: The request before the rules changed it, for region failover.
         reason: Why the request was sent to another region.
@@ -32,6 +34,7 @@ class RequestExtras:
         "original",
         "peer",
         "reason",
+        "received",
         "request_id",
         "routed",
         "scheme",
@@ -45,6 +48,7 @@ class RequestExtras:
         self.request_id = b""
         self.scheme = b""
         self.upgrade = b""
+        self.received: RequestVariables | None = None
         self.routed: RoutedRequest | None = None
         self.original = b""
         self.reason = ""

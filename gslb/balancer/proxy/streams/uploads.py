@@ -141,8 +141,8 @@ class UnfinishedRequest:
         if not request.body_left or upload.must_stream(runtime.now):
             self._end_buffering(upload)
             return
-        ends_at = upload.began + (runtime.balancer.timeouts.total_s or math.inf)
-        request.deadline = min(runtime.idle_deadline, ends_at, upload.streams_at)
+        ends_at = upload.began + (request.deadlines.timeouts.total_s or math.inf)
+        request.deadline = min(request.deadlines.idle_deadline, ends_at, upload.streams_at)
 
     def expire(self) -> None:
         """Handle the deadline while buffering: stream a chunked body, or time the client out."""
@@ -152,7 +152,7 @@ class UnfinishedRequest:
         assert upload is not None
         if upload.must_stream(runtime.now):
             self._end_buffering(upload)
-        elif runtime.now - upload.moved >= runtime.balancer.timeouts.idle_s:
+        elif runtime.now - upload.moved >= request.deadlines.timeouts.idle_s:
             request.time_out_client(BuiltinLimit.IDLE_TIMEOUT)
         else:
             request.time_out_client(BuiltinLimit.TOTAL_TIMEOUT)

@@ -26,7 +26,7 @@ from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.proxy_protocol_acceptor import ProxyProtocolAcceptor
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
 from gslb.http.request import Request
-from gslb.model import BuiltinLimit, Listener, Plan, Server, Timeouts
+from gslb.model import AccessRule, BuiltinLimit, Listener, Plan, Server, Timeouts
 from gslb.model.units import host_port
 
 SWEEP_INTERVAL_S = 0.25
@@ -57,7 +57,8 @@ class Forwarder:
         self.clients = clients
         self.limit_log = LimitLog()
         self.listeners: dict[str, TcpListener] = {}
-        self.timeouts = Timeouts()
+        self.timeouts: Mapping[str, Timeouts] = {}  # by pool
+        self.access: AccessRule | None = None
         self.admins: tuple[HostPort, ...] = ()  # see Balancer
         self._counters: Counters | None = None
         # These pools had connections at the last sweep, so their gauges may need to be reset.
@@ -69,7 +70,11 @@ class Forwarder:
         self._counters = counters
         self.limit_log.configure(counters, at_edge=False)
         if plan.balancer is not None:
-            self.timeouts = plan.balancer.timeouts
+            self.timeouts = {
+                name: plan.balancer.timeouts.overridden_by(pool.timeouts)
+                for name, pool in plan.balancer.pools.items()
+            }
+            self.access = plan.balancer.access
             self.admins = plan.balancer.admins
         for listener in plan.listeners:
             if listener.address in self.listeners and listener.pool:
@@ -149,7 +154,8 @@ class TcpListener:
     def _start_session(self, sock: socket.socket, source: str) -> None:
         forwarder = self._forwarder
         pool = forwarder.pools().get(self.pool_name)
-        if pool is None:
+        client = parse_address(source) or NOBODY
+        if pool is None or (forwarder.access is not None and not forwarder.access.permits(client)):
             sock.close()
             return
 
@@ -158,9 +164,7 @@ class TcpListener:
 
         # A TCP connection has no request that could identify a health probe, so it can't wait in
         # the overflow area.
-        surplus = forwarder.clients.add(
-            session, parse_address(source) or NOBODY, forwarder.clock(), may_overflow=False
-        )
+        surplus = forwarder.clients.add(session, client, forwarder.clock(), may_overflow=False)
         if surplus is not None:
             surplus.abort()
 
@@ -191,6 +195,7 @@ class TcpSession:
         "_source",
         "_started_at",
         "_task",
+        "_timeouts",
         "pool_name",
     )
 
@@ -203,7 +208,8 @@ class TcpSession:
         self._source = source
         self.pool_name = pool.state.pool.name
         self._started_at = forwarder.clock()
-        self._deadline = self._started_at + forwarder.timeouts.tunnel_s
+        self._timeouts = forwarder.timeouts[self.pool_name]
+        self._deadline = self._started_at + self._timeouts.tunnel_s
         self._server: Server | None = None
         self._relay: Relay | None = None
 
@@ -223,7 +229,7 @@ class TcpSession:
             key = self._pool.key.of(Request(b"", "", b"/", b"", address))
 
         result = "no_server"
-        timeouts = self._forwarder.timeouts
+        timeouts = self._timeouts
         attempts = self._pool.state.pool.retries.attempts
         for attempt in range(1, attempts + 1):
             server = self._pool.pick(key, self._forwarder.clock(), tried)
@@ -338,7 +344,7 @@ class TcpSession:
         self._count_bytes(relay)
         if relay.active:
             relay.active = False
-            self._deadline = now + self._forwarder.timeouts.tunnel_s
+            self._deadline = now + self._timeouts.tunnel_s
         elif now > self._deadline:
             self._forwarder.limit_log.reached(
                 BuiltinLimit.TUNNEL_TIMEOUT, client=self._source, pool=self.pool_name

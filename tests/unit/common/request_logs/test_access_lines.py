@@ -130,3 +130,22 @@ def test_a_line_fits_into_a_pipe():
         (line,) = formatted(lines, with_target(target))
         assert len(line) < 4096
         assert json.loads(line)["target"][:1] == "/"
+
+
+@given(st.binary(max_size=60))
+def test_no_header_breaks_a_line(value):
+    details = Details(b"id").with_headers({b"user-agent": value}.get)
+    lines = formatted(AccessLines("json_extended", b""), RECORD, with_details(details))
+    assert [(entry["user_agent"], entry["referer"]) for entry in map(json.loads, lines)] == [
+        ("", ""),
+        (value.decode("utf-8", "replace"), ""),
+    ]
+
+
+@pytest.mark.parametrize("unit", [b"x", b'"', b"\xff"])
+def test_a_line_with_headers_fits_into_a_pipe(unit):
+    details = Details(b'"' * 128, "first_byte_timeout").with_headers(lambda _: unit * 8000)
+    record = (AT, details, *RECORD[2:4], "h" * 261, b"/" * 8000, *RECORD[6:])
+    (line,) = formatted(AccessLines("json_extended", b""), record)
+    assert len(line) < 4096
+    assert json.loads(line)["referer"]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gslb.config.compile.balancer import compile_route
+from gslb.config.compile.balancer import compile_routes
 from gslb.config.compile.plan import compile_plan
 from gslb.model import Condition, HeadEdits, Mirror, Redirect, Respond, Rewrite, Route, Split
 from tests.support.config_files import changed, loaded, problems
@@ -20,7 +20,7 @@ def written(route: str) -> dict[str, str]:
 def compiled(folder, route: str) -> Route:
     config = loaded(folder, written(route))
     plan = compile_plan(config, generation=1, region="west", geo=None)
-    compiled_route = compile_route(
+    (compiled_route,) = compile_routes(
         config.regions["west"].balancer.routes[0], plan.regions["west"], plan.services
     )
     assert compiled_route == plan.balancer.routes[0]

@@ -1,0 +1,104 @@
+"""Variables in the values of headers, such as `{client}`.
+
+They have the same names and meanings as the fields of the access log and the variables of
+redirects. `{header:NAME}`, `{cookie:NAME}` and `{query:NAME}` are written like the keys of limits.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from operator import attrgetter
+from string import Formatter
+
+from gslb.http.request import Request
+from gslb.http.request_head import TOKEN
+
+_is_name = re.compile(TOKEN.decode()).fullmatch
+_CONTROL_BYTES = bytes((*range(0x20), 0x7F))
+_CONTROL_TO_SPACE = bytes.maketrans(_CONTROL_BYTES, b" " * len(_CONTROL_BYTES))
+
+
+class RequestVariables(Request):
+    """A request, together with the values of variables that are not in its head.
+
+    Attributes:
+        scheme: `http` or `https`, as the client has used it.
+        request_id: The value of X-Request-Id.
+        region: The name of this region; empty at an edge.
+    """
+
+    __slots__ = ("region", "request_id", "scheme")
+
+    def __init__(self, request: Request, *, has_tls: bool, request_id: bytes, region: str) -> None:
+        super().__init__(
+            request.method, request.host, request.target, request.head, request.address
+        )
+        self.scheme = b"https" if has_tls else b"http"
+        self.request_id = request_id
+        self.region = region
+
+
+_Lookup = Callable[[RequestVariables], bytes | None]
+
+_PLAIN: dict[str, _Lookup] = {
+    "client": attrgetter("address"),
+    "scheme": attrgetter("scheme"),
+    "method": attrgetter("method"),
+    "host": lambda request: request.host.encode(),
+    "target": attrgetter("target"),
+    "path": attrgetter("path"),
+    "query": lambda request: request.target.partition(b"?")[2],
+    "request_id": attrgetter("request_id"),
+    "region": lambda request: request.region.encode(),
+}
+_BY_NAME = {"header": Request.header, "cookie": Request.cookie, "query": Request.query}
+VARIABLES = (*_PLAIN, *(f"{kind}:NAME" for kind in _BY_NAME))
+
+
+class UnknownVariable(ValueError):
+    """A template has something in braces that is not a variable."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(f"there is no variable {{{name}}}")
+        self.name = name
+
+
+class HeaderTemplate:
+    """The value of a header, which may contain variables. `{{` and `}}` are literal braces.
+
+    Attributes:
+        constant: The value, if it has no variable.
+
+    Raises:
+        ValueError: A brace has no partner, or a variable is unknown (UnknownVariable).
+    """
+
+    __slots__ = ("_parts", "constant")
+
+    def __init__(self, text: str) -> None:
+        self._parts: list[bytes | _Lookup] = []
+        for literal, kind, name, conversion in Formatter().parse(text):
+            self._parts.append(literal.encode("latin-1"))
+            if conversion:
+                raise UnknownVariable(f"{kind}!{conversion}")
+            if kind is not None:
+                self._parts.append(_compile_variable(kind, name or ""))
+
+        literals = [part for part in self._parts if isinstance(part, bytes)]
+        self.constant = b"".join(literals) if len(literals) == len(self._parts) else None
+
+    def of(self, request: RequestVariables) -> bytes:
+        """Return the value for a request. It has no control bytes and no outer spaces."""
+        parts = (part if isinstance(part, bytes) else part(request) or b"" for part in self._parts)
+        return b"".join(parts).translate(_CONTROL_TO_SPACE).strip(b" ")
+
+
+def _compile_variable(kind: str, name: str) -> _Lookup:
+    if kind in _PLAIN and not name:
+        return _PLAIN[kind]
+    if kind not in _BY_NAME or not _is_name(name):
+        raise UnknownVariable(f"{kind}:{name}" if name else kind)
+    find = _BY_NAME[kind]
+    encoded = name.encode()
+    return lambda request: find(request, encoded)

@@ -1,0 +1,540 @@
+"""The settings of routes, from the configuration file to the client, over HTTP/1.1 and HTTP/2.
+
+These are access rules, body size limits, timeouts, headers with variables, and logged headers.
+"""
+
+import asyncio
+import contextlib
+import json
+import time
+from functools import partial
+
+import pytest
+
+from gslb.config.compile.plan import compile_plan
+from gslb.config.load import load
+from gslb.http import region_hop
+from gslb.http.listeners.http2_connection import Http2Connection
+from gslb.model import Status, World
+from tests.support.frontdoor_cluster import CLIENT, WWW, abort, request
+from tests.support.http2_client import Http2Client, Reply
+from tests.support.proxy_harness import (
+    OK,
+    answer_ok,
+    fields_of,
+    one_response,
+    read_head,
+    until,
+)
+
+pytestmark = pytest.mark.quick_clock
+
+INSIDE = "127.0.0.10"
+PROXY = "127.0.0.11"  # in the allowed network, as proxies often are
+OUTSIDE = "127.0.1.1"
+INTERNAL = "127.0.0.0/28"
+HSTS = {"set": {"Strict-Transport-Security": "max-age=1"}}
+SHORT = "200ms"
+LONG = "1h"
+KIB = 1024
+
+
+def route(path, **settings):
+    return {"match": {"path": path}, "pool": "web", **settings}
+
+
+class Region:
+    """A region with one server, and a client that speaks one version of HTTP."""
+
+    def __init__(self, folder, start, backend, is_http2):
+        self._folder = folder
+        self._start = start
+        self._backend = backend
+        self._is_http2 = is_http2
+        self.cleanup = contextlib.AsyncExitStack()
+
+    def plan(self, *routes, pool=(), **balancer):
+        servers = [{"host": "127.0.0.1", "port": self.server.port}]
+        region = {
+            "region": "eu",
+            "location": {"latitude": 0, "longitude": 0},
+            "addresses": ["192.0.2.1"],
+            "url": "http://eu.example.test",
+            "balancer": {
+                "listen": ["127.0.0.1:1"],
+                "routes": routes,
+                "pools": {"web": {"servers": servers, **dict(pool)}, "plain": {"servers": servers}},
+                **balancer,
+            },
+        }
+        (self._folder / "gslb.yaml").write_text("cluster: test\n")
+        (self._folder / "eu.yaml").write_text(json.dumps(region))
+        return compile_plan(load(self._folder, environment={}), generation=1, region="eu", geo=None)
+
+    async def run(self, *routes, handler=answer_ok, reply=OK, **settings):
+        self.server = await self._backend(handler, reply)
+        self.running = await self._start(self.plan(*routes, **settings))
+        self.port = self.running.port
+        if self._is_http2:
+            listener = await asyncio.get_running_loop().create_server(
+                partial(Http2Connection, self.running.proxy.protocol), "127.0.0.1", 0
+            )
+            self.cleanup.callback(listener.close)
+            self.port = listener.sockets[0].getsockname()[1]
+
+    async def connect(self, source=INSIDE):
+        if self._is_http2:
+            return await self.cleanup.enter_async_context(Http2Client(self.port, source=source))
+        reader, writer = await asyncio.open_connection(
+            "127.0.0.1", self.port, local_addr=(source, 0)
+        )
+        self.cleanup.callback(abort, writer)
+        return reader, writer
+
+    async def ask(self, path, headers=(), *, source=INSIDE, body=None, ends=True, **options):
+        """Send a request. Its `body` is a list of parts, and is chunked unless it has a length."""
+        connection = options.get("connection") or await self.connect(source)
+        host = options.get("host", WWW)
+        method = "GET" if body is None else "POST"
+        headers = dict(headers)
+        if self._is_http2:
+            stream = connection.request(
+                path, method=method, headers=[*headers.items()], end=body is None, host=host
+            )
+            for part in body or ():
+                await connection.send(stream, part, end=False)
+            if body is not None and ends:
+                await connection.send(stream, b"")
+            return await connection.reply(stream)
+
+        reader, writer = connection
+        if body is not None and "content-length" not in headers:
+            headers["transfer-encoding"] = "chunked"
+            body = [b"%x\r\n%b\r\n" % (len(part), part) for part in body] + [b"0\r\n\r\n"] * ends
+        lines = [f"{name}: {value}" for name, value in headers.items()]
+        writer.write(request(method, *lines, host=host, target=path) + b"".join(body or ()))
+        reply = Reply()
+        try:
+            reply.status, reply.fields, reply.body = await one_response(reader)
+            if reply.status == 100:
+                reply.interim.append(100)
+                reply.status, reply.fields, reply.body = await one_response(reader)
+            reply.ended = True
+        except (asyncio.IncompleteReadError, ConnectionError):
+            pass
+        return reply
+
+    async def status(self, *args, **options):
+        return (await self.ask(*args, **options)).status
+
+
+@pytest.fixture(params=[False, True], ids=["http1", "http2"])
+async def region(request, tmp_path, start, backend):
+    new_region = Region(tmp_path, start, backend, request.param)
+    async with new_region.cleanup:
+        yield new_region
+
+
+async def test_several_hosts_and_paths(region):
+    match = {"host": ["a.test", "*.b.test"], "path": ["/old/*", "/older/*"]}
+    await region.run({"match": match, "pool": "web", "rewrite": {"prefix": "/new/"}})
+    assert await region.status("/old/1", host="a.test") == 200
+    assert await region.status("/older/2", host="x.b.test") == 200
+    assert await region.status("/old/3", host="c.test") == 404
+    assert await region.status("/other", host="a.test") == 404
+    assert [head.split()[1] for head in region.server.heads] == [b"/new/1", b"/new/2"]
+
+
+# Allow and deny
+
+
+async def test_a_refused_client_gets_403_and_no_other_route(region):
+    many = [f"10.{index // 128}.{index % 128 * 2}.0/24" for index in range(2000)]
+    await region.run(
+        {"match": {"path": "/admin/*", "method": "PUT"}, "pool": "web"},
+        route("/admin/*", allow=[*many, INTERNAL], deny=[PROXY]),
+        route("/*"),
+    )
+    forged = {"x-forwarded-for": INSIDE, "x-real-ip": INSIDE, "forwarded": f"for={INSIDE}"}
+    for path in ("/admin/x", "/%61dmin/x", "/ADMIN/x", "/admin/..%2fx"):
+        reply = await region.ask(path, forged, source=OUTSIDE)
+        assert (reply.status, reply.fields["x-gslb-error"]) == (403, "forbidden")
+    assert await region.status("/admin/x", {"x-gslb-hop": "check"}, source=OUTSIDE) == 403
+    assert await region.status("/admin/x", source=PROXY) == 403
+    assert region.server.heads == []
+    assert region.running.count("gslb_http_refused_total", code="403") == 6
+
+    assert await region.status("/admin/x") == 200
+    connection = await region.connect(OUTSIDE)
+    paths = "/a", "/b", "/admin/x", "/c"
+    statuses = [await region.status(path, connection=connection) for path in paths]
+    assert statuses == [200, 200, 403, 200]
+
+
+async def test_the_balancers_rule_covers_everything_but_the_self_report(region):
+    fixed = {"match": {"path": "/fixed"}, "respond": {}}
+    await region.run(fixed, route("/a"), allow=[INTERNAL])
+    paths = "/a", "/fixed", "/missing", "/.well-known/gslb"
+    assert [await region.status(path, source=OUTSIDE) for path in paths] == [403, 403, 403, 200]
+    assert [await region.status(path) for path in paths] == [200, 200, 404, 200]
+
+    headers = {"content-length": "9", "expect": "100-continue"}
+    reply = await region.ask("/a", headers, source=OUTSIDE, body=[], ends=False)
+    assert (reply.status, reply.interim) == (403, [])
+
+
+@pytest.mark.parametrize(
+    ("header", "statuses"),
+    [
+        (
+            "X-Forwarded-For",
+            {
+                "2001:db8::1": 200,
+                f"::ffff:{INSIDE}": 200,
+                "2001:db9::1": 403,
+                f"{INSIDE}, {OUTSIDE}": 403,
+                "unknown": 403,
+            },
+        ),
+        # The client has sent the quotation mark, and the proxy has extended its line.
+        ("Forwarded", {f"for={INSIDE}": 200, f'", for={OUTSIDE}': 403}),
+    ],
+)
+async def test_the_client_behind_a_trusted_proxy_counts(region, header, statuses):
+    allow = [INTERNAL, "2001:db8::/32"]
+    await region.run(route("/*", allow=allow), trusted_proxies=[PROXY], real_ip_header=header)
+    for value, status in statuses.items():
+        assert await region.status("/", {header.lower(): value}, source=PROXY) == status, value
+
+
+async def test_the_client_behind_an_edge_counts_and_goes_to_no_other_region(cluster):
+    routes = [route("/out", allow=["127.0.0.1"]), route("/in", allow=[CLIENT]), route("/*")]
+    await cluster.run(balancer={"routes": routes})
+    assert await cluster.who("POST", target="/in") == "eu"
+    assert await cluster.who("POST", target="/out") == 403
+
+    cluster.region_sees("eu", draining=True)
+    assert await cluster.who("POST", target="/in") == "ap"
+    assert await cluster.who("POST", target="/out") == 403
+    assert cluster.regions["ap"][0].runtime.number == 1  # only the first request has arrived
+
+
+async def test_an_edge_never_stands_in_for_an_unknown_client(cluster):
+    """The edge and the trusted proxy in front of it are both in the allowed network."""
+    await cluster.run(balancer={"allow": ["127.0.0.0/24"]}, door={"trusted_proxies": [CLIENT]})
+    assert await cluster.who("POST", f"X-Forwarded-For: {INSIDE}") == "eu"
+    assert await cluster.who("POST", "X-Forwarded-For: unknown") == 403
+
+    client = region_hop.RegionHop(INSIDE.encode(), b"http")
+    reader, writer = await asyncio.open_connection("127.0.0.1", cluster.ports["eu"])
+    cluster.stops.append(partial(abort, writer))
+    for secret, status in ((b"shared", 200), (b"other", 403)):
+        writer.write(region_hop.sign(request(), region_hop.EDGE, client, secret, int(time.time())))
+        assert (await one_response(reader))[0] == status
+
+
+# Body sizes
+
+LIMITED = (
+    route("/route", max_body_size="1KiB"),
+    route("/large", max_body_size="200KiB"),
+    route("/unlimited", max_body_size="unlimited"),
+    route("/pool"),
+    {"match": {}, "pool": "plain"},
+)
+
+
+@pytest.mark.parametrize("is_chunked", [False, True])
+async def test_the_closest_body_size_limit_applies_to_the_byte(region, is_chunked):
+    await region.run(*LIMITED, pool={"max_body_size": "4KiB"}, max_body_size="2KiB")
+
+    async def post(path, size, *, ends=True):
+        parts = [b"x" * min(100, size - start) for start in range(0, size, 100)][:40]
+        parts += [b"x" * (size - 4000)] * (size > 4000)
+        if is_chunked:
+            return await region.ask(path, body=parts, ends=ends)
+        return await region.ask(path, {"content-length": str(size)}, body=parts * ends, ends=ends)
+
+    for path, limit in (("/route", KIB), ("/", 2 * KIB), ("/pool", 4 * KIB), ("/large", 200 * KIB)):
+        assert (await post(path, limit)).status == 200
+        reply = await post(path, limit + 1, ends=False)
+        assert (reply.status, reply.fields["x-gslb-error"]) == (413, "body_too_large")
+    assert (await post("/unlimited", 300 * KIB)).status == 200
+    assert [len(body) // KIB for body in region.server.bodies] == [1, 2, 4, 200, 300]
+
+
+async def test_a_large_body_is_refused_if_it_comes_with_its_head(region):
+    await region.run(*LIMITED)
+    assert await region.status("/route", body=[b"x" * 1025]) == 413
+    assert await region.status("/route", {"content-length": "1025"}, body=[b"x" * 1025]) == 413
+    assert region.server.heads == []
+
+
+async def test_a_client_is_not_asked_for_a_body_that_is_too_large(region, caplog):
+    await region.run(*LIMITED)
+    headers = {"content-length": "1025", "expect": "100-continue"}
+    reply = await region.ask("/route", headers, body=[], ends=False)
+    assert (reply.status, reply.interim) == (413, [])
+    (record,) = (record for record in caplog.records if record.name == "gslb.limits")
+    assert (record.limit, record.key) == ("body_size", "balancer.routes.max_body_size")
+
+
+async def test_a_server_gets_no_more_of_a_streamed_body_than_the_limit(tmp_path, start, backend):
+    received = bytearray()
+
+    async def collect(backend, reader, writer):
+        await read_head(reader)
+        while data := await reader.read(65_536):
+            received.extend(data)
+
+    region = Region(tmp_path, start, backend, is_http2=False)
+    async with region.cleanup:
+        await region.run(*LIMITED, handler=collect, pool={"buffer": False})
+        reader, writer = await region.connect()
+        chunk = b"400\r\n" + b"x" * KIB + b"\r\n"
+        writer.write(request("POST", "Transfer-Encoding: chunked", target="/route") + chunk)
+        await until(lambda: received == chunk)
+        writer.write(b"1\r\nx\r\n0\r\n\r\n")
+        assert (await one_response(reader))[0] == 413
+        await until(lambda: not region.server.writers)
+    assert received == chunk
+
+
+async def test_the_regions_body_size_limit_applies_behind_an_edge(cluster):
+    await cluster.run(balancer={"routes": LIMITED[:2]})
+    assert await cluster.who("POST", target="/large", body=b"x" * 200 * KIB) == "eu"
+    assert await cluster.who("POST", target="/route", body=b"x" * 200 * KIB) == 413
+
+
+# Timeouts
+
+
+def stalling(first: bytes, rest: bytes, go_on: asyncio.Event):
+    """Return a server that sends `first`, and `rest` after `go_on`. It answers /now at once."""
+
+    async def handler(backend, reader, writer):
+        while b" /now " in (head := await read_head(reader)):
+            writer.write(OK)
+        backend.heads.append(head)
+        writer.write(first)
+        await go_on.wait()
+        writer.write(rest)
+
+    return handler
+
+
+@pytest.mark.parametrize("is_reused", [False, True], ids=["new", "reused"])
+@pytest.mark.parametrize("is_raised", [False, True], ids=["lowered", "raised"])
+@pytest.mark.parametrize(("key", "sent"), [("first_byte", 0), ("idle", -1), ("total", 0)])
+async def test_a_route_raises_or_lowers_a_timeout(region, key, sent, is_raised, is_reused):
+    """The patient request begins first, and is still served after the other has timed out."""
+    go_on = asyncio.Event()
+    own, inherited = (LONG, SHORT) if is_raised else (SHORT, LONG)
+    await region.run(
+        route("/own", timeouts={key: own}),
+        route("/now", timeouts={key: LONG}),
+        route("/*"),
+        handler=stalling(OK[:sent], OK[sent:], go_on),
+        timeouts={key: inherited},
+    )
+
+    async def ask(path):
+        """With `is_reused`, both connections have served another route before."""
+        connection = await region.connect()
+        if is_reused:
+            assert await region.status("/now", connection=connection) == 200
+        return await region.ask(path, connection=connection)
+
+    patient = asyncio.create_task(ask("/own" if is_raised else "/"))
+    await until(lambda: len(region.server.heads) == 1)
+    timed_out = await ask("/" if is_raised else "/own")
+    if key == "idle":
+        assert not timed_out.ended
+    else:
+        assert timed_out.fields["x-gslb-error"] == f"{key}_timeout"
+    go_on.set()
+    assert (await patient).body == b"ok"
+
+
+async def test_a_pools_timeout_applies_to_uploads_and_is_named_in_the_log(region, caplog):
+    await region.run(route("/*"), pool={"timeouts": {"idle": SHORT}}, timeouts={"idle": LONG})
+    assert await region.status("/", {"content-length": "2"}, body=[b"x"], ends=False) == 408
+    (record,) = (record for record in caplog.records if record.name == "gslb.limits")
+    assert record.key == "balancer.pools.web.timeouts.idle"
+
+
+async def test_a_routes_connect_timeout(tmp_path, start, backend):
+    """The server never completes a TLS handshake."""
+
+    async def silent(backend, reader, writer):
+        await reader.read()
+
+    region = Region(tmp_path, start, backend, is_http2=False)
+    async with region.cleanup:
+        await region.run(
+            route("/*", timeouts={"connect": SHORT}),
+            handler=silent,
+            pool={"tls": {"verify": False}},
+            timeouts={"connect": LONG, "first_byte": LONG},
+        )
+        assert (await region.ask("/")).fields["x-gslb-error"] == "connect_timeout"
+
+
+@pytest.mark.parametrize("is_raised", [False, True], ids=["lowered", "raised"])
+async def test_a_routes_tunnel_timeout(tmp_path, start, backend, is_raised):
+    async def echo(backend, reader, writer):
+        await read_head(reader)
+        writer.write(b"HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+        while data := await reader.read(100):
+            writer.write(data)
+
+    async def tunnel(path):
+        reader, writer = await region.connect()
+        writer.write(request("GET", "Connection: Upgrade", "Upgrade: websocket", target=path))
+        assert (await one_response(reader))[0] == 101
+        return reader, writer
+
+    own, inherited = ("1h", "1s") if is_raised else ("1s", "1h")
+    region = Region(tmp_path, start, backend, is_http2=False)
+    async with region.cleanup:
+        routes = route("/own", timeouts={"tunnel": own}), route("/*")
+        await region.run(*routes, handler=echo, timeouts={"tunnel": inherited})
+        reader, writer = await tunnel("/own" if is_raised else "/")
+        impatient, _ = await tunnel("/" if is_raised else "/own")
+        with contextlib.suppress(ConnectionError):
+            assert await impatient.read() == b""
+        writer.write(b"\x81\x00")
+        assert await reader.readexactly(2) == b"\x81\x00"
+
+
+async def test_a_reload_changes_the_settings_of_an_open_connection(region):
+    await region.run(route("/*"))
+    connection = await region.connect()
+    for settings, status in (({}, 200), ({"deny": [INSIDE]}, 403), ({}, 200)):
+        region.running.proxy.swap(World(region.plan(route("/*", **settings)), Status()))
+        assert await region.status("/", connection=connection) == status
+
+
+# Headers
+
+
+async def test_variables(region):
+    variables = {
+        "X-Client": "{client}",
+        "X-Url": "{method} {scheme}://{host}{target}",
+        "X-Json": '{{"tenant": "{header:X-Tenant}"}}',
+        "X-User": "{cookie:user}",
+    }
+    await region.run(
+        {"match": {"path": "/ip"}, "respond": {"headers": {"X-Ip": "{client}", "X-B": "{{}}"}}},
+        route(
+            "/*",
+            rewrite={"path": "/new"},
+            request_headers={"set": variables},
+            response_headers={"add": {"X-Served": "{region} {request_id} {path}"}},
+        ),
+        trusted_proxies=[PROXY],
+    )
+    forwarded = {"x-forwarded-for": "2001:db8::1", "x-forwarded-proto": "https"}
+    headers = {**forwarded, "x-tenant": "a\tb", "x-client": "forged", "x-user": "forged"}
+    reply = await region.ask("/a?b=%0d%0a", headers, source=PROXY)
+    fields = fields_of(region.server.heads[0])
+    assert fields["x-client"] == "2001:db8::1"
+    assert fields["x-url"] == f"GET https://{WWW}/a?b=%0d%0a"
+    assert fields["x-json"] == '{"tenant": "a b"}'
+    assert "x-user" not in fields
+    assert reply.fields["x-served"] == f"eu {fields['x-request-id']} /a"
+
+    reply = await region.ask("/ip", forwarded)
+    assert (reply.fields["x-ip"], reply.fields["x-b"]) == (INSIDE, "{}")
+
+
+async def test_response_headers_for_all_routes(region):
+    await region.run(
+        route("/served"),
+        route("/own", response_headers={"set": {"X-A": "route"}}),
+        route("/denied", deny=[INSIDE]),
+        {"match": {"path": "/moved"}, "redirect": {"path": "/"}},
+        {"match": {"path": "/fixed"}, "respond": {"headers": {"X-A": "route"}}},
+        reply=OK.replace(b"Date", b"Server: s\r\nX-A: server\r\nDate"),
+        response_headers={
+            "set": {**HSTS["set"], "X-A": "{client}", "Cache-Control": "public"},
+            "remove": ["Server"],
+        },
+    )
+    expected = {
+        "/served": (200, INSIDE, "public"),
+        "/own": (200, "route", "public"),
+        "/moved": (302, INSIDE, "public"),
+        "/fixed": (200, "route", "public"),
+        "/denied": (403, INSIDE, "no-store"),
+        "/missing": (404, INSIDE, "no-store"),
+        "/%zz": (400, INSIDE, "no-store"),
+    }
+    for path, values in expected.items():
+        reply = await region.ask(path)
+        assert (reply.status, reply.fields["x-a"], reply.fields["cache-control"]) == values
+        assert reply.fields["strict-transport-security"] == "max-age=1"
+        assert "server" not in reply.fields
+
+
+async def test_each_response_of_a_cluster_has_the_headers_of_one_node(cluster):
+    balancer = {"response_headers": {"add": {"X-By": "{region}"}}, "region_failover": "redirect"}
+    door = {"response_headers": {"add": {"X-By": "edge for {client}"}}}
+    await cluster.run(balancer=balancer, door=door)
+    cluster.region_sees("eu", draining=True)
+    edge = f"edge for {CLIENT}"
+    reader, writer = await cluster.connect()
+    for method, expected in (("GET", (302, edge)), ("POST", (200, "ap")), ("GET", (302, edge))):
+        writer.write(request(method))
+        status, fields, _ = await one_response(reader)
+        assert (status, fields["x-by"]) == expected
+    status, fields, _ = await cluster.ask(host="unknown.test")
+    assert (status, fields["x-by"]) == (421, edge)
+
+    reader, writer = await asyncio.open_connection("127.0.0.1", cluster.ports["eu"])
+    cluster.stops.append(partial(abort, writer))
+    writer.write(request())
+    status, fields, _ = await one_response(reader)
+    assert (status, fields["x-by"]) == (302, "eu")
+
+
+# The access log
+
+
+async def lines_of(file, count):
+    await until(lambda: file.exists() and file.read_bytes().count(b"\n") >= count)
+    return file.read_text().splitlines()
+
+
+async def test_the_log_has_user_agent_and_referer(region, tmp_path):
+    file = tmp_path / "access.log"
+    template = '{status} "{referer}" "{user_agent}"'
+    await region.run(route("/a"), access_log={"file": str(file), "format": template})
+    connection = await region.connect()
+    await region.ask("/a", {"user-agent": 'a"\tb', "referer": "/" * 9000}, connection=connection)
+    await region.ask("/a", connection=connection)
+    await region.ask("/a", {"user-agent": "upload"}, body=[b"x"], connection=connection)
+    await region.ask("/missing", {"user-agent": "lost"}, connection=connection)
+    await region.ask("/%zz", connection=connection)
+    assert await lines_of(file, 5) == [
+        f'200 "{"/" * 512}" "a\\"\\tb"',
+        '200 "" ""',
+        '200 "" "upload"',
+        '404 "" "lost"',
+        '400 "" ""',
+    ]
+
+
+async def test_the_front_doors_log_has_them_too(cluster, tmp_path):
+    file = tmp_path / "access.log"
+    await cluster.run(door={"access_log": {"file": str(file), "format": "json_extended"}})
+    await cluster.ask("GET", "User-Agent: redirected")
+    await cluster.ask("POST", "User-Agent: forwarded")
+    await cluster.ask("GET", "User-Agent: refused", host="unknown.test")
+    entries = map(json.loads, await lines_of(file, 3))
+    assert {entry["user_agent"]: entry["status"] for entry in entries} == {
+        "redirected": 302,
+        "forwarded": 200,
+        "refused": 421,
+    }

@@ -1,0 +1,100 @@
+"""Access rules: no spelling of a path avoids them, and only signed checks are exempt."""
+
+from ipaddress import ip_address
+
+import pytest
+
+from gslb.balancer.routing.access import AccessControl
+from gslb.balancer.routing.router import Router
+from gslb.http.probe_token import check_signature
+from gslb.http.request import Request
+from gslb.model import AccessRule, Balancer, NetworkSet, Route
+
+INSIDE = "10.0.0.1"
+OUTSIDE = "192.0.2.1"
+INTERNAL = AccessRule(NetworkSet.of(["10.0.0.0/8"]))
+HOSTS = ("a.test",)
+ROUTES = (
+    Route("web", HOSTS, "/admin/Public/*"),
+    Route("web", HOSTS, pattern=r"/admin/[A-Z]+\.css"),
+    Route("web", HOSTS, "/admin/*", access=INTERNAL),
+    Route("web", HOSTS, "/Caf%C3%A9/*", access=INTERNAL),
+    Route("web", HOSTS, "/api/*", methods=("POST",), access=INTERNAL),
+    Route("web"),
+)
+
+
+def permits(target, client=OUTSIDE, *, method=b"GET", host="a.test", lines=b"", for_all=None):
+    control = AccessControl(Balancer("eu", ROUTES, {}, access=for_all), (b"new", b"old"))
+    head = b"%b %b HTTP/1.1\r\n%b\r\n" % (method, target.encode(), lines)
+    request = Request(method, host, target.encode(), head, client.encode())
+    return control.permits(Router(ROUTES, ROUTES).choose(request), request, ip_address(client))
+
+
+@pytest.mark.parametrize(
+    "target",
+    [
+        "/admin/x",
+        "/%61dmin/x",
+        "//admin/x",
+        "/./admin/x",
+        "/admin%2fx",
+        "/x/../admin/x",
+        "/ADMIN/x",
+        "/cAF%c3%a9/x",
+        "/admin;a=b/x",
+        "/;a/admin/x",
+        "/admin\\x",
+        "/admin%5Cx",
+        "/admin/../x",
+        "/admin/x/..%2f..%2fx",
+        "/admin/%2e%2e",
+        "/x/..;/admin/x",
+        "/admin/Public/..;/x",
+        "/x/../admin/a%2f..%2f..%2fx",
+    ],
+)
+def test_every_spelling_is_restricted(target):
+    assert not permits(target)
+    assert permits(target, INSIDE)
+
+
+@pytest.mark.parametrize(
+    "target",
+    ["/", "/x;jsessionid=1", "/a..b/..c", "/?p=/../admin/", "/admin/Public/x", "/admin/A.css", "*"],
+)
+def test_other_paths_stay_open(target):
+    assert permits(target)
+
+
+def test_other_hosts_stay_open():
+    assert permits("/x/../admin/x", host="b.test")
+    assert not permits("/x/../y", host="A.test.:80")
+
+
+def test_conditions_count_for_other_spellings():
+    assert permits("/API/x")
+    assert not permits("/API/x", method=b"POST")
+
+
+def test_the_balancers_rule_applies_in_addition():
+    for_all = AccessRule(deny=NetworkSet.of([INSIDE]))
+    assert not permits("/admin/x", INSIDE, for_all=for_all)
+    assert not permits("/admin/x", OUTSIDE, for_all=for_all)
+    assert permits("/admin/x", "10.0.0.2", for_all=for_all)
+
+
+@pytest.mark.parametrize(
+    ("signed", "passes"),
+    [
+        ((b"new", b"GET", "a.test", b"/admin/health"), True),
+        ((b"old", b"GET", "a.test", b"/admin/health"), True),
+        ((b"other", b"GET", "a.test", b"/admin/health"), False),
+        ((b"new", b"HEAD", "a.test", b"/admin/health"), False),
+        ((b"new", b"GET", "b.test", b"/admin/health"), False),
+        ((b"new", b"GET", "a.test", b"/admin/other"), False),
+    ],
+)
+def test_the_signature_of_a_check_is_valid_for_that_check_alone(signed, passes):
+    line = b"X-Gslb-Probe: token%b\r\n" % check_signature(*signed)
+    assert permits("/admin/health", lines=line) is passes

@@ -1,0 +1,55 @@
+"""Sets of networks, compared with the standard library's."""
+
+from ipaddress import ip_address, ip_network
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gslb.model import AccessRule, NetworkSet
+
+# They are few and small, so that they often overlap or touch, also across the families.
+BASES = ("0.0.0.0", "255.255.255.224", "::", "2001:db8::")
+ADDRESSES = [ip_address(base) + offset for base in BASES for offset in range(32)]
+NETWORKS = st.lists(
+    st.builds(
+        lambda address, bits: ip_network((address, address.max_prefixlen - bits), strict=False),
+        st.sampled_from(ADDRESSES),
+        st.integers(0, 5),
+    ),
+    max_size=8,
+)
+
+
+def members(networks):
+    return {address for address in ADDRESSES if any(address in network for network in networks)}
+
+
+@given(NETWORKS, NETWORKS)
+def test_a_set_has_the_addresses_of_its_networks(networks, others):
+    compiled = NetworkSet.of(map(str, networks))
+    assert {address for address in ADDRESSES if address in compiled} == members(networks)
+    includes = compiled.includes(NetworkSet.of(map(str, others)))
+    assert includes == (members(others) <= members(networks))
+
+
+def test_mapped_networks_are_ipv4_and_all_of_ipv6_is_not():
+    mapped = NetworkSet.of(["::ffff:10.0.0.0/104"])
+    assert mapped == NetworkSet.of(["10.0.0.0/8"])
+    assert ip_address("10.0.0.1") not in NetworkSet.of(["::/0"])
+    assert ip_address("::1") not in NetworkSet.of(["0.0.0.0/0"])
+
+
+@pytest.mark.parametrize(
+    ("client", "with_allow", "without_allow"),
+    [
+        ("10.1.0.1", True, True),
+        ("10.9.0.1", False, False),
+        ("192.0.2.1", False, True),
+        ("0.0.0.0", False, False),
+    ],
+)
+def test_deny_has_precedence_and_an_unknown_client_never_passes(client, with_allow, without_allow):
+    deny = NetworkSet.of(["10.9.0.0/16"])
+    assert AccessRule(NetworkSet.of(["10.0.0.0/8"]), deny).permits(ip_address(client)) is with_allow
+    assert AccessRule(None, deny).permits(ip_address(client)) is without_allow
