@@ -18,7 +18,7 @@ from typing import Protocol
 
 from gslb.balancer.own_address import HostPort, is_reached
 from gslb.balancer.proxy.pool import FAULTS_APART_S, ProxyPool
-from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.proxy.runtime import Deadlines, Runtime
 from gslb.balancer.proxy.upstream import (
     CLOSED,
     PRIVATE,
@@ -58,6 +58,8 @@ log = logging.getLogger("gslb.worker")
 
 class ConnectingRequest(ConnectionWaiter, Protocol):
     """What the Connector needs from a request that waits for a connection. See UpstreamRequest."""
+
+    deadlines: Deadlines
 
     @property
     def wants_upgrade(self) -> bool: ...
@@ -203,7 +205,8 @@ class Connector:
 
         if isinstance(error, TimeoutError):
             if dial.is_wanted:
-                limit_log.reached(BuiltinLimit.CONNECT_TIMEOUT, server=server)
+                key = dial.deadlines.limit_keys.get(BuiltinLimit.CONNECT_TIMEOUT, "")
+                limit_log.reached(BuiltinLimit.CONNECT_TIMEOUT, key=key, server=server)
             return _unreachable("connect_timeout", "server")
 
         if isinstance(error, ssl.SSLError | _ClosedInHandshake):
@@ -394,6 +397,7 @@ class _Dial:
         "_timeout",
         "_timer",
         "connections",
+        "deadlines",
         "request",
         "timing",
     )
@@ -406,6 +410,7 @@ class _Dial:
         # All names of a server share what is known about its speed.
         self.timing = connections.parent or connections
         self.request = request
+        self.deadlines = request.deadlines if request is not None else runtime
         self._attempt = request.attempt if request is not None else 0
         self._is_slow = False
 
@@ -478,7 +483,7 @@ class _Dial:
         """
         self._started_at = self._runtime.clock()
         self._schedule_check(
-            min(self.timing.patience_s, self._runtime.balancer.timeouts.connect_failover_s)
+            min(self.timing.patience_s, self.deadlines.timeouts.connect_failover_s)
         )
 
         # The timeout has no deadline of its own. `_check_timeouts` triggers it.
@@ -506,7 +511,7 @@ class _Dial:
             self._own_delay_s += late_s
 
         silent_s = self.silent_s()
-        timeouts = self._runtime.balancer.timeouts
+        timeouts = self.deadlines.timeouts
         patience_s = self.timing.patience_s
         failover_s = timeouts.connect_failover_s
 
@@ -534,7 +539,7 @@ class _Dial:
 
     def _has_timed_out(self, silent_s: float) -> bool:
         """Whether the attempt must be given up after `silent_s` without progress."""
-        timeouts = self._runtime.balancer.timeouts
+        timeouts = self.deadlines.timeouts
         if self.waited_s() >= timeouts.connect_limit_s:
             return True
         if silent_s < timeouts.connect_failover_s:
