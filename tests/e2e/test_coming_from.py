@@ -184,10 +184,7 @@ class Site:
 
         with contextlib.closing(http.client.HTTPConnection(case.host)) as connection:
             connection.sock = sock
-            # A proxy may refuse a body by its length, and close. Sending it would race with that.
-            body = None if case.status == 413 else case.body
-            length = {"Content-Length": str(len(case.body))} if case.body else {}
-            connection.request(case.method, case.target, body, case.headers | length)
+            connection.request(case.method, case.target, case.body, case.headers)
             response = connection.getresponse()
             # Traefik redirects to the port of its entry point, which isn't 443 here.
             location = response.headers.get("Location", "").replace(f":{ports[1]}", "")
@@ -230,6 +227,10 @@ def test_gslb_answers_like_the_original(product, tmp_path, server_port):
 
     ports = free_port(), free_port()
     box = Sandbox(tmp_path / "gslb")
+    key = tmp_path / "cookie.key"
+    key.touch(mode=0o600)
+    key.write_text("0123456789abcdef" * 4)
+    box.file("gslb.yaml").add("secrets", {"cookie": {"file": str(key)}})
     region = box.file("eu-west.yaml")
     balancer = parse(site.blocks(product, ports)[-1])["balancer"]
     region.set("balancer", {**balancer, "workers": 0, "admin": region.get("balancer/admin")})

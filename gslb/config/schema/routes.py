@@ -70,6 +70,12 @@ def _validate_template(value: object) -> str:
         raise refusal(str(error), f"{suggest(error.name, VARIABLES)}; {braces}") from None
     except ValueError:
         raise refusal("a brace in this value has no partner", braces) from None
+
+    if "{header:client-cert" in text.lower().replace("_", "-"):
+        raise refusal(
+            "this variable would have what a client has written, not its certificate",
+            "let the server read the headers Client-Cert and Client-Cert-Subject",
+        )
     return text
 
 

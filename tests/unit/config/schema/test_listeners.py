@@ -88,6 +88,11 @@ def test_tls_to_servers(tmp_path):
     [
         ("retries: {attempts: 3}", "tls: {sni_from_host: true}", "add server_name"),
         ("match: {", "match: {headers: {client-cert: {present: true}}, ", "not its certificate"),
+        (
+            "match: {",
+            'request_headers: {set: {A: "{header:Client-Cert}"}}, match: {',
+            "not its certificate",
+        ),
     ],
 )
 def test_tls_settings_that_would_not_work_are_refused(tmp_path, old, new, words):
