@@ -70,7 +70,7 @@ def header(value):
 )
 def test_errors(tmp_path, routes, key, text):
     (problem,) = problems(tmp_path, files(*routes), KEY=KEY)
-    assert problem.key.endswith(key)
+    assert problem.path.endswith(key)
     assert text in f"{problem.message} {problem.remedy}"
 
 
@@ -100,7 +100,7 @@ def test_the_pools_of_a_split_must_agree_unless_the_route_decides(tmp_path, sett
 def test_access_rules_need_a_shared_secret_and_belong_in_every_region(tmp_path):
     route = "{pool: api, match: {path: /a}, deny: [192.0.2.0/24]}"
     (problem,) = problems(tmp_path, files(route, cluster=CLUSTER))
-    assert problem.key == "balancer.routes[0].deny"
+    assert problem.path == "balancer.routes[0].deny"
     assert "secrets: {cookie:" in problem.remedy
     noted = notes(loaded(tmp_path, files(route), KEY=KEY))
     assert any("www.example.com: there is no `allow` or `deny` in east" in note for note in noted)

@@ -19,7 +19,7 @@ from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.proxy.tcp.forwarder import Forwarder
 from gslb.balancer.proxy.tcp.relay import BULK_AFTER, READ_BYTES_MAX
 from gslb.balancer.selection.algorithm import ALGORITHMS
-from gslb.model import Listener, Retries, State, Status, World
+from gslb.model import AccessRule, Listener, NetworkSet, Retries, RouteTimeouts, State, Status, World
 from gslb.runtime.sockets import open_socket, open_unix
 from tests.support.counters import local_counters, server_stats
 from tests.support.proxy_harness import plan_of, pool_of, until
@@ -503,3 +503,31 @@ async def test_the_count_of_a_pool_that_lost_its_listener_ends_at_zero(start, se
     )
     writer.close()
     await until(lambda: running.count("gslb_tcp_active_connections") == 0)
+
+
+async def test_the_balancers_access_rule_closes_connections(start, server):
+    echoing = await server()
+    running = await start(pool_of([echoing.port]))
+    access = AccessRule(NetworkSet.of(["127.0.0.2"]))
+    plan = replace(running.plan, balancer=replace(running.plan.balancer, access=access))
+    running.forwarder.swap(plan, running.counters)
+
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    assert await reader.read() == b""
+    writer.close()
+    assert echoing.peers == []
+
+    allowed = ("127.0.0.2", 0)
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port, local_addr=allowed)
+    writer.write(b"x")
+    assert await reader.readexactly(1) == b"x"
+    writer.close()
+
+
+async def test_the_pools_tunnel_timeout_ends_an_idle_connection(start, server):
+    pool = replace(pool_of([(await server()).port]), timeouts=RouteTimeouts(tunnel_s=0.01))
+    running = await start(pool)
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    with contextlib.suppress(ConnectionError):
+        assert await reader.read() == b""
+    writer.close()
