@@ -246,6 +246,9 @@ def problems(folder: Path, file: str, content: str) -> list[str]:
     shutil.copytree(ROOT / "regions", folder / "regions", ignore=shutil.ignore_patterns(".*"))
     (folder / "data").mkdir()
     (folder / "data/gslb-geo.mmdb").symlink_to(ROOT / "data/gslb-geo.mmdb")
+    # `allow` and `deny` in a region's file need this key.
+    with (folder / "regions/gslb.yaml").open("a") as cluster_file:
+        cluster_file.write("secrets: {cookie: {file: cluster.key}}\n")
     (folder / "regions" / file).write_text(content)
     # the documents name them
     for name in ("cluster", "new", "old", "certbot", "pagerduty", "provider"):
