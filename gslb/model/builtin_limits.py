@@ -62,9 +62,19 @@ class BuiltinLimit(Enum):
         "balancer.buffers.body",
         "",
     )
+    BODY_SIZE = (
+        "the body of a request is too large",
+        "balancer.max_body_size",
+        "",
+    )
     SERVER_SLOTS = (
         "a pool has too few free slots: requests wait or are refused, and stalled ones are closed",
         "balancer.pools.NAME.servers.max_connections",
+        "",
+    )
+    SNI_CONNECTIONS = (
+        "a server has too many idle connections for different hosts: the oldest are closed",
+        "balancer.pools.NAME.connections.idle",
         "",
     )
     QUEUE_SIZE = (

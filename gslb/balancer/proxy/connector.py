@@ -18,7 +18,7 @@ from typing import Protocol
 
 from gslb.balancer.own_address import HostPort, is_reached
 from gslb.balancer.proxy.pool import FAULTS_APART_S, ProxyPool
-from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.proxy.runtime import Deadlines, Runtime
 from gslb.balancer.proxy.upstream import (
     CLOSED,
     PRIVATE,
@@ -58,6 +58,8 @@ log = logging.getLogger("gslb.worker")
 
 class ConnectingRequest(ConnectionWaiter, Protocol):
     """What the Connector needs from a request that waits for a connection. See UpstreamRequest."""
+
+    deadlines: Deadlines
 
     @property
     def wants_upgrade(self) -> bool: ...
@@ -172,10 +174,9 @@ class Connector:
         else:
             # Adapt the patience to this server, which may be far away. A new stream on an open
             # HTTP/2 connection takes no time, so it must not lower the estimate.
-            patience_min_s = (
-                connections.patience_s if connections.http2 else connections.rule.slow_s
-            )
-            connections.patience_s = max(patience_min_s, 2 * dial.silent_s())
+            timing = dial.timing
+            patience_min_s = timing.patience_s if connections.http2 else connections.rule.slow_s
+            timing.patience_s = max(patience_min_s, 2 * dial.silent_s())
             dial.succeeded()
         finally:
             dial.leave_waiting()
@@ -204,11 +205,15 @@ class Connector:
 
         if isinstance(error, TimeoutError):
             if dial.is_wanted:
-                limit_log.reached(BuiltinLimit.CONNECT_TIMEOUT, server=server)
+                key = dial.deadlines.limit_keys.get(BuiltinLimit.CONNECT_TIMEOUT, "")
+                limit_log.reached(BuiltinLimit.CONNECT_TIMEOUT, key=key, server=server)
             return _unreachable("connect_timeout", "server")
 
         if isinstance(error, ssl.SSLError | _ClosedInHandshake):
             self._log_tls_failure(connections, error)
+            # The client has chosen the name, and may have invented one that the server lacks.
+            if connections.parent is not None:
+                return _unreachable("tls_failed", "client")
             reason = "tls_failed" if isinstance(error, ssl.SSLError) else "connect_failed"
             return _unreachable(reason, "server")
 
@@ -226,14 +231,17 @@ class Connector:
     def _log_tls_failure(self, connections: ServerConnections, error: OSError) -> None:
         """Log a failed TLS handshake, at most once in FAULTS_APART_S for each server."""
         now = self._runtime.clock()
-        if now < connections.tls_log_due:
+        timing = connections.parent or connections
+        if now < timing.tls_log_due:
             return
-        connections.tls_log_due = now + FAULTS_APART_S
+        timing.tls_log_due = now + FAULTS_APART_S
 
         if isinstance(error, ssl.SSLError):
             reason = tls_reason(error)
         else:
             reason = "it closed the connection in the handshake"
+        if connections.parent is not None:
+            reason += f" (for the host {connections.server_name})"
         server = host_port(connections.host, connections.port)
         log.warning("server %s: no TLS connection", server, extra={"reason": reason})
 
@@ -293,7 +301,7 @@ class Connector:
                 raise ssl.SSLError("a reload has changed the TLS settings of this server")
             handshake = _ServerHandshake(
                 context,
-                connections.tls.server_name or connections.host,
+                connections.server_name,
                 protocol,
                 header,
                 is_surplus,
@@ -389,7 +397,9 @@ class _Dial:
         "_timeout",
         "_timer",
         "connections",
+        "deadlines",
         "request",
+        "timing",
     )
 
     def __init__(
@@ -397,7 +407,10 @@ class _Dial:
     ) -> None:
         self._runtime = runtime
         self.connections = connections
+        # All names of a server share what is known about its speed.
+        self.timing = connections.parent or connections
         self.request = request
+        self.deadlines = request.deadlines if request is not None else runtime
         self._attempt = request.attempt if request is not None else 0
         self._is_slow = False
 
@@ -437,7 +450,7 @@ class _Dial:
     def succeeded(self) -> None:
         """Record the times of a completed TLS handshake, which `silent_s` uses."""
         if self.connections.tls is not None:
-            self.connections.handshakes.append((self._started_at, self._runtime.clock()))
+            self.timing.handshakes.append((self._started_at, self._runtime.clock()))
 
     def waited_s(self) -> float:
         """Return how long the attempt has waited for the server."""
@@ -457,9 +470,7 @@ class _Dial:
         burst, so each of them restarts the time. Leaving such a server would waste its work, and
         bring the burst to the next server.
         """
-        earlier = [
-            ended for began, ended in self.connections.handshakes if began <= self._started_at
-        ]
+        earlier = [ended for began, ended in self.timing.handshakes if began <= self._started_at]
         since_progress_s = self._runtime.clock() - max(earlier, default=-math.inf)
         return min(self.waited_s(), since_progress_s)
 
@@ -472,7 +483,7 @@ class _Dial:
         """
         self._started_at = self._runtime.clock()
         self._schedule_check(
-            min(self.connections.patience_s, self._runtime.balancer.timeouts.connect_failover_s)
+            min(self.timing.patience_s, self.deadlines.timeouts.connect_failover_s)
         )
 
         # The timeout has no deadline of its own. `_check_timeouts` triggers it.
@@ -500,8 +511,8 @@ class _Dial:
             self._own_delay_s += late_s
 
         silent_s = self.silent_s()
-        timeouts = self._runtime.balancer.timeouts
-        patience_s = self.connections.patience_s
+        timeouts = self.deadlines.timeouts
+        patience_s = self.timing.patience_s
         failover_s = timeouts.connect_failover_s
 
         if self._has_timed_out(silent_s):
@@ -528,7 +539,7 @@ class _Dial:
 
     def _has_timed_out(self, silent_s: float) -> bool:
         """Whether the attempt must be given up after `silent_s` without progress."""
-        timeouts = self._runtime.balancer.timeouts
+        timeouts = self.deadlines.timeouts
         if self.waited_s() >= timeouts.connect_limit_s:
             return True
         if silent_s < timeouts.connect_failover_s:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import math
 import time
 from collections.abc import Callable, Sequence
 from typing import cast
@@ -29,6 +28,7 @@ from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.service_cells import ServiceCells
+from gslb.balancer.proxy.sni import ConnectionsByName
 from gslb.balancer.proxy.stream import SharedComponents
 from gslb.balancer.proxy.streams.mirror import Mirrors
 from gslb.balancer.proxy.tunnel import TunnelDrain
@@ -220,8 +220,7 @@ class Proxy:
         After a shift of load, the connections to other servers need their descriptors.
         """
         for connections in self._server_connections.values():
-            for upstream in tuple(connections.idle):
-                upstream.abort()
+            connections.close_idle()
 
     def _counters(self, plan: Plan) -> Counters:
         return Counters(self._cells, plan.counters or self._slots)
@@ -282,7 +281,8 @@ class Proxy:
         # Compile the routes last, because they refer to the pools, limits and breakers.
         self.limiter.probe_tokens = plan.probe_tokens
         self.limiter.configure(balancer, counters)
-        self._rules.configure(balancer, self.pools, breakers)
+        secrets = plan.session_secret, *plan.old_session_secrets
+        self._rules.configure(balancer, self.pools, breakers, secrets)
         self._tick()
 
     def _update_pool(
@@ -326,8 +326,14 @@ class Proxy:
         If the previous Plan had connections with the same address and settings, they are reused.
         """
         if key not in in_use:
-            in_use[key] = self._server_connections.get(key) or ServerConnections(*key)
+            in_use[key] = self._server_connections.get(key) or self._new_connections(key)
         return in_use[key]
+
+    def _new_connections(self, key: _ConnectionsKey) -> ServerConnections:
+        _, _, tls, *_ = key
+        if tls is not None and tls.sni_from_host:
+            return ConnectionsByName(self.runtime.limit_log, *key)
+        return ServerConnections(*key)
 
     def _report_region(self) -> None:
         """Rebuild the self-report, which the region serves at its well-known URL."""
@@ -458,8 +464,7 @@ class Proxy:
         """Close expired idle connections, or all idle ones if clients need their descriptors."""
         open_count = 0
         for connections in self._server_connections.values():
-            connections.sweep(now)
-            open_count += connections.open
+            open_count += connections.sweep(now)
         if open_count > self.runtime.clients.capacity:
             self._close_idle()
 
@@ -472,7 +477,7 @@ class Proxy:
         closing_idle = 0
         expirations: list[Callable[[], None]] = []
         paused: list[Connection] = []
-        started_before = now - (self.runtime.balancer.timeouts.total_s or math.inf)
+        tunnel_s = self.runtime.timeouts.tunnel_s
 
         for pool in pools:
             pool.active = 0
@@ -486,13 +491,16 @@ class Proxy:
                 if request.server is not None and request.pool is not None:
                     requests += 1
                     request.pool.active += 1
-                    if request.started - request.collected_s < started_before:
+                    total_s = request.deadlines.timeouts.total_s
+                    if total_s and request.started - request.collected_s + total_s < now:
                         expirations.append(request.expire_total)
                         continue
                 if connection.socket.paused:
                     paused.append(connection)
             elif connection.phase == TUNNEL:
                 tunnels += 1
+                # A tunnel always sets its deadline by the balancer's timeout.
+                deadline += connection.request.deadlines.timeouts.tunnel_s - tunnel_s
             elif connection.phase == IDLE and connection.writer.closing and connection.peer.trusted:
                 closing_idle += 1
             if deadline < now:

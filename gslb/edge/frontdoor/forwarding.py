@@ -198,6 +198,7 @@ class ForwardingStream(Stream):
 
     __slots__ = (
         "_admitted_number",
+        "_certificate_digest",
         "_choice",
         "_client_address",
         "_peer_address",
@@ -220,6 +221,7 @@ class ForwardingStream(Stream):
         # The number of the last request that `_admit` has let through.
         self._admitted_number = 0
         self._peer_address = connection.address
+        self._certificate_digest = connection.peer.certificate.digest
         self._client_address: Address = connection.address
         # The inputs and the result of the last steering decision, which the next request may reuse.
         self._steering_query: object = None
@@ -265,10 +267,13 @@ class ForwardingStream(Stream):
         if (suspects := pool.state.suspects) and choice.region in suspects:
             choice = self._choose_without(suspects) or choice
 
-        # Add the signed field that tells the region who the client is.
+        # Add the signed field that tells the region who the client is. It must never vouch for a
+        # trusted proxy in place of an unknown client, because access rules rely on it.
         client = region_hop.RegionHop(
-            self._address(specials), b"https" if self._client_uses_tls else b"http"
+            self._address(specials, NOBODY), b"https" if self._client_uses_tls else b"http"
         )
+        if self._certificate_digest:
+            client = client._replace(certificate_digest=self._certificate_digest)
         secret = proxy.world.plan.session_secret
         request.message = region_hop.sign(
             request.message, region_hop.EDGE, client, secret, runtime.wall_s
@@ -284,6 +289,8 @@ class ForwardingStream(Stream):
         request = self.request
         proxy = self._proxy
         self._begin_log(target, specials)
+        if self._rules.screens:
+            self._describe(target, data[:end], specials)
 
         try:
             service = proxy.redirects.requested(request.method, request.host.encode(), target)
@@ -363,7 +370,7 @@ class ForwardingStream(Stream):
         self._logger.tried = (choice.region,)
         status = HTTPStatus.FOUND if safe else HTTPStatus.TEMPORARY_REDIRECT
         self._respond(
-            status.value, reason, lambda _: self._writer.respond(start + self._writer.ending)
+            status.value, reason, lambda _: start + self._writer.ending, self._rules.own_edits
         )
 
     # Choosing the region
