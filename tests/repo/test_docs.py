@@ -246,6 +246,10 @@ def problems(folder: Path, file: str, content: str) -> list[str]:
     shutil.copytree(ROOT / "regions", folder / "regions", ignore=shutil.ignore_patterns(".*"))
     (folder / "data").mkdir()
     (folder / "data/gslb-geo.mmdb").symlink_to(ROOT / "data/gslb-geo.mmdb")
+    if file != "gslb.yaml":  # some settings of a region need this secret, such as `allow`
+        secret = {"secrets": {"cookie": {"file": "new.key"}}}
+        signed = merged(plain(ROOT / "regions/gslb.yaml"), secret)
+        (folder / "regions/gslb.yaml").write_text(json.dumps(signed, default=str))
     (folder / "regions" / file).write_text(content)
     # the documents name them
     for name in ("cluster", "new", "old", "certbot", "pagerduty", "provider"):

@@ -199,6 +199,9 @@ def test_a_service_with_an_address_of_its_own_is_checked_there(new_cluster):
 
 def test_a_check_passes_access_rules_that_refuse_its_node(new_cluster):
     cluster, _, _ = prepare(new_cluster)
+    cluster.file("gslb.yaml").update("", secrets={"cookie": {"env": "COOKIE"}})
+    for node in cluster.nodes.values():
+        node.environment["COOKIE"] = "c" * 64
     cluster.file("dublin.yaml").add("balancer/allow", ["203.0.113.77"])
     start(cluster)
     cluster.wait(FAILOVER_S)

@@ -404,6 +404,7 @@ def test_every_mistake_is_reported_in_file_order(tmp_path):
     shared = shared.replace("cluster: test", "cluster: 1").replace(
         "  api.example.com", "  api.example.org"
     )
+    shared = shared.replace('listen: ["127.0.0.1:8080"], ', "")  # no front door serves that name
     west = changed("west.yaml", "port: 9001", "port: 0").replace("pool: web}", "pool: wbe}")
     east = EAST.replace("port: 80}", "port: 80}, {host: h}").replace(
         "region: east", "region: east\nx: 1"

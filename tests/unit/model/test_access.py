@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.model import AccessRule, NetworkSet
+from gslb.model.access import AccessRule, NetworkSet
 
 # They are few and small, so that they often overlap or touch, also across the families.
 BASES = ("0.0.0.0", "255.255.255.224", "::", "2001:db8::")

@@ -215,8 +215,10 @@ async def test_the_client_behind_an_edge_counts_and_goes_to_no_other_region(clus
 
     cluster.region_sees("eu", draining=True)
     assert await cluster.who("POST", target="/in") == "ap"
+    other_region = cluster.regions["ap"][0].runtime
+    last_number = other_region.number
     assert await cluster.who("POST", target="/out") == 403
-    assert cluster.regions["ap"][0].runtime.number == 1  # only the first request has arrived
+    assert other_region.number == last_number
 
 
 async def test_an_edge_never_stands_in_for_an_unknown_client(cluster):

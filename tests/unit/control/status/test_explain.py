@@ -35,8 +35,9 @@ US = Region("us", Location(39.0, -77.5), ("192.0.2.2",), (), "http://us.example:
 def knowledge(*chain, **states):
     service = Service("www.example.com", (EU, US), chain or (Failover(),))
     aliases, listeners = {"shop.test": service.name}, (Listener("127.0.0.1:8080"),)
+    zones = {"example.com": make_zone("example.com", {"ns1.example.com": ("192.0.2.53",)})}
     plan = Plan(
-        "c", 3, {"eu": EU, "us": US}, {service.name: service}, {}, aliases, listeners=listeners
+        "c", 3, {"eu": EU, "us": US}, {service.name: service}, zones, aliases, listeners=listeners
     )
     known = {
         name: RegionStatus(State(state), f"says {name}", changes_in_s=None)

@@ -19,7 +19,16 @@ from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.proxy.tcp.forwarder import Forwarder
 from gslb.balancer.proxy.tcp.relay import BULK_AFTER, READ_BYTES_MAX
 from gslb.balancer.selection.algorithm import ALGORITHMS
-from gslb.model import AccessRule, Listener, NetworkSet, Retries, RouteTimeouts, State, Status, World
+from gslb.model import (
+    AccessRule,
+    Listener,
+    NetworkSet,
+    Retries,
+    RouteTimeouts,
+    State,
+    Status,
+    World,
+)
 from gslb.runtime.sockets import open_socket, open_unix
 from tests.support.counters import local_counters, server_stats
 from tests.support.proxy_harness import plan_of, pool_of, until
