@@ -246,9 +246,10 @@ def problems(folder: Path, file: str, content: str) -> list[str]:
     shutil.copytree(ROOT / "regions", folder / "regions", ignore=shutil.ignore_patterns(".*"))
     (folder / "data").mkdir()
     (folder / "data/gslb-geo.mmdb").symlink_to(ROOT / "data/gslb-geo.mmdb")
-    # `allow` and `deny` in a region's file need this key.
-    with (folder / "regions/gslb.yaml").open("a") as cluster_file:
-        cluster_file.write("secrets: {cookie: {file: cluster.key}}\n")
+    if file != "gslb.yaml":  # some settings of a region need this secret, such as `allow`
+        secret = {"secrets": {"cookie": {"file": "new.key"}}}
+        signed = merged(plain(ROOT / "regions/gslb.yaml"), secret)
+        (folder / "regions/gslb.yaml").write_text(json.dumps(signed, default=str))
     (folder / "regions" / file).write_text(content)
     # the documents name them
     for name in ("cluster", "new", "old", "certbot", "pagerduty", "provider"):
