@@ -7,7 +7,14 @@ from dataclasses import dataclass
 from typing import Annotated, Any, Literal
 
 from annotated_types import MaxLen, MinLen
-from pydantic import AfterValidator, PlainValidator, Strict, ValidationInfo
+from pydantic import (
+    AfterValidator,
+    PlainValidator,
+    Strict,
+    ValidationInfo,
+    ValidatorFunctionWrapHandler,
+    WrapValidator,
+)
 
 from gslb.model.keys import FromText, Hint, Internal, NullIs, doc, fitting, refusal
 from gslb.model.types import FilePath, HostName, Name, context_of, listen_address, network, url
@@ -70,6 +77,15 @@ def _parse_redirect(value: Any) -> str:
     return target
 
 
+def _parse_certificates(value: Any, parse_list: ValidatorFunctionWrapHandler) -> Any:
+    if value == "auto":
+        return ()
+    if isinstance(value, str):
+        remedy = "write auto, or a list: [{certificate: www.pem, key: www.key}]"
+        raise refusal(f"{value!r} is not a list of certificates", remedy)
+    return parse_list(value)
+
+
 ListenAddress = Annotated[
     str, AfterValidator(_parse_listen_address), Hint("address:port or unix:path")
 ]
@@ -119,6 +135,8 @@ class ListenTls:
         Strict(False),
         MinLen(1),
         MaxLen(CERTIFICATES_MAX),
+        WrapValidator(_parse_certificates),
+        Hint("`auto` or list"),
         doc(
             "chosen by the server name that the client sends (SNI): an exact name, then a "
             "wildcard, else the first",
@@ -137,6 +155,11 @@ class ListenTls:
             "(mTLS)"
         ),
     ] = ""
+
+    @property
+    def is_automatic(self) -> bool:
+        """Whether it has `certificates: auto`, and so names no files."""
+        return not self.pairs
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,7 @@ from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import AfterValidator, Field, PlainValidator, Strict, model_validator
 
 from gslb.common.packaged_data import geo_database
+from gslb.config.schema.acme import AcmeSection
 from gslb.config.schema.alerts import AlertsSection
 from gslb.config.schema.listeners import (
     LISTENS_MAX,
@@ -417,6 +418,9 @@ class ClusterFile(Section):
     )
     admin: AdminAccess = Field(
         AdminAccess(), description="who may use the admin API of all nodes, and its TLS"
+    )
+    acme: AcmeSection = Field(
+        AcmeSection(), description="the certificate authority for `certificates: auto`"
     )
     probe: ProbeOptions = Field(ProbeOptions(), description="how edges probe regions")
     zones: Annotated[dict[HostName, ZoneSection], MaxLen(ZONES_MAX)] = Field(

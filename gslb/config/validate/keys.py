@@ -152,6 +152,8 @@ def _check_listeners(
     # A certificate for the wrong name doesn't keep a node from starting.
     if not secure or None in results or checks.now is None:
         return
+    if any(tls.is_automatic for _, tls in secure):
+        return
     names = {name.lower() for result in results if result is not None for name in result}
     serves_plain_http = any(
         listener.tls is None and not listener.pool and not listener.redirect for listener in listen

@@ -185,6 +185,11 @@ def _certificate_conflict(
     from gslb.http.tls.loader import read_authorities, read_pair  # noqa: PLC0415 - see keys.py
 
     name = host_of(name)
+    if tls.is_automatic:
+        if _is_address(name):
+            remedy = "write a host name in one of your zones, such as https://eu.example.com"
+            return Conflict("whose automatic certificates are only for host names", remedy)
+        return None
     try:
         # Clients send no SNI for an address, so they get the first certificate.
         pairs = tls.pairs[:1] if _is_address(name) else tls.pairs
