@@ -9,6 +9,7 @@ from typing import Self
 from gslb.admin.responses import ConfigProblemDetail
 from gslb.cli import render
 from gslb.cli.terminal import escape
+from gslb.config.validate.acme import PlannedCertificate
 from gslb.errors import ConfigError, GslbError
 
 
@@ -33,6 +34,7 @@ class CheckSummary:
     Attributes:
         public_names: The aliases of services.
         region_names: The host names of regions that gslb's DNS serves.
+        automatic_certificates: The names for which the edges order certificates.
         notes: Settings that are valid, but probably not intended.
         unchecked: What ``--without-secrets`` has skipped.
     """
@@ -46,6 +48,7 @@ class CheckSummary:
     public_names: Sequence[str]
     region_names: Sequence[str]
     regions: Sequence[str]
+    automatic_certificates: Sequence[PlannedCertificate] = ()
     notes: Sequence[str]
     unchecked: Sequence[str]
 
@@ -64,7 +67,25 @@ def print_check_summary(summary: CheckSummary) -> None:
     folder = escape(summary.folder)
     cluster = escape(summary.cluster)
     console.print(f"{folder} is [green]valid[/]: cluster {cluster}; {escape(contents)}")
+    _print_certificates(summary.automatic_certificates)
     for note in summary.notes:
         console.print(f"note: {escape(note)}")
     if summary.unchecked:
         console.print(f"not checked: {', '.join(summary.unchecked)}")
+
+
+def _print_certificates(certificates: Sequence[PlannedCertificate]) -> None:
+    """Print the names that get automatic certificates, and what stands in the way."""
+    console = render.console
+    if certificates:
+        names = ", ".join(certificate.name for certificate in certificates)
+        console.print(f"automatic certificates: {escape(names)}")
+    for certificate in certificates:
+        name = escape(certificate.name)
+        for obstacle in certificate.obstacles:
+            console.print(f"[yellow]warning[/]: no certificate for {name}: {escape(obstacle)}")
+        if certificate.cname:
+            console.print(
+                f"note: the certificate for {name} needs this record at its DNS provider:"
+            )
+            console.print(f"  {escape(certificate.cname)}", soft_wrap=True)

@@ -25,6 +25,7 @@ GC_THRESHOLD = 10_000
 MODULES = {  # the module of each command
     "alerts": "alerts",
     "audit": "delegation",
+    "certificates": "certificates",
     "check": "node",
     "delegation": "delegation",
     "demo": "demo",

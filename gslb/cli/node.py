@@ -19,6 +19,7 @@ from gslb.config.compile.plan import compile_plan, edge_settings, geo_source
 from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
 from gslb.config.schema.config import Config
+from gslb.config.validate.acme import planned_certificates
 from gslb.config.validate.notes import notes
 from gslb.control.status.explain import ExplainError, ExplainInput
 from gslb.control.status.explain import explain as explain_answer
@@ -69,6 +70,7 @@ def check(directory: Path, node: str | None, without_secrets: bool, as_json: boo
         public_names=sorted(plan.aliases.keys() - config.services.keys()),
         region_names=sorted(plan.services.keys() - config.services.keys()),
         regions=sorted(plan.regions),
+        automatic_certificates=planned_certificates(config, plan),
         notes=notes(config),
         unchecked=["secrets", "certificates", "GeoIP databases"] if without_secrets else [],
     )

@@ -836,6 +836,23 @@ _ALL = (
         "1 if all certificates, keys and CA files were valid when they "
         "last changed; else the previous ones stay in use.",
     ),
+    _control(
+        "gslb_acme_certificate_expiry_seconds",
+        "gauge",
+        "Expiry of the automatic certificate in use, in Unix time.",
+        ("certificate",),
+    ),
+    _control(
+        "gslb_acme_certificates_missing",
+        "gauge",
+        "Names for which this node has no automatic certificate yet.",
+    ),
+    _control(
+        "gslb_acme_orders_total",
+        "counter",
+        "Orders that this edge has placed with the CA, by result: `issued` or `failed`.",
+        ("result",),
+    ),
     _control("gslb_worker_up", "gauge", "1 if the process is running.", ("role", "index")),
     _shared(
         "gslb_worker_restarts_total",

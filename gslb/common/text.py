@@ -10,7 +10,8 @@ NAMES_MAX = 3  # in one list
 # The word "gslb" before a subcommand. tests/unit/common/test_text.py compares the list.
 _COMMAND = re.compile(
     r"gslb[\"']?\s+[\"']?(?:alerts|audit|check|delegation|demo|drain|drill|edge|explain|force|geo"
-    r"|history|import|keys|plan|region|reload|restart|scaling|servers|status|token|undrain|weight)"
+    r"|history|import|keys|plan|region|reload|restart|scaling|servers|status|token|undrain|weight"
+    r"|certificates)"
 )
 _WEB_SCHEME = re.compile(r"(https?)://", re.IGNORECASE)
 _CLAUSE_SEPARATORS = ("; ", ": ", ". ", " (")

@@ -75,7 +75,10 @@ class ProbeOptions:
         tuple[Resolver, ...],
         Strict(False),
         MaxLen(8),
-        doc("DNS resolvers for host names among `targets`, tried in order; default: the system's"),
+        doc(
+            "DNS resolvers for host names among `targets`, and for the check before a certificate "
+            "is ordered, tried in order; default: the system's"
+        ),
     ] = ()
 
     @property

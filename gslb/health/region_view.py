@@ -353,7 +353,8 @@ class RegionHealth:
         """
         # The end of an isolation may reset this observer's trackers, so collect the views again.
         vantages = self._views_by_vantage(now)
-        if self._update_isolation(self._sees_nothing(vantages), now):
+        isolated = self._sees_nothing(vantages) and not self._all_drain(now)
+        if self._update_isolation(isolated, now):
             vantages = self._views_by_vantage(now)
 
         self.stale = self.isolated
@@ -447,6 +448,14 @@ class RegionHealth:
             for vantage, states in vantages.items()
             if vantage != own_vantage
         )
+
+    def _all_drain(self, now: float) -> bool:
+        """Whether all regions report that they drain.
+
+        That explains failed probes: the regions of a new cluster have no certificates yet.
+        """
+        reports = (self.self_report(name, now) for name in self.observations)
+        return all(report is SelfReportState.DRAINING for report in reports)
 
     def _update_isolation(self, isolated: bool, now: float) -> bool:
         """Record whether this node is isolated, and return True if an isolation has just ended.

@@ -139,7 +139,7 @@ class ListenTls:
         Hint("`auto` or list"),
         doc(
             "chosen by the server name that the client sends (SNI): an exact name, then a "
-            "wildcard, else the first",
+            "wildcard, else the first. `auto` obtains them from a CA: see docs/certificates.md",
             name="certificates",
         ),
     ]

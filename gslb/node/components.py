@@ -10,6 +10,9 @@ from functools import partial
 
 from gslb.balancer.server_stats import NOTHING, ServerStats
 from gslb.common.signals import Signal
+from gslb.control.acme.challenges import DnsChallenges
+from gslb.control.acme.component import AutomaticCertificates
+from gslb.control.acme.issuer import CertificateIssuer
 from gslb.control.alerts.component import AlertManager
 from gslb.control.autoscaling.api import ScalingApi
 from gslb.control.autoscaling.component import Autoscaler
@@ -150,6 +153,7 @@ class Components:
             self.capacity,
             # The certificates come before the probes, which use their keys.
             self.certificates,
+            self.automatic_certificates,
             self.regions.names,
             self.regions,
             self.services,
@@ -175,6 +179,13 @@ class Components:
             return [
                 self.plans.recent,
                 *self.updates.components,
+                CertificateIssuer(
+                    self._context,
+                    self.plans,
+                    self.store.sync,
+                    self.automatic_certificates,
+                    DnsChallenges(self._context, self.plans, self.updates),
+                ),
                 PrefixTables(self.plans, self._publisher, self._context.cache),
             ]
         return [ServerDiscovery(self._context, self.plans), self._registry, self._scaler]
@@ -250,6 +261,9 @@ class Components:
         )
         self.certificates = CertificateWatcher(
             context.node, plans, (publisher.keys, self.prober.certify), self._probes
+        )
+        self.automatic_certificates = AutomaticCertificates(
+            context, plans, self.store, self.certificates, self.regions
         )
         self.updates = UpdateControl(
             context, plans, publisher, evaluate, sync.hurry, lambda: sync.is_shared

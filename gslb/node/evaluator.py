@@ -172,18 +172,21 @@ class StatusEvaluator:
         services = components.services.evaluate(regions, now)
         if is_edge:
             overrides.delay_failback(components.services.recovered(regions))
+        services = components.automatic_certificates.with_missing_certificates(regions, services)
         return overrides.with_weights(regions, services | overrides.services())
 
     def _drain_reason(self) -> str:
         """Return why this node is draining; "" if it isn't.
 
         Apart from an override, a node drains while its supervisor hangs, because a process that
-        failed then could not be replaced.
+        failed then could not be replaced. It also drains until it has its first certificates.
         """
         now = time.monotonic()
         beats = self._control_row.header[SUPERVISOR_BEATS] or now  # 0: there is no supervisor
         stalled_s = self._supervisor_stall.look(os.getppid(), beats, now)
         if reason := self._components.overrides.draining:
+            return reason
+        if reason := self._components.automatic_certificates.draining:
             return reason
         return "the supervisor is not responding" if stalled_s > SUPERVISOR_HANG_S else ""
 

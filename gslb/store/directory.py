@@ -52,6 +52,8 @@ StateFileName = Literal[
     "configuration",
     "recent-networks",
     "leaders",
+    "certificates",
+    "acme",
 ]
 _NODE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,199}", re.ASCII)
 _SECRET = re.compile(rf"[0-9a-f]{{{2 * SECRET_BYTES}}}", re.ASCII)

@@ -20,7 +20,7 @@ from gslb.control.autoscaling.models import SavedScaling
 from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.store import store
 
-NOT_PRELOADED = ("gslb.__main__", "gslb.tools.")
+NOT_PRELOADED = ("gslb.__main__", "gslb.control.acme.client", "gslb.tools.")
 REDIS_TYPES = {type(None): b"none", bytes: b"string", ZSet: b"zset"}
 REPORTS_CACHED = 128
 

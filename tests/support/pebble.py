@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import json
 import os
+import ssl
 import subprocess
+from contextlib import closing
+from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Self
 
@@ -15,7 +18,10 @@ from tests.support.sandbox import free_port
 class Pebble:
     """`with Pebble(folder, dns_port) as pebble: … pebble.url …`; its API's certificate is signed by `ca`."""
 
-    def __init__(self, folder: Path, dns: tuple[str, int]) -> None:
+    def __init__(
+        self, folder: Path, dns: tuple[str, int], *, faults: bool = False, mac_key: str = ""
+    ) -> None:
+        """With `faults`, it rejects nonces and delays validations. `mac_key` is that of the account `kid-1`."""
         authority = Authority(folder)
         issued = authority.issue("localhost", "127.0.0.1")
         port = free_port()
@@ -24,14 +30,19 @@ class Pebble:
         self._config = folder / "pebble.json"
         self._log = folder / "pebble.log"
         self._dns = dns
+        self._faults = faults
+        self._management = f"127.0.0.1:{free_port()}"
         config = {
             "listenAddress": f"127.0.0.1:{port}",
-            "managementListenAddress": f"127.0.0.1:{free_port()}",
+            "managementListenAddress": self._management,
             "certificate": str(issued.certificate),
             "privateKey": str(issued.key),
             "httpPort": 1,
             "tlsPort": 1,
         }
+        if mac_key:
+            config["externalAccountBindingRequired"] = True
+            config["externalAccountMACKeys"] = {"kid-1": mac_key}
         self._config.write_text(json.dumps({"pebble": config}))
 
     def __enter__(self) -> Self:
@@ -48,6 +59,8 @@ class Pebble:
             settings = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_AUTHZREUSE": "0"}
             # else certbot fails if two of its nonces are refused in a row
             settings["PEBBLE_WFE_NONCEREJECT"] = "0"
+            if self._faults:
+                settings = {"PEBBLE_WFE_NONCEREJECT": "30", "PEBBLE_VA_SLEEPTIME": "3"}
             environment = {**os.environ, **settings}
             self._process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
         return self
@@ -55,6 +68,13 @@ class Pebble:
     def __exit__(self, *_: object) -> None:
         self._process.kill()
         self._process.wait()
+
+    def manage(self, path: str) -> str:
+        """A response of its management API, such as `/roots/0`: the root of what it issues."""
+        context = ssl.create_default_context(cafile=self.ca)
+        with closing(HTTPSConnection(self._management, context=context)) as connection:
+            connection.request("GET", path)
+            return connection.getresponse().read().decode()
 
     @property
     def log(self) -> str:

@@ -1,4 +1,4 @@
-"""Encodes queries to a resolver, and parses the addresses and SRV targets in its replies.
+"""Encodes queries to a resolver, and parses the addresses, SRV targets and texts in its replies.
 
 This is for names that gslb itself looks up (control/servers/discovery.py). The authoritative server
 is in edge/dns/.
@@ -34,9 +34,10 @@ TC = 0x0200
 A = 1
 CNAME = 5
 SOA = 6
+TXT = 16
 AAAA = 28
 SRV = 33
-TYPES = {"A": A, "AAAA": AAAA, "SRV": SRV}
+TYPES = {"A": A, "AAAA": AAAA, "SRV": SRV, "TXT": TXT}
 
 _RECORD_HEADER = struct.Struct(
     "!HHIH"
@@ -64,6 +65,7 @@ class DnsReply:
     Attributes:
         glue: The addresses of the targets, if the reply included them.
         aliases: The names that CNAMEs pointed to, in order.
+        texts: The first string of each TXT record.
     """
 
     addresses: tuple[str, ...] = ()
@@ -72,6 +74,7 @@ class DnsReply:
     ttl_s: int = 0
     truncated: bool = False
     aliases: tuple[str, ...] = ()
+    texts: tuple[str, ...] = ()
 
 
 class UnusableReply(ValueError):
@@ -167,6 +170,10 @@ class _Reader:
         data = self.wire[record.at : record.at + record.size]
         return str(ipaddress.IPv4Address(data) if record.type == A else ipaddress.IPv6Address(data))
 
+    def text(self, record: _Record) -> str:
+        data = self.wire[record.at : record.at + record.size]
+        return data[1 : 1 + data[0]].decode("latin-1")
+
     def target(self, record: _Record) -> DnsTarget:
         priority, weight, port = _SRV_FIELDS.unpack_from(self.wire, record.at)
         return DnsTarget(self.name(record.at + _SRV_FIELDS.size)[0], port, priority, weight)
@@ -194,12 +201,13 @@ def _build_reply(reader: _Reader, offset: int, counts: list[int], name: str, kin
     ttls += [record.ttl_s for record in matching]
     targets = [reader.target(record) for record in matching] if kind == SRV else []
     return DnsReply(
-        addresses=tuple(reader.address(record) for record in matching) if kind != SRV else (),
+        addresses=tuple(map(reader.address, matching)) if kind in {A, AAAA} else (),
         # "." means that there is no such service, and a name with odd bytes is no host.
         targets=tuple(target for target in targets if target.host and "\\" not in target.host),
         glue=_glue(reader, additional[:RECORDS_MAX]),
         ttl_s=min(ttls) if matching else _negative_ttl(reader.wire, authority),
         aliases=tuple(owners[1:]),
+        texts=tuple(map(reader.text, matching)) if kind == TXT else (),
     )
 
 

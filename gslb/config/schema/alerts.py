@@ -352,8 +352,11 @@ class RulesSection(Section):
         ExpiryRule(for_s=60.0),
         description=(
             "a certificate expires soon: a listener's, or one that a health check has seen. It "
-            "pages if it has expired"
+            "pages if it has expired; for an automatic certificate, shortly before that"
         ),
+    )
+    certificate_order: AlertRule = Field(
+        AlertRule(for_s=600.0), description="an automatic certificate can't be obtained or renewed"
     )
     capacity_short: CapacityRule = Field(
         CapacityRule(for_s=15.0),

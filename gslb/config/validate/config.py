@@ -24,6 +24,7 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import KeyPath, suggest
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.services import ServiceSection
+from gslb.config.validate.acme import check_acme
 from gslb.config.validate.restrictions import check_restrictions, check_secondaries
 from gslb.config.validate.routes import check_routes
 from gslb.config.validate.services import check_services
@@ -91,6 +92,7 @@ def check_all(
     images, notes = check_zones(main, cluster, texts, zones)
     config = _build_config(cluster, regions, images, notes)
     check_restrictions(main.document, config)
+    check_acme(main.document, config)
 
     # The check of secondaries runs only on a configuration without any other errors.
     if not main.document.problems and not any(source.document.problems for source in regions):

@@ -79,6 +79,7 @@ def check_keys(
         return
     _check_cluster(main.document, main.model, checks)
     if checks.node not in region_names:
+        _check_authorities(main.document, ("acme",), main.model.acme.ca)
         hosts = [host for name, service in services.items() for host in (name, *service.aliases)]
         for path, listen in _frontdoors(main.model, checks.node):
             _check_listeners(main.document, path, listen, checks, hosts)

@@ -15,12 +15,14 @@ import contextlib
 import logging
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
 from gslb.common.events import emit
 from gslb.common.file_stamp import FileStamp, file_stamp
+from gslb.config.compile.certificate_names import automatic_regions
 from gslb.control.certificates.changes import covered, https_hosts
 from gslb.control.certificates.models import CertificateFile, CertificatesStatus
 from gslb.control.certificates.problems import DAY_S, CertificateUse, expiring_certificates
@@ -78,6 +80,7 @@ class CertificateWatcher(Component):
         # The host names that clients use.
         self._hosts: frozenset[str] = frozenset()
         self._ca_paths: set[str] = set()
+        self._automatic_regions: frozenset[str] = frozenset()
 
         # The stamps of the files when they were last read, to detect changes.
         self._file_stamps: dict[KeyPair | str, tuple[FileStamp | None, ...]] = {}
@@ -93,6 +96,7 @@ class CertificateWatcher(Component):
     def configure(self, plan: Plan) -> None:
         """Load the files that the Plan names."""
         self._hosts = https_hosts(plan)
+        self._automatic_regions = frozenset(automatic_regions(self._plans.config))
 
         self._find_files(plan)
 
@@ -161,9 +165,17 @@ class CertificateWatcher(Component):
         for refused in self.errors:
             self._file_stamps.pop(refused, None)
 
-        self.keys = TlsSecrets(pairs, authorities)
+        self._distribute(replace(self.keys, pairs=pairs, authorities=authorities))
+
+    def set_automatic(self, certificates: tuple[CertifiedKey, ...]) -> None:
+        """Set the certificates of the listeners with `certificates: auto`."""
+        if certificates != self.keys.automatic:
+            self._distribute(replace(self.keys, automatic=certificates))
+
+    def _distribute(self, keys: TlsSecrets) -> None:
+        self.keys = keys
         for receive in self._receivers:
-            receive(self.keys)
+            receive(keys)
 
     def _read_pair(
         self, pairs: Mapping[KeyPair, CertifiedKey], now: float, pair: KeyPair
@@ -259,7 +271,10 @@ class CertificateWatcher(Component):
         ]
         for probes in self._probes:
             for target, left_s, label in probes.runner.certificates():
-                uses.append(CertificateUse(target_name(target), left_s, label))
+                # Automatic certificates may last only days, and have their own thresholds.
+                parts = target if isinstance(target, tuple) else (target,)
+                if self._automatic_regions.isdisjoint(parts):
+                    uses.append(CertificateUse(target_name(target), left_s, label))
         yield from expiring_certificates(uses, snapshot.rules.certificate_expiry.days)
 
     def gauge(self, put: Callable[..., None]) -> None:

@@ -41,6 +41,8 @@ CLOCK_MAX_S = 10.0  # a clock that differs more from those of the other nodes is
 PAYLOAD_MAX_BYTES = REPORT_MAX_BYTES - 4096
 # Left out of a report that is too large, in this order. Failover needs the report, but not these.
 OPTIONAL_FIELDS = ("updates", "update_receipts")
+# These are left out before anything else. Certificates then wait until there is room again.
+CERTIFICATE_FIELDS = ("certificate_deliveries", "certificate_orders", "certificates")
 
 log = logging.getLogger("gslb.state")
 
@@ -116,6 +118,9 @@ class ReportSync(Component):
         for component in self._components:
             with Contained(f"the report of {type(component).__name__}"):
                 payload |= component.report()
+        for name in CERTIFICATE_FIELDS:
+            if name in payload and _size(payload) > PAYLOAD_MAX_BYTES:
+                del payload[name]
         self._drop_optional_fields(payload)
         return payload
 

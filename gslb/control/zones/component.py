@@ -25,6 +25,7 @@ from gslb.common.json_documents import JsonObject, from_json, json_fields
 from gslb.common.resolver.client import query_over_tcp
 from gslb.common.resolver.names import ResolvedName
 from gslb.common.tasks import run_once
+from gslb.config.compile.certificate_names import CHALLENGE_LABEL
 from gslb.control.plans.component import Plans
 from gslb.control.zones.models import SERIALS, TRANSFERS, UPDATE_RECEIPTS, UPDATES, SavedZones
 from gslb.control.zones.notifier import Notifier
@@ -34,7 +35,7 @@ from gslb.edge.dns.transfers.damper import AliasTarget, Damper, TransferInputs
 from gslb.edge.dns.transfers.secondary_views import SecondaryViews
 from gslb.edge.dns.transfers.serials import ZoneSerials
 from gslb.edge.dns.updates.changes import UpdateReader
-from gslb.edge.dns.updates.records import RECORDS_MAX, DynamicRecord, DynamicRecords
+from gslb.edge.dns.updates.records import RECORDS_MAX, Change, DynamicRecord, DynamicRecords
 from gslb.edge.dns.updates.reports import (
     FRESH_S,
     EdgeReports,
@@ -43,7 +44,7 @@ from gslb.edge.dns.updates.reports import (
     unpack_records,
 )
 from gslb.edge.dns.updates.tsig import BADTIME
-from gslb.edge.dns.wire import NOERROR, RCODES, REFUSED, SERVFAIL
+from gslb.edge.dns.wire import NOERROR, RCODES, REFUSED, SERVFAIL, TXT, encode_name
 from gslb.errors import NodeError, WireError
 from gslb.model import Plan, Status, UpdateKey, Zone, ZoneUpdates
 from gslb.model.units import host_port
@@ -77,6 +78,9 @@ FORWARD_INTERVAL_S = 5.0
 # An edge that takes longer to answer a forwarded update counts as unreachable.
 ANSWER_MAX_S = 2.0
 EDGES_MAX = 64
+# Describes the TXT records with which edges obtain automatic certificates. It can't sign updates.
+CHALLENGE_KEY = UpdateKey("", "", b"", (f"{CHALLENGE_LABEL}.*",), frozenset({TXT}), 600.0)
+CHALLENGE_TTL_S = 1  # a resolver must not answer the next challenge from its cache
 
 log = logging.getLogger("gslb.updates")
 
@@ -193,7 +197,9 @@ class UpdateControl(Component):
 
     def configure(self, plan: Plan) -> None:
         self._reader = UpdateReader(plan)
-        self._keys = {name: zone.updates for name, zone in plan.zones.items()}
+        # Edges accept each other's challenges as if a key had set them.
+        challenges = (CHALLENGE_KEY,) if self._plans.config.acme.agree_to_terms else ()
+        self._keys = {name: (*zone.updates, *challenges) for name, zone in plan.zones.items()}
         # The new keys may permit records that were rejected in earlier reports.
         self._edges.read_again()
 
@@ -394,6 +400,15 @@ class UpdateControl(Component):
         text = f"{update.key} changed {len(changed)} records of {update.zone}"
         emit(log, "zone", update.zone, "updated", text, author=update.key, level=logging.INFO)
 
+        await self._wait_until_served(changed)
+
+        # Edges that don't report through the store can only learn of the change from the signed
+        # message itself. A forwarded update is never forwarded again.
+        if not update.is_forwarded and not self._all_edges_report():
+            await self._forward(update)
+
+    async def _wait_until_served(self, changed: Sequence[DynamicRecord]) -> None:
+        """Wait until all workers and all live edges serve these records. Raises WireError."""
         try:
             async with asyncio.timeout(PATIENCE_S):
                 await self._wait_for_workers()
@@ -401,11 +416,6 @@ class UpdateControl(Component):
         except TimeoutError:
             behind = ", ".join(self._lagging_edges(changed)) or "all workers"
             raise WireError(f"it is not served yet by {behind}", SERVFAIL) from None
-
-        # Edges that don't report through the store can only learn of the change from the signed
-        # message itself. A forwarded update is never forwarded again.
-        if not update.is_forwarded and not self._all_edges_report():
-            await self._forward(update)
 
     def _commit(self, updates: Iterable[DnsUpdate]) -> list[Outcome]:
         """Apply a batch of updates, and then save and serve the records once."""
@@ -510,6 +520,34 @@ class UpdateControl(Component):
         """
         newest = [self._records.entries.get(record.key, record) for record in records]
         return self._edges.behind(newest, time.monotonic())
+
+    # The challenges of automatic certificates
+
+    async def add_challenge(self, zone: str, owner: str, text: str) -> None:
+        """Add a TXT record, and wait until all live edges serve it. Raises WireError."""
+        changed = self._change_challenge(zone, owner, text, CHALLENGE_TTL_S)
+        if not changed:
+            raise WireError(f"there are already {RECORDS_MAX} dynamic records", REFUSED)
+        await self._wait_until_served(changed)
+
+    def remove_challenge(self, zone: str, owner: str, text: str) -> None:
+        """Delete such a record. After a crash, it expires by itself."""
+        self._change_challenge(zone, owner, text, None)
+
+    def _change_challenge(
+        self, zone: str, owner: str, text: str, ttl_s: int | None
+    ) -> list[DynamicRecord]:
+        rdata = bytes([len(text)]) + text.encode()
+        changed = self._records.change(
+            zone,
+            [Change(encode_name(f"{owner}."), TXT, rdata, ttl_s)],
+            lifetime_ms=int(CHALLENGE_KEY.lifetime_s * 1000),
+            signed_s=int(self._context.unix_s()),
+            now_ms=self._context.now_ms(),
+        )
+        self._rebuild_zones(save=True)
+        self._publish_records()
+        return changed
 
     # Replication between edges
 

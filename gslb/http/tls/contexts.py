@@ -74,16 +74,11 @@ class TlsTerminator:
         Raises:
             TlsError: OpenSSL rejects a setting. Nothing has changed in that case.
         """
-        inputs = (
-            tls,
-            http2,
-            [keys.pairs.get(pair) for pair in tls.pairs],
-            keys.authorities.get(tls.client_ca),
-        )
+        available = keys.of_listener(tls)
+        inputs = (tls, http2, available, keys.authorities.get(tls.client_ca))
         if inputs == self._inputs:
             return
 
-        available = [keys.pairs[pair] for pair in tls.pairs if pair in keys.pairs]
         self._configure(self.context, tls, keys, http2)
         self._names = SniTable((material.facts.names, material) for material in available)
         self._context_of = lru_cache(CONTEXTS_MAX)(partial(self._create_context, tls, keys, http2))

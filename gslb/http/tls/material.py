@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from gslb.model import KeyPair
+from gslb.model import KeyPair, ListenTls
 
 # Where a certificate and its key come from; so far, always files. Only loader.py reads a source.
 # Other modules use it as a key of `TlsSecrets`, and its `certificate` as a display name.
@@ -44,7 +44,17 @@ class CertifiedKey:
 
 @dataclass(frozen=True, slots=True)
 class TlsSecrets:
-    """All certificates of a node by their sources, and all CAs by the paths of their files."""
+    """All certificates of a node by their sources, and all CAs by the paths of their files.
+
+    `automatic` has the certificates of all listeners with `certificates: auto`.
+    """
 
     pairs: Mapping[CertificateSource, CertifiedKey] = field(default_factory=dict)
     authorities: Mapping[str, bytes] = field(default_factory=dict)
+    automatic: tuple[CertifiedKey, ...] = ()
+
+    def of_listener(self, tls: ListenTls) -> list[CertifiedKey]:
+        """Return the certificates that a listener presents, except those that aren't loaded."""
+        if tls.is_automatic:
+            return list(self.automatic)
+        return [self.pairs[pair] for pair in tls.pairs if pair in self.pairs]

@@ -1,0 +1,155 @@
+"""Decides for which names `certificates: auto` orders certificates, and who gets their keys.
+
+Each name has a certificate of its own. So a new name doesn't disturb the others, a name that can't
+be validated blocks no other, and a region gets no key for a name that it doesn't serve.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from hashlib import sha256
+from urllib.parse import urlsplit
+
+from gslb.config.compile.plan import merged
+from gslb.config.files.zone_names import zone_of
+from gslb.config.schema.cluster import ClusterFile
+from gslb.config.schema.config import Config
+from gslb.edge.dns.updates.records import is_too_deep
+from gslb.edge.dns.wire import CNAME
+from gslb.edge.dns.zone_builder import wire_name
+from gslb.edge.dns.zones import Zones
+from gslb.model import Listener, Plan
+from gslb.model.types import HOST_NAME_MAX
+
+# Each name has an entry in the report of every edge.
+NAMES_MAX = 500
+CHALLENGE_LABEL = "_acme-challenge"
+_ALIAS_DIGITS = 12
+
+
+@dataclass(frozen=True, slots=True)
+class AutomaticName:
+    """A host name or a wildcard that gets a certificate.
+
+    Attributes:
+        regions: The regions that serve it with automatic certificates.
+        at_front_door: Whether a front door does.
+        zone: Our zone in which its challenges are answered; "" if there is none.
+        record: The name of their TXT record in that zone.
+    """
+
+    name: str
+    regions: frozenset[str]
+    at_front_door: bool
+    zone: str
+    record: str
+
+    @property
+    def queried(self) -> str:
+        """The name that the CA looks up (RFC 8555 §8.4). It is `record`, or a CNAME to it."""
+        return _challenge_name(self.name)
+
+    @property
+    def cname(self) -> str:
+        """The record that another DNS provider must have; "" if none is needed."""
+        if self.record in {"", self.queried}:
+            return ""
+        return f"{self.queried}. CNAME {self.record}."
+
+
+def is_automatic(listeners: Iterable[Listener]) -> bool:
+    """Return whether one of these listeners has `certificates: auto`."""
+    return any(listener.tls is not None and listener.tls.is_automatic for listener in listeners)
+
+
+def automatic_regions(config: Config) -> list[str]:
+    """Return the regions with `certificates: auto`."""
+    return [name for name, balancer in config.balancers.items() if is_automatic(balancer.listen)]
+
+
+def has_automatic_front_door(cluster: ClusterFile) -> bool:
+    """Return whether the front door of any edge has `certificates: auto`."""
+    edges = [merged(cluster.edge, change) for change in cluster.edges.values()] or [cluster.edge]
+    return any(is_automatic(edge.frontdoor.listen) for edge in edges)
+
+
+def automatic_names(config: Config, plan: Plan) -> dict[str, AutomaticName]:
+    """Return the names that get certificates, in the order in which they are needed.
+
+    The result is the same with the Plan of any node.
+    """
+    automatic = automatic_regions(config)
+    regions: dict[str, set[str]] = {}
+    for name, region in _names_in_regions(plan) if automatic else ():
+        if region in automatic and _is_host_name(name):
+            regions.setdefault(name, set()).add(region)
+
+    service_of = {
+        name: service
+        for service, section in config.services.items()
+        for name in (service, *section.aliases)
+    }
+    at_front_door = service_of if has_automatic_front_door(config) else {}
+    if not regions and not at_front_door:
+        return {}
+
+    zones = Zones(plan.zones.values(), ())
+    names = {}
+    for name in (*regions, *at_front_door):
+        zone = zone_of(_challenge_name(name), plan.zones) or ""
+        record = _challenge_name(name)
+        if not zone or not _can_answer(record, zone, zones):
+            zone = zone_of(service_of.get(name, ""), plan.zones) or min(plan.zones, default="")
+            record = _alias_target(name, zone) if zone else ""
+        names[name] = AutomaticName(
+            name, frozenset(regions.get(name, ())), name in at_front_door, zone, record
+        )
+    return names
+
+
+def https_host(url: str) -> str:
+    """Return the host of an HTTPS URL; "" for HTTP."""
+    parts = urlsplit(url)
+    return (parts.hostname or "") if parts.scheme == "https" else ""
+
+
+def _names_in_regions(plan: Plan) -> Iterator[tuple[str, str]]:
+    """Yield each name by which HTTPS clients may reach a region, and that region.
+
+    The hosts of the regions' URLs come first, because a region is useless without its own.
+    """
+    for region in plan.regions.values():
+        yield https_host(region.url), region.name
+    for service in plan.services.values():
+        for region in service.regions:
+            # The name of a region is a service, too: it leads to others while that one is down.
+            yield https_host(service.url_of(region)), region.name
+            if not service.home:
+                for name in (service.name, *service.aliases):
+                    yield name, region.name
+
+
+def _is_host_name(host: str) -> bool:
+    return bool(host) and ":" not in host and not host.rpartition(".")[2].isdigit()
+
+
+def _challenge_name(name: str) -> str:
+    return f"{CHALLENGE_LABEL}.{name.removeprefix('*.')}"
+
+
+def _can_answer(record: str, origin: str, zones: Zones) -> bool:
+    """Return whether a TXT record at this name of our zone would be found."""
+    if len(record) > HOST_NAME_MAX or is_too_deep(f"{record}.", origin):
+        return False
+    zone = zones.by_origin[wire_name(origin)]
+    return zone.cut(wire_name(record)) is None and CNAME not in zone.types(wire_name(record))
+
+
+def _alias_target(name: str, zone: str) -> str:
+    """Return the name in our zone for the challenges of a name elsewhere.
+
+    Operators write it into the zones of other providers, so it must never change.
+    """
+    digest = sha256(name.removeprefix("*.").encode()).hexdigest()
+    return f"{CHALLENGE_LABEL}.{digest[:_ALIAS_DIGITS]}.{zone}"

@@ -1,0 +1,436 @@
+"""Keeps a node's automatic certificates: on disk, in its listeners, and in step with other nodes.
+
+Certificates travel in reports, so nothing is lost with a Redis. Each node lists the versions that
+it has. Whoever has a newer one puts it into its own report, with the private key encrypted for that
+node, until the node lists the new version. Edges send to all nodes, and region nodes only to edges,
+which matters if these have lost their disks. A chain counts only with the signature of an edge.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import random
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from gslb.common.events import emit
+from gslb.common.json_documents import JsonObject, dumps, from_json, to_json
+from gslb.common.text import some_names
+from gslb.config.compile.certificate_names import (
+    NAMES_MAX,
+    AutomaticName,
+    automatic_names,
+    https_host,
+    is_automatic,
+)
+from gslb.config.schema.config import Config
+from gslb.control.acme import peers, schedule
+from gslb.control.acme.models import (
+    DELIVERIES,
+    INVENTORY,
+    ISSUER,
+    AutomaticCertificate,
+    AutomaticCertificatesStatus,
+    HeldCertificate,
+    KeyDelivery,
+    SavedCertificates,
+    digest_of,
+)
+from gslb.control.acme.peers import CertificatePeer
+from gslb.control.acme.problems import unrenewed_certificates
+from gslb.control.certificates.component import CertificateWatcher
+from gslb.control.monitors.region_monitor import RegionMonitor
+from gslb.control.plans.component import Plans
+from gslb.control.sync.component import ReportSync
+from gslb.errors import TlsError
+from gslb.health.region_view import FRESH_S
+from gslb.http.tls.material import CertifiedKey
+from gslb.model import NodeId, Plan, RegionStatus, State
+from gslb.model.problems import Problem
+from gslb.runtime.component import Component, NodeSnapshot
+from gslb.runtime.context import NodeContext
+from gslb.store.store import Report
+
+if TYPE_CHECKING:
+    from gslb.control.acme.envelopes import KeyExchange
+
+TICK_S = 0.5
+PEER_TIMEOUT_S = 10.0  # a node without a new report for this time counts as stopped
+DELIVERIES_MAX_BYTES = 16_000  # in one report; the first delivery may exceed it
+# Certificates of names that were removed are kept until they expire, for a rollback.
+REMOVED_MAX = NAMES_MAX
+# After its first certificates, a node drains at most this long while others still see it down.
+RECOVERY_MAX_S = 30.0
+TRUST_RECHECK_S = 60.0
+
+log = logging.getLogger("gslb.certificates")
+
+
+class AutomaticCertificates(Component):
+    """Holds the automatic certificates of one node, and exchanges them with the other nodes.
+
+    Args:
+        context: The identity, the clock and the state directory of the node.
+        plans: Provides the configuration.
+        store: The connection to the other nodes, and the keys of signatures.
+        watcher: Passes the certificates to the workers.
+        regions: Knows how other nodes see this node's region.
+
+    Attributes:
+        names: All names of the cluster that get certificates.
+        newest: The newest certificate of each name that this node holds.
+        peers: The other running nodes, by name.
+        received_at: When a certificate last arrived from one of them.
+    """
+
+    def __init__(
+        self,
+        context: NodeContext,
+        plans: Plans,
+        store: ReportSync,
+        watcher: CertificateWatcher,
+        regions: RegionMonitor,
+    ) -> None:
+        self._context = context
+        self._plans = plans
+        self._store = store
+        self._watcher = watcher
+        self._regions = regions
+        self._is_edge = context.role == "edge"
+        self._config: Config | None = None  # the source of `names`
+        self._has_names = asyncio.Event()
+
+        self.names: Mapping[str, AutomaticName] = {}
+        self._held_names: list[str] = []  # those whose keys this node may have
+        self._served_names: list[str] = []  # those that its listeners present
+        self.newest: dict[str, HeldCertificate] = {}
+        self._replaced: dict[str, HeldCertificate] = {}  # still in use, although there is a newer
+        self._switch_at: dict[str, float] = {}  # for each of those, on the monotonic clock
+        self._distrusted: dict[str, str] = {}  # why the newer one isn't used
+
+        self.peers: dict[str, CertificatePeer] = {}
+        self.received_at = -math.inf
+        self._versions: dict[str, int] = {}  # for this node's Inventory
+        self._deliveries: list[JsonObject] = []
+        self._missing_in_regions: Mapping[str, set[str]] = {}
+
+        self._is_waiting = False  # for its first certificates
+        self._was_incomplete_at = -math.inf
+        context.directory.restore("certificates", self._restore)
+
+    @cached_property
+    def _exchange(self) -> KeyExchange:
+        from gslb.control.acme.envelopes import KeyExchange  # noqa: PLC0415 - 17 MB that others do not need
+
+        return KeyExchange()
+
+    def configure(self, plan: Plan) -> None:
+        if self._plans.config is self._config:
+            return
+        self._config = self._plans.config
+        self.names = automatic_names(self._config, plan)
+        if self._is_edge:
+            self._held_names = list(self.names)
+            served = [name for name, entry in self.names.items() if entry.at_front_door]
+            self._served_names = served if is_automatic(plan.listeners) else []
+        else:
+            region = self._context.region
+            self._held_names = [name for name in self.names if region in self.names[name].regions]
+            self._served_names = self._held_names
+        if self.names:
+            self._has_names.set()
+        self._serve()
+        self._update(time.monotonic())
+
+    async def run(self) -> None:
+        await self._has_names.wait()
+        while True:
+            await asyncio.sleep(TICK_S)
+            now = time.monotonic()
+            self._update(now)
+            await self._switch_next(now)
+
+    def _update(self, now: float) -> None:
+        """Recompute what this node reports, and what follows from the reports of the others."""
+        self.peers = {
+            node: peer
+            for node, peer in self.peers.items()
+            if now - peer.received_at <= PEER_TIMEOUT_S
+        }
+        edges = [peer for peer in self.peers.values() if not peer.region]
+        at_edges = {name: peers.version_at_edges(name, edges) for name in self._held_names}
+        versions = {
+            digest_of(name): version
+            for name in self._held_names
+            if (version := self.version_of(name)) < max(1, at_edges[name]) or self._is_edge
+        }
+        deliveries = self._make_deliveries(list(self.peers.values()) if self._is_edge else edges)
+        if versions != self._versions or deliveries:
+            self._store.sync.hurry()
+        self._versions = versions
+        self._deliveries = deliveries
+        self._missing_in_regions = peers.missing_in_regions(self.peers.values())
+        if not self._is_edge:
+            self._update_waiting(at_edges, now)
+
+    # This node's certificates
+
+    def version_of(self, name: str) -> int:
+        """Return the newest version that this node has; 0 for none."""
+        return self.newest[name].version if name in self.newest else 0
+
+    def _in_use(self, name: str) -> HeldCertificate | None:
+        return self._replaced.get(name) or self.newest.get(name)
+
+    def add(self, certificates: Sequence[HeldCertificate]) -> None:
+        """Save checked certificates, except those that aren't newer than ours.
+
+        The first one of a name is used at once. A later one waits for this node's turn.
+        """
+        for certificate in certificates:
+            name = certificate.public.name
+            if certificate.version <= self.version_of(name):
+                continue
+            if name in self.newest and name in self._served_names:
+                self._replaced.setdefault(name, self.newest[name])
+            else:
+                self._replaced.pop(name, None)
+                if name in self._served_names:
+                    self._log_in_use(certificate)
+            self._switch_at.pop(name, None)
+            self.newest[name] = certificate
+        self._save()
+        self._serve()
+        self._update(time.monotonic())
+
+    async def _switch_next(self, now: float) -> None:
+        """Replace one certificate whose successor has waited long enough."""
+        unix_s = self._context.unix_s()
+        for name, old in self._replaced.items():
+            if name not in self._switch_at:
+                self._switch_at[name] = now + self._switch_delay_s(name)
+            wait_s = self._switch_at[name] - now
+            if name in self._distrusted and wait_s > 0:
+                continue
+            if schedule.may_switch(old.info, self.newest[name].info, wait_s, unix_s):
+                await self._switch(name, old, self.newest[name])
+                return
+
+    def _switch_delay_s(self, name: str) -> float:
+        node = self._context.node
+        others = (
+            peers.serving_nodes(self.names[name], self.peers.values()) if name in self.names else []
+        )
+        nodes = sorted([node, *others])
+        return schedule.switch_delay_s(
+            nodes.index(node), len(nodes), self._plans.config.reload.canary
+        )
+
+    async def _switch(self, name: str, old: HeldCertificate, new: HeldCertificate) -> None:
+        """Use a new certificate, unless clients trust only the old one."""
+        from gslb.control.acme.envelopes import loses_trust  # noqa: PLC0415 - see _exchange
+
+        authorities = self._watcher.keys.authorities.get(self._plans.config.probe.ca)
+        # Loading the system's CAs takes 30 ms.
+        reason = await asyncio.to_thread(loses_trust, _material(old), _material(new), authorities)
+        if self.newest[name] is not new:
+            return
+        if reason:
+            self._distrusted[name] = reason
+            self._switch_at[name] = time.monotonic() + TRUST_RECHECK_S
+            return
+        self._distrusted.pop(name, None)
+        del self._replaced[name], self._switch_at[name]
+        self._log_in_use(new)
+        self._save()
+        self._serve()
+
+    def _log_in_use(self, certificate: HeldCertificate) -> None:
+        text = f"the certificate {certificate.info.label} is in use"
+        emit(log, "certificate", certificate.public.name, "applied", text, level=logging.INFO)
+
+    def _serve(self) -> None:
+        in_use = filter(None, map(self._in_use, self._served_names))
+        self._watcher.set_automatic(tuple(map(_material, in_use)))
+
+    def _save(self) -> None:
+        unix_s = self._context.unix_s()
+        removed = sorted(
+            self.newest.keys() - set(self._held_names),
+            key=lambda name: -self.newest[name].info.expires,
+        )
+        for position, name in enumerate(removed):
+            if position >= REMOVED_MAX or self.newest[name].info.expires < unix_s:
+                for table in (self.newest, self._replaced, self._switch_at, self._distrusted):
+                    table.pop(name, None)
+        saved = SavedCertificates([*self.newest.values()], [*self._replaced.values()])
+        self._context.directory.save("certificates", to_json(saved))
+
+    def _restore(self, document: JsonObject) -> None:
+        if not document:
+            return
+        saved = from_json(SavedCertificates, document)
+        self.newest = {held.public.name: held for held in saved.newest}
+        self._replaced = {
+            held.public.name: held for held in saved.replaced if held.public.name in self.newest
+        }
+
+    # Reports between nodes
+
+    def report(self) -> Mapping[str, object]:
+        if not self._held_names:
+            return {}
+        inventory = {"public_key": self._exchange.public_key, "versions": self._versions}
+        if not self._deliveries:
+            return {INVENTORY.name: inventory}
+        return {INVENTORY.name: inventory, DELIVERIES.name: self._deliveries}
+
+    def _make_deliveries(self, recipients: Sequence[CertificatePeer]) -> list[JsonObject]:
+        versions = {name: held.version for name, held in self.newest.items()}
+        requested = peers.requests(self.names, versions, recipients)
+        if not requested:
+            return []
+        from gslb.control.acme.envelopes import signed  # noqa: PLC0415 - see _exchange
+
+        deliveries: list[JsonObject] = []
+        size = 0
+        for name, chosen in peers.next_deliveries(requested, random.shuffle).items():
+            held = self.newest[name]
+            public = held.public
+            if self._is_edge:  # anew, because the keys may have been rotated since the order
+                public = signed(public, self._context.node, self._store.signer)
+            keys = {
+                peer.node: self._exchange.encrypt(held, peer.inventory.public_key)
+                for peer in chosen
+            }
+            delivery = KeyDelivery(public, keys)
+            size += len(dumps(delivery))
+            if deliveries and size > DELIVERIES_MAX_BYTES:
+                break
+            deliveries.append(to_json(delivery))
+        return deliveries
+
+    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
+        """Record what other nodes have, and take what they send. Only signed reports count."""
+        received: dict[str, HeldCertificate] = {}
+        for report in reports if self.names else ():
+            if report.node == self._context.node or not report.signed:
+                continue
+            inventory = report.get(INVENTORY)
+            if inventory is None:
+                self.peers.pop(report.node, None)
+                continue
+            if kind == "region":
+                name = NodeId.parse(report.node).name
+                region = self._plans.plan.former.get(name, name)
+                peer = CertificatePeer(report.node, region, inventory, None, now)
+            else:
+                peer = CertificatePeer(report.node, "", inventory, report.get(ISSUER), now)
+            self.peers[report.node] = peer
+
+            for delivery in report.get(DELIVERIES) if self._is_edge or not peer.region else ():
+                public = delivery.public
+                other = received.get(public.name) or self.newest.get(public.name)
+                if other is None or other.version < public.version:
+                    held = self._open(delivery, peer)
+                    received |= {public.name: held} if held else {}
+        if received:
+            self.received_at = now
+            self.add(list(received.values()))
+
+    def _open(self, delivery: KeyDelivery, sender: CertificatePeer) -> HeldCertificate | None:
+        """Return the certificate in a delivery, if it is for this node and passes all checks."""
+        from gslb.control.acme import envelopes  # noqa: PLC0415 - see _exchange
+
+        public = delivery.public
+        encrypted = delivery.keys.get(self._context.node)
+        if not encrypted or public.name not in self._held_names:
+            return None
+        if not envelopes.is_signed_by_edge(public, self._store.signer):
+            return None
+        key = self._exchange.decrypt(public, encrypted, sender.inventory.public_key)
+        try:
+            info = envelopes.check_chain(public.name, public.chain, key)
+        except TlsError:
+            return None
+        return HeldCertificate(public, key, info)
+
+    # Steering
+
+    def _update_waiting(self, at_edges: Mapping[str, int], now: float) -> None:
+        """Decide whether this region node still waits for its first certificates.
+
+        It begins to wait if it has none, or not the one that probes need. It goes on until it has
+        all that exist, and until the other nodes see it up: or else it would count as down.
+        """
+        own_host = https_host(self._plans.plan.regions[self._context.region].url)
+        missing = [name for name in self._served_names if name not in self.newest]
+        if missing and (own_host in missing or missing == self._served_names):
+            self._is_waiting = True
+            self._was_incomplete_at = now
+        elif self._is_waiting and any(at_edges[name] for name in missing):
+            self._was_incomplete_at = now
+        elif self._is_waiting:
+            is_seen_down = any(
+                view.states.get(self._context.region) is State.DOWN
+                for view in self._regions.health.views.values()
+                if now - view.at <= FRESH_S
+            )
+            self._is_waiting = is_seen_down and now - self._was_incomplete_at < RECOVERY_MAX_S
+
+    @property
+    def draining(self) -> str:
+        """Why this node takes no clients yet; "" if it does."""
+        return "it is waiting for its first certificates" if self._is_waiting else ""
+
+    def with_missing_certificates(
+        self, regions: Mapping[str, RegionStatus], services: Mapping[str, RegionStatus]
+    ) -> dict[str, RegionStatus]:
+        """Return `Status.services`, with each service drained where it has no certificate."""
+        return peers.drain_services(
+            self._plans.plan.services.values(), self._missing_in_regions, regions, services
+        )
+
+    # Status and metrics
+
+    def _missing(self) -> list[str]:
+        return [name for name in self._held_names if name not in self.newest]
+
+    def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        node = self._context.node
+        in_use = {name: held.info for name in self._held_names if (held := self._in_use(name))}
+        yield from unrenewed_certificates(in_use, self._context.unix_s())
+        if self._is_waiting and (missing := self._missing()):
+            text = f"{node} takes no clients until it has a certificate for {some_names(missing)}"
+            yield Problem("certificate_order", f"{node} certificates", text)
+        for name, reason in self._distrusted.items():
+            text = f"the new certificate for {name} isn't used at {{nodes}}: {reason}"
+            yield Problem("certificate_order", name, text)
+
+    def describe(self) -> AutomaticCertificatesStatus:
+        return AutomaticCertificatesStatus([self._describe(name) for name in self._held_names])
+
+    def _describe(self, name: str) -> AutomaticCertificate:
+        held = self._in_use(name)
+        if held is None:
+            return AutomaticCertificate(name=name)
+        return AutomaticCertificate(
+            name=name,
+            version=held.version,
+            expires_in_s=round(held.info.expires - self._context.unix_s()),
+            has_successor=name in self._replaced,
+        )
+
+    def gauge(self, put: Callable[..., None]) -> None:
+        put("gslb_acme_certificates_missing", len(self._missing()))
+        for name in self._held_names:
+            if held := self._in_use(name):
+                put("gslb_acme_certificate_expiry_seconds", held.info.expires, certificate=name)
+
+
+def _material(held: HeldCertificate) -> CertifiedKey:
+    return CertifiedKey(held.public.chain.encode(), held.key.encode(), b"", held.info)

@@ -1,0 +1,171 @@
+"""The cryptography of automatic certificates: keys, requests, signatures and encryption.
+
+Importing this module loads `cryptography` (17 MB), so nodes import it only when they need it.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+from dataclasses import replace
+from hashlib import sha256
+
+from cryptography import x509
+from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import ec, x25519
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
+from gslb.control.acme.models import CHAIN_MAX_CHARACTERS, HeldCertificate, SignedChain
+from gslb.errors import TlsError
+from gslb.http.tls.certificates import facts
+from gslb.http.tls.contexts import check_key_pair, verification_error
+from gslb.http.tls.material import CertificateInfo, CertifiedKey
+from gslb.model import host_of
+from gslb.store.signatures import Signer
+
+_NONCE_BYTES = 12
+# OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED.
+_WRONG_DATE = frozenset({9, 10})
+
+
+def new_key() -> str:
+    """Generate an ECDSA key for a certificate or an account, in PEM."""
+    return _pem(ec.generate_private_key(ec.SECP256R1()))
+
+
+def new_request(name: str) -> tuple[str, bytes]:
+    """Generate a key, and return it with a certificate signing request for a name, both in PEM."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    request = (
+        x509.CertificateSigningRequestBuilder()
+        .subject_name(x509.Name([]))
+        .add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=True)
+        .sign(key, SHA256())
+    )
+    return _pem(key), request.public_bytes(Encoding.PEM)
+
+
+def _pem(key: ec.EllipticCurvePrivateKey) -> str:
+    return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
+
+
+# Certificates
+
+
+def check_chain(name: str, chain: str, key: str) -> CertificateInfo:
+    """Check that a chain is for this name and this key, and return its dates.
+
+    Raises:
+        TlsError: It isn't, or it can't be used. The text follows the words "the certificate".
+    """
+    if len(chain) > CHAIN_MAX_CHARACTERS or not chain.isascii():
+        raise TlsError(f"is not PEM of at most {CHAIN_MAX_CHARACTERS} characters", "")
+    try:
+        info = facts(chain.encode(), key.encode(), None)
+    except TlsError as error:
+        if error.part == "key":
+            raise TlsError("is for another key", "") from error
+        raise
+    except (
+        ValueError,
+        UnsupportedAlgorithm,
+        x509.InvalidVersion,
+        x509.DuplicateExtension,
+    ) as error:
+        raise TlsError("is malformed", "") from error
+    if name not in map(str.lower, info.names):
+        raise TlsError("is for another name", "")
+
+    # Some CAs add names. Those have certificates of their own.
+    info = replace(info, names=(name,))
+    check_key_pair(CertifiedKey(chain.encode(), key.encode(), b"", info))
+    return info
+
+
+def loses_trust(old: CertifiedKey, new: CertifiedKey, authorities: bytes | None) -> str:
+    """Return why clients would reject `new` although they accept `old`; "" if they wouldn't.
+
+    Args:
+        old: The certificate in use.
+        new: Its successor. Its dates are checked elsewhere.
+        authorities: The trusted CAs in PEM; None for those of this system.
+    """
+    host = host_of(new.facts.names[0])
+    error = verification_error(new, authorities, host)
+    if error is None or error.verify_code in _WRONG_DATE:
+        return ""
+    return error.verify_message if verification_error(old, authorities, host) is None else ""
+
+
+# Signatures
+
+
+def signed(public: SignedChain, edge: str, signer: Signer) -> SignedChain:
+    """Sign a chain as this edge, with the keys that also sign its reports."""
+    signature = signer.sign(f"certificate:{edge}", _statement(public))
+    return replace(public, signer=edge, signature=signature.decode())
+
+
+def is_signed_by_edge(public: SignedChain, signer: Signer) -> bool:
+    """Return whether an edge of the cluster has signed a chain."""
+    name = f"certificate:{public.signer}"
+    signature = public.signature.encode(errors="replace")
+    return (
+        name.isascii()
+        and signer.senders.lists("view", public.signer)
+        and signature.startswith(_statement(public).removesuffix(b"}"))
+        and signer.is_signed(name, signature)
+        and signer.is_signed_by_sender(name, signature)
+    )
+
+
+def _statement(public: SignedChain) -> bytes:
+    content = json.dumps([public.name, public.version, public.source, public.chain])
+    return b'{"sha256":"%s"}' % sha256(content.encode()).hexdigest().encode()
+
+
+# Encryption
+
+
+class KeyExchange:
+    """Encrypts private keys between two nodes, with X25519, HKDF and AES-GCM.
+
+    Its own key exists only in the memory of one control process. So a recording of the store can't
+    be decrypted later, not even with all secrets of the cluster.
+
+    Attributes:
+        public_key: What other nodes need, in base64. The signature of a report authenticates it.
+    """
+
+    def __init__(self) -> None:
+        self._key = x25519.X25519PrivateKey.generate()
+        self.public_key = base64.b64encode(self._key.public_key().public_bytes_raw()).decode()
+
+    def encrypt(self, certificate: HeldCertificate, peer_key: str) -> str:
+        """Encrypt a certificate's key for one node. Return "" if its public key is invalid."""
+        nonce = os.urandom(_NONCE_BYTES)
+        try:
+            cipher = self._cipher(peer_key)
+        except ValueError:
+            return ""
+        encrypted = cipher.encrypt(nonce, certificate.key.encode(), _statement(certificate.public))
+        return base64.b64encode(nonce + encrypted).decode()
+
+    def decrypt(self, public: SignedChain, encrypted: str, peer_key: str) -> str:
+        """Return the private key for a chain; "" unless that peer has encrypted it for us."""
+        try:
+            data = base64.b64decode(encrypted)
+            nonce = data[:_NONCE_BYTES]
+            key = self._cipher(peer_key).decrypt(nonce, data[_NONCE_BYTES:], _statement(public))
+            return key.decode()
+        except (ValueError, InvalidTag):
+            return ""
+
+    def _cipher(self, peer_key: str) -> AESGCM:
+        peer = x25519.X25519PublicKey.from_public_bytes(base64.b64decode(peer_key))
+        info = " ".join(["gslb certificates", *sorted([self.public_key, peer_key])])
+        return AESGCM(HKDF(SHA256(), 32, None, info.encode()).derive(self._key.exchange(peer)))

@@ -1,0 +1,254 @@
+"""Automatic certificates in reports, in state files and in the admin API."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import lru_cache
+from hashlib import blake2b
+from typing import Annotated, NamedTuple
+
+from annotated_types import MaxLen, MinLen
+from pydantic import Strict, StrictBool
+
+from gslb.common.report_fields import Count, Entries, Name, ReportField, Row, declare_field
+from gslb.config.compile.certificate_names import NAMES_MAX
+from gslb.errors import GslbError
+from gslb.health.overrides import TEXT_MAX
+from gslb.http.tls.material import CertificateInfo
+from gslb.model.keys import StrictModel, doc
+from gslb.model.types import HOST_NAME_MAX
+
+CHAIN_MAX_CHARACTERS = 10_000  # in PEM; a usual chain has 4,000
+DELIVERIES_MAX = 4  # in one report
+RECIPIENTS_MAX = 16  # of one delivery
+
+Digest = Annotated[str, Strict(), MaxLen(16)]
+Encoded = Annotated[str, Strict(), MaxLen(512)]
+
+
+@lru_cache(4 * NAMES_MAX)
+def digest_of(text: str) -> str:
+    """Return the eight characters that stand for a name or for settings in reports."""
+    return base64.b64encode(blake2b(text.encode(), digest_size=6).digest()).decode()
+
+
+class OrderError(GslbError):
+    """A certificate can't be obtained now.
+
+    Attributes:
+        retry_after_s: How long the CA has asked us to wait; 0 if it hasn't.
+        affects_all: Whether other names would fail, too, as when the CA is down.
+    """
+
+    def __init__(self, text: str, retry_after_s: float = 0.0, *, affects_all: bool = False) -> None:
+        super().__init__(text)
+        self.retry_after_s = retry_after_s
+        self.affects_all = affects_all
+
+
+class RenewalWindow(NamedTuple):
+    """When the CA wants a certificate renewed, in Unix time, and when to ask again (RFC 9773)."""
+
+    start: float
+    end: float
+    retry_after_s: float
+
+
+# Certificates
+
+
+@dataclass(frozen=True, slots=True)
+class SignedChain:
+    """The public part of a certificate, signed by an edge.
+
+    Attributes:
+        version: Of two certificates for a name, that with the greater version is newer.
+        source: The digest of the directory and the profile with which it was ordered.
+        chain: The certificates in PEM.
+        signer: The edge that has signed the fields above.
+        signature: Its signature; see envelopes.py.
+    """
+
+    name: Name
+    version: Count
+    source: Digest
+    chain: Annotated[str, Strict(), MaxLen(CHAIN_MAX_CHARACTERS)]
+    signer: Annotated[str, Strict(), MaxLen(HOST_NAME_MAX)] = ""
+    signature: Encoded = ""
+
+
+@dataclass(frozen=True, slots=True)
+class HeldCertificate:
+    """A certificate that a node has checked, with its private key in PEM."""
+
+    public: SignedChain
+    key: str = field(repr=False)
+    info: CertificateInfo
+
+    @property
+    def version(self) -> int:
+        return self.public.version
+
+
+@dataclass(frozen=True, slots=True)
+class SavedCertificates:
+    """The state file `certificates`.
+
+    Attributes:
+        newest: The newest certificate of each name.
+        replaced: Older ones that are still in use.
+    """
+
+    newest: Sequence[HeldCertificate] = ()
+    replaced: Sequence[HeldCertificate] = ()
+
+
+# Reports
+
+
+@dataclass(frozen=True, slots=True)
+class Inventory:
+    """The certificates that a node has. Whoever has a newer one sends it.
+
+    Attributes:
+        public_key: The node's X25519 key, for which private keys are encrypted.
+        versions: The newest version by the digest of a name; 0 for none. An edge lists all names.
+            A region node lists only those that it is waiting for.
+    """
+
+    public_key: Encoded
+    versions: Annotated[Mapping[Digest, Count], Entries(NAMES_MAX)]
+
+
+@dataclass(frozen=True, slots=True)
+class KeyDelivery:
+    """A certificate for other nodes, with its private key encrypted for each of them."""
+
+    public: SignedChain
+    keys: Annotated[Mapping[Name, Encoded], Entries(RECIPIENTS_MAX)]
+
+
+class OrderAttempt(NamedTuple):
+    """The last order for a name. Of two such records, the greater one is newer.
+
+    Attributes:
+        version: The version of the certificate that it was to replace; 0 for none.
+        failures: The number of failed orders in a row. An order counts as failed from its start, so
+            that a crash leaves a record.
+        at_s: The Unix time of its start or its end.
+        wait_s: How long no edge may order the name after that.
+    """
+
+    version: Count = 0
+    failures: Count = 0
+    at_s: Count = 0
+    wait_s: Count = 0
+
+
+@dataclass(frozen=True, slots=True)
+class IssuerReport:
+    """What edges tell each other about their orders.
+
+    Attributes:
+        settings: The digest of the section `acme`, to which the attempts belong.
+        attempts: By the digest of a name.
+        is_busy: Whether it is ordering a certificate.
+        is_stuck: Whether it can't order what is due, so that the next edge should try.
+    """
+
+    settings: Digest
+    attempts: Annotated[Mapping[Digest, Row[OrderAttempt]], Entries(NAMES_MAX)]
+    is_busy: StrictBool
+    is_stuck: StrictBool
+
+
+INVENTORY: ReportField[Inventory | None] = declare_field(
+    "certificates", Inventory, default=None, from_any_region=True
+)
+# A region node can only return to an edge what an edge has signed.
+DELIVERIES: ReportField[tuple[KeyDelivery, ...]] = declare_field(
+    "certificate_deliveries",
+    Annotated[tuple[KeyDelivery, ...], Entries(DELIVERIES_MAX)],
+    default=(),
+    from_any_region=True,
+)
+ISSUER: ReportField[IssuerReport | None] = declare_field(
+    "certificate_orders", IssuerReport, default=None, from_any_region=False
+)
+
+
+@dataclass(frozen=True, slots=True)
+class SavedOrders:
+    """The state file `acme` of an edge.
+
+    Attributes:
+        account_key: The private key of its account at the CA, in PEM.
+        settings: See IssuerReport.
+        attempts: By name.
+        withdrawn: The versions that an operator wants replaced, by name.
+    """
+
+    account_key: str = field(default="", repr=False)
+    settings: str = ""
+    attempts: Mapping[str, OrderAttempt] = field(default_factory=dict)
+    withdrawn: Mapping[str, int] = field(default_factory=dict)
+
+
+# The admin API
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AutomaticCertificate:
+    """The certificate of one name."""
+
+    name: Annotated[str, doc("the host name or the wildcard")]
+    version: Annotated[int, doc("the same on all nodes that use this certificate; 0 for none")] = 0
+    expires_in_s: Annotated[
+        int | None, doc("negative if it has expired; null if there is no certificate yet")
+    ] = None
+    has_successor: Annotated[bool, doc("whether a newer one waits for its turn")] = False
+
+
+@dataclass(frozen=True, slots=True)
+class AutomaticCertificatesStatus:
+    """The automatic certificates of a node."""
+
+    automatic_certificates: Sequence[AutomaticCertificate] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PendingOrder:
+    """A name whose certificate is missing or due for renewal."""
+
+    name: Annotated[str, doc("the host name or the wildcard")]
+    error: Annotated[str, doc("why it wasn't obtained; empty if nothing has failed")] = ""
+    retry_in_s: Annotated[int, doc("the time until the next attempt")] = 0
+
+
+@dataclass(frozen=True, slots=True)
+class IssuerStatus:
+    """The orders of an edge."""
+
+    certificate_orders: Sequence[PendingOrder] = ()
+
+
+class RenewalRequest(StrictModel):
+    """A request to replace a certificate and its key now."""
+
+    name: Annotated[str, MinLen(1), MaxLen(HOST_NAME_MAX + 2), doc("the host name or the wildcard")]
+    revoke: Annotated[bool, doc("whether to revoke the current one, since its key has leaked")] = (
+        False
+    )
+    author: Annotated[
+        str, MaxLen(TEXT_MAX), doc("the author, if the token doesn't identify one")
+    ] = "anonymous"
+
+
+@dataclass(frozen=True, slots=True)
+class RenewalResponse:
+    """The result of such a request. The new certificate is ordered in the background."""
+
+    name: Annotated[str, doc("the host name or the wildcard")]
+    revoked: Annotated[bool, doc("whether the CA has revoked the current certificate")]
