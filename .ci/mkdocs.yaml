@@ -86,6 +86,7 @@ nav:
           - Circuit breakers: breaker.md
           - Limits: limits.md
           - Listeners and TLS: tls.md
+          - Automatic certificates: certificates.md
           - HTTP/2 and gRPC: http2.md
           - TCP: tcp.md
   - Concepts:

@@ -164,6 +164,26 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "update_receipts": "AAAAAA==",
         "serials": serials.report(unix_s),
         "transfers": to_json(Agreement("edge-2", int(unix_s)).report(0.0)),
+        "certificates": {"public_key": "AAAA", "versions": {"abcdefgh": 1}},
+        "certificate_deliveries": [
+            {
+                "public": {
+                    "name": "www.example.com",
+                    "version": 1,
+                    "source": "abcdefgh",
+                    "chain": "PEM",
+                    "signer": "edge-1",
+                    "signature": "{}",
+                },
+                "keys": {"edge-1": "AAAA"},
+            }
+        ],
+        "certificate_orders": {
+            "settings": "abcdefgh",
+            "attempts": {"abcdefgh": [1, 1, int(unix_s), 60]},
+            "is_busy": False,
+            "is_stuck": False,
+        },
         "freshness": {
             "at_s": 100.0,
             "clock_s": unix_s,

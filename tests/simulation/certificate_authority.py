@@ -1,0 +1,238 @@
+"""A CA for simulated clusters. It replaces gslb's ACME client, which has tests of its own.
+
+It validates a challenge as strictly as possible: at that moment, every edge that is running and
+that it can reach must serve the TXT record.
+"""
+
+from __future__ import annotations
+
+import asyncio.sslproto
+import contextlib
+import socket
+import ssl
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from gslb.cli.keys import generate_key_pair
+from gslb.control.acme import issuer
+from gslb.control.acme.models import OrderError, RenewalWindow
+from gslb.edge.dns.wire import TXT
+from gslb.http.listeners import tls_handshake
+from tests.simulation.cluster import Cluster, address
+from tests.simulation.network import network
+from tests.simulation.processes import UNIX_TIME_AT_START_S, clock, current_process
+from tests.simulation.programs import CLUSTER_KEY
+from tests.simulation.trace import NEAREST
+from tests.support.certificates import Authority
+
+DAY_S = 86_400
+HTTPS_PORT = 443
+AUTOMATIC = {"address": f"0.0.0.0:{HTTPS_PORT}", "tls": {"certificates": "auto"}}
+# OpenSSL reads the real clock. It accepts certificates whose validity covers these decades.
+DECADES_S = 40 * 365 * DAY_S
+
+
+@dataclass(slots=True)
+class Order:
+    edge: str
+    name: str
+    at_s: float
+    serial: int = 0  # of its certificate, once that is issued
+
+
+class SimulatedCa:
+    """Issues certificates on the virtual clock.
+
+    Attributes:
+        orders: All orders so far.
+        backdate_s: How long before its issuance a certificate begins.
+        lifetime_s: How long it lasts from then.
+        ahead_s: How far the CA's clock has moved ahead of the virtual one.
+        refusals: What it answers to orders, by name.
+        unreachable_from: The edges that can't connect to it.
+        windows: Its advice for renewals, by serial number.
+        uses_other_key: Whether it issues certificates for a key of its own.
+    """
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self.authority = Authority(cluster.file("gslb.yaml").path.parent / "ca")
+        self.orders: list[Order] = []
+        self.revoked: list[int] = []
+        self.backdate_s = 0.0
+        self.lifetime_s = 90.0 * DAY_S
+        self.ahead_s = 0.0
+        self.refusals: dict[str, OrderError] = {}
+        self.unreachable_from: set[str] = set()
+        self.windows: dict[int, RenewalWindow] = {}
+        self.uses_other_key = False
+        issuer.connect = lambda *_: _Session(self)
+
+    @property
+    def unix_s(self) -> float:
+        return UNIX_TIME_AT_START_S + clock.elapsed_s + self.ahead_s
+
+    def orders_for(self, name: str = NEAREST) -> list[Order]:
+        return [order for order in self.orders if order.name == name]
+
+    def skip(self, duration_s: float) -> None:
+        """Move the time of day ahead, at the CA and on all hosts."""
+        self.ahead_s += duration_s
+        for host in network.hosts.values():
+            host.clock_error_s += duration_s
+
+    def edges_without(self, text: str) -> list[str]:
+        """Return the running edges whose workers have no TXT record with this text."""
+        rdata = bytes([len(text)]) + text.encode()
+        lacking = []
+        for edge in filter(self.cluster.is_running, self.cluster.topology.edges):
+            zones = self.cluster.nodes[edge]._control.publisher.status.updates.values()
+            rrsets = [sets[TXT] for zone in zones for sets in zone.names.values()]
+            if not any(rdata in rdatas for _, rdatas in rrsets):
+                lacking.append(edge)
+        return lacking
+
+    def issue(self, order: Order, request: bytes) -> str:
+        key = x509.load_pem_x509_csr(request).public_key()
+        if self.uses_other_key:
+            key = ec.generate_private_key(ec.SECP256R1()).public_key()
+        order.serial = self.orders.index(order) + 1
+        begin_s = self.unix_s - self.backdate_s
+        authority_key = self.authority._key
+        certificate = (
+            x509.CertificateBuilder()
+            .subject_name(x509.Name([]))
+            .issuer_name(self.authority.certificate.subject)
+            .public_key(key)
+            .serial_number(order.serial)
+            .not_valid_before(datetime.fromtimestamp(begin_s, UTC))
+            .not_valid_after(datetime.fromtimestamp(begin_s + self.lifetime_s, UTC))
+            .add_extension(x509.SubjectAlternativeName([x509.DNSName(order.name)]), critical=True)
+            .add_extension(
+                x509.AuthorityKeyIdentifier.from_issuer_public_key(authority_key.public_key()),
+                critical=False,
+            )
+            .sign(authority_key, SHA256())
+        )
+        return certificate.public_bytes(Encoding.PEM).decode()
+
+    def be_trusted(self) -> None:
+        """From now on, issue certificates that nodes can verify, whatever the real date is."""
+        self.backdate_s = DECADES_S
+        self.lifetime_s = 2 * DECADES_S
+        now = datetime.fromtimestamp(self.unix_s, UTC)
+        old = self.authority.certificate
+        builder = x509.CertificateBuilder(
+            old.subject,
+            old.subject,
+            old.public_key(),
+            1,
+            now.replace(year=now.year - 40),
+            now.replace(year=now.year + 40),
+            list(old.extensions),
+        )
+        root = builder.sign(self.authority._key, SHA256())
+        self.cluster.file("root.pem").path.write_bytes(root.public_bytes(Encoding.PEM))
+        self.cluster.file("gslb.yaml").update("probe", ca="root.pem")
+
+
+class _Session:
+    """Has the methods of AcmeClient."""
+
+    def __init__(self, ca: SimulatedCa) -> None:
+        self._ca = ca
+        self._edge = current_process.get().host.name
+        self._order: Order
+        self._is_validated = False
+        self.register()
+
+    def register(self) -> None:
+        if self._edge in self._ca.unreachable_from:
+            raise OrderError("ca.test can't be reached", affects_all=True)
+
+    def begin(self, name: str, replaced_chain: str) -> str:
+        self._order = Order(self._edge, name, clock.elapsed_s)
+        self._is_validated = False
+        self._ca.orders.append(self._order)
+        if name in self._ca.refusals:
+            raise self._ca.refusals[name]
+        return f"token-{self._order.at_s}"
+
+    def advance(self, request: bytes) -> tuple[str, float]:
+        if self._is_validated:
+            return self._ca.issue(self._order, request), 0.0
+        assert self._ca.edges_without(f"token-{self._order.at_s}") == []
+        self._is_validated = True
+        return "", 0.0
+
+    def renewal_window(self, chain: str) -> RenewalWindow | None:
+        return self._ca.windows.get(_serial(chain))
+
+    def revoke(self, chain: str, key: str) -> None:
+        self._ca.revoked.append(_serial(chain))
+
+
+def _serial(chain: str) -> int:
+    return x509.load_pem_x509_certificate(chain.encode()).serial_number
+
+
+def use_automatic_certificates(cluster: Cluster) -> SimulatedCa:
+    """Give each region an HTTPS listener for one service. The edges stand in for resolvers."""
+    tls_handshake._SSLProtocol = asyncio.sslproto.SSLProtocol  # uvloop's needs its own event loop
+    topology = cluster.topology
+    cluster.file("cluster.key").path.write_text(CLUSTER_KEY)
+    file = cluster.file("gslb.yaml")
+    file.update(
+        "",
+        acme={"agree_to_terms": True, "directory": "https://ca.test/directory"},
+        secrets={"cluster": {"file": "cluster.key"}},
+        services={NEAREST: {"regions": topology.regions}},
+        reload={"canary": "0s"},
+    )
+    file.update("probe", resolvers=[address(edge) for edge in reversed(topology.edges)])
+    for region in topology.regions:
+        cluster.file(f"{region}.yaml").append("balancer/listen", AUTOMATIC)
+    return SimulatedCa(cluster)
+
+
+def use_node_keys(cluster: Cluster) -> dict[str, str]:
+    """Give each node its key in its environment, and return the private keys by edge and region."""
+    topology = cluster.topology
+    pairs = {site: generate_key_pair() for site in (*topology.edges, *topology.regions)}
+    file = cluster.file("gslb.yaml")
+    file.update("secrets", node={"env": "NODE_KEY"})
+    file.update("", node_keys={site: pair.public for site, pair in pairs.items()})
+    for node in cluster.nodes.values():
+        node.environment["NODE_KEY"] = pairs[node.node_id.name].private
+    return {site: pair.private for site, pair in pairs.items()}
+
+
+def served_serial(cluster: Cluster, host: str, name: str = NEAREST) -> int:
+    """Return the serial number of the certificate that a host presents for a name; 0 for none."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    incoming = ssl.MemoryBIO()
+    outgoing = ssl.MemoryBIO()
+    tls = context.wrap_bio(incoming, outgoing, server_hostname=name)
+    destination = address(cluster.topology.expand(host)[0]), HTTPS_PORT
+    with contextlib.suppress(OSError), socket.create_connection(destination, 5) as sock:
+        while True:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                tls.do_handshake()
+                break
+            if outgoing.pending:
+                sock.sendall(outgoing.read())
+            if data := sock.recv(65_536):
+                incoming.write(data)
+            else:
+                incoming.write_eof()
+        certificate = x509.load_der_x509_certificate(tls.getpeercert(binary_form=True))
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        return certificate.serial_number if name in names.get_values_for_type(x509.DNSName) else 0
+    return 0

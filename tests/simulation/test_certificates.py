@@ -1,0 +1,387 @@
+"""Automatic certificates: who orders them, and how they reach the nodes despite faults."""
+
+import shutil
+import time
+from dataclasses import replace
+
+import pytest
+
+from gslb.common.json_documents import to_json
+from gslb.control.acme import envelopes, schedule
+from gslb.control.acme.models import (
+    DELIVERIES,
+    INVENTORY,
+    HeldCertificate,
+    KeyDelivery,
+    OrderError,
+    RenewalWindow,
+    SignedChain,
+    digest_of,
+)
+from gslb.control.sync.store_sync import LocalNode, StoreSync, open_store
+from gslb.store.signatures import Signer
+from tests.simulation.certificate_authority import (
+    AUTOMATIC,
+    DAY_S,
+    Order,
+    served_serial,
+    use_automatic_certificates,
+    use_node_keys,
+)
+from tests.simulation.cluster import address
+from tests.simulation.dynamic_updates import txt_records
+from tests.simulation.helpers import alert_at_once, region_states
+from tests.simulation.programs import CLUSTER_KEY, Program
+from tests.simulation.trace import NEAREST
+from tests.support.certificates import Authority
+
+pytestmark = pytest.mark.slow
+
+OTHER = "other.example.com"
+ORDERED_S = 12  # from a start until all nodes have a certificate
+
+
+def small(new_cluster, **topology):
+    cluster = new_cluster(**{"region_count": 1, "servers_per_region": 1} | topology)
+    return cluster, use_automatic_certificates(cluster)
+
+
+def wait_for_serial(cluster, serial, *hosts, name=NEAREST, within_s=ORDERED_S):
+    __tracebackhide__ = True
+    for host in hosts or cluster.topology.regions:
+        cluster.until(lambda host=host: served_serial(cluster, host, name) == serial, within_s, 0.5)
+
+
+def certificate_problems(cluster, on="edge-1"):
+    problems = cluster.status(on).problems
+    return [problem for problem in problems if problem.rule.startswith("certificate_")]
+
+
+def add_service(cluster, name, **settings):
+    service = {"regions": cluster.topology.regions} | settings
+    cluster.file("gslb.yaml").add(f"services/{name}", service)
+
+
+def reload_all(cluster):
+    cluster.deploy()
+    for name in cluster.nodes:
+        cluster.output("reload", "--accept", on=name)
+
+
+def test_a_new_cluster_pages_nobody_while_it_waits_for_certificates(new_cluster):
+    cluster, ca = small(new_cluster, region_count=2)
+    ca.be_trusted()
+    ca.unreachable_from = {"edge-1"}
+    for region in cluster.topology.regions:
+        cluster.file(f"{region}.yaml").set("url", f"https://{region}.example.com")
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", check={"type": "http"})
+    cluster.start()
+    cluster.wait(19)
+    assert region_states(cluster) == {"dublin": "draining", "virginia": "draining"}
+    assert cluster.resolve() == ["dublin"]
+    assert {problem.level for problem in cluster.status().problems} == {"ticket"}
+    assert any("ca.test can't be reached" in one.text for one in certificate_problems(cluster))
+
+    ca.unreachable_from = set()
+    cluster.wait_ready()
+    cluster.until(lambda: not cluster.problems(), 10, poll_s=1)
+    assert sorted(order.name for order in ca.orders) == [
+        "dublin.example.com",
+        "virginia.example.com",
+        NEAREST,
+    ]
+    assert served_serial(cluster, "virginia", "dublin.example.com")  # for a failover
+    assert cluster.trace.notifications == []
+    assert txt_records("edge-1", f"_acme-challenge.{NEAREST}.") == []
+
+
+def test_a_service_avoids_the_region_that_lacks_its_certificate(new_cluster):
+    """Dublin has the certificate of another service, and Virginia doesn't need any."""
+    cluster, ca = small(new_cluster, region_count=2)
+    cluster.file("virginia.yaml").remove("balancer/listen/1")
+    add_service(cluster, OTHER)
+    ca.refusals[OTHER] = OrderError("ca.test refuses: caa")
+    cluster.start()
+    cluster.until(lambda: served_serial(cluster, "dublin"), ORDERED_S, 0.5)
+    cluster.until(lambda: cluster.resolve() == ["dublin"], 3)
+    assert cluster.resolve(OTHER) == ["virginia"]
+    [problem] = certificate_problems(cluster)
+    assert problem.text == f"can't obtain a certificate for {OTHER}: ca.test refuses: caa"
+    result = cluster.gslb("certificates")
+    assert result.exit_code == 1
+    assert "refuses: caa" in " ".join(result.stdout.split())
+
+    del ca.refusals[OTHER]
+    cluster.output("certificates", "renew", OTHER)
+    cluster.until(lambda: cluster.resolve(OTHER) == ["dublin"], 5)
+    assert len(ca.orders_for(NEAREST)) == 1
+    assert "valid for 90 days" in cluster.output("certificates")
+
+
+def test_nothing_is_ordered_until_resolvers_reach_the_edges(new_cluster):
+    cluster, ca = small(new_cluster)
+    file = cluster.file("gslb.yaml")
+    file.update(f"services/{NEAREST}", aliases=["shop.example.org"])
+    cluster.start()
+    wait_for_serial(cluster, 1)
+    [problem] = cluster.until(lambda: certificate_problems(cluster), 3)
+    assert [order.name for order in ca.orders] == [NEAREST]
+
+    # The edge stands in for the other provider, too. It doesn't transfer the challenge there.
+    owner, _, target = cluster.output("check").splitlines()[-1].split()
+    assert f"{owner} CNAME {target} is missing" in problem.text
+    records = [{"name": owner, "type": "CNAME", "data": target}]
+    file.add("zones/example.org", {"nameservers": {"ns.example.net.": []}, "records": records})
+    reload_all(cluster)
+    wait_for_serial(cluster, 2, name="shop.example.org")
+
+
+def test_another_edge_takes_over_from_one_that_dies_halfway(new_cluster):
+    schedule.ORDER_PAUSES_S = (20,)
+    cluster, ca = small(new_cluster, edge_count=2)
+    cluster.start()
+    cluster.until(lambda: ca.orders, ORDERED_S)
+    cluster.kill("edge-1")
+    wait_for_serial(cluster, 2, within_s=25)
+    first, second = ca.orders
+    assert (first.edge, second.edge) == ("edge-1", "edge-2")
+    assert second.at_s - first.at_s >= 19
+
+    cluster.start("edge-1")
+    cluster.wait(8)
+    assert len(ca.orders) == 2
+    assert "valid" in cluster.output("certificates", on="edge-1")
+
+
+def test_another_edge_takes_over_from_one_that_cant_reach_the_ca(new_cluster):
+    cluster, ca = small(new_cluster, edge_count=2)
+    ca.unreachable_from = {"edge-1"}
+    cluster.start()
+    wait_for_serial(cluster, 1)
+    assert [order.edge for order in ca.orders] == ["edge-2"]
+    assert certificate_problems(cluster) == []
+
+
+def test_the_ca_isnt_told_while_an_edge_answers_without_the_challenge(new_cluster):
+    """edge-2 has lost Redis, so it doesn't get the record. It doesn't order by itself either."""
+    cluster, ca = small(new_cluster, edge_count=2)
+    with cluster.partition("edge-2", "redis"):
+        cluster.start()
+        cluster.wait(ORDERED_S + 2)
+        assert ca.orders == []
+        [problem] = certificate_problems(cluster, on="edge-2")
+        assert "Redis is unreachable" in problem.text
+    wait_for_serial(cluster, 1)
+    assert len(ca.orders) == 1
+
+
+def test_lost_data_costs_no_order(new_cluster):
+    cluster, ca = small(new_cluster)
+    use_node_keys(cluster)
+    cluster.start()
+    wait_for_serial(cluster, 1)
+
+    cluster.kill("redis", "edge-1", "dublin")
+    cluster.start("dublin")
+    wait_for_serial(cluster, 1, within_s=2)
+
+    # The region returns the certificate to an edge without a disk, through an empty Redis.
+    shutil.rmtree(cluster.nodes["edge-1"].state_directory)
+    cluster.start()
+    cluster.wait(ORDERED_S)
+    cluster.kill("dublin")
+    shutil.rmtree(cluster.nodes["dublin-a"].state_directory)
+    cluster.start("dublin")
+    wait_for_serial(cluster, 1, within_s=3)
+    assert len(ca.orders) == 1
+
+
+def test_a_rate_limit_holds_across_a_restart_and_for_other_edges(new_cluster):
+    schedule.ORDER_PAUSES_S = (1,)
+    cluster, ca = small(new_cluster, edge_count=2)
+    ca.refusals[NEAREST] = OrderError("ca.test refuses: rateLimited", 3 * 3600)
+    cluster.start("redis", "edge-1", "edge-2")
+    cluster.until(lambda: ca.orders, ORDERED_S)
+    cluster.wait(2)
+    cluster.kill("edge-1", "edge-2", "redis")
+    cluster.start("redis", "edge-2")
+    cluster.wait(ORDERED_S)
+    assert len(ca.orders) == 1
+
+    ca.refusals.clear()
+    ca.skip(3 * 3600)
+    cluster.until(lambda: ca.orders[-1].serial, 5)
+
+
+def test_a_renewal_reaches_one_node_after_another(new_cluster):
+    """The clocks move 80 days ahead. The front door serves the name, too."""
+    cluster, ca = small(new_cluster, region_count=2)
+    cluster.file("gslb.yaml").set("reload/canary", "6s")
+    cluster.file("gslb.yaml").set("edge/frontdoor", {"listen": [AUTOMATIC], "mode": "redirect"})
+    cluster.start()
+    hosts = "dublin", "edge-1", "virginia"
+    wait_for_serial(cluster, 1, *hosts)
+
+    ca.skip(80 * DAY_S)
+    wait_for_serial(cluster, 2, "dublin", within_s=5)
+    cluster.wait(4)
+    assert [served_serial(cluster, host) for host in hosts] == [2, 1, 1]
+    wait_for_serial(cluster, 2, "edge-1", within_s=3)
+    assert served_serial(cluster, "virginia") == 1
+    wait_for_serial(cluster, 2, "virginia", within_s=3)
+    assert len(ca.orders) == 2
+
+
+def test_a_failing_renewal_of_six_days_is_a_ticket_and_then_a_page(new_cluster):
+    cluster, ca = small(new_cluster)
+    ca.lifetime_s = 6 * DAY_S
+    add_service(cluster, OTHER)
+    alert_at_once(cluster, "certificate_order", "certificate_expiry")
+    cluster.start()
+    cluster.until(lambda: served_serial(cluster, "dublin"), ORDERED_S, 0.5)
+    old = served_serial(cluster, "dublin")
+    assert certificate_problems(cluster) == []
+
+    ca.uses_other_key = True
+    ca.skip(3.1 * DAY_S)
+    cluster.until(lambda: cluster.notified("certificate_order"), 10)
+    assert all("is for another key" in problem.text for problem in certificate_problems(cluster))
+    assert {alert.level for alert in cluster.trace.notifications} == {"ticket"}
+
+    # One name that fails doesn't keep the other from being renewed.
+    ca.uses_other_key = False
+    ca.refusals[NEAREST] = OrderError("ca.test refuses: caa")
+    ca.skip(2 * DAY_S)
+    cluster.until(lambda: served_serial(cluster, "dublin", OTHER) > 4, 10, 0.5)
+    cluster.wait(2)
+    levels = {(one.rule, one.component): one.level for one in certificate_problems(cluster)}
+    assert levels == {
+        ("certificate_expiry", NEAREST): "page",
+        ("certificate_order", NEAREST): "ticket",
+    }
+    assert served_serial(cluster, "dublin") == old
+
+
+def test_the_cas_window_decides_when_to_renew(new_cluster):
+    schedule.WINDOW_CHECK_MIN_S = 1
+    cluster, ca = small(new_cluster)
+    ca.windows[1] = RenewalWindow(ca.unix_s + 64 * DAY_S, ca.unix_s + 65 * DAY_S, 1)
+    cluster.start()
+    wait_for_serial(cluster, 1)
+    ca.skip(62 * DAY_S)
+    cluster.wait(3)
+    assert len(ca.orders) == 1
+
+    ca.windows[1] = RenewalWindow(ca.unix_s - 2, ca.unix_s - 1, 1)
+    wait_for_serial(cluster, 2, within_s=5)
+
+
+def test_a_leaked_key_is_revoked_and_replaced_at_any_edge(new_cluster):
+    cluster, ca = small(new_cluster, edge_count=2)
+    cluster.start()
+    wait_for_serial(cluster, 1)
+    assert cluster.gslb("certificates", "revoke", OTHER, on="edge-2").exit_code == 2
+    assert "is revoked" in cluster.output("certificates", "revoke", NEAREST, on="edge-2")
+    assert ca.revoked == [1]
+    wait_for_serial(cluster, 2)
+
+
+def test_a_trusted_certificate_isnt_replaced_by_one_that_clients_would_reject(new_cluster):
+    cluster, ca = small(new_cluster)
+    ca.be_trusted()
+    cluster.start()
+    wait_for_serial(cluster, 1)
+    ca.authority = Authority(ca.authority.file.parent, "staging")
+    cluster.file("gslb.yaml").set("acme/directory", "https://staging.ca.test/directory")
+    reload_all(cluster)
+    [problem] = cluster.until(lambda: certificate_problems(cluster), 8)
+    assert f"the new certificate for {NEAREST} isn't used at dublin/a" in problem.text
+    assert served_serial(cluster, "dublin") == 1
+
+
+class Intruder(Program):
+    """Has all keys of Virginia, and reports whatever the test puts into `payload`."""
+
+    def __init__(self, host, node_key):
+        super().__init__(host)
+        self.signer = Signer("simulated")
+        self.signer.configure([CLUSTER_KEY], required=True, node_key=node_key)
+        self.exchange = envelopes.KeyExchange()
+        self.payload = {}
+        self.public_keys = {}
+        self.received = {}
+
+    async def main(self):
+        stores = open_store([f"redis://{address('redis')}"], self.signer)
+        node = LocalNode(
+            name="virginia/a",
+            report_kind="region",
+            incarnation=1,
+            build_payload=lambda: {"region": "virginia", "state": "up", **self.payload},
+            on_reports=self._receive,
+        )
+        await StoreSync(stores, self.signer, node, clock=time.monotonic).run()
+
+    def _receive(self, kind, reports, now):
+        for report in reports:
+            if report.node == "virginia/a" or not (inventory := report.get(INVENTORY)):
+                continue
+            self.public_keys[report.node] = inventory.public_key
+            for delivery in report.get(DELIVERIES):
+                for encrypted in delivery.keys.values():
+                    if key := self.exchange.decrypt(
+                        delivery.public, encrypted, inventory.public_key
+                    ):
+                        held = HeldCertificate(delivery.public, key, None)
+                        self.received.setdefault(delivery.public.name, held)
+
+    def claim(self, versions):
+        versions = {digest_of(name): version for name, version in versions.items()}
+        self.payload[INVENTORY.name] = {
+            "public_key": self.exchange.public_key,
+            "versions": versions,
+        }
+
+    def send(self, *certificates):
+        deliveries = [
+            KeyDelivery(
+                held.public,
+                {node: self.exchange.encrypt(held, key) for node, key in self.public_keys.items()},
+            )
+            for held in certificates
+        ]
+        self.payload[DELIVERIES.name] = to_json(deliveries)
+
+
+def test_a_compromised_region_gets_only_its_own_keys_and_can_inject_nothing(new_cluster):
+    cluster, ca = small(new_cluster, region_count=2)
+    add_service(cluster, OTHER, regions=["dublin"])
+    keys = use_node_keys(cluster)
+    intruder = cluster.add("virginia-a", lambda host: Intruder(host, keys["virginia"]))
+    intruder.claim({NEAREST: 0, OTHER: 0, "evil.example.com": 0})
+    cluster.start()
+    cluster.until(lambda: served_serial(cluster, "dublin", OTHER) and intruder.received, ORDERED_S)
+    cluster.wait(1)
+    assert intruder.received.keys() == {NEAREST}
+    assert {order.name for order in ca.orders} == {NEAREST, OTHER}
+
+    # Its claim to have a newer version doesn't hold up a renewal.
+    intruder.claim({NEAREST: 2**50})
+    cluster.output("certificates", "renew", NEAREST)
+    wait_for_serial(cluster, 3)
+    version = cluster.api("/status")["automatic_certificates"]
+
+    old = intruder.received[NEAREST]
+    key, request = envelopes.new_request(NEAREST)
+    ca.orders.append(Order("intruder", NEAREST, 0))
+    own = SignedChain(NEAREST, 2**50, old.public.source, ca.issue(ca.orders[-1], request))
+    intruder.send(
+        old,
+        replace(old, public=replace(old.public, version=2**50)),
+        HeldCertificate(envelopes.signed(own, "edge-1", intruder.signer), key, None),
+        HeldCertificate(envelopes.signed(own, "virginia", intruder.signer), key, None),
+    )
+    cluster.wait(3)
+    after = cluster.api("/status")["automatic_certificates"]
+    assert [row["version"] for row in after] == [row["version"] for row in version]
+    assert served_serial(cluster, "dublin") == 3

@@ -1,0 +1,59 @@
+"""Which names get automatic certificates, and what `gslb check` says about them."""
+
+import pytest
+
+from gslb.config.compile.certificate_names import NAMES_MAX, automatic_names
+from gslb.config.compile.plan import compile_plan
+from gslb.config.validate.acme import planned_certificates
+from tests.support.config_files import CLUSTER, changed, loaded, problems
+
+EAST = changed("east.yaml", '"0.0.0.0:80"', '{address: "0.0.0.0:443", tls: {certificates: auto}}')
+EAST = EAST.replace("http://east", "https://east")
+READY = CLUSTER.replace("redis: []", 'redis: ["redis://127.0.0.1"]') + (
+    "acme: {agree_to_terms: true}\nsecrets: {cluster: {env: KEY}}\n"
+)
+KEY = "k" * 32
+
+
+def compiled(folder, cluster=READY):
+    config = loaded(folder, {"gslb.yaml": cluster, "east.yaml": EAST}, KEY=KEY)
+    return config, compile_plan(config, generation=1, region=None, geo=None)
+
+
+def test_a_name_outside_our_zones_needs_a_cname(tmp_path):
+    names = automatic_names(*compiled(tmp_path))
+    assert list(names) == ["east.example.net", "www.example.com", "api.example.com"]
+    assert names["www.example.com"].regions == {"east"}
+    assert names["www.example.com"].cname == ""
+    assert names["east.example.net"].cname.startswith("_acme-challenge.east.example.net. CNAME _")
+
+
+def test_consent_redis_and_the_cluster_key_are_required(tmp_path):
+    text = " ".join(map(str, problems(tmp_path, {"east.yaml": EAST})))
+    assert all(word in text for word in ("agree_to_terms", "needs a Redis", "secrets.cluster"))
+
+
+@pytest.mark.parametrize("count", [NAMES_MAX, NAMES_MAX + 1])
+def test_the_number_of_names_is_limited(tmp_path, count):
+    services = "".join(f"  s{n}.example.com: {{regions: [east]}}\n" for n in range(count - 3))
+    cluster = READY.replace("services:\n", f"services:\n{services}")
+    found = problems(tmp_path, {"gslb.yaml": cluster, "east.yaml": EAST}, KEY=KEY)
+    assert len(found) == count - NAMES_MAX
+
+
+@pytest.mark.parametrize(
+    ("data", "reason"),
+    [
+        ('0 issue "letsencrypt.org"', ""),
+        ('0 issuewild ";"', ""),
+        ('0 issue ";"', "allow no CA"),
+        ('0 issue "ca.test"', 'allow only ca.test: add 0 issue "letsencrypt.org"'),
+        ('0 issue "letsencrypt.org; validationmethods=http-01"', "add dns-01"),
+    ],
+)
+def test_a_caa_record_may_forbid_a_certificate(tmp_path, data, reason):
+    record = f"    records:\n      - {{name: '@', type: CAA, data: '{data}'}}\n"
+    planned = planned_certificates(*compiled(tmp_path, READY.replace("    records:\n", record)))
+    obstacles = " ".join(planned[-1].obstacles)
+    assert reason in obstacles
+    assert bool(obstacles) == bool(reason)
