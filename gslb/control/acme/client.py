@@ -139,8 +139,7 @@ class AcmeClient:
         )
 
     def _key(self) -> jwk.JWK:
-        assert self._network.key is not None
-        return self._network.key
+        return cast("jwk.JWK", self._network.key)
 
     # Orders
 

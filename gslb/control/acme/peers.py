@@ -149,7 +149,8 @@ def drain_services(
 ) -> dict[str, RegionStatus]:
     """Drain each service in the regions that have a certificate for none of its names.
 
-    Its clients then go to another region, if one can serve them.
+    Its clients then go to another region, if one can serve them. This replaces the result of the
+    service's check, which would fail without a certificate, and page.
 
     Args:
         services: All services.
@@ -166,8 +167,11 @@ def drain_services(
             if not all(digest in missing.get(region.name, ()) for digest in digests):
                 continue
             key = service_key(service.name, region.name)
-            status = statuses.get(key) or regions.get(region.name)
-            if status is not None and status.state is not State.DOWN and not status.forced:
+            health = regions.get(region.name)
+            if health is None or health.state is State.DOWN:
+                continue
+            status = statuses.get(key, health)
+            if not status.forced:
                 reason = f"it has no certificate for {service.name} yet"
                 result[key] = replace(status, state=State.DRAINING, reason=reason)
     return result
