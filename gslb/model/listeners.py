@@ -141,7 +141,8 @@ class ListenTls:
         Hint("`auto` or list"),
         doc(
             "chosen by the server name that the client sends (SNI): an exact name, then a "
-            "wildcard, else the first. A name may have an RSA and an ECDSA certificate",
+            "wildcard, else the first. A name may have an RSA and an ECDSA certificate. `auto` "
+            "obtains them from a CA: see docs/certificates.md",
             name="certificates",
         ),
     ]

@@ -83,16 +83,11 @@ class TlsTerminator:
         Raises:
             TlsError: OpenSSL rejects a setting. Nothing has changed in that case.
         """
-        inputs = (
-            tls,
-            http2,
-            [keys.pairs.get(pair) for pair in tls.pairs],
-            keys.authorities.get(tls.client_ca),
-        )
+        available = keys.of_listener(tls)
+        inputs = (tls, http2, available, keys.authorities.get(tls.client_ca))
         if inputs == self._inputs:
             return
 
-        available = [keys.pairs[pair] for pair in tls.pairs if pair in keys.pairs]
         context = self._context_without_tickets() if tls.client_ca else self._shared_context
         self._configure(context, tls, keys, http2)
         self.context = context
