@@ -91,6 +91,10 @@ class NoBalancer(UnknownName):
         )
 
 
+class InvalidBundle(GslbError):
+    """A bundle isn't signed with a deploy key, is damaged, or is for another cluster."""
+
+
 class GeoError(GslbError):
     """A GeoIP database is missing, corrupt or of the wrong kind. The message has the remedy."""
 

@@ -72,12 +72,15 @@ from gslb.model.answer_sample import AnswersResponse
 REQUESTS_MAX = 64
 # These routes are exempt: they never wait, or have a limit of their own.
 UNLIMITED = OPEN_PATHS | {METRICS, STREAM}
+# The handler of this route reads the body itself, with `read_large_body`.
+BUNDLE_PATH = "/bundle"
 # Like dry runs, these routes may take a second, so each identity runs one at a time.
 EXPENSIVE = frozenset({"/drain-cost", "/clients"})
 # Only this many of them may wait for a reload, so that a long one doesn't block the others.
 RELOADS_MAX = 32
 BODY_MAX_BYTES = 4096
 BODY_MAX_S = 15.0
+LARGE_BODY_MAX_S = 120.0
 OPENAPI = "/openapi.json"
 # An error message quotes at most this much of the request's path.
 PATH_MAX_CHARACTERS = 256
@@ -190,7 +193,7 @@ class AdminApi:
         """Check the permission, read the body, and turn errors into JSON."""
         try:
             refusal = self._check_access(request)
-            if refusal is None and request.body_exists:
+            if refusal is None and request.body_exists and not _is_upload(request):
                 await _read_body(request)
                 # Check again, because the token may have been revoked while the body was read.
                 refusal = self._check_access(request)
@@ -231,7 +234,7 @@ class AdminApi:
 
         self._active_requests[identity] += 1
         try:
-            if route in EXPENSIVE or is_dry_run(request):
+            if route in EXPENSIVE or is_dry_run(request) or _is_upload(request):
                 # Each identity runs one at a time, so the others wait for at most one of them.
                 async with self._expensive_request_locks[identity]:
                     return await handler(request)
@@ -431,8 +434,25 @@ class AdminApi:
         return Reply(self._node.restart(query.author[:AUTHOR_MAX]), 202)
 
 
-async def _read_body(request: web.Request) -> None:
-    """Read the body, which the request then caches.
+def _is_upload(request: web.Request) -> bool:
+    """Return whether the body may be large. Each identity sends one such body at a time."""
+    return request.method == hdrs.METH_POST and _route(request) == BUNDLE_PATH
+
+
+async def read_large_body(request: web.Request, size_max: int) -> bytes:
+    """Return the body of an upload.
+
+    Raises:
+        HTTPException: As for other bodies, or if the token was revoked meanwhile.
+    """
+    body = await _read_body(request.clone(client_max_size=size_max), LARGE_BODY_MAX_S)
+    if not request[STILL_ALLOWED]():
+        raise web.HTTPForbidden(reason="the token was revoked")
+    return body
+
+
+async def _read_body(request: web.Request, timeout_s: float | None = None) -> bytes:
+    """Read the body, which the request then caches. The default timeout is BODY_MAX_S.
 
     Raises:
         HTTPException: If the body is compressed, too large, too slow or malformed.
@@ -440,12 +460,13 @@ async def _read_body(request: web.Request) -> None:
     if request.headers.get(hdrs.CONTENT_ENCODING, "identity").lower() != "identity":
         raise web.HTTPUnsupportedMediaType(reason="the body must not be compressed")
 
+    timeout_s = timeout_s or BODY_MAX_S
     try:
-        async with asyncio.timeout(BODY_MAX_S):
-            await request.read()
+        async with asyncio.timeout(timeout_s):
+            return await request.read()
     except TimeoutError:
         raise web.HTTPRequestTimeout(
-            reason=f"the body was not complete after {BODY_MAX_S:g} s"
+            reason=f"the body was not complete after {timeout_s:g} s"
         ) from None
     except (OSError, web.RequestPayloadError, HttpProcessingError):
         raise web.HTTPBadRequest(reason="the body is malformed or incomplete") from None

@@ -8,10 +8,12 @@ from __future__ import annotations
 import json
 import os
 import socket
+import ssl
 import urllib.parse
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
+from functools import partial
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from typing import Any, TypeVar
@@ -20,6 +22,7 @@ from pydantic import ValidationError
 
 from gslb import __version__
 from gslb.admin import unix_socket
+from gslb.admin.access_file import certificate_fingerprint
 from gslb.admin.operators import OPEN_PATHS, V1
 from gslb.admin.responses import NodeVersion
 from gslb.balancer.own_address import is_loopback
@@ -173,8 +176,9 @@ def _request(
     path: str,
     *,
     method: str = "GET",
-    body: Mapping[str, object] | None = None,
+    body: Mapping[str, object] | bytes | None = None,
     token: str | None = None,
+    fingerprint: str = "",
     timeout_s: float = TIMEOUT_S,
     **query: str,
 ) -> JsonObject:
@@ -184,8 +188,9 @@ def _request(
         node: The node's admin URL.
         path: The complete path.
         method: The HTTP method.
-        body: Sent as JSON.
+        body: Sent as JSON, unless it is bytes.
         token: Defaults to the environment variable GSLB_ADMIN_TOKEN.
+        fingerprint: That of the node's certificate, which then needs no authority.
         timeout_s: How long to wait for the response once connected.
         **query: The query parameters.
     """
@@ -196,12 +201,14 @@ def _request(
     target = address.path.rstrip("/") + path
     if query:
         target += "?" + urllib.parse.urlencode(query)
-    headers = {"Content-Type": "application/json"} if body is not None else {}
+    headers = {"Content-Type": "application/json"} if isinstance(body, Mapping) else {}
     token = token or os.environ.get("GSLB_ADMIN_TOKEN")
-    data = json.dumps(body).encode() if body is not None else None
+    data = json.dumps(body).encode() if isinstance(body, Mapping) else body
 
     secure = address.scheme == "https"
-    connection_class = HTTPSConnection if secure else HTTPConnection
+    connection_class: Callable[..., HTTPConnection] = HTTPSConnection if secure else HTTPConnection
+    if secure and fingerprint:
+        connection_class = partial(_PinnedConnection, fingerprint)
     connected = False
     try:
         with closing(connection_class(address.netloc, timeout=TIMEOUT_S)) as connection:
@@ -259,6 +266,23 @@ def _request(
             document,
         )
     return document
+
+
+class _PinnedConnection(HTTPSConnection):
+    """An HTTPS connection that accepts only the certificate with a known fingerprint."""
+
+    def __init__(self, fingerprint: str, host: str, timeout: float) -> None:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+        super().__init__(host, timeout=timeout, context=context)
+        self._fingerprint = fingerprint
+
+    def connect(self) -> None:
+        super().connect()
+        actual = certificate_fingerprint(self.sock.getpeercert(binary_form=True) or b"")
+        if actual != self._fingerprint:
+            raise ConnectionError(f"it has the certificate {actual}, not the expected one")
 
 
 def _connect_unix(connection: HTTPConnection, *, secure: bool) -> socket.socket | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, Literal
 
 from gslb.model.keys import doc
 
@@ -23,6 +23,9 @@ class ReloadResult:
     canary: Annotated[
         str, doc("if this node is the canary: until when, and for which nodes; otherwise empty")
     ] = ""
+    source: Annotated[
+        Literal["files", "bundles"], doc("with `bundles`, the YAML files were not read")
+    ] = "files"
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,8 @@ from pathlib import Path
 import click
 
 from gslb.cli.options import json_option, own_config_option
-from gslb.errors import ConfigError, UnknownName
+from gslb.config.files.deploy_keys import PRIVATE_FILE, PUBLIC_FILE, DeployKey
+from gslb.errors import ConfigError, GslbError, UnknownName
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,9 +37,14 @@ class GeneratedToken:
 
 @click.command()
 @click.argument("names", nargs=-1, metavar="[NAME]...")
+@click.option(
+    "--deploy",
+    is_flag=True,
+    help="Write a new key for `gslb apply` to deploy.key and deploy.pub in this directory instead.",
+)
 @own_config_option
 @json_option
-def keys(names: tuple[str, ...], directory: Path, as_json: bool) -> None:
+def keys(names: tuple[str, ...], deploy: bool, directory: Path, as_json: bool) -> None:
     """Generate signing keys, so that no host can impersonate another.
 
     NAME is an edge or a region [default: all in the configuration]. Prints what to write into which
@@ -49,6 +55,11 @@ def keys(names: tuple[str, ...], directory: Path, as_json: bool) -> None:
     nodes on one host share its key: list it for both. docs/state.md explains what an attacker on
     one host can do with and without these keys.
     """
+    if deploy:
+        if names:
+            raise click.UsageError("--deploy takes no NAME: the key is for the whole cluster")
+        _write_deploy_key(as_json=as_json)
+        return
     listed = _listed_keys(directory, names)
     generated = {name: generate_key_pair() for name in dict.fromkeys(names or listed)}
     if as_json:
@@ -56,6 +67,29 @@ def keys(names: tuple[str, ...], directory: Path, as_json: bool) -> None:
         click.echo(json.dumps(pairs, indent=2))
     else:
         click.echo("\n".join(_steps(generated, listed)))
+
+
+def _write_deploy_key(*, as_json: bool) -> None:
+    """Write a new key pair to the current directory. Raises `GslbError`, and never overwrites."""
+    if Path("gslb.yaml").exists():
+        raise GslbError("the deploy key must not be copied to hosts: run this outside this folder")
+    for name in (PRIVATE_FILE, PUBLIC_FILE):
+        if os.path.lexists(name):
+            raise GslbError(f"{name} exists already: move it away, or run this in another folder")
+    key = DeployKey.generate()
+    try:
+        key.write(Path(PRIVATE_FILE))
+        Path(PUBLIC_FILE).write_text(key.public_text)
+    except OSError as error:
+        raise GslbError(f"can't write {error.filename}: {error.strerror}") from None
+    if as_json:
+        click.echo(json.dumps({"file": PRIVATE_FILE, "public": key.public}, indent=2))
+        return
+    click.echo(
+        f"1. Keep {PRIVATE_FILE} secret, and never copy it to a node. It can run programs on all.\n"
+        f"2. Copy {PUBLIC_FILE} beside gslb.yaml on all hosts, and run `gslb reload` on each.\n"
+        "3. From then on, change the configuration with `gslb apply`: see docs/apply.md."
+    )
 
 
 def new_token() -> str:

@@ -24,6 +24,7 @@ from gslb.errors import ConfigError, GslbError
 GC_THRESHOLD = 10_000
 MODULES = {  # the module of each command
     "alerts": "alerts",
+    "apply": "apply",
     "audit": "delegation",
     "check": "node",
     "delegation": "delegation",
@@ -39,6 +40,7 @@ MODULES = {  # the module of each command
     "plan": "plan",
     "reload": "reload",
     "restart": "reload",
+    "rollback": "apply",
     "scaling": "servers",
     "servers": "servers",
     "status": "status",

@@ -21,6 +21,7 @@ from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, node_
 from gslb.cli.options import node_options
 from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject, json_fields
+from gslb.config.files.deploy_keys import PUBLIC_FILE, has_public_keys
 from gslb.config.files.zone_cache import NoZones
 from gslb.config.load import load
 from gslb.control.nodes.models import NodeStatus
@@ -80,6 +81,9 @@ def reload(
     If the new configuration is invalid or has too large an impact on clients, the nodes report this
     and keep their current one. One edge applies a new configuration first, as a canary; the others
     follow when the canary has passed.
+
+    A node that gets its configuration from `gslb apply` ignores its YAML files. It reads its
+    secrets and deploy.pub again, and retries a bundle that it has refused.
     """
     if not rollback:
         return reload_nodes(
@@ -89,7 +93,7 @@ def reload(
         raise click.UsageError("--rollback can't be combined with --accept or --skip-canary")
     urls = node_urls(directory, node, as_json=as_json)
     code = _reload_each(urls, "/reload/rollback", as_json=as_json)
-    if code == EXIT_OK:
+    if code == EXIT_OK and not has_public_keys(directory):
         click.echo("gslb: restore the previous files, too: the next reload reads them", err=True)
     return code
 
@@ -110,6 +114,8 @@ def reload_nodes(
     """
     if node:
         urls = client.named(node, as_json=as_json)
+    elif has_public_keys(directory):  # errors in the files may not matter
+        urls = node_urls(directory, None)
     else:
         try:
             # Zone files are skipped, since the nodes read them anyway.
@@ -141,7 +147,7 @@ def _reload_each(urls: Mapping[str, str], path: str, *, as_json: bool, **query: 
         except client.NodeRefused as error:
             responses.add_failure(name, error)
             responses.documents[name] |= error.body
-            problems += _problems_of(error)
+            problems += problems_of(error)
             has_failed = True
         except client.InvalidResponse as error:
             responses.add_failure(name, error)
@@ -156,7 +162,7 @@ def _reload_each(urls: Mapping[str, str], path: str, *, as_json: bool, **query: 
     return EXIT_OK if responses.received else EXIT_FAILURE
 
 
-def _problems_of(error: client.NodeRefused) -> list[str]:
+def problems_of(error: client.NodeRefused) -> list[str]:
     """Return the errors in the configuration that an error response lists, if any."""
     try:
         response = client.parse(ErrorResponse, error.body, "the node")
@@ -172,6 +178,11 @@ def _print_reload(responses: Responses[ReloadResult], problems: Sequence[str]) -
             console.print(f"[green]{escape(name)}[/]: uses the previous configuration")
             console.print(
                 f"  [yellow]the new configuration is pending[/]: {escape(result.pending)}"
+            )
+        elif result.source == "bundles":
+            console.print(
+                f"[green]{escape(name)}[/]: has read its secrets and {PUBLIC_FILE} again. It "
+                "ignores its YAML files: change the configuration with `gslb apply`"
             )
         else:
             console.print(f"[green]{escape(name)}[/]: uses this configuration")

@@ -60,6 +60,9 @@ def format_location(location: NamedLocation) -> str:
 def print_configuration_state(node: str, configuration: ConfigurationState) -> None:
     """Print why a node doesn't use all of its configuration on disk, if it doesn't."""
     node = escape(node)
+    if configuration.source == "bundles":
+        version = escape(configuration.version)
+        console.print(f"{node}: the configuration comes from `gslb apply`; version {version}")
     if pending := escape(configuration.pending):
         console.print(f"[yellow]{node}: the new configuration is pending: {pending}[/]")
     if keys := escape(", ".join(configuration.needs_restart)):

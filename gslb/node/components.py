@@ -14,6 +14,8 @@ from gslb.control.alerts.component import AlertManager
 from gslb.control.autoscaling.api import ScalingApi
 from gslb.control.autoscaling.component import Autoscaler
 from gslb.control.autoscaling.pool_views import PoolViews
+from gslb.control.bundles.api import BundleApi
+from gslb.control.bundles.component import BundleSync
 from gslb.control.certificates.component import CertificateWatcher
 from gslb.control.history.component import History
 from gslb.control.history.event_history import EventHistory
@@ -117,13 +119,16 @@ class Components:
             self.regions,
             self.all,
             unpack(last_totals) if last_totals is not None else {},
-            ReloadPreviews(context, plans, self._precheck),
+            ReloadPreviews(context, plans, self._precheck, self.reloads.source),
         )
+        bundles = BundleSync(context, self.reloads, self._config_versions, self.store.sync)
 
         self.all += [
             # The configuration
             plans,
             self.reloads,
+            bundles,
+            BundleApi(context, self.reloads, bundles, self.store.sync),
             GeoUpdates(context, plans, self._config_versions),
             # This node, problems and alerts
             self.workers,

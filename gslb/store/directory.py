@@ -50,6 +50,7 @@ StateFileName = Literal[
     "dns-updates",
     "targets",
     "configuration",
+    "bundle",
     "recent-networks",
     "leaders",
 ]

@@ -148,7 +148,7 @@ class Signer:
         if cache_key not in self._verified:
             if len(self._verified) >= VERIFIED_MAX:
                 del self._verified[next(iter(self._verified))]
-            self._verified[cache_key] = _verify(key, signature, digest)
+            self._verified[cache_key] = is_valid_signature(key, signature, digest)
         return self._verified[cache_key]
 
     def _node_digest(self, name: str, body: bytes) -> bytes:
@@ -167,12 +167,13 @@ def _load_private_key(key: str) -> Ed25519PrivateKey:
     return ed25519.Ed25519PrivateKey.from_private_bytes(bytes.fromhex(key))
 
 
-def _verify(public_key: bytes, signature: bytes, digest: bytes) -> bool:
+def is_valid_signature(public_key: bytes, signature: bytes, message: bytes) -> bool:
+    """Verify an Ed25519 signature."""
     from cryptography.exceptions import InvalidSignature  # noqa: PLC0415 - see above
     from cryptography.hazmat.primitives.asymmetric import ed25519  # noqa: PLC0415 - see above
 
     try:
-        ed25519.Ed25519PublicKey.from_public_bytes(public_key).verify(signature, digest)
+        ed25519.Ed25519PublicKey.from_public_bytes(public_key).verify(signature, message)
     except (InvalidSignature, ValueError):
         return False
     return True

@@ -10,6 +10,7 @@ from gslb.config.files.texts import PackedTexts
 from gslb.store.directory import StateDirectory
 
 STATE_FILE: Final = "configuration"
+BUNDLE_FILE: Final = "bundle"  # the newest bundle that the node knows, even if it doesn't use it
 AUTHOR_MAX = 100  # characters
 VERSION_MAX = 64
 NOTHING = PackedTexts()
@@ -68,8 +69,8 @@ class Accepted:
 
     def to_json(self) -> JsonObject:
         return {
-            "current": [self.current.version, self.current.packed],
-            "previous": [self.previous.version, self.previous.packed],
+            "current": self.current.to_json(),
+            "previous": self.previous.to_json(),
             "pending": self.pending,
             "rollback": self.rollback.to_json(),
             "auto_rolled_back": self.auto_rolled_back,

@@ -51,12 +51,17 @@ class ConfigTexts:
         return self._texts_read[name]
 
     @property
+    def contents(self) -> Mapping[str, bytes]:
+        """All texts that were read, by relative path."""
+        return self._texts_read if self._saved_texts is None else self._saved_texts
+
+    @property
     def version(self) -> str:
-        """The version of all texts that were read; see `PackedTexts`."""
-        return _version(self._texts_read if self._saved_texts is None else self._saved_texts)
+        """The version of these texts; see `PackedTexts`."""
+        return _version(self.contents)
 
     def pack(self) -> PackedTexts:
-        return PackedTexts.of(self._texts_read if self._saved_texts is None else self._saved_texts)
+        return PackedTexts.of(self.contents)
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,10 +69,16 @@ class PackedTexts:
     """Compressed texts, for the state directory.
 
     ``version`` is a hash of the texts, so it is equal on all nodes. It is "" if there are none.
+    A bundle (bundle.py) also has its signed ``manifest``, and the version that is written there.
     """
 
     version: str = ""
     packed: str = ""
+    manifest: str = ""
+
+    def to_json(self) -> list[str]:
+        """Return the arguments of the constructor."""
+        return [self.version, self.packed, *filter(None, [self.manifest])]
 
     @classmethod
     def of(cls, texts: Mapping[str, bytes]) -> PackedTexts:

@@ -312,15 +312,19 @@ class Plans(Component):
 
     # For the rollout
 
-    async def read(self, saved: PackedTexts | None = None) -> tuple[Config, PackedTexts]:
+    async def read(
+        self, saved: PackedTexts | None = None, *, is_new: bool = False
+    ) -> tuple[Config, PackedTexts]:
         """Load the files on disk, or a `saved` copy, and return the configuration and its texts.
+
+        The GeoIP files must exist, except for a saved copy that isn't new: the node has its own.
 
         Raises:
             ConfigError: It is invalid, or doesn't contain this node.
         """
 
         def read() -> tuple[Config, PackedTexts]:
-            config, texts = self._context.read(saved, geo_files=saved is None)
+            config, texts = self._context.read(saved, geo_files=is_new or saved is None)
             return config, saved or texts.pack()
 
         try:

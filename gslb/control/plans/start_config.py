@@ -3,6 +3,9 @@
 When a host reboots, its files may be invalid, or have changes that nobody has confirmed yet. So
 they are compared with the node's last configuration, as in a reload. If the node starts with the
 last one, control then reloads the files and reports what is wrong.
+
+A node that has switched to bundles always starts with its last configuration. Its files only name
+the state directory.
 """
 
 from __future__ import annotations
@@ -13,7 +16,8 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from gslb.config.files.accepted import STATE_FILE, Accepted
+from gslb.config.files.accepted import BUNDLE_FILE, STATE_FILE, Accepted
+from gslb.config.files.deploy_keys import has_public_keys
 from gslb.config.schema.config import Config
 from gslb.errors import ConfigError, UnknownName
 from gslb.runtime.context import NodeOptions
@@ -63,6 +67,8 @@ class Starter:
         self._take_over_state(config, inherited)
         directory = self._open_state(config.state.directory, inherited)
         accepted = Accepted.saved(directory)
+        if start := self._start_with_bundle(directory, accepted):
+            return start
         version = texts.version
         if accepted.current.version == version:
             return StartConfig(config, directory, accepted)
@@ -86,17 +92,36 @@ class Starter:
         if state is None and isinstance(usable, Config):
             state = Path(usable.state.directory)
         if (
-            inherited.dry_run
+            (inherited.dry_run and not has_public_keys(self.node.config_directory))
             or state is None
             or not (state / self._state_name / STATE_FILE).is_file()
         ):
             raise error
         directory = self._open_state(state, inherited)
         accepted = Accepted.saved(directory)
-        config = self._load_last_config(accepted)
+        if start := self._start_with_bundle(directory, accepted):
+            return start
+        config = None if inherited.dry_run else self._load_last_config(accepted)
         if config is None:
             raise error
         return StartConfig(config, directory, accepted, is_fallback=True)
+
+    def _start_with_bundle(
+        self, directory: StateDirectory, accepted: Accepted
+    ) -> StartConfig | None:
+        """Return the last configuration if this node has switched to bundles.
+
+        Raises:
+            ConfigError: It can't be used any more. The files are no substitute: they may be old.
+        """
+        knows_bundle = accepted.current.manifest or (directory.path / BUNDLE_FILE).exists()
+        if (
+            accepted.current.version
+            and knows_bundle
+            and has_public_keys(self.node.config_directory)
+        ):
+            return StartConfig(self.node.read(accepted.current)[0], directory, accepted)
+        return None
 
     def _load_last_config(self, accepted: Accepted) -> Config | None:
         """Load the last configuration; return None if it can't be used any more."""

@@ -2,7 +2,7 @@
 
 One reload runs at a time. Requests that arrive meanwhile share the next one, which reads the files
 after they arrived. So the newest files win, and any number of requests costs at most two reloads.
-The rules are in decisions.py and canary.py.
+The rules are in decisions.py and canary.py. A bundle takes the place of the files: see source.py.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import re
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Literal
 
 from gslb.admin.reload_responses import ReloadResult
 from gslb.common.events import emit
@@ -39,6 +40,7 @@ from gslb.control.rollout.models import (
     RolloutStatus,
 )
 from gslb.control.rollout.server_precheck import ServerPreCheck
+from gslb.control.rollout.source import ConfigSource
 from gslb.errors import ConfigError, ConfigProblem
 from gslb.model import AdminAccess
 from gslb.model.problems import Problem
@@ -84,6 +86,7 @@ class Reloads(Component):
 
     Attributes:
         refused: Why the configuration on disk is not in use; "" if it is, or is pending.
+        source: Provides the newest bundle, if the node doesn't use its files.
     """
 
     def __init__(
@@ -104,14 +107,15 @@ class Reloads(Component):
         self._header = context.scoreboard.rows[0].header
         self._directory = str(context.config_directory)
         self.refused = ""
+        self.source = ConfigSource(context.config_directory, lambda: plans.accepted, context.unix_s)
         self._author = ""  # of the last reload, whose configuration may be applied much later
         self._reload_counts = {"ok": 0, "refused": 0}
         # The reload that is queued, but hasn't begun to read the files yet.
         self._next: asyncio.Task[ReloadResult] | None = None
         self._queued_requests: list[ReloadRequest] = []  # `_next` will carry these out
         self._pending: _PendingConfig | None = None
-        # The version that was refused because it would leave clients without servers.
-        self._version_without_servers = ""
+        # The refused version that other nodes must not wait for: see ConfigurationReport.
+        self._refused_version = ""
         # Whether this process has yet to finish a reload that was due when it started.
         self._is_reload_due = self._needs_reload()
         # Whether this node reached no region when the active configuration was applied.
@@ -121,6 +125,8 @@ class Reloads(Component):
 
     async def prepare(self) -> None:
         """Watch the servers as after a reload, if the node starts with a new configuration."""
+        self.source.restore(self._context.directory)
+        self._is_reload_due = self._needs_reload()
         saved = Accepted.saved(self._context.directory)
         if saved.current.version != self.plans.accepted.current.version:
             self._precheck.watch(self.plans.config.reload.canary)
@@ -146,8 +152,13 @@ class Reloads(Component):
         return config.admin
 
     @property
-    def _pending_version(self) -> str:
+    def pending_version(self) -> str:
+        """The version that waits for its canary; "" if there is none."""
         return "" if self._pending is None else self._pending.texts.version
+
+    @property
+    def _source_name(self) -> Literal["files", "bundles"]:
+        return "bundles" if self.source.is_bundles else "files"
 
     # Reloads
 
@@ -179,7 +190,8 @@ class Reloads(Component):
 
     def _needs_reload(self) -> bool:
         has_new_hup = self._header[HUPS] != self._header[HUPS_ANSWERED]
-        return has_new_hup or bool(self.plans.accepted.pending)
+        # BundleSync takes up a pending bundle, once it knows that this is still the newest.
+        return has_new_hup or (bool(self.plans.accepted.pending) and not self.source.is_bundles)
 
     async def _reload_next(self) -> ReloadResult:
         """Wait until the running reload has ended, and then carry out the queued requests."""
@@ -189,7 +201,7 @@ class Reloads(Component):
             self._queued_requests = []
             hups = self._header[HUPS]
             try:
-                return await self._reload(requests)
+                return replace(await self._reload(requests), source=self._source_name)
             except ConfigError as error:
                 self._record_refusal(error.summary, str(error))
                 raise
@@ -198,20 +210,40 @@ class Reloads(Component):
                 self._is_reload_due = False
 
     async def _reload(self, requests: Sequence[ReloadRequest]) -> ReloadResult:
-        """Read and check the configuration, and apply it at once or through a canary."""
-        config, texts = await self.plans.read()
+        """Reload the files, or else the newest bundle."""
+        self.source.read_keys()
+        bundle = self.source.texts()
+        if bundle is None:
+            return await self._roll_out(*await self.plans.read(), requests)
+        if bundle.version == self.plans.accepted.current.version:
+            return await self._roll_out(*await self.plans.read(bundle), requests)
+        self._refused_version = ""
+        try:
+            config, _ = await self.plans.read(bundle, is_new=True)
+            return await self._roll_out(
+                config, bundle, [*requests, decisions.signed_request(bundle)]
+            )
+        except ConfigError:
+            self._refused_version = bundle.version
+            self._pending = None
+            raise
+
+    async def _roll_out(
+        self, config: Config, texts: PackedTexts, requests: Sequence[ReloadRequest]
+    ) -> ReloadResult:
+        """Check a configuration, and apply it at once or through a canary."""
         is_new = texts.version != self.plans.accepted.current.version
         confirmation = next((request for request in requests if request.accept), None)
         confirmed = confirmation is not None
         self._author = next((request.author for request in requests if request.author), "")
         if confirmation is None:
-            await self._run_prechecks(config, texts, is_new=is_new)
+            await self._run_prechecks(config, texts, requests, is_new=is_new)
         elif is_new:
             author = confirmation.author or "an operator"
             log.warning("%s confirms the new configuration, regardless of its impact", author)
         self.refused = ""
 
-        if is_new:
+        if is_new and not any(request.has_passed_canary for request in requests):
             urgent = next((request for request in requests if request.skip_canary), None)
             role = self._context.role
             if urgent is not None:
@@ -221,12 +253,15 @@ class Reloads(Component):
                 return await self._reload_with_canary(config, texts, confirmed=confirmed)
         return await self._apply(config, texts, confirmed=confirmed)
 
-    async def _run_prechecks(self, config: Config, texts: PackedTexts, *, is_new: bool) -> None:
+    async def _run_prechecks(
+        self, config: Config, texts: PackedTexts, requests: Sequence[ReloadRequest], *, is_new: bool
+    ) -> None:
         """Raise ConfigError if this configuration needs an operator's confirmation."""
         accepted = self.plans.accepted
         if decisions.is_rolled_back(accepted, texts.version):
             raise ConfigError([decisions.rolled_back_error(self._directory, accepted.rollback)])
-        await check_clients(self.plans, config, self._context.config_directory)
+        if not any(request.is_catching_up for request in requests):
+            await check_clients(self.plans, config, self._context.config_directory)
         if is_new:
             await self._check_servers(config, texts)
 
@@ -239,7 +274,7 @@ class Reloads(Component):
         accepted = decisions.after_reload(self.plans.accepted, texts, now_ms, confirmed=confirmed)
         await self.plans.open_databases(config)
         if confirmed or texts.version != self.plans.accepted.current.version:
-            self._version_without_servers = ""
+            self._refused_version = ""
             self._precheck.watch(config.reload.canary, confirmed=confirmed)
         self._was_isolated = self._regions.health.isolated
         self._reload_counts["ok"] += 1
@@ -248,7 +283,7 @@ class Reloads(Component):
     def _record_refusal(self, summary: str, reason: str) -> None:
         """Count and log a refused configuration. `/status` shows `summary`, the log `reason`."""
         self._reload_counts["refused"] += 1
-        self.refused = summary
+        self.refused = self._with_advice_for_source(summary)
         text = "the new configuration is refused; the previous one stays active"
         emit(
             log,
@@ -257,8 +292,11 @@ class Reloads(Component):
             "refused",
             text,
             level=logging.ERROR,
-            reason=reason,
+            reason=self._with_advice_for_source(reason),
         )
+
+    def _with_advice_for_source(self, text: str) -> str:
+        return decisions.for_bundles(text) if self.source.is_bundles else text
 
     # Canaries
 
@@ -328,6 +366,9 @@ class Reloads(Component):
 
     async def _check_pending(self, pending: _PendingConfig) -> None:
         """Apply the pending configuration if its canary has passed; refuse it if that failed."""
+        if not self.source.allows(pending.texts.version):
+            self._pending = None  # a newer bundle has arrived
+            return
         decision = self._evaluate_canary(pending.config, pending.canary)
         if decision.step is CanaryStep.WAIT:
             canary = replace(
@@ -352,24 +393,37 @@ class Reloads(Component):
         """Return to the previous configuration, here and at all nodes with the same version.
 
         If a configuration is pending, it is dropped instead. A second rollback changes nothing, and
-        the files on disk are never changed.
+        the files on disk are never changed. With bundles, it always undoes the newest one.
 
         Raises:
             ConfigError: There is no previous configuration, or it can't be used any more.
         """
         async with self.plans.reload_lock:
-            rollback = decisions.requested_rollback(
-                self.plans.accepted, self._pending_version, author, self._context.now_ms()
-            )
-            if rollback is None:
-                raise ConfigError([decisions.no_previous_error(self._directory)])
-            return await self._apply_rollback(rollback)
+            rollback = self._requested_rollback(author)
+            return replace(await self._apply_rollback(rollback), source=self._source_name)
+
+    def _requested_rollback(self, author: str) -> Rollback:
+        """Return the rollback that an operator requests now, or raise ConfigError."""
+        accepted = self.plans.accepted
+        now_ms = self._context.now_ms()
+        if self.source.is_bundles:
+            if not self.source.newest.version:
+                raise ConfigError([decisions.no_bundle_error(self._directory)])
+            return decisions.new_rollback(accepted, self.source.newest.version, author, now_ms)
+        rollback = decisions.requested_rollback(accepted, self.pending_version, author, now_ms)
+        if rollback is None:
+            raise ConfigError([decisions.no_previous_error(self._directory)])
+        return rollback
 
     async def _follow_rollback(self, rollback: Rollback) -> None:
         """Carry out a rollback that an operator has requested at another node."""
         self._received_rollback = None
         accepted = self.plans.accepted
-        if decisions.must_roll_back(accepted, self._pending_version, rollback):
+        if self.source.is_bundles:
+            must_roll_back = self.source.allows(rollback.version) and not self.source.is_rolled_back
+        else:
+            must_roll_back = decisions.must_roll_back(accepted, self.pending_version, rollback)
+        if must_roll_back:
             try:
                 await self._apply_rollback(rollback)
             except ConfigError as error:
@@ -384,8 +438,13 @@ class Reloads(Component):
         text = f"{author} rolls back the configuration {rollback.version}"
         emit(log, "configuration", self._directory, "rolled back", text, author=rollback.author)
         accepted = replace(self.plans.accepted, rollback=rollback, auto_rolled_back="")
-        self.refused = str(decisions.rolled_back_error(self._directory, rollback))
-        if self._pending is not None and self._pending.texts.version == rollback.version:
+        if self.source.is_bundles:
+            self.refused = ""
+            is_in_use = accepted.current.version == rollback.version
+        else:
+            self.refused = str(decisions.rolled_back_error(self._directory, rollback))
+            is_in_use = self.pending_version != rollback.version
+        if not is_in_use:
             self._pending = None
             await self.plans.save_accepted(replace(accepted, pending=""))
             return ReloadResult(self.plans.plan.generation)
@@ -402,6 +461,30 @@ class Reloads(Component):
             await self.plans.open_databases(config)
         return await self.plans.apply(config, replace(accepted, current=texts))
 
+    # The bundle that the newest one replaces
+
+    async def keep_as_previous(self, bundle: PackedTexts, expected: Accepted) -> None:
+        """Make a bundle the target of a rollback, if the node's state is still `expected`."""
+        async with self.plans.reload_lock:
+            if self.plans.accepted == expected:
+                await self.plans.save_accepted(replace(expected, previous=bundle))
+
+    async def fall_back_to(self, bundle: PackedTexts, expected: Accepted) -> bool:
+        """Use a bundle as after a rollback to it, if the node's state is still `expected`.
+
+        Returns:
+            False if it can't be loaded.
+        """
+        async with self.plans.reload_lock:
+            if self.plans.accepted != expected:
+                return True
+            try:
+                await self._restore_previous(replace(expected, previous=bundle))
+            except ConfigError as error:
+                self._record_refusal(error.summary, str(error))
+                return False
+            return True
+
     # Clients without servers
 
     async def _check_servers(self, config: Config, texts: PackedTexts) -> None:
@@ -411,7 +494,7 @@ class Reloads(Component):
             problems = [decisions.servers_lost_error(self._directory)]
         else:
             problems = await self._precheck.check(config)
-        self._version_without_servers = texts.version if problems else ""
+        self._refused_version = texts.version if problems else ""
         if problems:
             # A restart must not apply it, either.
             await self.plans.save_accepted(replace(accepted, pending=texts.version))
@@ -424,7 +507,7 @@ class Reloads(Component):
             problems = await self._precheck.lost_servers()
             if problems:
                 version = accepted.current.version
-                self._version_without_servers = version
+                self._refused_version = version
                 self._record_refusal(ConfigError(problems).summary, "\n".join(map(str, problems)))
                 await self._restore_previous(
                     replace(accepted, pending=version, auto_rolled_back=version)
@@ -453,7 +536,7 @@ class Reloads(Component):
             version=accepted.current.version,
             since_ms=self.plans.since_ms,
             problem=next(self._canary_problems(), ""),
-            refused=self._version_without_servers,
+            refused=self._refused_version,
         )
         return {
             CONFIGURATION.name: json_fields(configuration),
@@ -476,7 +559,7 @@ class Reloads(Component):
 
     def _describe_decision(self, decision: CanaryDecision) -> str:
         if not decision.until_ms:
-            return decision.reason
+            return self._with_advice_for_source(decision.reason)
         return f"{decision.reason} until {self._format_time(decision.until_ms)}"
 
     def _format_time(self, at_ms: int) -> str:
@@ -502,6 +585,7 @@ class Reloads(Component):
             needs_restart = self.plans.needs_restart_for(self._pending.config)
         configuration = ConfigurationState(
             version=self.plans.accepted.current.version,
+            source=self._source_name,
             refused=self.refused,
             pending=pending,
             needs_restart=needs_restart,

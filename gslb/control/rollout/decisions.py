@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
 from gslb.config.files.accepted import Accepted, Rollback
+from gslb.config.files.bundle import bundle_version, manifest_of
 from gslb.config.files.texts import PackedTexts
 from gslb.config.schema.config import Config
 from gslb.errors import ConfigProblem
@@ -22,11 +23,16 @@ class ReloadRequest:
         accept: Apply the configuration, however much it changes for clients.
         skip_canary: Apply it without a canary on another node.
         author: The operator.
+        is_catching_up: The node has missed bundles, and others use this one. Its impact on clients
+            was checked step by step, so the sum of the steps needs no confirmation.
+        has_passed_canary: The canary of this bundle was over before the node learned of it.
     """
 
     accept: bool = False
     skip_canary: bool = False
     author: str = ""
+    is_catching_up: bool = False
+    has_passed_canary: bool = False
 
 
 # Reloads
@@ -45,6 +51,12 @@ def needs_canary(config: Config, role: str, *, has_shared_store: bool) -> bool:
     return bool(config.reload.canary) and (role == "edge" or has_shared_store)
 
 
+def signed_request(bundle: PackedTexts) -> ReloadRequest:
+    """Return the options that the author of a bundle has signed."""
+    manifest = manifest_of(bundle.manifest)
+    return ReloadRequest(manifest.accept, manifest.skip_canary, manifest.author)
+
+
 def is_rolled_back(accepted: Accepted, version: str) -> bool:
     """Return whether an operator has rolled back this version, and it is no longer in use."""
     return version != accepted.current.version and version == accepted.rollback.version
@@ -54,7 +66,13 @@ def after_reload(
     accepted: Accepted, texts: PackedTexts, now_ms: int, *, confirmed: bool
 ) -> Accepted:
     """Return `accepted` with `texts` in use. A confirmation lifts an earlier rollback of them."""
+    previous = accepted.previous
     accepted = accepted.using(texts)
+    # A bundle that has only reached this node isn't the one to which the cluster rolls back.
+    if texts.manifest and previous.version:
+        replaced = manifest_of(texts.manifest).replaces
+        if replaced == bundle_version(previous) != bundle_version(accepted.previous):
+            accepted = replace(accepted, previous=previous)
     if confirmed and accepted.rollback.version == texts.version:
         accepted = replace(accepted, rollback=new_rollback(accepted, "", "", now_ms))
     if confirmed and accepted.auto_rolled_back == texts.version:
@@ -124,6 +142,13 @@ def must_roll_back(accepted: Accepted, pending: str, rollback: Rollback) -> bool
 # Errors
 
 
+def for_bundles(text: str) -> str:
+    """Adapt the advice in a message of the rollout to a node that ignores its files."""
+    text = text.replace(": run `gslb reload` there, too", "")
+    text = text.replace(": run `gslb reload` there", "")
+    return text.replace("`gslb reload --", "`gslb apply --")
+
+
 def rolled_back_error(directory: str, rollback: Rollback) -> ConfigProblem:
     """Return the error for a configuration that an operator has rolled back."""
     author = rollback.author or "an operator"
@@ -136,6 +161,12 @@ def servers_lost_error(directory: str) -> ConfigProblem:
     """Return the error for a configuration with which clients have lost their servers before."""
     text = "this node has rolled back this configuration, because its servers were down with it"
     return ConfigProblem(directory, 0, "", text, "change it, or run `gslb reload --accept`")
+
+
+def no_bundle_error(directory: str) -> ConfigProblem:
+    """Return the error for a rollback after the key of the newest bundle was removed."""
+    text = "the last bundle was signed with a key that is no longer trusted"
+    return ConfigProblem(directory, 0, "", text, "run `gslb apply` with the intended configuration")
 
 
 def no_previous_error(directory: str) -> ConfigProblem:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Annotated
+from typing import Annotated, Literal
 
 from gslb.common.report_fields import Displayed, ReportField, Row, UnixMilliseconds, declare_field
 from gslb.config.files.accepted import AUTHOR_MAX, VERSION_MAX
@@ -23,7 +23,8 @@ class ConfigurationReport:
     Attributes:
         since_ms: When the node began to use it, on the node's own clock.
         problem: What has been wrong since then; "" if nothing.
-        refused: The version of a newer configuration that would leave its clients without servers.
+        refused: The version of a newer configuration that would leave its clients without servers,
+            or of a bundle that it has refused for any reason.
     """
 
     since_ms: UnixMilliseconds
@@ -56,7 +57,10 @@ ROLLBACK: ReportField[RollbackReport | None] = declare_field(
 class ConfigurationState:
     """The active configuration of a node, and the state of a new one."""
 
-    version: Annotated[str, doc("a digest of the active configuration")] = ""
+    version: Annotated[str, doc("a digest of the active files, or the version of the bundle")] = ""
+    source: Annotated[
+        Literal["files", "bundles"], doc("where it comes from; `gslb apply` sends bundles")
+    ] = "files"
     refused: Annotated[str, doc("why the configuration on disk was refused; otherwise empty")] = ""
     pending: Annotated[str, doc("what a new configuration waits for; empty if there is none")] = ""
     needs_restart: Annotated[

@@ -19,6 +19,7 @@ from gslb.control.rollout.decisions import (
     servers_lost_error,
 )
 from gslb.control.rollout.server_precheck import ServerPreCheck
+from gslb.control.rollout.source import ConfigSource
 from gslb.errors import ConfigError, ConfigProblem, GeoError
 from gslb.runtime.context import NodeContext
 
@@ -28,7 +29,10 @@ CHANGES_MAX = 50  # lines in a response
 class ReloadPreviews:
     """Answers the dry runs of reloads and rollbacks, with the checks of a real reload."""
 
-    def __init__(self, context: NodeContext, plans: Plans, precheck: ServerPreCheck) -> None:
+    def __init__(
+        self, context: NodeContext, plans: Plans, precheck: ServerPreCheck, source: ConfigSource
+    ) -> None:
+        self._source = source
         self._directory = context.config_directory
         self._plans = plans
         self._precheck = precheck
@@ -36,8 +40,8 @@ class ReloadPreviews:
         self._lock = asyncio.Lock()
 
     async def reload(self, *, accept: bool) -> ReloadPreview:
-        """Preview a reload of the files on disk. With `accept`, its impact isn't checked."""
-        return await self._preview(None, accept=accept)
+        """Preview a reload. With `accept`, its impact isn't checked."""
+        return await self._preview(self._source.texts(), accept=accept)
 
     async def rollback(self, pending: str) -> ReloadPreview:
         """Preview a rollback.
@@ -50,6 +54,8 @@ class ReloadPreviews:
             return ReloadPreview(
                 allowed=True, changes=[f"the pending configuration is dropped: {pending}"]
             )
+        if not self._source.allows(self._plans.accepted.current.version):
+            return ReloadPreview(allowed=bool(self._source.newest.version))  # nothing changes here
         previous = self._plans.accepted.previous
         if not previous.version:
             error = no_previous_error(str(self._directory))
@@ -64,19 +70,10 @@ class ReloadPreviews:
                 problems = [] if accept else await self._refusals(config, texts)
             except ConfigError as error:
                 return ReloadPreview(allowed=False, problems=list(map(str, error.problems)))
-            changes = await asyncio.to_thread(self._describe_changes, config)
+            changes = await asyncio.to_thread(describe_changes, self._plans, config)
         return ReloadPreview(
             allowed=not problems, problems=list(map(str, problems)), changes=changes
         )
-
-    def _describe_changes(self, config: Config) -> Sequence[str]:
-        restart_keys = self._plans.needs_restart_for(config)
-        notes = [f"{key} changed: this needs a restart" for key in restart_keys]
-        try:
-            comparison = compare_config(self._plans.plan, config, self._plans.recent.sample())
-        except GeoError as error:
-            return [*notes, f"the answers for clients can't be compared: {error}"]
-        return [*notes, *islice(comparison.texts(), CHANGES_MAX)]
 
     async def _refusals(self, config: Config, texts: PackedTexts) -> Sequence[ConfigProblem]:
         """Return why a reload would refuse this configuration, or raise it as a ConfigError."""
@@ -92,3 +89,13 @@ class ReloadPreviews:
         if texts.version == accepted.auto_rolled_back:
             return [servers_lost_error(str(self._directory))]
         return await self._precheck.check(config)
+
+
+def describe_changes(plans: Plans, config: Config) -> list[str]:
+    """Return what a configuration changes for clients, and what needs a restart. It is slow."""
+    notes = [f"{key} changed: this needs a restart" for key in plans.needs_restart_for(config)]
+    try:
+        comparison = compare_config(plans.plan, config, plans.recent.sample())
+    except GeoError as error:
+        return [*notes, f"the answers for clients can't be compared: {error}"]
+    return [*notes, *islice(comparison.texts(), CHANGES_MAX)]

@@ -1,0 +1,1 @@
+"""Distributes the signed configurations of `gslb apply` to all nodes."""

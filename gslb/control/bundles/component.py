@@ -1,0 +1,274 @@
+"""Learns of bundles from the reports of other nodes, fetches them, and starts their rollout.
+
+Each node reports the signed manifest of the newest bundle that it knows. The texts travel through
+Redis. A node that doesn't find them there says so in its report, and a node that has them stores
+them again. control/rollout/ then checks and applies a bundle as it does with files.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import random
+import time
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from gslb.common.json_documents import json_fields
+from gslb.config.files.bundle import (
+    BUNDLE_BYTES_MAX,
+    Manifest,
+    bundle_version,
+    serialized,
+    verified,
+    verified_manifest,
+)
+from gslb.config.files.texts import PackedTexts
+from gslb.control.bundles.decisions import BundleStep, has_passed_canary, next_step
+from gslb.control.bundles.models import (
+    BUNDLE,
+    KEY_PREFIX,
+    MANIFEST,
+    RESTART_KEYS_MAX,
+    TEXT_MAX,
+    BundleState,
+)
+from gslb.control.rollout.component import Reloads
+from gslb.control.rollout.config_versions import NODE_TIMEOUT_S, ConfigVersions
+from gslb.control.rollout.decisions import ReloadRequest
+from gslb.control.sync.store_sync import StoreSync
+from gslb.errors import ConfigError, InvalidBundle, StoreUnavailable
+from gslb.runtime.component import Component
+from gslb.runtime.context import NodeContext
+from gslb.store.store import KINDS, NODES_MAX, Report
+
+if TYPE_CHECKING:
+    from gslb.store.bundles import BundleStore
+
+CHECK_INTERVAL_S = 0.5
+FETCH_INTERVAL_S = 1.0
+# Nodes wait for a random part of this time before they store a wanted bundle, so that few do.
+REPUBLISH_SPREAD_S = 4.0
+# However often others want a bundle, a node stores one at most this often.
+REPUBLISH_INTERVAL_S = 10.0
+
+log = logging.getLogger("gslb.control")
+
+
+class BundleSync(Component):
+    """Keeps a node at the newest bundle, and helps other nodes to get there."""
+
+    def __init__(
+        self, context: NodeContext, reloads: Reloads, versions: ConfigVersions, sync: StoreSync
+    ) -> None:
+        self._context = context
+        self._reloads = reloads
+        self._plans = reloads.plans
+        self._source = reloads.source
+        self._versions = versions
+        self._sync = sync
+        self._stores: list[BundleStore] | None = None  # created on first use
+        # The state of each other node, and when it arrived.
+        self._others: dict[str, tuple[BundleState, float]] = {}
+        self._tried = ""  # the last bundle whose reload this process has finished
+        self._tried_fallback = ""  # the last bundle in whose place it has tried the replaced one
+        self._wants = ""
+        self._fetch_at = 0.0
+
+    async def run(self) -> None:
+        # Separate tasks, because a node may take long to load a bundle that others wait for.
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._follow_newest())
+            tasks.create_task(self._serve_others())
+
+    async def stop(self) -> None:
+        await asyncio.gather(*(store.close() for store in self._stores or ()))
+
+    @property
+    def is_starting(self) -> bool:
+        """Whether the store is up, but the reports of the other nodes may not have arrived yet."""
+        return self._sync.is_shared and self._versions.running() is None
+
+    # This node
+
+    async def _follow_newest(self) -> None:
+        while True:
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            await self._source.save(self._context.directory)
+            newest = self._source.manifest
+            # Other nodes may yet report a newer bundle, or a rollback of this one.
+            if newest is not None and not self.is_starting:
+                await self._take_step(newest)
+
+    async def _take_step(self, newest: Manifest) -> None:
+        accepted = self._plans.accepted
+        step = BundleStep.NOTHING
+        if self._reloads.pending_version != newest.version:
+            is_given_up = self._tried == newest.version or self._source.is_rolled_back
+            step = next_step(newest, accepted, is_given_up=is_given_up)
+        if step is BundleStep.NOTHING or self._tried_fallback == newest.version:
+            self._wants = ""
+            return
+
+        version = newest.version if step is BundleStep.TRY_NEWEST else newest.replaces
+        bundle = self._held(version) or await self._fetch(version)
+        if bundle is None or self._source.manifest != newest:
+            return
+        self._wants = ""
+        if step is BundleStep.TRY_NEWEST:
+            await self._try(newest, bundle)
+        elif step is BundleStep.KEEP_REPLACED:
+            await self._reloads.keep_as_previous(bundle, accepted)
+        elif not await self._reloads.fall_back_to(bundle, accepted):
+            self._tried_fallback = newest.version
+
+    async def _try(self, manifest: Manifest, bundle: PackedTexts) -> None:
+        """Reload with the newest bundle. The rollout logs and reports a refusal."""
+        self._source.offer(bundle)
+        await self._source.save(self._context.directory)
+        has_missed_versions = manifest.replaces != bundle_version(self._plans.accepted.current)
+        is_in_use = any(state.uses == manifest.version for state in self.others().values())
+        request = ReloadRequest(
+            is_catching_up=has_missed_versions and is_in_use,
+            has_passed_canary=has_passed_canary(
+                manifest.version,
+                (self._versions.running() or {}).values(),
+                int(self._plans.config.reload.canary * 1000),
+                self._context.now_ms(),
+            ),
+        )
+        with contextlib.suppress(ConfigError):
+            await self._reloads.reload(request)
+        self._tried = manifest.version
+        self._sync.hurry()
+
+    def _held(self, version: str) -> PackedTexts | None:
+        """Return the texts of a version if this node has them; for "", those of its files."""
+        accepted = self._plans.accepted
+        for texts in (self._source.newest, accepted.current, accepted.previous):
+            if texts.packed and bundle_version(texts) == version:
+                return texts
+        return None
+
+    # Redis
+
+    def _stores_up(self) -> list[BundleStore]:
+        """Return the Redis servers with which this node can exchange reports."""
+        up = {endpoint.endpoint for endpoint in self._sync.endpoints() if endpoint.up}
+        if self._stores is None and self._sync.is_shared:
+            from gslb.store.bundles import BundleStore  # noqa: PLC0415 - 0.15 s, not always needed
+
+            config = self._context.config  # changes of `state.redis` need a restart
+            self._stores = [BundleStore(url, config.cluster) for url in config.state.redis]
+        return [store for store in self._stores or () if store.endpoint in up]
+
+    async def _fetch(self, version: str) -> PackedTexts | None:
+        """Fetch and verify a bundle. If no Redis has it, ask the other nodes for it."""
+        if time.monotonic() < self._fetch_at:
+            return None
+        for store in self._stores_up():
+            with contextlib.suppress(StoreUnavailable):
+                if bundle := await self._fetch_from(store, version):
+                    return bundle
+        self._wants = version
+        self._fetch_at = time.monotonic() + FETCH_INTERVAL_S
+        return None
+
+    async def _fetch_from(self, store: BundleStore, version: str) -> PackedTexts | None:
+        data = await store.get(version, BUNDLE_BYTES_MAX)
+        if not data:
+            return None
+        with contextlib.suppress(InvalidBundle):
+            bundle = await self.verify(data)
+            if bundle.version == version:
+                return bundle
+        await store.remove(version)
+        return None
+
+    async def verify(self, data: bytes, *, preview: bool = False) -> PackedTexts:
+        """Verify a bundle in a thread. Raises InvalidBundle."""
+        cluster = self._context.config.cluster
+        return await asyncio.to_thread(verified, data, self._source.keys, cluster, preview=preview)
+
+    async def publish(self, bundle: PackedTexts) -> None:
+        """Store a bundle in every Redis that is up."""
+        data = serialized(bundle)
+
+        async def put(store: BundleStore) -> None:
+            try:
+                await store.put(bundle.version, data)
+            except StoreUnavailable as error:
+                log.warning("can't pass a bundle to other nodes", extra={"reason": str(error)})
+
+        await asyncio.gather(*map(put, self._stores_up()))
+
+    async def _serve_others(self) -> None:
+        """Store the bundles that other nodes want."""
+        while True:
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            if not self._wanted():
+                continue
+            await asyncio.sleep(random.uniform(0, REPUBLISH_SPREAD_S))  # noqa: S311 - not cryptography
+            if bundles := self._wanted():
+                for bundle in bundles:
+                    await self.publish(bundle)
+                await asyncio.sleep(REPUBLISH_INTERVAL_S)
+
+    def _wanted(self) -> list[PackedTexts]:
+        newest = self._source.manifest
+        if newest is None:
+            return []
+        wanted = {state.wants for state in self.others().values()}
+        return [
+            bundle
+            for version in (newest.version, newest.replaces)
+            if version and version in wanted and (bundle := self._held(version))
+        ]
+
+    # Reports between nodes
+
+    def state(self) -> BundleState:
+        """Return how far this node has got."""
+        source = self._source
+        rollout = self._reloads.describe().configuration
+        is_decided = self._tried == source.newest.version or source.is_rolled_back
+        is_pending = self._reloads.pending_version == source.newest.version
+        return BundleState(
+            uses=bundle_version(self._plans.accepted.current),
+            newest=source.newest.version,
+            rolled_back=source.is_rolled_back,
+            wants=self._wants,
+            pending=rollout.pending[:TEXT_MAX] if is_pending else "",
+            refused=rollout.refused[:TEXT_MAX] if is_decided else "",
+            needs_restart=tuple(rollout.needs_restart[:RESTART_KEYS_MAX]),
+            keys=tuple(key[:KEY_PREFIX] for key in source.keys),
+        )
+
+    def others(self) -> dict[str, BundleState]:
+        """Return the state of each other node that reports."""
+        now = time.monotonic()
+        for node, (_, received_at) in list(self._others.items()):
+            if now - received_at > NODE_TIMEOUT_S:
+                del self._others[node]
+        return {node: state for node, (state, _) in self._others.items()}
+
+    def report(self) -> Mapping[str, object]:
+        if not self._source.keys:
+            return {}
+        return {BUNDLE.name: json_fields(self.state()), MANIFEST.name: self._source.newest.manifest}
+
+    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
+        """Record the states of other nodes, and any manifest that is newer than ours."""
+        source = self._source
+        for report in reports if source.keys else ():
+            if report.node == self._context.node:
+                continue
+            state = report.get(BUNDLE) or BundleState()
+            if report.node in self._others or len(self._others) < len(KINDS) * NODES_MAX:
+                self._others[report.node] = state, now
+            if state.newest > source.highest:  # otherwise it isn't worth a verification
+                signed = report.get(MANIFEST)
+                with contextlib.suppress(InvalidBundle):
+                    manifest = verified_manifest(signed, source.keys, self._context.config.cluster)
+                    source.offer(PackedTexts(manifest.version, "", signed))
