@@ -69,7 +69,7 @@ class ApplyResult:
     nodes: Mapping[str, NodeProgress] = field(default_factory=dict)
 
 
-class _Ended(Exception):  # noqa: N818 - not always an error
+class _Ended(Exception):
     """Ends a command with an exit code and a summary."""
 
     def __init__(self, code: int, summary: str) -> None:
@@ -450,7 +450,7 @@ def rollback(directory: Path, as_json: bool, **options: Any) -> int:
         return session.finish(EXIT_ERROR, _error_text(error))
 
 
-def _roll_back(  # noqa: PLR0913 - the options of the command
+def _roll_back(
     session: _Session,
     directory: Path,
     *,

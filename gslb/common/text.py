@@ -9,8 +9,9 @@ NAMES_MAX = 3  # in one list
 
 # The word "gslb" before a subcommand. tests/unit/common/test_text.py compares the list.
 _COMMAND = re.compile(
-    r"gslb[\"']?\s+[\"']?(?:alerts|audit|check|delegation|demo|drain|drill|edge|explain|force|geo"
-    r"|history|import|keys|plan|region|reload|restart|scaling|servers|status|token|undrain|weight)"
+    r"gslb[\"']?\s+[\"']?(?:alerts|apply|audit|check|delegation|demo|drain|drill|edge|explain|force"
+    r"|geo|history|import|keys|plan|region|reload|restart|rollback|scaling"
+    r"|servers|status|token|undrain|weight)"
 )
 _WEB_SCHEME = re.compile(r"(https?)://", re.IGNORECASE)
 _CLAUSE_SEPARATORS = ("; ", ": ", ". ", " (")

@@ -128,6 +128,7 @@ class Components:
             plans,
             self.reloads,
             bundles,
+            bundles.transfers,
             BundleApi(context, self.reloads, bundles, self.store.sync),
             GeoUpdates(context, plans, self._config_versions),
             # This node, problems and alerts

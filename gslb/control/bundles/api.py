@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import logging
 import time
 
@@ -26,6 +28,7 @@ from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 
 SETTINGS_MAX = 200  # in a preview
+PUBLISH_MAX_S = 3.0  # if Redis takes longer, the other nodes ask for the bundle
 
 log = logging.getLogger("gslb.control")
 
@@ -77,7 +80,7 @@ class BundleApi(Component):
                 409,
             )
         data = await read_large_body(request, BUNDLE_BYTES_MAX)
-        return await self._bundles.verify(data, preview=preview)
+        return await self._bundles.transfers.verify(data, preview=preview)
 
     async def _preview(self, request: web.Request) -> BundlePreview:
         """Load a bundle with this node's secrets, and compare it with the active configuration.
@@ -107,7 +110,9 @@ class BundleApi(Component):
         if bundle.version != self._source.newest.version:
             self._check_version(bundle, query.after)
             # Store it before announcing it, so that the other nodes find it at once.
-            await self._bundles.publish(bundle)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(PUBLISH_MAX_S):
+                    await self._bundles.transfers.publish(bundle)
         if bundle.version != self._source.newest.version:
             self._check_version(bundle, query.after)  # another one may have arrived meanwhile
             author = manifest_of(bundle.manifest).author

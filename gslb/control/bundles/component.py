@@ -1,31 +1,25 @@
 """Learns of bundles from the reports of other nodes, fetches them, and starts their rollout.
 
-Each node reports the signed manifest of the newest bundle that it knows. The texts travel through
-Redis. A node that doesn't find them there says so in its report, and a node that has them stores
-them again. control/rollout/ then checks and applies a bundle as it does with files.
+Each node reports the signed manifest of the newest bundle that it knows, and transfers.py moves the
+texts. control/rollout/ then checks and applies a bundle as it does with files.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
-import random
 import time
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from gslb.common.json_documents import json_fields
 from gslb.config.files.bundle import (
-    BUNDLE_BYTES_MAX,
     Manifest,
     bundle_version,
-    serialized,
-    verified,
+    manifest_of,
     verified_manifest,
 )
 from gslb.config.files.texts import PackedTexts
-from gslb.control.bundles.decisions import BundleStep, has_passed_canary, next_step
+from gslb.control.bundles.decisions import BundleStep, next_step
 from gslb.control.bundles.models import (
     BUNDLE,
     KEY_PREFIX,
@@ -34,26 +28,18 @@ from gslb.control.bundles.models import (
     TEXT_MAX,
     BundleState,
 )
+from gslb.control.bundles.transfers import BundleTransfers
 from gslb.control.rollout.component import Reloads
 from gslb.control.rollout.config_versions import NODE_TIMEOUT_S, ConfigVersions
 from gslb.control.rollout.decisions import ReloadRequest
-from gslb.control.sync.store_sync import StoreSync
-from gslb.errors import ConfigError, InvalidBundle, StoreUnavailable
+from gslb.control.sync.store_sync import PEER_DISCOVERY_S, StoreSync
+from gslb.errors import ConfigError, InvalidBundle
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.store.store import KINDS, NODES_MAX, Report
 
-if TYPE_CHECKING:
-    from gslb.store.bundles import BundleStore
-
 CHECK_INTERVAL_S = 0.5
-FETCH_INTERVAL_S = 1.0
-# Nodes wait for a random part of this time before they store a wanted bundle, so that few do.
-REPUBLISH_SPREAD_S = 4.0
-# However often others want a bundle, a node stores one at most this often.
-REPUBLISH_INTERVAL_S = 10.0
-
-log = logging.getLogger("gslb.control")
+FETCH_PAUSE_S = 0.5
 
 
 class BundleSync(Component):
@@ -68,31 +54,23 @@ class BundleSync(Component):
         self._source = reloads.source
         self._versions = versions
         self._sync = sync
-        self._stores: list[BundleStore] | None = None  # created on first use
+        self.transfers = BundleTransfers(context, reloads.source, sync, self._wanted)
+        self._connected_by = time.monotonic() + PEER_DISCOVERY_S
         # The state of each other node, and when it arrived.
         self._others: dict[str, tuple[BundleState, float]] = {}
         self._tried = ""  # the last bundle whose reload this process has finished
         self._tried_fallback = ""  # the last bundle in whose place it has tried the replaced one
         self._wants = ""
-        self._fetch_at = 0.0
-
-    async def run(self) -> None:
-        # Separate tasks, because a node may take long to load a bundle that others wait for.
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._follow_newest())
-            tasks.create_task(self._serve_others())
-
-    async def stop(self) -> None:
-        await asyncio.gather(*(store.close() for store in self._stores or ()))
 
     @property
     def is_starting(self) -> bool:
-        """Whether the store is up, but the reports of the other nodes may not have arrived yet."""
-        return self._sync.is_shared and self._versions.running() is None
+        """Whether the reports of the other nodes may be about to arrive."""
+        is_connecting = self._versions.shared and time.monotonic() < self._connected_by
+        return (self._sync.is_shared or is_connecting) and self._versions.running() is None
 
     # This node
 
-    async def _follow_newest(self) -> None:
+    async def run(self) -> None:
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             await self._source.save(self._context.directory)
@@ -130,13 +108,7 @@ class BundleSync(Component):
         has_missed_versions = manifest.replaces != bundle_version(self._plans.accepted.current)
         is_in_use = any(state.uses == manifest.version for state in self.others().values())
         request = ReloadRequest(
-            is_catching_up=has_missed_versions and is_in_use,
-            has_passed_canary=has_passed_canary(
-                manifest.version,
-                (self._versions.running() or {}).values(),
-                int(self._plans.config.reload.canary * 1000),
-                self._context.now_ms(),
-            ),
+            catches_up_with=manifest.version if has_missed_versions and is_in_use else ""
         )
         with contextlib.suppress(ConfigError):
             await self._reloads.reload(request)
@@ -151,71 +123,16 @@ class BundleSync(Component):
                 return texts
         return None
 
-    # Redis
-
-    def _stores_up(self) -> list[BundleStore]:
-        """Return the Redis servers with which this node can exchange reports."""
-        up = {endpoint.endpoint for endpoint in self._sync.endpoints() if endpoint.up}
-        if self._stores is None and self._sync.is_shared:
-            from gslb.store.bundles import BundleStore  # noqa: PLC0415 - 0.15 s, not always needed
-
-            config = self._context.config  # changes of `state.redis` need a restart
-            self._stores = [BundleStore(url, config.cluster) for url in config.state.redis]
-        return [store for store in self._stores or () if store.endpoint in up]
-
     async def _fetch(self, version: str) -> PackedTexts | None:
-        """Fetch and verify a bundle. If no Redis has it, ask the other nodes for it."""
-        if time.monotonic() < self._fetch_at:
-            return None
-        for store in self._stores_up():
-            with contextlib.suppress(StoreUnavailable):
-                if bundle := await self._fetch_from(store, version):
-                    return bundle
-        self._wants = version
-        self._fetch_at = time.monotonic() + FETCH_INTERVAL_S
-        return None
-
-    async def _fetch_from(self, store: BundleStore, version: str) -> PackedTexts | None:
-        data = await store.get(version, BUNDLE_BYTES_MAX)
-        if not data:
-            return None
-        with contextlib.suppress(InvalidBundle):
-            bundle = await self.verify(data)
-            if bundle.version == version:
-                return bundle
-        await store.remove(version)
-        return None
-
-    async def verify(self, data: bytes, *, preview: bool = False) -> PackedTexts:
-        """Verify a bundle in a thread. Raises InvalidBundle."""
-        cluster = self._context.config.cluster
-        return await asyncio.to_thread(verified, data, self._source.keys, cluster, preview=preview)
-
-    async def publish(self, bundle: PackedTexts) -> None:
-        """Store a bundle in every Redis that is up."""
-        data = serialized(bundle)
-
-        async def put(store: BundleStore) -> None:
-            try:
-                await store.put(bundle.version, data)
-            except StoreUnavailable as error:
-                log.warning("can't pass a bundle to other nodes", extra={"reason": str(error)})
-
-        await asyncio.gather(*map(put, self._stores_up()))
-
-    async def _serve_others(self) -> None:
-        """Store the bundles that other nodes want."""
-        while True:
-            await asyncio.sleep(CHECK_INTERVAL_S)
-            if not self._wanted():
-                continue
-            await asyncio.sleep(random.uniform(0, REPUBLISH_SPREAD_S))  # noqa: S311 - not cryptography
-            if bundles := self._wanted():
-                for bundle in bundles:
-                    await self.publish(bundle)
-                await asyncio.sleep(REPUBLISH_INTERVAL_S)
+        """Fetch a bundle. If no Redis has it, ask the other nodes for it."""
+        bundle = await self.transfers.fetch(version)
+        if bundle is None:
+            self._wants = version
+            await asyncio.sleep(FETCH_PAUSE_S)
+        return bundle
 
     def _wanted(self) -> list[PackedTexts]:
+        """Return the bundles that other nodes want, and would accept."""
         newest = self._source.manifest
         if newest is None:
             return []
@@ -224,6 +141,7 @@ class BundleSync(Component):
             bundle
             for version in (newest.version, newest.replaces)
             if version and version in wanted and (bundle := self._held(version))
+            if manifest_of(bundle.manifest).key in self._source.keys
         ]
 
     # Reports between nodes

@@ -13,7 +13,6 @@ from enum import Enum
 
 from gslb.config.files.accepted import Accepted
 from gslb.config.files.bundle import Manifest, bundle_version
-from gslb.control.rollout.canary import NodeConfiguration
 from gslb.errors import GslbError
 
 YEAR = 10**10  # in a serial number
@@ -48,20 +47,6 @@ def next_step(newest: Manifest, accepted: Accepted, *, is_given_up: bool) -> Bun
     if newest.replaces > current or (newest.replaces != current and is_previous):
         return BundleStep.USE_REPLACED
     return BundleStep.NOTHING
-
-
-def has_passed_canary(
-    version: str, others: Iterable[NodeConfiguration], canary_ms: int, now_ms: int
-) -> bool:
-    """Return whether another node has used a bundle for a whole canary, without a problem.
-
-    A node that learns of the bundle only then was off during its rollout, and needn't wait. Its own
-    canary node may have had an unrelated problem since.
-    """
-    return any(
-        other.version == version and not other.problem and now_ms >= other.since_ms + canary_ms
-        for other in others
-    )
 
 
 # For `gslb apply`

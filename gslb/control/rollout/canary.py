@@ -12,7 +12,7 @@ after the canary node has used it for the configured time without a problem.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 
@@ -157,6 +157,20 @@ def _before_canary(
         return CanaryDecision(CanaryStep.REFUSE, reason)
     reason = f"{canary_node} must apply it first: run `gslb reload` there, too"
     return CanaryDecision(CanaryStep.WAIT, reason)
+
+
+def has_passed_canary(
+    version: str, others: Iterable[NodeConfiguration], canary_ms: int, now_ms: int
+) -> bool:
+    """Return whether another node has used a bundle for a whole canary, without a problem.
+
+    A node that learns of the bundle only then was off during its rollout, and needn't wait. Its own
+    canary node may have had an unrelated problem since.
+    """
+    return any(
+        other.version == version and not other.problem and now_ms >= other.since_ms + canary_ms
+        for other in others
+    )
 
 
 def evaluate_file_canary(

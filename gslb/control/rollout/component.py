@@ -27,7 +27,13 @@ from gslb.control.monitors.region_monitor import RegionMonitor
 from gslb.control.nodes.worker_monitor import WorkerMonitor
 from gslb.control.plans.component import Plans
 from gslb.control.rollout import decisions
-from gslb.control.rollout.canary import Canary, CanaryDecision, CanaryStep, evaluate_canary
+from gslb.control.rollout.canary import (
+    Canary,
+    CanaryDecision,
+    CanaryStep,
+    evaluate_canary,
+    has_passed_canary,
+)
 from gslb.control.rollout.client_precheck import check_clients
 from gslb.control.rollout.config_versions import ConfigVersions
 from gslb.control.rollout.decisions import ReloadRequest
@@ -243,7 +249,7 @@ class Reloads(Component):
             log.warning("%s confirms the new configuration, regardless of its impact", author)
         self.refused = ""
 
-        if is_new and not any(request.has_passed_canary for request in requests):
+        if is_new and not self._has_missed_canary(config, texts):
             urgent = next((request for request in requests if request.skip_canary), None)
             role = self._context.role
             if urgent is not None:
@@ -260,7 +266,7 @@ class Reloads(Component):
         accepted = self.plans.accepted
         if decisions.is_rolled_back(accepted, texts.version):
             raise ConfigError([decisions.rolled_back_error(self._directory, accepted.rollback)])
-        if not any(request.is_catching_up for request in requests):
+        if not any(request.catches_up_with == texts.version for request in requests):
             await check_clients(self.plans, config, self._context.config_directory)
         if is_new:
             await self._check_servers(config, texts)
@@ -299,6 +305,14 @@ class Reloads(Component):
         return decisions.for_bundles(text) if self.source.is_bundles else text
 
     # Canaries
+
+    def _has_missed_canary(self, config: Config, texts: PackedTexts) -> bool:
+        """Return whether this is a bundle whose canary was over before this node could try it."""
+        if not texts.manifest or texts.version == self.pending_version:
+            return False
+        others = (self._versions.running() or {}).values()
+        canary_ms = int(config.reload.canary * 1000)
+        return has_passed_canary(texts.version, others, canary_ms, self._context.now_ms())
 
     async def _reload_with_canary(
         self, config: Config, texts: PackedTexts, *, confirmed: bool

@@ -23,16 +23,14 @@ class ReloadRequest:
         accept: Apply the configuration, however much it changes for clients.
         skip_canary: Apply it without a canary on another node.
         author: The operator.
-        is_catching_up: The node has missed bundles, and others use this one. Its impact on clients
-            was checked step by step, so the sum of the steps needs no confirmation.
-        has_passed_canary: The canary of this bundle was over before the node learned of it.
+        catches_up_with: A bundle that other nodes use, after this one has missed some. Its impact
+            on clients was checked step by step, so the sum of the steps needs no confirmation.
     """
 
     accept: bool = False
     skip_canary: bool = False
     author: str = ""
-    is_catching_up: bool = False
-    has_passed_canary: bool = False
+    catches_up_with: str = ""
 
 
 # Reloads

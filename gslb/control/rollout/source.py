@@ -56,14 +56,15 @@ class ConfigSource:
         """Read the saved state and the keys, at the start of control."""
         directory.restore(BUNDLE_FILE, self._from_json)
         self._saved = self._to_json()
-        current = self._accepted().current
-        if current.manifest and not self.highest:  # the file was lost
-            self.offer(current)
         try:
             self.read_keys()
         except ConfigError as error:
             self._has_key_file = True
             log.error("this node accepts no bundle", extra={"reason": str(error)})
+        # The file may be lost or outdated, as after a full disk.
+        current = self._accepted().current
+        if current.manifest and manifest_of(current.manifest).key in self.keys:
+            self.offer(current)
 
     def read_keys(self) -> None:
         """Read `deploy.pub` again. Raises ConfigError."""
@@ -78,7 +79,7 @@ class ConfigSource:
     @property
     def is_bundles(self) -> bool:
         """Whether the node ignores its YAML files."""
-        return self._has_key_file and bool(self.highest)
+        return self._has_key_file and bool(self.highest or self._accepted().current.manifest)
 
     @property
     def manifest(self) -> Manifest | None:

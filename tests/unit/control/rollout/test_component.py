@@ -55,7 +55,7 @@ class Servers:
 
 
 @pytest.fixture
-def second(monkeypatch):
+def second(monkeypatch, tmp_path):
     """The reloads of edge-2, which knows the other edges by a Redis."""
     monkeypatch.setattr(config_versions, "SETTLED_S", 0.0)
     header = {HUPS: 0, HUPS_ANSWERED: 0}
@@ -63,7 +63,7 @@ def second(monkeypatch):
         role="edge",
         name="edge-2",
         node="edge-2",
-        config_directory="/etc/gslb",
+        config_directory=tmp_path,
         scoreboard=SimpleNamespace(rows=[SimpleNamespace(header=header)]),
         **clock_fields(),
     )

@@ -1,0 +1,321 @@
+"""`gslb apply` and `gslb rollback` in whole clusters."""
+
+import asyncio
+import json
+import shutil
+
+import pytest
+
+from gslb.admin import client
+from gslb.config.files.bundle import Manifest, manifest_of, serialized, sign
+from gslb.config.files.deploy_keys import PUBLIC_FILE, DeployKey
+from gslb.config.files.texts import PackedTexts
+from gslb.control.bundles.component import BundleSync
+from gslb.control.bundles.models import BUNDLE, MANIFEST
+from tests.simulation.bundles import DEPLOY_KEY, apply_command, config_directory, use_bundles
+from tests.simulation.config_edits import remove_redis, send_all_clients_to
+from tests.simulation.helpers import configure, start
+from tests.simulation.processes import clock
+from tests.simulation.topology import STORE
+
+CANARY_S = 3
+CATCH_UP_S = 15  # to start, hear from the others, and get the texts from one of them
+FUTURE = "99990101000000-000000"
+OTHER_KEY = DeployKey(bytes(32))
+
+
+def started(new_cluster, *, edge_count=2, region_count=1, canary_s=0, has_redis=True):
+    cluster = new_cluster(edge_count=edge_count, region_count=region_count, servers_per_region=1)
+    configure(cluster)
+    cluster.file("gslb.yaml").add("reload", {"canary": f"{canary_s}s"})
+    if not has_redis:
+        remove_redis(cluster)
+    use_bundles(cluster)
+    start(cluster)
+    return cluster
+
+
+def change(cluster, release):
+    record = {"name": "release", "type": "TXT", "data": f'"{release}"'}
+    cluster.file("gslb.yaml").update("zones/example.com", records=[record])
+
+
+def run(cluster, *arguments, exit_code=0, on="edge-1"):
+    """Run a command, and return its JSON."""
+    result = cluster.gslb(*arguments, "--json", on=on)
+    assert result.exit_code == exit_code, result.output
+    return json.loads(result.stdout)
+
+
+def apply(cluster, release, *options, **expected):
+    """Apply a new release, and return its version."""
+    change(cluster, release)
+    return run(cluster, *apply_command(cluster, *options), **expected)["version"]
+
+
+def configuration(cluster, node):
+    return cluster.api("/status", on=node)["configuration"]
+
+
+def versions(cluster):
+    """Return the versions that the running nodes use."""
+    nodes = filter(cluster.is_running, cluster.nodes)
+    return {configuration(cluster, node)["version"] for node in nodes}
+
+
+def signed(cluster, version, key=DEPLOY_KEY, **options):
+    """Return the operator's configuration as a bundle."""
+    texts = {path.name: path.read_bytes() for path in config_directory(cluster).glob("*.yaml")}
+    manifest = Manifest(cluster="simulated", version=version, author="bob")
+    return sign(manifest, PackedTexts.of(texts).packed, key, **options)
+
+
+def stored(cluster, version):
+    return cluster.programs[STORE].client().get(f"gslb:simulated:bundle:{version}")
+
+
+def store(cluster, version, data):
+    cluster.programs[STORE].client().set(f"gslb:simulated:bundle:{version}", data)
+
+
+def upload(cluster, data, on="edge-1"):
+    return cluster.api("/bundle", on=on, method="POST", body=data, after=FUTURE)
+
+
+def announce(monkeypatch, node, data):
+    """Make a node claim that it uses a bundle, and that this is the newest of all."""
+    manifest = data.decode().partition("\n")[0]
+    report = BundleSync.report
+
+    def false_report(self):
+        if self._context.node != node:
+            return report(self)
+        state = {"newest": FUTURE, "uses": manifest_of(manifest).version}
+        return {BUNDLE.name: state, MANIFEST.name: manifest}
+
+    monkeypatch.setattr(BundleSync, "report", false_report)
+
+
+def test_apply_follows_the_canary_and_rollback_undoes_it(new_cluster):
+    cluster = started(new_cluster, canary_s=CANARY_S)
+    [files] = versions(cluster)
+    assert configuration(cluster, "edge-2")["source"] == "files"
+    change(cluster, 1)
+    plan = run(cluster, *apply_command(cluster, "--dry-run"))
+    assert plan["settings"] == ["zones.example.com.records"]
+    unconfirmed = [word for word in apply_command(cluster) if word != "--yes"]
+    assert "add --yes" in cluster.output(*unconfirmed, exit_code=2)
+    assert versions(cluster) == {files}
+
+    began_s = clock.elapsed_s
+    output = cluster.output(*apply_command(cluster))
+    assert clock.elapsed_s - began_s >= CANARY_S
+    assert "edge-2: waiting: edge-1 is the canary until" in output
+    [first] = versions(cluster)
+    assert output.endswith(f"All reachable nodes use version {first}.\n")
+    assert "Nothing to change" in cluster.output(*apply_command(cluster))
+    events = cluster.api("/events", on="dublin")["events"]
+    applied = [event for event in events if event["state"] == "applied"]
+    assert applied
+    assert all("ada" in json.dumps(event) for event in applied)
+    assert all("zones.example.com.records" in json.dumps(event) for event in applied)
+
+    apply(cluster, 2, "--skip-canary")
+    (config_directory(cluster).parent / "deploy.key").unlink()
+    for edge in ("edge-2", "edge-1"):  # the second one changes nothing
+        assert run(cluster, "rollback", "--yes", on=edge)["replaces"] == first
+        cluster.output("reload", "--rollback", on=edge)
+        cluster.wait(2)
+        assert versions(cluster) == {first}
+    assert not cluster.problems()
+
+
+def test_a_node_ignores_its_files_and_starts_from_its_disk(new_cluster):
+    cluster = started(new_cluster, edge_count=1)
+    version = apply(cluster, 1)
+    change(cluster, 2)
+    cluster.deploy()
+    assert "ignores its YAML files" in cluster.output("reload")
+    assert "comes from `gslb apply`" in cluster.output("status", "--node", "http://127.0.0.1:9470")
+    cluster.kill(STORE, "edge-1", "dublin")
+    (cluster.nodes["dublin-a"].config_directory / "gslb.yaml").write_text("invalid")
+    cluster.start("edge-1", "dublin")
+    cluster.until(lambda: versions(cluster) == {version}, within_s=2)
+    cluster.until(lambda: cluster.resolve() == ["dublin"], within_s=2)
+
+    (cluster.nodes["edge-1"].config_directory / PUBLIC_FILE).unlink()
+    cluster.output("reload")
+    assert configuration(cluster, "edge-1")["source"] == "files"
+    assert configuration(cluster, "edge-1")["version"] != version
+
+
+@pytest.mark.slow
+def test_a_node_that_was_off_for_three_versions_catches_up_from_an_empty_redis(new_cluster):
+    cluster = started(new_cluster, region_count=2)
+    cluster.kill("edge-2")
+    send_all_clients_to(cluster, "virginia")
+    assert "add --accept" in cluster.output(*apply_command(cluster), exit_code=2)
+    apply(cluster, 1, "--accept")
+    second = apply(cluster, 2)
+    change(cluster, 3)
+    third = run(cluster, *apply_command(cluster))
+    assert third["nodes"]["edge-2"]["state"] == "unreachable"
+
+    cluster.programs[STORE].client().flushall()
+    cluster.start("edge-2")
+    cluster.until(lambda: versions(cluster) == {third["version"]}, CATCH_UP_S, poll_s=1)
+    assert cluster.resolve(edge="edge-2") == ["virginia"]
+    cluster.wait(6)  # it also fetches the second version
+    cluster.output("reload", "--rollback", on="edge-2")
+    assert configuration(cluster, "edge-2")["version"] == second
+
+
+def test_a_node_that_has_missed_a_rollback_gets_the_replaced_version(new_cluster):
+    cluster = started(new_cluster)
+    cluster.stop("edge-2")
+    first = apply(cluster, 1)
+    apply(cluster, 2)
+    run(cluster, "rollback", "--yes")
+    cluster.start("edge-2")
+    cluster.until(lambda: versions(cluster) == {first}, CATCH_UP_S, poll_s=1)
+    assert len(cluster.logged("edge-2", "the configuration is applied")) == 1
+
+
+def test_of_two_applies_with_the_same_plan_the_second_fails(new_cluster, monkeypatch):
+    cluster = started(new_cluster, edge_count=1)
+
+    def let_another_apply(*_, **__):
+        upload(cluster, serialized(signed(cluster, "20000101000000-000000")))
+        cluster.wait(1)
+
+    monkeypatch.setattr("gslb.cli.apply._Session.confirm", let_another_apply)
+    result = run(cluster, *apply_command(cluster), exit_code=1)
+    assert "bob has applied the version 20000101000000-000000 meanwhile" in result["summary"]
+    cluster.until(lambda: versions(cluster) == {"20000101000000-000000"}, within_s=3)
+
+
+def test_of_two_applies_across_a_partition_one_wins_everywhere(new_cluster):
+    cluster = started(new_cluster)
+    apply(cluster, 1)
+    partition = cluster.partition("edge-2", STORE)
+    partition.__enter__()
+    upload(cluster, serialized(signed(cluster, FUTURE)), on="edge-2")
+    asyncio.get_running_loop().call_later(3, partition.__exit__, None, None, None)
+    change(cluster, 2)
+    result = run(cluster, *apply_command(cluster), exit_code=1)
+    assert f"bob has applied the version {FUTURE} meanwhile" in result["summary"]
+    cluster.until(lambda: versions(cluster) == {FUTURE}, CATCH_UP_S)
+
+
+def test_without_redis_each_named_node_gets_the_bundle(new_cluster):
+    cluster = started(new_cluster, edge_count=1, has_redis=False)
+    change(cluster, 1)
+    result = run(cluster, *apply_command(cluster))
+    states = {node: progress["state"] for node, progress in result["nodes"].items()}
+    assert states == {"edge-1": "done", "dublin": "unreachable"}
+
+
+def test_a_token_can_not_introduce_a_bundle(new_cluster):
+    cluster = started(new_cluster, edge_count=1)
+    old = stored(cluster, apply(cluster, 1))
+    version = apply(cluster, 2)
+    genuine = serialized(signed(cluster, FUTURE))
+    attempts = {
+        old: "has applied the version",
+        serialized(signed(cluster, FUTURE, OTHER_KEY)): "isn't signed",
+        serialized(signed(cluster, FUTURE, preview=True)): "isn't signed",
+        genuine[:-8]: "was changed after it was signed",
+    }
+    for data, error in attempts.items():
+        with pytest.raises(client.NodeRefused, match=error):
+            upload(cluster, data)
+    cluster.wait(2)
+    assert versions(cluster) == {version}
+
+
+def test_a_compromised_node_can_not_introduce_a_bundle(new_cluster, monkeypatch):
+    cluster = started(new_cluster, edge_count=1)
+    old = stored(cluster, apply(cluster, 1))
+    version = apply(cluster, 2)
+    rolled_back = stored(cluster, apply(cluster, 3))
+    run(cluster, "rollback", "--yes")
+    newest = apply(cluster, 4)
+    run(cluster, "rollback", "--yes")
+    forged = serialized(signed(cluster, FUTURE, OTHER_KEY))
+    store(cluster, FUTURE, forged)
+    for data in (forged, old, rolled_back):
+        announce(monkeypatch, "dublin/a", data)
+        cluster.wait(1.5)
+        assert configuration(cluster, "edge-1")["version"] == version
+        assert cluster.api("/bundle")["highest"] == newest
+
+
+def test_a_new_node_gets_the_newest_bundle_despite_redis_and_a_compromised_node(
+    new_cluster, monkeypatch
+):
+    cluster = started(new_cluster)
+    old = stored(cluster, apply(cluster, 1))
+    apply(cluster, 2)
+    version = apply(cluster, 3)
+    cluster.kill("edge-2")
+    shutil.rmtree(cluster.nodes["edge-2"].state_directory)
+    announce(monkeypatch, "dublin/a", old)
+    store(cluster, version, old)
+    with cluster.partition("edge-2", STORE):
+        cluster.start("edge-2")
+        cluster.wait(1)
+        with pytest.raises(client.NodeRefused, match="whether this one is old"):
+            upload(cluster, old, on="edge-2")
+    cluster.trace.log.clear()
+    cluster.until(lambda: versions(cluster) == {version}, CATCH_UP_S, poll_s=1)
+    assert len(cluster.logged("edge-2", "the configuration is applied")) == 1
+
+
+def test_a_missing_secret_is_an_error_that_names_the_node(new_cluster):
+    cluster = started(new_cluster, canary_s=CANARY_S)
+    [files] = versions(cluster)
+    cluster.file("gslb.yaml").add("secrets", {"cookie": {"file": "cookie.key"}})
+
+    def give_secret(node):
+        (cluster.nodes[node].config_directory / "cookie.key").write_text("s" * 32)
+
+    # The plan already shows it for the node that the command talks to.
+    summary = run(cluster, *apply_command(cluster), exit_code=2)["summary"]
+    assert summary.startswith("gslb: edge-1: ")
+    assert "cookie.key" in summary
+    assert versions(cluster) == {files}
+
+    # If the canary lacks it, those that follow don't wait.
+    give_secret("edge-2")
+    give_secret("dublin-a")
+    result = run(cluster, *apply_command(cluster), exit_code=1, on="edge-2")
+    assert result["summary"].startswith("Failed on edge-1, edge-2,")
+    assert "cookie.key" in result["nodes"]["edge-1"]["detail"]
+    assert "edge-1 doesn't accept" in result["nodes"]["edge-2"]["detail"]
+    assert cluster.resolve() == ["dublin"]
+    assert cluster.get("dublin").status == 200
+
+    run(cluster, "rollback", "--yes")
+    assert versions(cluster) == {files}
+    assert not configuration(cluster, "edge-1")["refused"]
+    give_secret("edge-1")
+    version = run(cluster, *apply_command(cluster))["version"]
+    assert versions(cluster) == {version}
+
+
+def test_a_leaked_key_is_replaced(new_cluster):
+    cluster = started(new_cluster, edge_count=1)
+    first = apply(cluster, 1)
+    upload(cluster, serialized(signed(cluster, FUTURE)))
+    cluster.until(lambda: versions(cluster) == {FUTURE}, within_s=3)
+    assert "replace the deploy key" in cluster.output(*apply_command(cluster), exit_code=2)
+
+    (config_directory(cluster).parent / "deploy.key").write_text(OTHER_KEY.private_text)
+    for name in cluster.nodes:
+        (cluster.nodes[name].config_directory / PUBLIC_FILE).write_text(OTHER_KEY.public_text)
+        cluster.output("reload", on=name)
+    with pytest.raises(client.NodeRefused, match="isn't signed"):
+        upload(cluster, serialized(signed(cluster, "99990101000001-000000")))
+    version = apply(cluster, 2)
+    assert versions(cluster) == {version}
+    assert first < version < FUTURE
