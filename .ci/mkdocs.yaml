@@ -48,6 +48,7 @@ nav:
   - How-to guides:
       - Set up:
           - Deploy and upgrade: deploy.md
+          - Apply a change: apply.md
           - Migrate a domain: migration.md
           - Run behind a load balancer: behind-a-balancer.md
           - Secure the admin API: admin.md

@@ -595,6 +595,28 @@ GUARDS = [
         "tests/io/store/test_redis.py -k who_can_write",
         simulated="test_13_a_report_with_another_key",
     ),
+    # Nor can Redis, a token or a compromised node introduce a configuration: see docs/apply.md.
+    Guard(
+        13,
+        "gslb/config/files/bundle.py",
+        "if not _is_signed(signed, keys, _CONTEXTS[preview]):",
+        "if False:",
+        "tests/unit/config/files/test_bundle.py -k forged_manifest",
+    ),
+    Guard(
+        13,
+        "gslb/config/files/bundle.py",
+        "if digest_of(packed) != manifest.digest:",
+        "if False:",
+        "tests/unit/config/files/test_bundle.py -k other_texts",
+    ),
+    Guard(
+        13,
+        "gslb/control/rollout/source.py",
+        "if bundle.version > self.highest:",
+        "if True:",
+        "tests/unit/control/rollout/test_source.py -k only_rises",
+    ),
     Guard(
         13,
         "gslb/control/zones/component.py",

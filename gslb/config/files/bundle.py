@@ -28,7 +28,6 @@ MANIFEST_MAX = 2048  # characters, with the signature
 # Of the compressed texts. The current and the previous bundle must fit into one state file.
 PACKED_BYTES_MAX = 7 << 20
 BUNDLE_BYTES_MAX = MANIFEST_MAX + 1 + PACKED_BYTES_MAX
-SERIAL_DIGITS = 14
 # A bundle for a preview is signed differently. Otherwise the node that shows the plan could apply a
 # configuration that the operator has then declined.
 _CONTEXTS = {False: b"gslb bundle 1\n", True: b"gslb bundle preview 1\n"}

@@ -60,8 +60,10 @@ def next_serial(highest: str, serial_now: str) -> str:
     Raises:
         GslbError: `highest` is implausible. A node that lies about it could use up all numbers.
     """
-    serial = highest.partition("-")[0] or "0"
-    is_number = serial.isascii() and serial.isdigit() and len(serial) <= len(serial_now)
+    if not highest:
+        return serial_now
+    serial = highest.partition("-")[0]
+    is_number = serial.isascii() and serial.isdigit() and len(serial) == len(serial_now)
     if not is_number or int(serial) > int(serial_now) + YEAR:
         raise GslbError(
             f"the cluster reports the version {highest}, which is over a year ahead of this host's "

@@ -1,0 +1,65 @@
+"""Signing and verifying bundles."""
+
+import pytest
+
+from gslb.config.files.bundle import (
+    PACKED_BYTES_MAX,
+    Manifest,
+    manifest_of,
+    serialized,
+    sign,
+    verified,
+)
+from gslb.config.files.deploy_keys import DeployKey
+from gslb.config.files.texts import PackedTexts
+from gslb.errors import InvalidBundle
+
+KEY = DeployKey(bytes(range(32)))
+OTHER_KEY = DeployKey(bytes(32))
+MANIFEST = Manifest(cluster="test", version="20260102030405-0a1b2c", author="Zoë")
+TEXTS = {"gslb.yaml": b"cluster: test\n", "zones/example.zone": b"; \xff\n"}
+PACKED = PackedTexts.of(TEXTS).packed
+BUNDLE = serialized(sign(MANIFEST, PACKED, KEY))
+
+
+def test_a_bundle_of_any_trusted_key_has_its_texts_and_its_author():
+    bundle = verified(BUNDLE, [OTHER_KEY.public, KEY.public], "test")
+    assert bundle.unpack() == TEXTS
+    assert bundle.version == MANIFEST.version
+    assert manifest_of(bundle.manifest).author == "Zoë"
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        serialized(sign(MANIFEST, PACKED, OTHER_KEY)),
+        serialized(sign(MANIFEST, PACKED, KEY, preview=True)),
+        BUNDLE.replace(b'"accept": false', b'"accept": true'),
+        BUNDLE.replace(b"20260102", b"20270102"),
+        BUNDLE.partition(b" ")[2],
+        b"",
+        b"\xff \xff\n\xff",
+    ],
+    ids=["other key", "preview", "accept", "version", "no signature", "empty", "not ASCII"],
+)
+def test_a_forged_manifest_is_refused(data):
+    with pytest.raises(InvalidBundle, match="isn't signed"):
+        verified(data, [KEY.public], "test")
+
+
+def test_other_texts_under_a_genuine_manifest_are_refused():
+    other = PackedTexts.of({"gslb.yaml": b"cluster: evil\n"}).packed
+    with pytest.raises(InvalidBundle, match="was changed"):
+        verified(BUNDLE.replace(PACKED.encode(), other.encode()), [KEY.public], "test")
+
+
+def test_the_bundle_of_another_cluster_with_the_same_key_is_refused():
+    with pytest.raises(InvalidBundle, match="for the cluster test, not production"):
+        verified(BUNDLE, [KEY.public], "production")
+
+
+def test_the_size_is_limited():
+    largest = serialized(sign(MANIFEST, "A" * PACKED_BYTES_MAX, KEY))
+    assert len(verified(largest, [KEY.public], "test").packed) == PACKED_BYTES_MAX
+    with pytest.raises(InvalidBundle, match="larger than 7 MiB"):
+        verified(largest + bytes(2048), [KEY.public], "test")
