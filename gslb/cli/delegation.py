@@ -102,7 +102,7 @@ def configured(directory: Path, name: str) -> tuple[Delegation, list[str]]:
     Raises:
         UnknownName: If the zone is not configured.
     """
-    config = load(directory, environment=dict(os.environ))
+    config = load(directory, environment=None)  # an operator's machine has no secrets
     zone = name.lower().removesuffix(".")
     section = config.zones.get(zone)
     if section is None:

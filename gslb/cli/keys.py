@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import json
 import os
 import secrets
@@ -14,14 +13,7 @@ import click
 
 from gslb.cli.options import json_option, own_config_option
 from gslb.errors import ConfigError, UnknownName
-
-
-@dataclass(frozen=True, slots=True)
-class NodeKeyPair:
-    """An Ed25519 key pair: the private key in hexadecimal, and the public key in Base64."""
-
-    private: str
-    public: str
+from gslb.tools.node_keys import NodeKeyPair, generate_key_pair
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,15 +114,6 @@ def _listed_keys(directory: Path, names: Iterable[str]) -> Mapping[str, tuple[st
         if name not in nodes and (config.edges or name in config.regions):
             raise UnknownName("edge or region", name, nodes)
     return {name: config.node_keys.get(name, ()) for name in nodes}
-
-
-def generate_key_pair() -> NodeKeyPair:
-    """Generate the signing key of a node."""
-    from cryptography.hazmat.primitives.asymmetric import ed25519  # noqa: PLC0415 - slow import
-
-    private = secrets.token_bytes(32)
-    public = ed25519.Ed25519PrivateKey.from_private_bytes(private).public_key().public_bytes_raw()
-    return NodeKeyPair(private.hex(), base64.b64encode(public).decode())
 
 
 def _steps(

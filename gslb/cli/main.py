@@ -26,6 +26,7 @@ MODULES = {  # the module of each command
     "alerts": "alerts",
     "audit": "delegation",
     "check": "node",
+    "completion": "completion",
     "delegation": "delegation",
     "demo": "demo",
     "drain": "overrides",
@@ -35,11 +36,14 @@ MODULES = {  # the module of each command
     "geo": "geo",
     "history": "history",
     "import": "delegation",
+    "init": "init",
+    "install": "install",
     "keys": "keys",
     "plan": "plan",
     "reload": "reload",
     "restart": "reload",
     "scaling": "servers",
+    "schema": "schema",
     "servers": "servers",
     "status": "status",
     "token": "keys",
@@ -105,7 +109,8 @@ def cli() -> None:
     """A global server load balancer.
 
     Edges answer DNS queries and direct HTTP clients to a healthy region. Each region balances
-    requests across its servers. To get started, run: gslb demo
+    requests across its servers. To try it, run `gslb demo`. To set up a cluster, run
+    `gslb init`.
 
     On a node's own host, commands work for root, the node's user and the group of its admin socket.
     Elsewhere, they need a token in the environment variable GSLB_ADMIN_TOKEN; see gslb token

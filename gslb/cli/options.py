@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import signal
 import sys
 from collections.abc import Callable, Iterator
@@ -69,30 +70,32 @@ def duration(_context: click.Context, option: click.Parameter, text: str | None)
 # The configuration directory
 
 OWN_DIRECTORY = Path("regions")  # the default, if it exists
+INSTALLED_DIRECTORY = Path("/etc/gslb")  # that of the systemd units
 
 
 def _or_sample(
     _context: click.Context, _parameter: click.Parameter, directory: Path | None
 ) -> Path:
-    """Return ``--config`` if given, else ./regions if it exists, else the bundled sample."""
+    """Return ``--config`` if given, else ./regions or /etc/gslb, else the bundled sample."""
     if directory is not None:
         return directory
-    if (OWN_DIRECTORY / "gslb.yaml").is_file():
-        return OWN_DIRECTORY
+    for candidate in (OWN_DIRECTORY, INSTALLED_DIRECTORY):
+        if os.access(candidate / "gslb.yaml", os.F_OK):
+            return candidate
     return packaged_data.regions_directory()
 
 
-def _config_option(**settings: Any) -> Callable[[F], F]:
-    text = "The configuration directory [default: $GSLB_CONFIG, else regions/]."
+def _config_option(defaults: str, **settings: Any) -> Callable[[F], F]:
+    text = f"The configuration directory [default: $GSLB_CONFIG, else {defaults}]."
     return click.option(
         "--config", "directory", type=DIRECTORY, envvar="GSLB_CONFIG", help=text, **settings
     )
 
 
-config_option = _config_option(callback=_or_sample)
+config_option = _config_option("regions/ or /etc/gslb", callback=_or_sample)
 # Never falls back to the sample: a node stores its state next to its configuration, and errors in
 # the sample are not the user's.
-own_config_option = _config_option(default=OWN_DIRECTORY)
+own_config_option = _config_option("regions/", default=OWN_DIRECTORY)
 
 # Options of several commands
 

@@ -1,6 +1,6 @@
-"""Locates the sample configuration and the GeoIP database that ship with gslb.
+"""Locates the sample configuration, the databases and the systemd units that ship with gslb.
 
-In a checkout, they are in ``regions/`` and ``data/``. A wheel has both side by side in
+In a checkout, they are in ``regions/``, ``data/`` and ``deploy/``. A wheel has them side by side in
 ``gslb/_shipped/``, so that ``../data/gslb-geo.mmdb`` in ``gslb.yaml`` works in either.
 """
 
@@ -24,3 +24,13 @@ def regions_directory() -> Path:
 def geo_database() -> Path:
     """Return the path of the bundled GeoIP database, which has the GeoIP2-City schema."""
     return _root() / "data" / "gslb-geo.mmdb"
+
+
+def cities_file() -> Path:
+    """Return the path of the cities that `gslb init` knows."""
+    return _root() / "data" / "cities.csv"
+
+
+def systemd_directory() -> Path:
+    """Return the directory of the systemd units."""
+    return _root() / "deploy" / "systemd"

@@ -55,6 +55,11 @@ class Registry(Generic[T]):
             self._loaded = True
         return dict(sorted(self._classes.items()))
 
+    def aliases_of(self, name: str) -> list[str]:
+        """Return the other names of a registered class."""
+        cls = self.get(name)
+        return [alias for alias, other in self._aliases.items() if other is cls]
+
     def get(self, name: str) -> type[T]:
         """Return the class with this name or alias, or raise `UnknownName`.
 

@@ -43,7 +43,8 @@ environment variable `GSLB_CONFIG`. `gslb.yaml` applies to all nodes, and each o
 defines one region. See the [sample](../regions/gslb.yaml).
 
 `gslb check` reports every error with its file, its line and how to fix it. `gslb reload` applies a
-new configuration to the running nodes; if it is invalid, nothing changes.
+new configuration to the running nodes; if it is invalid, nothing changes. With the
+[JSON Schema](init.md#editors), your editor completes and checks the keys.
 
 - **YAML** is version 1.2: `NO` is text, and `010` is ten. Duplicate keys, tags and merge keys
   (`<<`) are errors.
@@ -72,6 +73,13 @@ def reference() -> str:
     return "\n".join(
         [INTRODUCTION, *(part for model in headings for part in _render_section(model, headings))]
     )
+
+
+def describe_key(field: FieldInfo) -> str:
+    """Return the meaning of a key with its default, as one text."""
+    meaning, _, default = (field.description or "").partition("; default: ")
+    default = "" if field.is_required() else _format_default(field) or default
+    return f"{meaning}; default: {default}" if default else meaning
 
 
 def main() -> None:

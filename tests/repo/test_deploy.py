@@ -77,7 +77,8 @@ def here(unit, tmp_path):
     """The unit with a gslb that is on this machine: `verify` looks whether the program is there."""
     copy = tmp_path / unit.name
     program = Path(sys.executable).with_name("gslb")
-    copy.write_text(unit.read_text().replace("/opt/gslb/bin/gslb", str(program)))
+    text = unit.read_text().replace("ExecStart=redis-server", f"ExecStart={program}")
+    copy.write_text(text.replace("/opt/gslb/bin/gslb", str(program)))
     return copy
 
 
@@ -129,7 +130,7 @@ def test_a_unit_starts_reloads_and_stops_a_node(role, unit):
 
 
 def test_the_unit_of_drills_may_command_the_nodes():
-    assert all("\nGroup=gslb\n" in unit.read_text() for unit in UNITS)
+    assert all("\nGroup=gslb\n" in unit.read_text() for unit in UNITS if "redis" not in unit.name)
     for unit in NODE_UNITS:  # the node's socket is in this folder
         folder = unit.name.replace("@.service", "-%i")
         assert f"\nRuntimeDirectory={folder}\nRuntimeDirectoryMode=0750\n" in unit.read_text()

@@ -79,7 +79,7 @@ def test_samples_data_and_licences_travel(unpacked: Path) -> None:
         path.relative_to(unpacked).as_posix() for path in unpacked.rglob("*") if path.is_file()
     }
     shipped = unpacked / "gslb/_shipped"
-    for folder in ("regions", "data"):
+    for folder in ("regions", "data", "deploy/systemd"):
         for name in tracked(folder):
             assert (shipped / name).read_bytes() == (ROOT / name).read_bytes()
     assert {"gslb/_shipped/regions/gslb.yaml", "gslb/_shipped/data/gslb-geo.mmdb"} <= names

@@ -24,9 +24,11 @@ BASIC_PROGRAMS = (
 PACKAGES = {  # Debian's package for each program
     "certbot": "certbot",
     "certbot-dns-rfc2136": "python3-certbot-dns-rfc2136",
+    "certutil": "libnss3-tools",
     "chromium": "chromium",
     "curl": "curl",
     "dig": "bind9-dnsutils",
+    "fish": "fish",
     "flock": "util-linux",
     "git": "git",
     "haproxy": "haproxy",
@@ -56,6 +58,7 @@ PACKAGES = {  # Debian's package for each program
     "unbound": "unbound",
     "unshare": "util-linux",
     "wrk": "wrk",
+    "zsh": "zsh",
 }
 PLUGINS = {  # of PACKAGES, those that have no command, and a path that shows them
     "certbot-dns-rfc2136": "/usr/lib/python3/dist-packages/certbot_dns_rfc2136",

@@ -1,0 +1,359 @@
+"""``gslb init``: asks about a new cluster, writes its files, and prints the next steps."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeVar
+
+import click
+
+from gslb.cli.answers import show
+from gslb.cli.options import DIRECTORY, exit_on_signals, json_option
+from gslb.config.schema.config import Config
+from gslb.config.validate.notes import notes
+from gslb.errors import GslbError
+from gslb.model import Record
+from gslb.tools.delegation.formats import zone_file
+from gslb.tools.delegation.parent_records import delegation_records, parent_zone
+from gslb.tools.init import folder, redis_files
+from gslb.tools.init.layout import (
+    ClusterLayout,
+    NewHost,
+    NewRegion,
+    Site,
+    parse_acme_directory,
+    parse_addresses,
+    parse_domain,
+    parse_email,
+    parse_health_path,
+    parse_servers,
+    parse_site,
+    parse_targets,
+)
+
+T = TypeVar("T")
+
+LETS_ENCRYPT_TERMS = "the terms of Let's Encrypt (https://letsencrypt.org/repository/)"
+
+
+@dataclass(frozen=True, slots=True)
+class HostInstructions:
+    """What to do for one host: the ports to open, and the commands to run in the new directory."""
+
+    name: str
+    addresses: Sequence[str]
+    folder: str
+    public_ports: Sequence[str]
+    cluster_ports: Sequence[str]
+    commands: Sequence[str]
+
+
+@dataclass(frozen=True, slots=True)
+class InitSummary:
+    """The result of ``gslb init``. With ``--json``, its fields are the keys of the output.
+
+    Attributes:
+        regions: The location of each region.
+        parent: The zone that gets the ``records``, or "" for the registrar.
+        notes: What may not be intended, or remains to be done.
+    """
+
+    directory: str
+    domain: str
+    services: Sequence[str]
+    regions: dict[str, str]
+    hosts: Sequence[HostInstructions]
+    parent: str
+    records: Sequence[Record]
+    notes: Sequence[str]
+
+
+@click.command()
+@click.argument("directory", type=DIRECTORY, default=".")
+@click.option(
+    "--domain",
+    metavar="NAME",
+    help="The name that clients use, such as app.example.com. You delegate it to the edges.",
+)
+@click.option(
+    "--edge",
+    "edges",
+    multiple=True,
+    metavar="ADDRESS",
+    help="The public address of an edge: IPv4, IPv6, or both with a comma; repeatable.",
+)
+@click.option(
+    "--region",
+    "regions",
+    multiple=True,
+    nargs=3,
+    metavar="CITY ADDRESS SERVERS",
+    help="A region: its city, the public address of its host, and its servers, such as "
+    "10.0.0.1:8000,10.0.0.2:8000; repeatable.",
+)
+@click.option(
+    "--balancer",
+    "balancers",
+    multiple=True,
+    nargs=2,
+    metavar="CITY ADDRESS",
+    help="A region with an existing load balancer, by address or host name; repeatable.",
+)
+@click.option(
+    "--health-path",
+    default="/",
+    show_default=True,
+    metavar="PATH",
+    help="The path at which a healthy server responds with 200 to 399.",
+)
+@click.option(
+    "--agree-to-terms",
+    is_flag=True,
+    help="Agree to the terms of service of the certificate authority.",
+)
+@click.option(
+    "--email", default="", metavar="ADDRESS", help="A contact for the certificate authority."
+)
+@click.option(
+    "--acme-directory",
+    default="",
+    metavar="URL",
+    help="The certificate authority [default: Let's Encrypt].",
+)
+@json_option
+def init(
+    directory: Path,
+    domain: str | None,
+    edges: Sequence[str],
+    regions: Sequence[tuple[str, str, str]],
+    balancers: Sequence[tuple[str, str]],
+    health_path: str,
+    agree_to_terms: bool,
+    email: str,
+    acme_directory: str,
+    as_json: bool,
+) -> None:
+    """Create the configuration and the secrets of a new cluster.
+
+    Writes them into DIRECTORY [default: the current one], with a folder for each host, and prints
+    the next steps. Never overwrites a file.
+
+    Asks questions, unless --domain, --edge, --region or --balancer is given.
+
+    CITY is like Frankfurt or "Portland, OR", and gives the region its name. For another name, write
+    eu-west=Dublin. For a place that gslb doesn't know, write my-site=50.11,8.68.
+    """
+    folder.refuse_existing(directory)
+    layout = ClusterLayout(
+        domain="",
+        health_path=parse_health_path(health_path),
+        email=parse_email(email),
+        acme_directory=parse_acme_directory(acme_directory),
+    )
+    if domain is None and not (edges or regions or balancers):
+        _ask_questions(layout, has_agreed=agree_to_terms)
+    else:
+        _read_options(layout, domain, edges, regions, balancers)
+        if layout.needs_certificates and not agree_to_terms:
+            raise GslbError(
+                f"to get certificates, you must agree to {_terms(layout)}: add --agree-to-terms"
+            )
+    with exit_on_signals():
+        config = folder.create_cluster(directory, layout)
+    summary = _summarize(directory, layout, config)
+    show(summary, lambda _: click.echo("\n".join(_format_summary(summary))), as_json=as_json)
+
+
+def _read_options(
+    layout: ClusterLayout,
+    domain: str | None,
+    edges: Sequence[str],
+    regions: Sequence[tuple[str, str, str]],
+    balancers: Sequence[tuple[str, str]],
+) -> None:
+    given = {"--domain": domain, "--edge": edges, "--region or --balancer": regions or balancers}
+    if missing := [option for option, value in given.items() if not value]:
+        raise click.UsageError(f"missing: {', '.join(missing)}. Without options, init asks for them")
+    layout.domain = parse_domain(domain or "")
+    for addresses in edges:
+        layout.add_edge(parse_addresses(addresses))
+    for city, address, servers in regions:
+        site = parse_site(city)
+        layout.add_region(NewRegion(site, parse_addresses(address), parse_servers(servers)))
+    for city, targets in balancers:
+        layout.add_region(NewRegion(parse_site(city), parse_targets(targets)))
+
+
+def _terms(layout: ClusterLayout) -> str:
+    if layout.acme_directory:
+        return f"the terms of the certificate authority at {layout.acme_directory}"
+    return LETS_ENCRYPT_TERMS
+
+
+# Questions. They go to standard error, so that the output can be JSON.
+
+
+def _ask_questions(layout: ClusterLayout, *, has_agreed: bool) -> None:
+    _explain("The edges will be the name servers of the name that your clients use.")
+    layout.domain = _ask("Domain, such as app.example.com", parse_domain)
+
+    _explain("\nAn edge answers DNS queries. You need two, on different hosts.")
+    while _ask_for_edge(layout):
+        pass
+    _explain("\nA region is a site with your servers. Its host may be that of an edge.")
+    while _ask_for_region(layout):
+        pass
+
+    _explain("")
+    layout.health_path = _ask("Path for health checks", parse_health_path, layout.health_path)
+    if layout.needs_certificates and not has_agreed:
+        question = f"gslb gets certificates automatically. Do you agree to {_terms(layout)}?"
+        if not click.confirm(question, err=True):
+            raise GslbError("nothing was written: without your consent, there are no certificates")
+        layout.email = _ask("Mail address for the authority (optional)", parse_email, layout.email)
+    _explain("")
+
+
+def _ask_for_edge(layout: ClusterLayout) -> bool:
+    """Ask for the next edge. Return whether there was one."""
+
+    def add(answer: str) -> bool:
+        if answer:
+            layout.add_edge(parse_addresses(answer))
+        return bool(answer)
+
+    question = f"Public address of edge-{len(layout.edges) + 1}"
+    return _ask(f"{question} (Enter: no more)", add, "") if layout.edges else _ask(question, add)
+
+
+def _ask_for_region(layout: ClusterLayout) -> bool:
+    """Ask for the next region. Return whether the user has entered one."""
+    question = f"City of region {len(layout.regions) + 1}"
+    site: Site | None
+    if layout.regions:
+        site = _ask(f"{question} (Enter: no more)", lambda a: parse_site(a) if a else None, "")
+    else:
+        site = _ask(question, parse_site)
+    if site is None:
+        return False
+
+    _explain(f"  {site.name}: {_describe_site(site)}")
+    if click.confirm("  Do you want to keep an existing load balancer there?", err=True):
+        region = NewRegion(site, _ask("  Its address or host name", parse_targets))
+    else:
+        addresses = _ask("  Public address of the host that will run gslb", parse_addresses)
+        servers = _ask("  Servers, such as 10.0.0.1:8000 10.0.0.2:8000", parse_servers)
+        region = NewRegion(site, addresses, servers)
+    try:
+        layout.add_region(region)
+    except GslbError as error:
+        _explain(f"Error: {error}")
+    return True
+
+
+def _ask(question: str, parse: Callable[[str], T], default: str | None = None) -> T:
+    """Ask until ``parse`` accepts the answer."""
+    while True:
+        answer = click.prompt(question, default, show_default=bool(default), err=True)
+        try:
+            return parse(answer.strip())
+        except GslbError as error:
+            _explain(f"Error: {error}")
+
+
+def _explain(text: str) -> None:
+    click.echo(text, err=True)
+
+
+# The result
+
+
+def _describe_site(site: Site) -> str:
+    return site.city or f"{site.location.latitude:g}, {site.location.longitude:g}"
+
+
+def _summarize(directory: Path, layout: ClusterLayout, config: Config) -> InitSummary:
+    domain = layout.domain
+    nameservers = {f"{name}.{domain}": edge for name, edge in layout.nameservers.items()}
+    return InitSummary(
+        directory=str(directory),
+        domain=domain,
+        services=layout.services,
+        regions={name: _describe_site(region.site) for name, region in layout.regions.items()},
+        hosts=[_instructions(host) for host in layout.hosts],
+        parent=parent_zone(domain),
+        records=delegation_records(domain, nameservers, int(config.zones[domain].ttl)),
+        notes=[*_layout_notes(layout), *notes(config)],
+    )
+
+
+def _instructions(host: NewHost) -> HostInstructions:
+    address = host.addresses[0]
+    scp_host = f"[{address}]" if ":" in address else address
+    path = f"{folder.HOSTS}/{host.name}"
+    public_ports = ["53/udp", "53/tcp"] if host.edge else []
+    if host.region:
+        public_ports += ["80/tcp", "443/tcp"]
+    return HostInstructions(
+        name=host.name,
+        addresses=host.addresses,
+        folder=path,
+        public_ports=public_ports,
+        cluster_ports=[f"{redis_files.PORT}/tcp"] if host.edge else [],
+        commands=[
+            shlex.join(("scp", "-r", path, f"{scp_host}:")),
+            f"ssh -t {address} sudo gslb install {host.name}",
+        ],
+    )
+
+
+def _layout_notes(layout: ClusterLayout) -> Iterator[str]:
+    domain = layout.domain
+    if len(layout.edges) == 1:
+        yield f"there is only one edge: while it is down, {domain} can't be resolved"
+    if not parent_zone(domain):
+        yield (
+            f"the edges will answer for all of {domain}. If it has other records, such as those "
+            "for mail, add them before you change its name servers: see docs/migration.md"
+        )
+    for name, region in layout.regions.items():
+        if not region.servers:
+            yield (
+                f"{name} is down until its load balancer serves HTTPS with a certificate for "
+                f"{domain} and *.{domain}: see docs/init.md"
+            )
+
+
+def _format_summary(summary: InitSummary) -> Iterator[str]:
+    yield f"Created and checked the cluster for {', '.join(summary.services)}:"
+    regions = ", ".join(f"{name} ({place})" for name, place in summary.regions.items())
+    yield f"  {folder.CONFIG}/      the configuration, with the regions {regions}"
+    yield f"  {folder.HOSTS}/       a folder for each host, with its secrets"
+    yield f"  {folder.DEPLOY_KEY}   signs changes of the configuration: keep it safe, and off the hosts"
+    for note in summary.notes:
+        yield f"note: {note}"
+
+    if summary.parent:
+        yield f"\n1. Add these records to {summary.parent}, in place of any for {summary.domain}:\n"
+    else:
+        yield "\n1. Enter these name servers and their addresses (glue) at your registrar:\n"
+    yield zone_file(summary.records)
+
+    yield "\n2. Open these ports:\n"
+    width = max(len(host.name) for host in summary.hosts)
+    for host in summary.hosts:
+        private = f"; for the other hosts: {', '.join(host.cluster_ports)}"
+        public = f"  {host.name:{width}}  for everyone: {', '.join(host.public_ports)}"
+        yield public + (private if host.cluster_ports else "")
+
+    yield "\n3. Install gslb on each host, and redis-server on the edges (docs/tutorial.md). Then:\n"
+    if summary.directory != ".":
+        yield f"  cd {shlex.quote(summary.directory)}"
+    for host in summary.hosts:
+        yield f"  {' && '.join(host.commands)}"
+
+    yield f"\n4. Open https://{summary.domain}. To change something, edit {folder.CONFIG}/, and run:\n"
+    yield f"  gslb apply {folder.CONFIG}"

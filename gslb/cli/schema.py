@@ -1,0 +1,20 @@
+"""``gslb schema``: the JSON Schemas of the configuration files."""
+
+from __future__ import annotations
+
+import json
+
+import click
+
+from gslb.config.json_schema import FILES, json_schema
+
+
+@click.command()
+@click.argument("file", type=click.Choice(list(FILES)))
+def schema(file: str) -> None:
+    """Print the JSON Schema of gslb.yaml (cluster) or of a region's file.
+
+    With it, editors complete and check the keys. Save it, and name it in the first line of the YAML
+    file: # yaml-language-server: $schema=PATH
+    """
+    click.echo(json.dumps(json_schema(file), indent=2))

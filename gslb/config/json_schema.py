@@ -1,0 +1,301 @@
+"""Generates the JSON Schemas of the configuration files, for editors: ``gslb schema``.
+
+A schema accepts everything that gslb accepts, and finds wrong keys, types, ranges and units. Rules
+that span several keys or files are left to ``gslb check``.
+
+Pydantic's own generator can't be used: it describes what the code gets, not what is written in
+YAML, and it knows neither the plug-ins nor the values that have a parser of their own.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import inspect
+import re
+from collections.abc import Iterable, Mapping
+from types import NoneType, UnionType
+from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
+
+from annotated_types import Ge, Gt, Le, Lt, MaxLen, MinLen
+from pydantic import BeforeValidator, PlainValidator, WrapValidator
+from pydantic.fields import FieldInfo
+
+from gslb.balancer.selection.algorithm import ALGORITHMS
+from gslb.common.plugins import Registry
+from gslb.config.reference import describe_key
+from gslb.config.schema.cluster import ClusterFile, ZoneSection
+from gslb.config.schema.region import RegionFile
+from gslb.health.check import CHECKS, CheckRule
+from gslb.model import HealthCheck, Listener
+from gslb.model.balancing import RETRY_KINDS
+from gslb.model.keys import FromText, Hint, NullIs, fields_of
+from gslb.model.types import WORKERS_MAX
+from gslb.model.units import Parsed, parse_duration, parse_share, parse_size
+from gslb.steering.policy import POLICIES
+
+Schema = dict[str, Any]
+
+DRAFT = "http://json-schema.org/draft-07/schema#"  # the newest one that all editors support
+FILES = {"cluster": ClusterFile, "region": RegionFile}
+
+TEXT: Schema = {"type": "string"}
+BOOLEAN: Schema = {"type": "boolean"}
+NULL: Schema = {"type": "null"}
+PLAIN_TYPES = {str: "string", int: "integer", float: "number", bool: "boolean", NoneType: "null"}
+# For each constraint, its attribute and its keyword by the type of the value.
+CONSTRAINTS: dict[type[Any], tuple[str, dict[str, str]]] = {
+    Ge: ("ge", {"integer": "minimum", "number": "minimum"}),
+    Gt: ("gt", {"integer": "exclusiveMinimum", "number": "exclusiveMinimum"}),
+    Le: ("le", {"integer": "maximum", "number": "maximum"}),
+    Lt: ("lt", {"integer": "exclusiveMaximum", "number": "exclusiveMaximum"}),
+    MinLen: ("min_length", {"string": "minLength", "array": "minItems", "object": "minProperties"}),
+    MaxLen: ("max_length", {"string": "maxLength", "array": "maxItems", "object": "maxProperties"}),
+}
+
+
+def json_schema(file: str) -> Schema:
+    """Return the schema of a kind of file, which is a key of `FILES`."""
+    generator = _SchemaGenerator()
+    root = generator.mapping(FILES[file])
+    return {
+        "$schema": DRAFT,
+        "title": f"gslb: {file} configuration",
+        **root,
+        "definitions": generator.definitions,
+    }
+
+
+# Building blocks
+
+
+def _any_of(*options: Schema) -> Schema:
+    return {"anyOf": [inner for option in options for inner in option.get("anyOf", [option])]}
+
+
+def _enum(*values: object) -> Schema:
+    return {"enum": list(values)}
+
+
+def _list_of(item: Schema) -> Schema:
+    return {"type": "array", "items": item}
+
+
+def _one_or_list(item: Schema) -> Schema:
+    return _any_of(item, _list_of(item))
+
+
+def _object(properties: Mapping[str, Schema], required: Iterable[str] = ()) -> Schema:
+    schema = {"type": "object", "properties": dict(properties), "additionalProperties": False}
+    return {**schema, "required": names} if (names := list(required)) else schema
+
+
+def _one_key_of(**properties: Schema) -> Schema:
+    return {**_object(properties), "minProperties": 1, "maxProperties": 1}
+
+
+def _matching(pattern: str, example: str) -> Schema:
+    # patternErrorMessage is an extension of yaml-language-server and VS Code.
+    message = f"Write it like {example}."
+    return {**TEXT, "pattern": rf"^\s*{pattern}\s*$", "patternErrorMessage": message}
+
+
+UNITS: dict[object, Schema] = {
+    parse_duration: _matching(r"(\d+(\.\d+)?(ms|s|m|h|d))+", "500ms, 2s or 1m30s"),
+    parse_share: _matching(r"\d+(\.\d+)?\s*%", "20%"),
+    parse_size: _matching(r"\d+\s?(B|KiB|MiB|GiB)", "512KiB or 1MiB"),
+}
+SECRET = _one_key_of(file=TEXT, env=TEXT)
+PATH_PATTERN = _any_of(TEXT, _one_key_of(regex=TEXT))
+DELAY = _matching(r"(after )?\s*(\d+(\.\d+)?(ms|s|m|h|d))+", "after 10m")
+
+# What is written for the values that have a parser of their own, by the text of their `Hint`.
+PARSED_VALUES: dict[str, Schema] = {
+    "text": TEXT,
+    "RE2 expression": TEXT,
+    "secret": SECRET,
+    "secret, or a list of them": _one_or_list(SECRET),
+    "URL or secret": _any_of(TEXT, SECRET),
+    "URL, or a list of them": _one_or_list(TEXT),
+    "public key, or a list of them": _one_or_list(TEXT),
+    "method, or list of them": _one_or_list(TEXT),
+    "path, glob or `{regex: …}`": PATH_PATTERN,
+    "value, or `{prefix: …}`, `{regex: …}`, `{present: true}`": _any_of(
+        TEXT, _one_key_of(exact=TEXT, prefix=TEXT, regex=TEXT, present=BOOLEAN)
+    ),
+    "requests/time, such as `100/s`": _matching(r"\d+/\d*[smhd]", "100/s"),
+    "`auto` or number": _any_of(
+        _enum("auto"), {"type": "integer", "minimum": 0, "maximum": WORKERS_MAX}
+    ),
+    "`true`, `false` or URL": _any_of(BOOLEAN, TEXT),
+    "`true`, `false` or list of networks": _any_of(BOOLEAN, _list_of(TEXT)),
+    "`immediate`, `after 10m` or `manual`": _any_of(_enum("immediate", "manual"), DELAY),
+    "`never`, `immediate` or `after 10m`": _any_of(_enum("never", "immediate"), DELAY),
+    "`all`, `primary`, `last_good` or `{fallback: [addresses]}`": _any_of(
+        _enum("all", "primary", "last_good"), _one_key_of(fallback=_list_of(TEXT))
+    ),
+    "list of failures": _list_of(
+        _any_of(_enum(*RETRY_KINDS), {"type": "integer", "minimum": 500, "maximum": 599})
+    ),
+}
+
+
+class _SchemaGenerator:
+    """Converts types to schemas, and collects a definition for each mapping."""
+
+    def __init__(self) -> None:
+        self.definitions: dict[str, Schema] = {}
+
+    def mapping(self, model: type[Any]) -> Schema:
+        """Return the schema of a `Section` or a dataclass."""
+        fields = fields_of(model)
+        properties = {key: self._key(field) for key, field in fields.items()}
+        if model is ZoneSection:  # see its validator
+            properties["records"] |= {**_one_key_of(file=TEXT), "type": ["array", "object"]}
+        return _object(properties, (key for key, field in fields.items() if field.is_required()))
+
+    def _key(self, field: FieldInfo) -> Schema:
+        schema = self._value(field.annotation, field.metadata)
+        if "$ref" in schema:  # this draft ignores keywords next to a reference
+            schema = {"allOf": [schema]}
+        return {"description": describe_key(field), **schema}
+
+    def _value(self, annotation: Any, marks: list[Any]) -> Schema:
+        """Return the schema of a type with these marks of `Annotated`."""
+        while get_origin(annotation) is Annotated:
+            annotation, *more = get_args(annotation)
+            marks = [*more, *marks]
+        schema = self._parsed_value(annotation, marks)
+        if schema is None:
+            schema = self._plain_value(annotation, marks)
+        is_nullable = any(isinstance(mark, NullIs) for mark in marks)
+        return _any_of(schema, NULL) if is_nullable else schema
+
+    def _parsed_value(self, annotation: Any, marks: list[Any]) -> Schema | None:
+        """Return the schema of a value that is converted before its type applies, or else None."""
+        for mark in marks:
+            if isinstance(mark, Parsed):
+                return UNITS[mark.parse]
+            if isinstance(mark, FromText):
+                return TEXT
+        if not any(isinstance(m, PlainValidator | BeforeValidator | WrapValidator) for m in marks):
+            return None
+        if annotation is Listener:
+            return _any_of(TEXT, self._reference(Listener))
+
+        hint = next((mark.text for mark in marks if isinstance(mark, Hint) and mark.text), "")
+        match hint:
+            case "[policy](steering.md)":
+                return self._plugin(POLICIES)
+            case "[algorithm](algorithms.md)":
+                return self._plugin(ALGORITHMS)
+            case "check":
+                return self._check(CheckRule)
+            case "check, or `none`":
+                return _any_of(self._check(HealthCheck), _enum("none"))
+            case "" if fields_of(annotation):  # the validator fills in defaults
+                return {**self.mapping(annotation), "required": []}
+        # A value without an entry is not checked. A test lists these.
+        return PARSED_VALUES.get(hint, {})
+
+    def _plain_value(self, annotation: Any, marks: list[Any]) -> Schema:
+        origin = get_origin(annotation)
+        arguments = get_args(annotation)
+        schema: Schema
+        if origin in {Union, UnionType}:
+            return _any_of(*(self._value(option, marks) for option in arguments))
+        if origin is Literal:
+            return _enum(*arguments)
+        if origin in {tuple, frozenset}:
+            schema = _list_of(self._value(arguments[0], []))
+        elif origin in {dict, Mapping}:
+            schema = {"type": "object", "additionalProperties": self._value(arguments[1], [])}
+        elif annotation in PLAIN_TYPES:
+            schema = {"type": PLAIN_TYPES[annotation]}
+        else:
+            return self._reference(annotation) if fields_of(annotation) else {}
+
+        for mark in marks:
+            attribute, keywords = CONSTRAINTS.get(type(mark), ("", {}))
+            if schema["type"] in keywords:
+                schema[keywords[schema["type"]]] = getattr(mark, attribute)
+        return schema
+
+    def _define(self, name: str, schema: Schema) -> Schema:
+        self.definitions[name] = schema
+        return {"$ref": f"#/definitions/{name}"}
+
+    def _reference(self, model: type[Any]) -> Schema:
+        return self._define(model.__name__, self.mapping(model))
+
+    # Plug-ins
+
+    def _options(self, plugin: type[Any]) -> Schema:
+        """Return the schema of a plug-in's options, which its docstring describes."""
+        hints = get_type_hints(plugin, include_extras=True)
+        meanings = _documented_attributes(plugin)
+        properties = {}
+        required = []
+        for field in dataclasses.fields(plugin):
+            properties[field.name] = self._value(hints[field.name], [])
+            if field.name in meanings:
+                properties[field.name] = {
+                    "description": meanings[field.name],
+                    **properties[field.name],
+                }
+            if field.default is field.default_factory is dataclasses.MISSING:
+                required.append(field.name)
+        return _object(properties, required)
+
+    def _plugin(self, registry: Registry[Any]) -> Schema:
+        """Return the schema of ``name`` or ``{name: {options}}``."""
+        options = {
+            name: _any_of(self._define(f"{registry.kind}.{name}", self._options(plugin)), NULL)
+            for name, plugin in registry.known().items()
+        }
+        with_options = {
+            **_one_key_of(**options),
+            "patternProperties": {_spellings(registry, name): options[name] for name in options},
+        }
+        return self._define(registry.kind, _any_of(_plugin_name(registry), with_options))
+
+    def _check(self, rule: type[Any]) -> Schema:
+        """Return the schema of a check: its ``type``, that type's options, and those of ``rule``."""
+        common = self.mapping(rule)["properties"]
+        any_common: dict[str, Any] = dict.fromkeys(("type", *common), True)
+        by_type = []
+        for name, check in CHECKS.known().items():
+            options = self._options(check)
+            options["properties"] |= any_common
+            is_type = {"properties": {"type": {"pattern": _spellings(CHECKS, name)}}}
+            by_type.append({"if": {**is_type, "required": ["type"]}, "then": options})
+        schema = {
+            "type": "object",
+            "properties": {"type": _plugin_name(CHECKS), **common},
+            "required": ["type"],
+            "allOf": by_type,
+        }
+        return self._define(rule.__name__, schema)
+
+
+def _plugin_name(registry: Registry[Any]) -> Schema:
+    """Return a schema that suggests the names of plug-ins, and accepts their other spellings."""
+    names = registry.known()
+    pattern = "|".join(_spellings(registry, name) for name in names)
+    message = f"Unknown {registry.kind}. Known: {', '.join(names)}."
+    return _any_of(_enum(*names), {**TEXT, "pattern": pattern, "patternErrorMessage": message})
+
+
+def _spellings(registry: Registry[Any], name: str) -> str:
+    """Return a pattern for a name and its aliases, as `Registry.get` accepts them."""
+    words = [
+        "".join("[_-]" if letter == "_" else f"[{letter}{letter.upper()}]" for letter in word)
+        for word in (name, *registry.aliases_of(name))
+    ]
+    return f"^({'|'.join(words)})$"
+
+
+def _documented_attributes(plugin: type[Any]) -> dict[str, str]:
+    """Return the entries of the section "Attributes" of a docstring."""
+    _, _, section = (inspect.getdoc(plugin) or "").partition("Attributes:\n")
+    unwrapped = section.replace("\n" + 8 * " ", " ")
+    return dict(re.findall(r"^    (\w+): (.*)", unwrapped, re.MULTILINE))

@@ -1,0 +1,248 @@
+"""The cluster that the user describes, and the parsers of the user's answers.
+
+Each parser returns a value in canonical form, or raises `GslbError` with a remedy. Only such values
+get into files and paths.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from dataclasses import dataclass, field
+from typing import Any
+
+from pydantic import ValidationError
+
+from gslb.config.schema.acme import AcmeSection
+from gslb.config.schema.alerts import Mailbox
+from gslb.config.schema.cluster import NAMESERVERS_MAX
+from gslb.config.schema.plugins import validate
+from gslb.errors import GslbError
+from gslb.health.checks.http import HttpCheck
+from gslb.model import Location
+from gslb.model.types import PORT_MAX, Address, Domain, ServerHost, Target
+from gslb.model.units import host_port
+from gslb.tools.delegation.parent_records import parent_zone
+from gslb.tools.init.cities import COORDINATES_HINT, find_city, slug
+
+HTTP_PORTS = (80, 443)
+
+_is_region_name = re.compile(r"[a-z](?:[a-z0-9-]{0,38}[a-z0-9])?").fullmatch
+# These are the names of gslb.yaml, of a service, of the name servers and of the edges.
+_is_reserved = re.compile(r"gslb|www|ns\d+|edge-\d+").fullmatch
+_COORDINATES = re.compile(r"([+-]?\d{1,3}(?:\.\d{1,20})?)[, ]{1,5}([+-]?\d{1,3}(?:\.\d{1,20})?)")
+
+
+@dataclass(frozen=True, slots=True)
+class Site:
+    """The name of a region, and where it is. ``city`` is "" if only coordinates were given."""
+
+    name: str
+    location: Location
+    city: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class NewRegion:
+    """A region. Without ``servers``, the addresses are those of an existing load balancer."""
+
+    site: Site
+    addresses: tuple[str, ...]
+    servers: tuple[tuple[str, int], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class NewHost:
+    """A machine that runs an edge, a region's node, or both. A missing one is ""."""
+
+    addresses: tuple[str, ...]
+    edge: str = ""
+    region: str = ""
+
+    @property
+    def nodes(self) -> tuple[str, ...]:
+        return tuple(filter(None, (self.edge, self.region)))
+
+    @property
+    def name(self) -> str:
+        return "_".join(self.nodes)
+
+
+@dataclass(slots=True)
+class ClusterLayout:
+    """Everything that the user has entered.
+
+    Attributes:
+        domain: The zone that is delegated to the edges, which is also the first service.
+        edges: The addresses of each edge, by name.
+        regions: The regions, by name.
+        health_path: The path that health checks request.
+        email: The contact for the certificate authority, or "".
+        acme_directory: The URL of the certificate authority, or "" for the default.
+    """
+
+    domain: str
+    edges: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    regions: dict[str, NewRegion] = field(default_factory=dict)
+    health_path: str = "/"
+    email: str = ""
+    acme_directory: str = ""
+
+    def add_edge(self, addresses: tuple[str, ...]) -> None:
+        """Add the next edge, or raise `GslbError`."""
+        if len(self.edges) == NAMESERVERS_MAX:
+            raise GslbError(f"a zone can have at most {NAMESERVERS_MAX} edges")
+        for name, others in self.edges.items():
+            _refuse_shared(addresses, others, name)
+        self.edges[f"edge-{len(self.edges) + 1}"] = addresses
+
+    def add_region(self, region: NewRegion) -> None:
+        """Add a region, or raise `GslbError`."""
+        name = region.site.name
+        if name in self.regions:
+            raise GslbError(
+                f"there already is a region {name}: name the second one, as in {name}-2={name}"
+            )
+        for other in self.regions.values():
+            _refuse_shared(region.addresses, other.addresses, other.site.name)
+        for host, port in region.servers:
+            if port in HTTP_PORTS and host in {"127.0.0.1", "::1", "localhost", *region.addresses}:
+                raise GslbError(
+                    f"gslb needs port {port} on the region's host: move the server at "
+                    f"{host_port(host, port)} to another port, such as 8000"
+                )
+        self.regions[name] = region
+
+    @property
+    def services(self) -> tuple[str, ...]:
+        """The domain, and for a registered domain also its www."""
+        return (self.domain,) if parent_zone(self.domain) else (self.domain, f"www.{self.domain}")
+
+    @property
+    def nameservers(self) -> dict[str, tuple[str, ...]]:
+        """The addresses of the edges, by their names in the zone."""
+        return {f"ns{number}": edge for number, edge in enumerate(self.edges.values(), 1)}
+
+    @property
+    def needs_certificates(self) -> bool:
+        """Whether gslb serves HTTPS in any region."""
+        return any(region.servers for region in self.regions.values())
+
+    @property
+    def hosts(self) -> list[NewHost]:
+        """The machines. An edge and a region with a common address share one."""
+        regions = {name: one.addresses for name, one in self.regions.items() if one.servers}
+        hosts = []
+        for edge, addresses in self.edges.items():
+            region = next((name for name in regions if set(regions[name]) & set(addresses)), "")
+            regions.pop(region, None)
+            hosts.append(NewHost(addresses, edge, region))
+        return [*hosts, *(NewHost(addresses, region=name) for name, addresses in regions.items())]
+
+
+def _refuse_shared(addresses: tuple[str, ...], others: tuple[str, ...], owner: str) -> None:
+    for address in addresses:
+        if address in others:
+            raise GslbError(f"{address} is the address of {owner}: each one needs its own")
+
+
+# Parsers
+
+
+def parse_domain(text: str) -> str:
+    """Parse the domain. Letters outside ASCII are refused, with the form that DNS uses."""
+    domain: str = _validate(Domain, _validate(ServerHost, text.strip()))
+    if domain.rpartition(".")[2].isdigit():
+        raise GslbError(f"{text!r} is not a domain: write a name, such as app.example.com")
+    return domain
+
+
+def parse_addresses(text: str) -> tuple[str, ...]:
+    """Parse the public addresses of one host: IPv4, IPv6, or one of each. IPv4 comes first."""
+    addresses = sorted((_validate(Address, word) for word in _words(text)), key=lambda a: ":" in a)
+    if len(addresses) > len({":" in address for address in addresses}):
+        raise GslbError(f"{text!r} has too many addresses for one host: write one IPv4, one IPv6")
+    for address in addresses:
+        if ipaddress.ip_address(address).is_loopback:
+            raise GslbError(
+                f"other hosts can't reach {address}: write the host's public address. To try gslb "
+                "on one machine, run `gslb demo`"
+            )
+    return tuple(addresses)
+
+
+def parse_targets(text: str) -> tuple[str, ...]:
+    """Parse the addresses or host names of an existing load balancer."""
+    return tuple(_validate(Target, word) for word in _words(text))
+
+
+def parse_servers(text: str) -> tuple[tuple[str, int], ...]:
+    """Parse a list of ``host:port``."""
+    servers = []
+    for word in _words(text):
+        host, _, port = word.rpartition(":")
+        is_bracketed = host.startswith("[") and host.endswith("]")
+        has_port = port.isascii() and port.isdigit() and len(port) <= 5 and 0 < int(port) <= PORT_MAX
+        if not has_port or "%" in host or is_bracketed != (":" in host):
+            raise GslbError(
+                f"{word!r} is not a server: write its host and port, such as 10.0.0.1:8000 or "
+                "[2001:db8::1]:8000"
+            )
+        servers.append((_validate(ServerHost, host[1:-1] if is_bracketed else host), int(port)))
+    return tuple(servers)
+
+
+def parse_site(text: str) -> Site:
+    """Parse ``CITY``, ``NAME=CITY`` or ``NAME=LATITUDE,LONGITUDE``."""
+    name, has_name, place = (part.strip() for part in text.rpartition("="))
+    if point := _COORDINATES.fullmatch(place):
+        latitude, longitude = map(float, point.groups())
+        if not has_name or abs(latitude) > 90 or abs(longitude) > 180:
+            raise GslbError(f"{text!r} is not a location: write a city, {COORDINATES_HINT}")
+        site = Site(name, Location(latitude, longitude))
+    else:
+        city = find_city(place)
+        name = name if has_name else slug(place.partition(",")[0])
+        site = Site(name, Location(city.latitude, city.longitude, city.country), str(city))
+    if not _is_region_name(site.name) or _is_reserved(site.name):
+        raise GslbError(
+            f"{site.name!r} can't be the name of a region: choose another, with up to 40 small "
+            "letters, digits and hyphens, as in eu-west=Dublin"
+        )
+    return site
+
+
+def parse_health_path(text: str) -> str:
+    """Parse the path of the health checks."""
+    try:
+        return HttpCheck(path=text).path
+    except ValueError as error:
+        raise GslbError(str(error)) from None
+
+
+def parse_email(text: str) -> str:
+    """Parse a mail address, which may be empty."""
+    return text and _validate(Mailbox, text)
+
+
+def parse_acme_directory(text: str) -> str:
+    """Parse the URL of an ACME directory, which may be empty."""
+    return text and _validate(AcmeSection, {"directory": text}).directory
+
+
+def _words(text: str) -> list[str]:
+    """Split a list at commas and spaces, and drop repetitions."""
+    words = list(dict.fromkeys(text.replace(",", " ").split()))
+    if not words:
+        raise GslbError("an address is missing")
+    return words
+
+
+def _validate(kind: Any, value: object) -> Any:
+    """Validate a value as the configuration would."""
+    try:
+        return validate(kind, value)
+    except ValidationError as error:
+        first = error.errors()[0]
+        remedy = first.get("ctx", {}).get("remedy")
+        raise GslbError(f"{first['msg']}: {remedy}" if remedy else first["msg"]) from None

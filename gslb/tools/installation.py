@@ -1,0 +1,196 @@
+"""Installs the folder that ``gslb init`` wrote for a host, and starts its systemd services.
+
+The steps are those that docs/deploy.md describes. Repeating them with the same folder is harmless.
+"""
+
+from __future__ import annotations
+
+import grp
+import os
+import shutil
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from gslb.admin import client
+from gslb.common.packaged_data import systemd_directory
+from gslb.config.compile.plan import edge_settings
+from gslb.config.files.source import KeyChecks
+from gslb.config.load import load
+from gslb.config.schema.config import MAIN_FILE
+from gslb.errors import GslbError
+from gslb.tools.init import redis_files
+from gslb.tools.node_keys import public_key_of
+
+# The units have these paths and this group.
+PROGRAM = Path("/opt/gslb/bin/gslb")
+CONFIG_DIRECTORY = Path("/etc/gslb")
+GROUP = "gslb"
+UNIT_DIRECTORY = Path("/etc/systemd/system")
+SYSTEMD_MARK = Path("/run/systemd/system")  # exists if systemd runs: sd_booted(3)
+REDIS_UNIT = "gslb-redis.service"
+
+START_S = 120.0
+POLL_S = 0.2
+LOG_LINES = 15
+
+
+@dataclass(frozen=True, slots=True)
+class HostService:
+    """A systemd service. ``admin_url`` is that of its node, or "" for Redis."""
+
+    unit: str
+    admin_url: str = ""
+
+    @property
+    def unit_file(self) -> str:
+        """The name of the unit's file, or of its template."""
+        template, is_instance, _ = self.unit.partition("@")
+        return f"{template}@.service" if is_instance else self.unit
+
+
+def services_of(folder: Path) -> list[HostService]:
+    """Check a host's folder, and return its services. The folder's key identifies the nodes.
+
+    Raises:
+        GslbError: If the folder is invalid, or belongs to no node.
+    """
+    remedy = "name one of the folders that `gslb init` has written into hosts/"
+    if not (folder / MAIN_FILE).is_file():
+        raise GslbError(f"{folder} has no {MAIN_FILE}: {remedy}")
+    config = load(folder, environment={})
+    key = config.secrets.node and public_key_of(config.secrets.node)
+    nodes = [name for name, keys in config.node_keys.items() if key in keys]
+    if not nodes:
+        raise GslbError(f"{folder} doesn't have the key of any node in `node_keys`: {remedy}")
+
+    services = [HostService(REDIS_UNIT)] if (folder / redis_files.CONFIG_FILE).exists() else []
+    for name in nodes:
+        load(folder, environment={}, keys=KeyChecks(name, time.time()))
+        if name in config.balancers:
+            unit = f"gslb-region@{name}.service"
+            admin = config.balancers[name].admin
+        else:
+            unit = f"gslb-edge@{name}.service"
+            admin = edge_settings(config, name).admin
+        services.append(HostService(unit, client.admin_url(config, admin)))
+    return services
+
+
+def install_host(folder: Path, report: Callable[[str], object]) -> None:
+    """Install a host's folder, start its services, and wait for them. ``report`` gets each step.
+
+    Raises:
+        GslbError: If a requirement is missing, in which case nothing has changed; or if a service
+            doesn't start.
+    """
+    try:
+        services = services_of(folder)
+        _check_requirements(services)
+        files = {path.name: path.read_bytes() for path in folder.iterdir()}
+        _refuse_other_cluster(files)
+
+        _install_files(files, _group_id())
+        report(f"{CONFIG_DIRECTORY} has the configuration and the secrets")
+        for service in services:
+            if not os.path.lexists(UNIT_DIRECTORY / service.unit_file):  # it may have been edited
+                shutil.copy(systemd_directory() / service.unit_file, UNIT_DIRECTORY)
+        _run("systemctl", "daemon-reload")
+        for service in services:
+            _start(service)
+            report(f"{service.unit} is running, and starts at boot")
+    except OSError as error:
+        raise GslbError(f"{error.filename or folder}: {error.strerror}") from None
+
+
+def _check_requirements(services: list[HostService]) -> None:
+    if not SYSTEMD_MARK.is_dir():
+        raise GslbError("this host doesn't run systemd: docs/init.md shows how to start the nodes")
+    if os.geteuid() != 0:
+        raise GslbError("only root can install services: use sudo")
+    if not PROGRAM.exists():
+        raise GslbError(f"the services need {PROGRAM}: install gslb as in docs/tutorial.md")
+    if HostService(REDIS_UNIT) in services and not shutil.which("redis-server"):
+        raise GslbError("this host needs redis-server: on Debian, run `apt install redis-server`")
+
+
+def _refuse_other_cluster(files: dict[str, bytes]) -> None:
+    if not CONFIG_DIRECTORY.exists():
+        return
+    for path in CONFIG_DIRECTORY.iterdir():
+        is_part = path.name in files or path.suffix == ".yaml"
+        if is_part and path.read_bytes() != files.get(path.name):
+            raise GslbError(
+                f"{path} is not from this folder, and nothing is ever overwritten. To change the "
+                f"configuration, use `gslb apply`. To start over, see docs/init.md"
+            )
+
+
+def _group_id() -> int:
+    """Return the ID of the nodes' group, which is created if necessary."""
+    try:
+        return grp.getgrnam(GROUP).gr_gid
+    except KeyError:
+        _run("groupadd", "--system", GROUP)
+    return grp.getgrnam(GROUP).gr_gid
+
+
+def _install_files(files: dict[str, bytes], group_id: int) -> None:
+    """Write the files, each atomically. Only root and the nodes can read the secrets."""
+    CONFIG_DIRECTORY.mkdir(exist_ok=True)
+    CONFIG_DIRECTORY.chmod(0o755)
+    for name, content in files.items():
+        with tempfile.NamedTemporaryFile(dir=CONFIG_DIRECTORY, prefix=".", delete=False) as file:
+            file.write(content)
+            os.fchown(file.fileno(), 0, group_id)
+            os.fchmod(file.fileno(), _mode_of(name))
+        Path(file.name).replace(CONFIG_DIRECTORY / name)
+
+
+def _mode_of(name: str) -> int:
+    if name == redis_files.KEY_FILE:
+        return 0o600  # systemd passes it to Redis
+    return 0o644 if name.endswith((".yaml", ".pem", ".pub")) else 0o640
+
+
+def _start(service: HostService) -> None:
+    """Start a service, and wait until it works."""
+    started = _run("systemctl", "enable", "--now", service.unit, check=False)
+    deadline = time.monotonic() + START_S
+    process = _main_process(service)
+    while started.returncode == 0 and process != "0" and time.monotonic() < deadline:
+        if not service.admin_url or _is_serving(service.admin_url):
+            return
+        time.sleep(POLL_S)
+        if _main_process(service) != process:
+            break  # it has failed, and systemd is restarting it
+    _run("journalctl", "--sync", check=False)
+    options = ("--no-pager", "--quiet", "--output=cat", f"--lines={LOG_LINES}")
+    log = _run("journalctl", *options, f"--unit={service.unit}", check=False).stdout
+    raise GslbError(
+        f"{service.unit} doesn't start. Correct the cause, and repeat this command. Its log:\n"
+        + (log or started.stderr).rstrip()
+    )
+
+
+def _main_process(service: HostService) -> str:
+    """Return the ID of the service's process; "0" if it has none."""
+    return _run("systemctl", "show", "--property=MainPID", "--value", service.unit).stdout.strip()
+
+
+def _is_serving(admin_url: str) -> bool:
+    try:
+        client.request_json(admin_url, "/healthz")
+    except GslbError:
+        return False
+    return True
+
+
+def _run(*command: str, check: bool = True) -> subprocess.CompletedProcess[str]:
+    result = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 - our own commands
+    if check and result.returncode != 0:
+        raise GslbError(f"`{' '.join(command)}` has failed: {result.stderr.strip()}")
+    return result

@@ -1,0 +1,29 @@
+"""Generates the keys with which nodes sign their reports: see `node_keys` in docs/state.md."""
+
+from __future__ import annotations
+
+import base64
+import secrets
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class NodeKeyPair:
+    """An Ed25519 key pair: the private key in hexadecimal, and the public key in Base64."""
+
+    private: str
+    public: str
+
+
+def generate_key_pair() -> NodeKeyPair:
+    """Generate the signing key of a node."""
+    private = secrets.token_hex(32)
+    return NodeKeyPair(private, public_key_of(private))
+
+
+def public_key_of(private: str) -> str:
+    """Return the public key that belongs to `secrets.node`."""
+    from cryptography.hazmat.primitives.asymmetric import ed25519  # noqa: PLC0415 - slow import
+
+    key = ed25519.Ed25519PrivateKey.from_private_bytes(bytes.fromhex(private))
+    return base64.b64encode(key.public_key().public_bytes_raw()).decode()
