@@ -42,11 +42,12 @@ not_in_nav: /repository/
 nav:
   - Home: README.md
   - Tutorials:
+      - HTTPS in two regions: tutorial.md
       - Run the demo: demo.md
       - Start with your load balancers: start.md
-      - Start with your web servers: first-cluster.md
   - How-to guides:
       - Set up:
+          - Set up a cluster: init.md
           - Deploy and upgrade: deploy.md
           - Migrate a domain: migration.md
           - Run behind a load balancer: behind-a-balancer.md

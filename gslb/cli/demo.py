@@ -15,7 +15,7 @@ import click
 from gslb.admin import client, unix_socket
 from gslb.admin.operators import fingerprint
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
-from gslb.cli.keys import new_token
+from gslb.tools.credentials import new_token
 from gslb.cli.options import config_option, exit_on_signals, json_option
 from gslb.cli.terminal import new_console
 from gslb.config.compile.plan import compile_plan, edge_settings

@@ -10,6 +10,8 @@ from typing import TypeVar
 
 import click
 
+from gslb.admin.access_file import ACCESS_FILE
+from gslb.config.files.deploy_keys import PRIVATE_FILE
 from gslb.cli.answers import show
 from gslb.cli.options import DIRECTORY, exit_on_signals, json_option
 from gslb.config.schema.config import Config
@@ -33,6 +35,7 @@ from gslb.tools.init.layout import (
     parse_site,
     parse_targets,
 )
+from gslb.tools.init.yaml_files import ADMIN_PORT
 
 T = TypeVar("T")
 
@@ -48,6 +51,7 @@ class HostInstructions:
     folder: str
     public_ports: Sequence[str]
     cluster_ports: Sequence[str]
+    operator_ports: Sequence[str]
     commands: Sequence[str]
 
 
@@ -303,6 +307,7 @@ def _instructions(host: NewHost) -> HostInstructions:
         folder=path,
         public_ports=public_ports,
         cluster_ports=[f"{redis_files.PORT}/tcp"] if host.edge else [],
+        operator_ports=[f"{ADMIN_PORT}/tcp"] if host.edge else [],
         commands=[
             shlex.join(("scp", "-r", path, f"{scp_host}:")),
             f"ssh -t {address} sudo gslb install {host.name}",
@@ -332,7 +337,8 @@ def _format_summary(summary: InitSummary) -> Iterator[str]:
     regions = ", ".join(f"{name} ({place})" for name, place in summary.regions.items())
     yield f"  {folder.CONFIG}/      the configuration, with the regions {regions}"
     yield f"  {folder.HOSTS}/       a folder for each host, with its secrets"
-    yield f"  {folder.DEPLOY_KEY}   signs changes of the configuration: keep it safe, and off the hosts"
+    yield f"  {PRIVATE_FILE}   signs changes of the configuration: keep it safe, and off the hosts"
+    yield f"  {ACCESS_FILE}  your token for the edges"
     for note in summary.notes:
         yield f"note: {note}"
 
@@ -345,9 +351,13 @@ def _format_summary(summary: InitSummary) -> Iterator[str]:
     yield "\n2. Open these ports:\n"
     width = max(len(host.name) for host in summary.hosts)
     for host in summary.hosts:
-        private = f"; for the other hosts: {', '.join(host.cluster_ports)}"
-        public = f"  {host.name:{width}}  for everyone: {', '.join(host.public_ports)}"
-        yield public + (private if host.cluster_ports else "")
+        audiences = {
+            "everyone": host.public_ports,
+            "all of these hosts": host.cluster_ports,
+            "you": host.operator_ports,
+        }
+        rules = (f"{', '.join(ports)} for {who}" for who, ports in audiences.items() if ports)
+        yield f"  {host.name:{width}}  {'; '.join(rules)}"
 
     yield "\n3. Install gslb on each host, and redis-server on the edges (docs/tutorial.md). Then:\n"
     if summary.directory != ".":

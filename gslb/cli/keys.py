@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import secrets
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -13,7 +12,7 @@ import click
 
 from gslb.cli.options import json_option, own_config_option
 from gslb.errors import ConfigError, UnknownName
-from gslb.tools.node_keys import NodeKeyPair, generate_key_pair
+from gslb.tools.credentials import NodeKeyPair, generate_key_pair, new_token
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,11 +47,6 @@ def keys(names: tuple[str, ...], directory: Path, as_json: bool) -> None:
         click.echo(json.dumps(pairs, indent=2))
     else:
         click.echo("\n".join(_steps(generated, listed)))
-
-
-def new_token() -> str:
-    """Generate a random token for the admin API."""
-    return f"gslb_{secrets.token_urlsafe(32)}"
 
 
 @click.command()

@@ -14,7 +14,7 @@ from gslb.admin.explanation import Explanation
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, load_usable, show
 from gslb.cli.check_results import CheckErrors, CheckSummary, print_check_summary
-from gslb.cli.options import json_option, node_options, own_config_option, secrets_option
+from gslb.cli.options import DIRECTORY, json_option, node_options, own_config_option, secrets_option
 from gslb.config.compile.plan import compile_plan, edge_settings, geo_source
 from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
@@ -29,18 +29,25 @@ from gslb.steering.geo.locate import Locator
 
 
 @click.command()
+@click.argument("bundle", type=DIRECTORY, required=False, metavar="[DIR]")
 @own_config_option
 @click.option(
     "--for", "node", metavar="NAME", help="Check the certificates of this edge or region only."
 )
 @secrets_option
 @json_option
-def check(directory: Path, node: str | None, without_secrets: bool, as_json: bool) -> int:
+def check(bundle: Path | None, directory: Path, node: str | None, without_secrets: bool, as_json: bool) -> int:
     """Check the configuration files, certificates and keys.
 
     Prints every error with its file, its line and how to fix it. Exits with 0 if the configuration
     is valid, otherwise with 2.
+
+    DIR is a configuration for gslb apply, whose secrets are only on the hosts. It is short for
+    --config DIR --without-secrets.
     """
+    if bundle is not None:
+        directory = bundle
+        without_secrets = True
     try:
         config = load(
             directory,

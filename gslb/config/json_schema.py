@@ -192,6 +192,8 @@ class _SchemaGenerator:
                 return self._check(CheckRule)
             case "check, or `none`":
                 return _any_of(self._check(HealthCheck), _enum("none"))
+            case "`auto` or list":
+                return _any_of(_enum("auto"), self._plain_value(annotation, marks))
             case "" if fields_of(annotation):  # the validator fills in defaults
                 return {**self.mapping(annotation), "required": []}
         # A value without an entry is not checked. A test lists these.

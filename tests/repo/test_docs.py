@@ -27,6 +27,7 @@ from ruamel.yaml import YAML
 from gslb.cli.main import cli
 from gslb.cli.node import _explain_offline
 from gslb.config.schema.alerts import RulesSection
+from tests.support.json_schema import schema_errors
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted(
@@ -146,7 +147,7 @@ def test_a_documented_target_exists(where: str, line: str) -> None:
         "edge",
         "explain www.example.com",
         "geo lokup 1.2.3.4",
-        "check extra",
+        "check config extra",
         "drill x --kind y",
     ],
 )
@@ -237,7 +238,7 @@ def merged(old: Any, new: Any) -> Any:
 
 
 def problems(folder: Path, file: str, content: str) -> list[str]:
-    """What the loader says of the sample with this file in it."""
+    """What the loader says of the sample with this file in it; if nothing, what the JSON Schema says."""
     from gslb.config.load import load
     from gslb.errors import ConfigError
 
@@ -255,7 +256,7 @@ def problems(folder: Path, file: str, content: str) -> list[str]:
         load(folder / "regions", environment={})
     except ConfigError as error:
         return [str(problem) for problem in error.problems]
-    return []
+    return schema_errors(folder / "regions" / file)
 
 
 def as_part(folder: Path, text: str) -> list[str]:

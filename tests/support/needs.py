@@ -44,6 +44,7 @@ PACKAGES = {  # Debian's package for each program
     "nft": "nftables",
     "nginx": "nginx",
     "nsd": "nsd",
+    "nsenter": "util-linux",
     "nsupdate": "bind9-dnsutils",
     "openssl": "openssl",
     "pebble": "pebble",
@@ -80,6 +81,20 @@ def _has_namespaces() -> bool:
     )
 
 
+def own_cgroup() -> Path | None:
+    """The folder of this process in the cgroup2 hierarchy, if it is mounted."""
+    mounts = (line.split() for line in Path("/proc/self/mounts").read_text().splitlines())
+    root = next((fields[1] for fields in mounts if fields[2] == "cgroup2"), None)
+    own = Path("/proc/self/cgroup").read_text().partition("0::/")[2].strip()
+    return Path(root, own) if root else None
+
+
+def _has_containers() -> bool:
+    cgroup = own_cgroup()
+    has_overlay = "overlay" in Path("/proc/filesystems").read_text()
+    return _has_namespaces() and has_overlay and cgroup is not None and os.access(cgroup, os.W_OK)
+
+
 def _has_ipv6() -> bool:
     try:
         socket.create_server(("::1", 0), family=socket.AF_INET6).close()
@@ -91,6 +106,7 @@ def _has_ipv6() -> bool:
 MACHINE = {  # what no package provides: how it is detected, and its description
     "root": (lambda: os.geteuid() == 0, "root"),
     "namespaces": (_has_namespaces, "root with the right to make namespaces"),
+    "containers": (_has_containers, "root with namespaces, overlayfs and a writable cgroup2"),
     "ipv6": (_has_ipv6, "IPv6 on loopback"),
     "many-open-files": (
         lambda: resource.getrlimit(resource.RLIMIT_NOFILE)[1] >= MANY_OPEN_FILES,

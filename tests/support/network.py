@@ -161,7 +161,7 @@ class Network:
         end_group(self.running.pop(name), number)
 
     def run(
-        self, host: str, *args: str, folder: Path | None = None
+        self, host: str, *args: str, folder: Path | None = None, timeout_s: float = 60
     ) -> subprocess.CompletedProcess[str]:
         """Runs a command in `folder` to its end."""
         return subprocess.run(
@@ -169,7 +169,7 @@ class Network:
             capture_output=True,
             text=True,
             check=False,
-            timeout=60,
+            timeout=timeout_s,
             cwd=folder or self.folder,
             env={**os.environ, "PATH": PATH},
         )

@@ -12,7 +12,10 @@ from collections.abc import Iterable, Mapping
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
+from gslb.admin.access_file import ACCESS_FILE, Access, new_admin_certificate
+from gslb.admin.operators import fingerprint
 from gslb.config.compile.plan import compile_plan
+from gslb.config.files.deploy_keys import PRIVATE_FILE, PUBLIC_FILE, DeployKey
 from gslb.config.files.source import KeyChecks
 from gslb.config.json_schema import FILES, json_schema
 from gslb.config.load import load
@@ -20,15 +23,15 @@ from gslb.config.schema.config import Config
 from gslb.errors import ConfigError, GslbError
 from gslb.tools.init.layout import ClusterLayout
 from gslb.tools.init.redis_files import new_redis
-from gslb.tools.init.yaml_files import redis_url_file, yaml_files
-from gslb.tools.node_keys import generate_key_pair
+from gslb.tools.init.yaml_files import ADMIN_PORT, redis_url_file, yaml_files
+from gslb.model.units import host_port
+from gslb.tools.credentials import generate_key_pair, new_token
 
 CONFIG = "config"
 HOSTS = "hosts"
 SCHEMA = "schema"
-DEPLOY_KEY = "deploy.key"
 GITIGNORE = ".gitignore"
-SECRET_ENTRIES = (DEPLOY_KEY, HOSTS)
+SECRET_ENTRIES = (PRIVATE_FILE, ACCESS_FILE, HOSTS)
 ENTRIES = (CONFIG, SCHEMA, GITIGNORE, *SECRET_ENTRIES)
 
 
@@ -73,22 +76,36 @@ def _generate_files(layout: ClusterLayout) -> dict[str, str]:
     node_keys = {host: generate_key_pair() for host in hosts}
     public_keys = {node: node_keys[host].public for host in hosts for node in host.nodes}
     redis = {edge: new_redis(addresses[0]) for edge, addresses in layout.edges.items()}
-    config = yaml_files(layout, public_keys)
+    certificates = {host: new_admin_certificate() for host in hosts}
+    admin_urls = {
+        f"https://{host_port(host.addresses[0], ADMIN_PORT)}": certificates[host].fingerprint
+        for host in hosts
+        if host.edge
+    }
+    deploy_key = DeployKey.generate()
+    token = new_token()
+    config = yaml_files(layout, public_keys, fingerprint(token))
     for_all_hosts = {
         **config,
         **{redis_url_file(edge): f"{server.url}\n" for edge, server in redis.items()},
+        PUBLIC_FILE: deploy_key.public_text,
         "cluster.key": f"{secrets.token_hex(32)}\n",
         "cookie.key": f"{secrets.token_hex(32)}\n",
     }
 
     files = {
-        DEPLOY_KEY: "",
+        PRIVATE_FILE: deploy_key.private_text,
+        ACCESS_FILE: Access(admin_urls, token).text,
         GITIGNORE: _gitignore(SECRET_ENTRIES),
         **_below(CONFIG, config),
         **{f"{SCHEMA}/{kind}.json": json.dumps(json_schema(kind), indent=2) for kind in FILES},
     }
     for host in hosts:
-        own = {"node.key": f"{node_keys[host].private}\n"}
+        own = {
+            "node.key": f"{node_keys[host].private}\n",
+            "admin.pem": certificates[host].certificate,
+            "admin.key": certificates[host].key,
+        }
         if host.edge:
             own |= redis[host.edge].files
         files |= _below(f"{HOSTS}/{host.name}", for_all_hosts | own)

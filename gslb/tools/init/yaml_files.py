@@ -11,12 +11,21 @@ from gslb.model.types import NAME_MAX
 from gslb.tools.init.layout import ClusterLayout, NewRegion
 
 COMMENT_COLUMN = 44
+ADMIN_PORT = 9470
 _is_plain = re.compile(r"[a-z/][a-z0-9./@-]*|\d+\.\d+\.\d+\.\d+").fullmatch
 
 
-def yaml_files(layout: ClusterLayout, public_keys: Mapping[str, str]) -> dict[str, str]:
-    """Return the configuration by file name. ``public_keys`` has the key of each node."""
-    files = {MAIN_FILE: _cluster_file(layout, public_keys)}
+def yaml_files(
+    layout: ClusterLayout, public_keys: Mapping[str, str], token_hash: str
+) -> dict[str, str]:
+    """Return the configuration by file name.
+
+    Args:
+        layout: The cluster.
+        public_keys: The public key of each edge and region.
+        token_hash: The fingerprint of the operator's token.
+    """
+    files = {MAIN_FILE: _cluster_file(layout, public_keys, token_hash)}
     for name, region in layout.regions.items():
         files[f"{name}.yaml"] = _region_file(layout, region)
     return {name: _join(lines) for name, lines in files.items()}
@@ -27,7 +36,7 @@ def redis_url_file(edge: str) -> str:
     return f"redis-{edge}.url"
 
 
-def _cluster_file(layout: ClusterLayout, public_keys: Mapping[str, str]) -> list[str]:
+def _cluster_file(layout: ClusterLayout, public_keys: Mapping[str, str], token_hash: str) -> list[str]:
     addresses = [address for edge in layout.edges.values() for address in edge]
     regions = _list(layout.regions)
     return [
@@ -38,7 +47,10 @@ def _cluster_file(layout: ClusterLayout, public_keys: Mapping[str, str]) -> list
         "edge:",
         f"  dns: {{listen: {_list(f'{host}:53' for host in _wildcards(addresses))}}}",
         "  frontdoor: {listen: []}\t# no HTTP at the edges: clients find their region by DNS",
-        f"edges: {{{', '.join(f'{name}: {{}}' for name in layout.edges)}}}",
+        f"  admin: {_admin(next(iter(layout.edges.values())))}\t# for gslb apply and the dashboard",
+        "edges:\t# what differs from `edge`",
+        *_edge_entries(layout),
+        "reload: {canary: 20s}\t# how long one node tries a change before the others",
         "",
         *_acme_section(layout),
         "# The files that are named here are secrets. They exist only on the hosts.",
@@ -49,7 +61,11 @@ def _cluster_file(layout: ClusterLayout, public_keys: Mapping[str, str]) -> list
         "  cluster: {file: cluster.key}\t# signs what the nodes share",
         "  cookie: {file: cookie.key}\t# signs session cookies and forwarded requests",
         "  node: {file: node.key}\t# different on each host",
-        "node_keys:\t# their public keys: no host can impersonate another",
+        "admin:",
+        "  tls: {certificates: [{certificate: admin.pem, key: admin.key}]}",
+        "  operators:\t# the token is in access.json; `gslb token` makes more",
+        f"    owner: {{token: {_text(token_hash)}, scope: operate}}",
+        "node_keys:\t# public keys, so that no host can impersonate another",
         *(f"  {_text(name)}: {json.dumps(key)}" for name, key in public_keys.items()),
         "",
         "zones:",
@@ -60,6 +76,21 @@ def _cluster_file(layout: ClusterLayout, public_keys: Mapping[str, str]) -> list
         "services:\t# each client gets the nearest region that is up",
         *(f"  {_text(name)}: {{regions: {regions}}}" for name in layout.services),
     ]
+
+
+def _edge_entries(layout: ClusterLayout) -> list[str]:
+    """List the edges. One without IPv4 may need another admin address than the first."""
+    common = _admin(next(iter(layout.edges.values())))
+    return [
+        f"  {name}: {{}}" if _admin(edge) == common else f"  {name}: {{admin: {_admin(edge)}}}"
+        for name, edge in layout.edges.items()
+    ]
+
+
+def _admin(addresses: tuple[str, ...]) -> str:
+    """Return the admin settings of an edge, which operators reach at its first address."""
+    [wildcard] = _wildcards(addresses[:1])
+    return f'{{listen: "{wildcard}:{ADMIN_PORT}"}}'
 
 
 def _acme_section(layout: ClusterLayout) -> list[str]:

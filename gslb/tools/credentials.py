@@ -1,4 +1,4 @@
-"""Generates the keys with which nodes sign their reports: see `node_keys` in docs/state.md."""
+"""Generates the keys with which nodes sign their reports, and the tokens of operators."""
 
 from __future__ import annotations
 
@@ -27,3 +27,8 @@ def public_key_of(private: str) -> str:
 
     key = ed25519.Ed25519PrivateKey.from_private_bytes(bytes.fromhex(private))
     return base64.b64encode(key.public_key().public_bytes_raw()).decode()
+
+
+def new_token() -> str:
+    """Generate a random token for the admin API."""
+    return f"gslb_{secrets.token_urlsafe(32)}"

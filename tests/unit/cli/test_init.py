@@ -1,0 +1,268 @@
+"""`gslb init`, and what `gslb install` makes of its folders. tests/e2e/test_tutorial.py runs the result."""
+
+import errno
+import json
+import re
+import shlex
+import stat
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+from jsonschema import Draft7Validator
+
+from gslb.admin.access_file import Access
+from gslb.admin.operators import fingerprint
+from gslb.cli.main import cli
+from gslb.config.files.deploy_keys import DeployKey, read_public_keys
+from gslb.config.load import load
+from gslb.tools import installation
+from gslb.tools.init import folder, redis_files
+from tests.support.json_schema import parse_yaml
+from tests.support.source_files import ROOT
+
+EDGES = "--edge 192.0.2.53 --edge 198.51.100.53"
+FRANKFURT = "--region Frankfurt 192.0.2.80 10.0.0.1:8000,10.0.0.2:8000"
+NEW_YORK = "--balancer 'New York' 198.51.100.80"
+OPTIONS = f"--domain app.example.com {EDGES} {FRANKFURT} {NEW_YORK} --agree-to-terms"
+
+
+def gslb(line, *more, answers=None):
+    return CliRunner().invoke(
+        cli, [*shlex.split(line), *more], input=answers, catch_exceptions=False
+    )
+
+
+def files_in(directory):
+    paths = (path for path in directory.rglob("*") if path.is_file())
+    return {path.relative_to(directory).as_posix(): path.read_text() for path in paths}
+
+
+@pytest.fixture(autouse=True)
+def here(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    return tmp_path
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("init")
+    result = gslb(f"init {directory} {OPTIONS} --json")
+    assert result.exit_code == 0, result.output
+    return directory, json.loads(result.stdout)
+
+
+def test_the_summary_has_the_records_the_ports_and_the_commands(cluster):
+    directory, summary = cluster
+    options = f"--config {directory}/config --json"
+    delegation = json.loads(gslb(f"delegation app.example.com {options}").stdout)
+    assert (summary["parent"], summary["records"]) == ("example.com", delegation["records"])
+    assert [(host["name"], host["public_ports"]) for host in summary["hosts"]] == [
+        ("edge-1", ["53/udp", "53/tcp"]),
+        ("edge-2", ["53/udp", "53/tcp"]),
+        ("frankfurt", ["80/tcp", "443/tcp"]),
+    ]
+    assert summary["hosts"][2]["commands"][1] == "ssh -t 192.0.2.80 sudo gslb install frankfurt"
+    assert "new-york is down until its load balancer serves HTTPS" in summary["notes"][0]
+
+
+def test_the_configuration_is_valid_without_secrets_and_on_each_host(cluster):
+    directory, _ = cluster
+    assert "is valid" in gslb(f"check {directory}/config").output
+    for host in ("edge-1", "frankfurt"):
+        assert gslb(f"check --config {directory}/hosts/{host} --for {host}").exit_code == 0
+
+
+def test_the_files_name_a_schema_that_accepts_them(cluster):
+    paths = sorted((cluster[0] / "config").iterdir())
+    assert [path.name for path in paths] == ["frankfurt.yaml", "gslb.yaml", "new-york.yaml"]
+    for path in paths:
+        name = re.match(r"# yaml-language-server: \$schema=(\S+)\n", path.read_text())[1]
+        schema = json.loads((path.parent / name).read_text())
+        Draft7Validator(schema).validate(parse_yaml(path.read_text()))
+
+
+def test_each_secret_is_only_where_it_is_needed(cluster):
+    directory, _ = cluster
+    files = files_in(directory)
+
+    def holders(secret):
+        return {name for name, text in files.items() if secret.strip() in text}
+
+    access = Access.read(directory / "access.json")
+    assert holders(access.token) == {"access.json"}
+    own = [name for name in files if name.endswith(("node.key", "admin.key", "redis.key"))]
+    assert len(own) == 8
+    for name in ("deploy.key", *own):
+        assert holders(files[name]) == {name}
+    password = re.search(r"gslb:(\w+)@", files["hosts/edge-1/redis-edge-1.url"])[1]
+    for secret in (password, files["hosts/edge-1/cluster.key"], files["hosts/edge-1/cookie.key"]):
+        assert {Path(name).parent.name for name in holders(secret)} == {"edge-1", "edge-2", "frankfurt"}
+
+    config = load(directory / "config", environment=None)
+    assert config.admin.operators["owner"].token == fingerprint(access.token)
+    public = DeployKey.read(directory / "deploy.key").public
+    assert read_public_keys(directory / "hosts/frankfurt") == (public,)
+
+
+def test_secrets_are_private_and_ignored_by_git(cluster):
+    directory, _ = cluster
+    ignored = re.findall(r"^/(.*)", (directory / ".gitignore").read_text(), re.MULTILINE)
+    assert {path.name for path in directory.iterdir()} - {*ignored} == {".gitignore", "config", "schema"}
+    secrets = [*(directory / name for name in ignored), *(directory / "hosts").rglob("*")]
+    assert {stat.S_IMODE(path.stat().st_mode) for path in secrets} == {0o600, 0o700}
+
+
+def test_redis_gets_the_permissions_that_the_documents_list():
+    page = " ".join((ROOT / "docs/state.md").read_text().split())
+    assert f">PASSWORD {redis_files.PERMISSIONS} **" in page
+
+
+def test_questions_give_the_same_configuration_and_are_repeated_after_a_mistake(cluster, here):
+    answers = [
+        *("https://app.example.com", "App.Example.com."),
+        *("192.0.2.53", "192.0.2.53", "198.51.100.53", ""),
+        *("Frankfort", "Frankfurt", "n", "192.0.2.80", "10.0.0.1", "10.0.0.1:8000 10.0.0.2:8000"),
+        *("New York", "y", "198.51.100.80", ""),
+        *("", "y", ""),
+    ]
+    result = gslb("init", answers="\n".join(answers) + "\n")
+    assert result.exit_code == 0, result.output
+    assert result.stderr.count("Error: ") == 4
+    assert "ns2.app.example.com. 3600 IN A  198.51.100.53" in result.stdout
+
+    def without_keys(directory):
+        return re.sub(r'"(sha256:\w+|\S{43}=)"', "", str(sorted(files_in(directory).items())))
+
+    assert without_keys(here / "config") == without_keys(cluster[0] / "config")
+
+
+@pytest.mark.parametrize("consent", ["\n", "n\n", ""], ids=["Enter", "no", "end of input"])
+def test_nothing_is_written_without_consent(here, consent):
+    answers = "app.example.com\n192.0.2.53\n\nParis\nn\n192.0.2.80\na:1\n\n\n"
+    result = gslb("init", answers=answers + consent)
+    assert "Do you agree to the terms of Let's Encrypt" in result.stderr
+    assert (result.exit_code != 0, list(here.iterdir())) == (True, [])
+
+
+def test_existing_balancers_need_no_consent_and_a_registered_domain_gets_www(here):
+    result = gslb(f"init --domain example.com --edge 192.0.2.53 {NEW_YORK}")
+    assert "at your registrar" in result.output
+    assert "such as those for mail" in result.output
+    assert "there is only one edge" in result.output
+    config = load(here / "config", environment=None)
+    assert list(config.services) == ["example.com", "www.example.com"]
+    assert "agree" not in (here / "config/gslb.yaml").read_text()
+
+
+def test_ipv6_coordinates_and_a_host_with_two_nodes(here):
+    edges = "--edge 2001:db8::1,192.0.2.1 --edge 2001:db8::2"
+    regions = "--region null=-33.9,18.4 192.0.2.1 [::1]:81 --region Oslo 2001:db8::3 true:81"
+    result = gslb(f"init --domain a.example.com {edges} {regions} --agree-to-terms")
+    assert "scp -r hosts/edge-2 '[2001:db8::2]:' && ssh -t 2001:db8::2 " in result.output
+    config = load(here / "config", environment=None)
+    assert (config.regions["null"].location.latitude, config.regions["oslo"].location.country) == (-33.9, "NO")
+    assert (config.edge.admin.listen, config.edges["edge-2"].admin.listen) == ("0.0.0.0:9470", "[::]:9470")
+    assert [one.address for one in config.balancers["oslo"].listen] == ["[::]:443", "[::]:80"]
+    assert [service.unit for service in installation.services_of(here / "hosts/edge-1_null")] == [
+        "gslb-redis.service",
+        "gslb-edge@edge-1.service",
+        "gslb-region@null.service",
+    ]
+
+
+def test_odd_but_valid_values_are_written_literally(here):
+    path = "/a},x:{'\"\\y"
+    email = "a#:{b}\\@example.com"
+    directory = "https://ca.example/a, b: {c}"
+    more = ["--health-path", path, "--email", email, "--acme-directory", directory]
+    assert gslb(f"init {OPTIONS}", *more).exit_code == 0
+    config = load(here / "config", environment=None)
+    assert config.balancers["frankfurt"].pools["web"].health.check.path == path
+    assert (config.acme.email, config.acme.directory) == (email, directory)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "message"),
+    [
+        ("app.example.com", "'a.example.com\ncluster: x'", "is not a host"),
+        ("app.example.com", "../../x.com", "is not a DNS name"),
+        ("app.example.com", "192.0.2.1", "is not a domain"),
+        ("app.example.com", "localhost", "at least two labels"),
+        ("app.example.com", "bücher.example", "xn--bcher-kva.example"),
+        ("app.example.com", ".".join(["a" * 61] * 4) + ".com", "nothing was written"),
+        ("--domain app.example.com", "", "missing: --domain"),
+        ("--agree-to-terms", "", "add --agree-to-terms"),
+        ("198.51.100.53", "192.0.2.53", "is the address of edge-1"),
+        ("198.51.100.53", "192.0.2.1,192.0.2.2", "too many addresses"),
+        ("198.51.100.53", "127.0.0.1", "gslb demo"),
+        ("198.51.100.53", "'fe80::1%$(id)'", "scoped"),
+        ("198.51.100.53", "''", "an address is missing"),
+        (EDGES, " ".join(f"--edge 192.0.2.{n}" for n in range(1, 15)), "at most 13 edges"),
+        ("Frankfurt", "../x=Frankfurt", "can't be the name of a region"),
+        ("Frankfurt", "'a\nb=Frankfurt'", "can't be the name of a region"),
+        ("Frankfurt", "gslb=Frankfurt", "can't be the name of a region"),
+        ("Frankfurt", "edge-1=Frankfurt", "can't be the name of a region"),
+        ("Frankfurt", "'new york'", "there already is a region new-york"),
+        ("Frankfurt", "Frankfort", "did you mean"),
+        ("Frankfurt", "50.1,8.7", "a name and coordinates"),
+        ("Frankfurt", "a=91,0", "is not a location"),
+        ("10.0.0.1:8000", "10.0.0.1", "write its host and port"),
+        ("10.0.0.1:8000", "10.0.0.1:65536", "write its host and port"),
+        ("10.0.0.1:8000", "'[::1%}]:81'", "write its host and port"),
+        ("10.0.0.1:8000", "'a}]:81'", "is not a DNS name"),
+        ("10.0.0.1:8000", "127.0.0.1:80", "gslb needs port 80"),
+        ("198.51.100.80", "192.0.2.80", "is the address of frankfurt"),
+        ("198.51.100.80", "app.example.com", "nothing was written: targets[0]"),
+        ("--agree-to-terms", "--health-path '/\nb: c'", "is not a path"),
+        ("--agree-to-terms", "--email 'a@b\nc: d'", "is not a mail address"),
+        ("--agree-to-terms", "--acme-directory http://ca.example", "not an HTTPS URL"),
+    ],
+    ids=lambda text: repr(text[:24]),
+)
+def test_wrong_input_gets_an_error_and_leaves_nothing(here, old, new, message):
+    result = gslb(f"init new/cluster {OPTIONS.replace(old, new)}")
+    assert message in result.stderr
+    assert (result.exit_code, list(here.iterdir())) == (2, [])
+
+
+@pytest.mark.parametrize("name", folder.ENTRIES)
+def test_nothing_is_overwritten_and_no_link_is_followed(here, name):
+    (here / name).symlink_to("elsewhere")
+    assert f"already has {name}" in gslb(f"init {OPTIONS}").stderr
+    assert list(here.iterdir()) == [here / name]
+
+
+def test_a_file_that_appears_meanwhile_is_kept_and_the_rest_is_removed(here, monkeypatch):
+    check = folder._check
+
+    def check_and_interfere(*arguments):
+        (here / "access.json").write_text("mine")
+        return check(*arguments)
+
+    monkeypatch.setattr(folder, "_check", check_and_interfere)
+    assert "nothing was written" in gslb(f"init {OPTIONS}").stderr
+    assert list(here.iterdir()) == [here / "access.json"]
+    assert (here / "access.json").read_text() == "mine"
+
+
+@pytest.mark.parametrize("error", [OSError(errno.ENOSPC, "disk full"), KeyboardInterrupt()])
+def test_an_interruption_leaves_nothing(here, monkeypatch, error):
+    replace = Path.replace
+
+    def fail_at_the_end(source, target):
+        if target.name == folder.ENTRIES[-1]:
+            raise error
+        return replace(source, target)
+
+    monkeypatch.setattr(Path, "replace", fail_at_the_end)
+    assert gslb(f"init new {OPTIONS}").exit_code != 0
+    assert list(here.iterdir()) == []
+
+
+def test_install_explains_a_wrong_folder_and_a_host_without_systemd(cluster, here, monkeypatch):
+    directory, _ = cluster
+    monkeypatch.setattr(installation, "SYSTEMD_MARK", here / "missing")
+    assert "name one of the folders" in gslb(f"install {directory}").stderr
+    assert "cluster.key: No such file" in gslb(f"install {directory}/config").stderr
+    assert "doesn't run systemd" in gslb(f"install {directory}/hosts/edge-1").stderr
