@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
-import os
 from collections.abc import Iterable
 from pathlib import Path
 from urllib.parse import urlsplit

@@ -15,7 +15,6 @@ import click
 from gslb.admin import client, unix_socket
 from gslb.admin.operators import fingerprint
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
-from gslb.tools.credentials import new_token
 from gslb.cli.options import config_option, exit_on_signals, json_option
 from gslb.cli.terminal import new_console
 from gslb.config.compile.plan import compile_plan, edge_settings
@@ -24,6 +23,7 @@ from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.errors import NodeError
 from gslb.model import Region, State, host_of
 from gslb.runtime.sockets import split
+from gslb.tools.credentials import new_token
 from gslb.tools.demo.buttons import RegionButtons
 from gslb.tools.demo.clients import LOCATIONS, NoAnswer, get
 from gslb.tools.demo.cluster import Cluster

@@ -11,9 +11,9 @@ from typing import TypeVar
 import click
 
 from gslb.admin.access_file import ACCESS_FILE
-from gslb.config.files.deploy_keys import PRIVATE_FILE
 from gslb.cli.answers import show
 from gslb.cli.options import DIRECTORY, exit_on_signals, json_option
+from gslb.config.files.deploy_keys import PRIVATE_FILE
 from gslb.config.schema.config import Config
 from gslb.config.validate.notes import notes
 from gslb.errors import GslbError
@@ -180,7 +180,9 @@ def _read_options(
 ) -> None:
     given = {"--domain": domain, "--edge": edges, "--region or --balancer": regions or balancers}
     if missing := [option for option, value in given.items() if not value]:
-        raise click.UsageError(f"missing: {', '.join(missing)}. Without options, init asks for them")
+        raise click.UsageError(
+            f"missing: {', '.join(missing)}. Without options, init asks for them"
+        )
     layout.domain = parse_domain(domain or "")
     for addresses in edges:
         layout.add_edge(parse_addresses(addresses))

@@ -36,7 +36,9 @@ from gslb.steering.geo.locate import Locator
 )
 @secrets_option
 @json_option
-def check(bundle: Path | None, directory: Path, node: str | None, without_secrets: bool, as_json: bool) -> int:
+def check(
+    bundle: Path | None, directory: Path, node: str | None, without_secrets: bool, as_json: bool
+) -> int:
     """Check the configuration files, certificates and keys.
 
     Prints every error with its file, its line and how to fix it. Exits with 0 if the configuration

@@ -22,8 +22,8 @@ from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
 from gslb.config.schema.config import MAIN_FILE
 from gslb.errors import GslbError
-from gslb.tools.init import redis_files
 from gslb.tools.credentials import public_key_of
+from gslb.tools.init import redis_files
 
 # The units have these paths and this group.
 PROGRAM = Path("/opt/gslb/bin/gslb")

@@ -138,7 +138,9 @@ def start_pebble(network: Network) -> Path:
     command = shlex.split(f"pebble -strict -config pebble.json -dnsserver {LAPTOP}:53")
     network.start("pebble", "provider", *command, folder=folder, env={"PEBBLE_VA_NOSLEEP": "1"})
 
-    fetch = shlex.split(f"curl -f --cacert {authority.file} -o root.pem https://{PROVIDER}:15000/roots/0")
+    fetch = shlex.split(
+        f"curl -f --cacert {authority.file} -o root.pem https://{PROVIDER}:15000/roots/0"
+    )
     until(lambda: network.run("laptop", *fetch).returncode == 0, 60, "Pebble has started")
     trusted = network.folder / "trusted.pem"
     trusted.write_text(authority.file.read_text() + (network.folder / "root.pem").read_text())
@@ -196,10 +198,14 @@ def test_the_page(reader, monkeypatch):
 
     # Other accounts on a host can't read its secrets.
     for name in ("node.key", "admin.key", "redis.key", "redis-edge-1.url"):
-        read = reader.hosts.ssh("edge-1", f"setpriv --reuid 65534 --regid 65534 --clear-groups cat /etc/gslb/{name}")
+        read = reader.hosts.ssh(
+            "edge-1", f"setpriv --reuid 65534 --regid 65534 --clear-groups cat /etc/gslb/{name}"
+        )
         assert "Permission denied" in read.stderr
 
     # The same folder can be installed again, but not that of another host.
     assert reader.hosts.ssh("edge-1", "gslb install edge-1").returncode == 0
-    _, output = reader.run("scp -r hosts/edge-2 192.0.2.53: && ssh 192.0.2.53 gslb install edge-2", [])
+    _, output = reader.run(
+        "scp -r hosts/edge-2 192.0.2.53: && ssh 192.0.2.53 gslb install edge-2", []
+    )
     assert "is not from this folder, and nothing is ever overwritten" in output

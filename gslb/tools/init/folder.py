@@ -21,11 +21,11 @@ from gslb.config.json_schema import FILES, json_schema
 from gslb.config.load import load
 from gslb.config.schema.config import Config
 from gslb.errors import ConfigError, GslbError
+from gslb.model.units import host_port
+from gslb.tools.credentials import generate_key_pair, new_token
 from gslb.tools.init.layout import ClusterLayout
 from gslb.tools.init.redis_files import new_redis
 from gslb.tools.init.yaml_files import ADMIN_PORT, redis_url_file, yaml_files
-from gslb.model.units import host_port
-from gslb.tools.credentials import generate_key_pair, new_token
 
 CONFIG = "config"
 HOSTS = "hosts"

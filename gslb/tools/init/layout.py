@@ -26,6 +26,7 @@ from gslb.tools.delegation.parent_records import parent_zone
 from gslb.tools.init.cities import COORDINATES_HINT, find_city, slug
 
 HTTP_PORTS = (80, 443)
+DOMAIN_MAX = 190  # leaves room for _acme-challenge and the name of a region
 
 _is_region_name = re.compile(r"[a-z](?:[a-z0-9-]{0,38}[a-z0-9])?").fullmatch
 # These are the names of gslb.yaml, of a service, of the name servers and of the edges.
@@ -154,6 +155,8 @@ def parse_domain(text: str) -> str:
     domain: str = _validate(Domain, _validate(ServerHost, text.strip()))
     if domain.rpartition(".")[2].isdigit():
         raise GslbError(f"{text!r} is not a domain: write a name, such as app.example.com")
+    if len(domain) > DOMAIN_MAX:
+        raise GslbError(f"the domain is too long: it may have {DOMAIN_MAX} characters")
     return domain
 
 
@@ -182,7 +185,9 @@ def parse_servers(text: str) -> tuple[tuple[str, int], ...]:
     for word in _words(text):
         host, _, port = word.rpartition(":")
         is_bracketed = host.startswith("[") and host.endswith("]")
-        has_port = port.isascii() and port.isdigit() and len(port) <= 5 and 0 < int(port) <= PORT_MAX
+        has_port = (
+            port.isascii() and port.isdigit() and len(port) <= 5 and 0 < int(port) <= PORT_MAX
+        )
         if not has_port or "%" in host or is_bracketed != (":" in host):
             raise GslbError(
                 f"{word!r} is not a server: write its host and port, such as 10.0.0.1:8000 or "

@@ -36,7 +36,9 @@ def redis_url_file(edge: str) -> str:
     return f"redis-{edge}.url"
 
 
-def _cluster_file(layout: ClusterLayout, public_keys: Mapping[str, str], token_hash: str) -> list[str]:
+def _cluster_file(
+    layout: ClusterLayout, public_keys: Mapping[str, str], token_hash: str
+) -> list[str]:
     addresses = [address for edge in layout.edges.values() for address in edge]
     regions = _list(layout.regions)
     return [
@@ -122,7 +124,12 @@ def _region_file(layout: ClusterLayout, region: NewRegion) -> list[str]:
             f"check: {{{check}, url: {_text(f'https://{layout.domain}')}, expect: 200-399}}",
         ]
 
-    lines += [f"addresses: {_list(region.addresses)}\t# in DNS answers", "", "balancer:", "  listen:"]
+    lines += [
+        f"addresses: {_list(region.addresses)}\t# in DNS answers",
+        "",
+        "balancer:",
+        "  listen:",
+    ]
     for host in _wildcards(region.addresses):
         lines += [
             f'    - {{address: "{host}:443", tls: {{certificates: auto}}, http2: true}}',
@@ -145,7 +152,9 @@ def _wildcards(addresses: Iterable[str]) -> list[str]:
 
 def _text(value: str) -> str:
     """Format a text for YAML, in quotes unless it is certain to be read as this text."""
-    return value if _is_plain(value) and value not in {"true", "false", "null"} else json.dumps(value)
+    return (
+        value if _is_plain(value) and value not in {"true", "false", "null"} else json.dumps(value)
+    )
 
 
 def _list(values: Iterable[str]) -> str:

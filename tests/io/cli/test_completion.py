@@ -21,8 +21,8 @@ printf '%s\\n' "${COMPREPLY[@]}"
 ZSH = """
 zmodload zsh/zpty
 cat > .zshrc <<'END'
-fpath=(. $fpath)
-autoload -U compinit && compinit -u -D
+fpath=($PWD $fpath)
+autoload -U compinit && compinit -u -C
 compadd() {
     local -a found
     (( ${@[(I)-(O|A|D)]} )) || { builtin compadd -O found "$@"; print -l -- $found >> .matches }

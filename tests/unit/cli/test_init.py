@@ -97,7 +97,11 @@ def test_each_secret_is_only_where_it_is_needed(cluster):
         assert holders(files[name]) == {name}
     password = re.search(r"gslb:(\w+)@", files["hosts/edge-1/redis-edge-1.url"])[1]
     for secret in (password, files["hosts/edge-1/cluster.key"], files["hosts/edge-1/cookie.key"]):
-        assert {Path(name).parent.name for name in holders(secret)} == {"edge-1", "edge-2", "frankfurt"}
+        assert {Path(name).parent.name for name in holders(secret)} == {
+            "edge-1",
+            "edge-2",
+            "frankfurt",
+        }
 
     config = load(directory / "config", environment=None)
     assert config.admin.operators["owner"].token == fingerprint(access.token)
@@ -108,7 +112,11 @@ def test_each_secret_is_only_where_it_is_needed(cluster):
 def test_secrets_are_private_and_ignored_by_git(cluster):
     directory, _ = cluster
     ignored = re.findall(r"^/(.*)", (directory / ".gitignore").read_text(), re.MULTILINE)
-    assert {path.name for path in directory.iterdir()} - {*ignored} == {".gitignore", "config", "schema"}
+    assert {path.name for path in directory.iterdir()} - {*ignored} == {
+        ".gitignore",
+        "config",
+        "schema",
+    }
     secrets = [*(directory / name for name in ignored), *(directory / "hosts").rglob("*")]
     assert {stat.S_IMODE(path.stat().st_mode) for path in secrets} == {0o600, 0o700}
 
@@ -161,8 +169,14 @@ def test_ipv6_coordinates_and_a_host_with_two_nodes(here):
     result = gslb(f"init --domain a.example.com {edges} {regions} --agree-to-terms")
     assert "scp -r hosts/edge-2 '[2001:db8::2]:' && ssh -t 2001:db8::2 " in result.output
     config = load(here / "config", environment=None)
-    assert (config.regions["null"].location.latitude, config.regions["oslo"].location.country) == (-33.9, "NO")
-    assert (config.edge.admin.listen, config.edges["edge-2"].admin.listen) == ("0.0.0.0:9470", "[::]:9470")
+    assert (config.regions["null"].location.latitude, config.regions["oslo"].location.country) == (
+        -33.9,
+        "NO",
+    )
+    assert (config.edge.admin.listen, config.edges["edge-2"].admin.listen) == (
+        "0.0.0.0:9470",
+        "[::]:9470",
+    )
     assert [one.address for one in config.balancers["oslo"].listen] == ["[::]:443", "[::]:80"]
     assert [service.unit for service in installation.services_of(here / "hosts/edge-1_null")] == [
         "gslb-redis.service",
@@ -190,7 +204,7 @@ def test_odd_but_valid_values_are_written_literally(here):
         ("app.example.com", "192.0.2.1", "is not a domain"),
         ("app.example.com", "localhost", "at least two labels"),
         ("app.example.com", "bücher.example", "xn--bcher-kva.example"),
-        ("app.example.com", ".".join(["a" * 61] * 4) + ".com", "nothing was written"),
+        ("app.example.com", ".".join(["a" * 61] * 4) + ".com", "the domain is too long"),
         ("--domain app.example.com", "", "missing: --domain"),
         ("--agree-to-terms", "", "add --agree-to-terms"),
         ("198.51.100.53", "192.0.2.53", "is the address of edge-1"),

@@ -19,6 +19,7 @@ CONFIGURATIONS = sorted(
     for top in ("regions", "deploy", "tests", "docs")
     for main in (ROOT / top).rglob("gslb.yaml")
     for path in main.parent.glob("*.yaml")
+    if "{{options}}" not in path.read_text()  # a template
 )
 REGION = "region: a\nlocation: {latitude: 1, longitude: 2}\nurl: http://a.example.com\n"
 SERVERS = "servers: [{host: a, port: 80}]"
