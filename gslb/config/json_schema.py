@@ -111,6 +111,9 @@ DELAY = _matching(r"(after )?\s*(\d+(\.\d+)?(ms|s|m|h|d))+", "after 10m")
 # What is written for the values that have a parser of their own, by the text of their `Hint`.
 PARSED_VALUES: dict[str, Schema] = {
     "text": TEXT,
+    "text with [variables](routing.md#variables)": TEXT,
+    "DNS name, or `*.` and one; or list of them": _one_or_list(TEXT),
+    "path, glob or `{regex: …}`; or list of them": _one_or_list(PATH_PATTERN),
     "RE2 expression": TEXT,
     "secret": SECRET,
     "secret, or a list of them": _one_or_list(SECRET),
@@ -172,7 +175,10 @@ class _SchemaGenerator:
 
     def _parsed_value(self, annotation: Any, marks: list[Any]) -> Schema | None:
         """Return the schema of a value that is converted before its type applies, or else None."""
+        hint = next((mark.text for mark in marks if isinstance(mark, Hint) and mark.text), "")
         for mark in marks:
+            if isinstance(mark, Parsed) and hint.endswith("or `unlimited`"):
+                return _any_of(UNITS[mark.parse], _enum("unlimited"))
             if isinstance(mark, Parsed):
                 return UNITS[mark.parse]
             if isinstance(mark, FromText):
@@ -182,7 +188,6 @@ class _SchemaGenerator:
         if annotation is Listener:
             return _any_of(TEXT, self._reference(Listener))
 
-        hint = next((mark.text for mark in marks if isinstance(mark, Hint) and mark.text), "")
         match hint:
             case "[policy](steering.md)":
                 return self._plugin(POLICIES)
