@@ -221,7 +221,10 @@ complete -c gslb -f"""
                 f"-l {name[2:]}" if name.startswith("--") else f"-s {name[1:]}"
                 for name in option.names
             )
-            values = "" if option.value is None else f" -x{_fish_values(option.value)}"
+            values = ""
+            if option.value is not None:
+                values = " -r" if option.value.has_files else " -x"
+                values += _fish_values(option.value)
             yield f"{start} {names}{values} -d {_fish_quote(option.summary)}"
 
 

@@ -136,7 +136,7 @@ def start_pebble(network: Network) -> Path:
     }
     (folder / "pebble.json").write_text(json.dumps({"pebble": config}))
     command = shlex.split(f"pebble -strict -config pebble.json -dnsserver {LAPTOP}:53")
-    network.start("pebble", "provider", *command, folder=folder, env={"PEBBLE_VA_NOSLEEP": "1"})
+    network.start("pebble", "provider", *command, folder=folder, env={"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0"})
 
     fetch = shlex.split(
         f"curl -f --cacert {authority.file} -o root.pem https://{PROVIDER}:15000/roots/0"

@@ -43,6 +43,11 @@ mount -t cgroup2 cgroup2 sys/fs/cgroup
 for name in dev run tmp opt etc/systemd; do mount -t tmpfs -o mode=755 tmpfs $name; done
 chmod 1777 tmp
 for name in null zero full random urandom tty; do cp -a /dev/$name dev/; done
+mkdir dev/pts dev/shm
+mount -t devpts -o newinstance,ptmxmode=666 devpts dev/pts
+mount -t tmpfs tmpfs dev/shm
+ln -s pts/ptmx dev/ptmx
+ln -s /proc/self/fd dev/fd
 for name in system-generators system/sysinit.target.wants system/multi-user.target.wants \
     system/sockets.target.wants system/timers.target.wants system/local-fs.target.wants system/getty.target.wants; do
     [ ! -d usr/lib/systemd/$name ] || mount -t tmpfs tmpfs usr/lib/systemd/$name
@@ -74,6 +79,7 @@ chmod 755 opt/gslb/bin/gslb opt/gslb/bin/sudo
 
 pivot_root . mnt
 umount --lazy /mnt
+mount --make-rshared /
 exec env -i container=gslb-test /lib/systemd/systemd --unit=multi-user.target
 """
 _SSH = f"""#!/bin/sh
