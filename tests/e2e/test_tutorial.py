@@ -40,7 +40,8 @@ HOSTS = {
 }
 LAPTOP = "141.20.0.53"  # in Berlin; it also runs the resolver
 PROVIDER = "192.0.2.1"  # the parent zone and the certificate authority
-ADDRESSES = {**HOSTS, "laptop": LAPTOP, "provider": PROVIDER}
+CA_RESOLVER = "192.0.2.2"  # as at a real authority, it doesn't share a cache with the edges
+ADDRESSES = {**HOSTS, "laptop": LAPTOP, "provider": PROVIDER, "ca-resolver": CA_RESOLVER}
 PARENT = f"""$ORIGIN example.com.
 @ 3600 IN SOA ns hostmaster 1 3600 600 86400 60
 @ 3600 IN NS ns
@@ -135,8 +136,14 @@ def start_pebble(network: Network) -> Path:
         "privateKey": str(issued.key),
     }
     (folder / "pebble.json").write_text(json.dumps({"pebble": config}))
-    command = shlex.split(f"pebble -strict -config pebble.json -dnsserver {LAPTOP}:53")
-    network.start("pebble", "provider", *command, folder=folder, env={"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0"})
+    command = shlex.split(f"pebble -strict -config pebble.json -dnsserver {CA_RESOLVER}:53")
+    network.start(
+        "pebble",
+        "provider",
+        *command,
+        folder=folder,
+        env={"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0"},
+    )
 
     fetch = shlex.split(
         f"curl -f --cacert {authority.file} -o root.pem https://{PROVIDER}:15000/roots/0"
@@ -150,8 +157,9 @@ def start_pebble(network: Network) -> Path:
 @pytest.fixture
 def reader(tmp_path) -> Iterator[Reader]:
     with Network(tmp_path, ADDRESSES, dict.fromkeys(ADDRESSES, LAPTOP)) as network:
-        resolver = unbound(tmp_path / "unbound", LAPTOP, {"example.com": PROVIDER})
-        network.start("unbound", "laptop", *resolver)
+        for host in ("laptop", "ca-resolver"):
+            resolver = unbound(tmp_path / host, ADDRESSES[host], {"example.com": PROVIDER})
+            network.start(host, host, *resolver)
         try:
             trusted = start_pebble(network)
             with SystemdHosts(network, HOSTS, trusted) as hosts:
