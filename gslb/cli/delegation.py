@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
-import os
 from collections.abc import Iterable
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -102,7 +101,7 @@ def configured(directory: Path, name: str) -> tuple[Delegation, list[str]]:
     Raises:
         UnknownName: If the zone is not configured.
     """
-    config = load(directory, environment=dict(os.environ))
+    config = load(directory, environment=None)  # an operator's machine has no secrets
     zone = name.lower().removesuffix(".")
     section = config.zones.get(zone)
     if section is None:
