@@ -18,9 +18,8 @@ from gslb.admin import client
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, node_urls, show
 from gslb.cli.options import node_options
 from gslb.cli.status_screen import cut, describe_event
-from gslb.common.text import some_names
+from gslb.common.text import quoted, some_names
 from gslb.control.history.entries import grouped, leave_room
-from gslb.common.text import quoted
 from gslb.control.history.models import (
     READ_MAX,
     EventResponse,

@@ -18,8 +18,7 @@ from gslb.cli.render import (
 )
 from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject
-from gslb.common.text import some_names
-from gslb.common.text import quoted
+from gslb.common.text import quoted, some_names
 from gslb.control.alerts.models import AlertsStatus
 from gslb.control.certificates.models import CertificatesStatus
 from gslb.control.monitors.responses import (

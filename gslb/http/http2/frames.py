@@ -118,11 +118,10 @@ class ClientFrames:
             The scanned bytes, the bad frames in them, and whether more HEADERS frames follow.
         """
         data = self._rest + data
-        offset = self._skip
         size = len(data)
 
         # The hot path: the data is exactly one new request without a body.
-        if not offset and size >= _HEADER_BYTES:
+        if not self._skip and size >= _HEADER_BYTES:
             length_and_type, flags, stream = _HEADER.unpack_from(data)
             if (
                 length_and_type == (size - _HEADER_BYTES) << 8 | _HEADERS
@@ -133,7 +132,12 @@ class ClientFrames:
                 self._rest = b""
                 return data, [], False
 
+        return self._scan(data, heads_max)
+
+    def _scan(self, data: bytes, heads_max: int) -> tuple[bytes, list[BadFrame], bool]:
+        offset = self._skip
         bad_frames = []
+        size = len(data)
         while offset + _HEADER_BYTES <= size:
             length_and_type, flags, stream = _HEADER.unpack_from(data, offset)
             kind = length_and_type & 255
