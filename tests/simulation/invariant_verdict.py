@@ -26,7 +26,7 @@ NEARBY_S = 15.0  # a verdict on health is compared with the requests this long b
 
 _NO_IMPACT = re.compile(r"|No client impact|No impact on clients was measured")
 _ERRORS = re.compile(
-    r"[^:]+? in (?P<where>[^:]+): (?P<share>all|[\d.]+ % of the) requests "
+    r"(?P<service>[^:]+?) in (?P<where>[^:]+): (?P<share>all|[\d.]+ % of the) requests "
     r"(?P<kind>fail|get a 4xx status)(, mostly from \w+)?(; also in .+)?"
 )
 _NO_REGION = re.compile(r"No healthy region is left( for (?P<service>\S+)( in .+)?|, or .+)?")
@@ -118,13 +118,12 @@ def _invented(verdict: Verdict, visits: Sequence[Visit]) -> Iterator[str]:
         recent = _between(visits, at_s - MEMORY_S, at_s)
         if not any(visit.status in statuses or not visit.status for visit in recent):
             yield "no request got such a response"
-        # With one region, "all" covers every request.
-        is_total = errors["share"] == "all" and {visit.region for visit in visits} == {
-            errors["where"]
+        served = {
+            (visit.service, visit.region)
+            for visit in _between(visits, at_s - 40, at_s - 20)
+            if visit.status == 200
         }
-        if is_total and any(
-            visit.status == 200 for visit in _between(visits, at_s - 40, at_s - 20)
-        ):
+        if errors["share"] == "all" and (errors["service"], errors["where"]) in served:
             yield "some requests have succeeded"
     elif stranded := _NO_REGION.fullmatch(verdict.text):
         nearby = _between(visits, at_s - NEARBY_S, at_s + NEARBY_S)

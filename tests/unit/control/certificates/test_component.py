@@ -8,7 +8,11 @@ from gslb.model import KeyPair, Listener, ListenTls
 from tests.support.certificates import Authority
 
 CONFIG = SimpleNamespace(
-    probe=SimpleNamespace(ca=None), admin=SimpleNamespace(tls=None), regions={}, services={}
+    probe=SimpleNamespace(ca=None),
+    admin=SimpleNamespace(tls=None),
+    regions={},
+    services={},
+    balancers={},
 )  # without certificates
 
 
