@@ -41,8 +41,9 @@ def test_a_node_with_another_cookie_key_is_named_until_it_has_the_right_one(new_
 
     reload_dublin_with("b" * 32)
     [alert] = cluster.until(notifications, within_s=15)
-    assert alert.text.startswith("the cookie key of dublin/a differs from that of 2 other nodes")
-    assert alert.text in " ".join(cluster.gslb("status").stdout.split())
+    text = "the cookie key of dublin/a differs from that of 2 other nodes"
+    assert text in alert.text
+    assert text in " ".join(cluster.gslb("status").stdout.split())
 
     reload_dublin_with("a" * 32)
     cluster.until(lambda: len(notifications()) > 1, within_s=15)

@@ -50,7 +50,7 @@ def test_a_drain_is_obeyed_and_shown_everywhere_until_it_is_removed(new_cluster)
     assert dns_region(cluster) == redirect_region(cluster) == "dublin"
     cluster.output("drain", "dublin", "--reason", "new disks", "--author", "ada")
     assert dns_region(cluster) == redirect_region(cluster) == "virginia"
-    author = f"{client.operator()} for ada"
+    author = f'"{client.operator()} for ada"'
     reason = region_status(cluster, "dublin")["reason"]
     assert f'an override forces it: "new disks" ({author})' in reason
     assert cluster.metric('gslb_overrides{action="drain"}') == 1

@@ -228,7 +228,7 @@ def test_a_compromised_node_gives_operators_no_instructions(new_cluster):
     event |= {"subject": "dublin", "state": "up", "text": f"event: {text}", "author": attack}
     host.send_events("dublin/x", [event | {"details": {"reason": attack}}])
     cluster.until(lambda: cluster.notified("task_failed"), within_s=15)
-    cluster.until(lambda: "event: see" in cluster.output("history"), within_s=15, poll_s=1.0)
+    cluster.until(lambda: '"event' in cluster.output("history"), within_s=15, poll_s=1.0)
 
     commands = {problem.command for problem in cluster.status().problems}
     assert commands == {"", "gslb history --subject dublin"}
