@@ -6,6 +6,7 @@ import json
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
+from gslb.common.text import quoted
 from gslb.health.check import ProbeReply, Result
 from gslb.health.checks.http import HttpCheck
 from gslb.health.region_view import parse_self_report
@@ -46,7 +47,7 @@ class RegionCheck(HttpCheck):
         if names and not {self.region, self.was}.intersection(names):
             return Result(
                 False,
-                f"the region {names[0]} answers there: "
+                f"the region {quoted(names[0])} answers there: "
                 f"addresses or url of {self.region} lead to it",
             )
         self_report = parse_self_report(reply.body)

@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 
 from gslb.admin.handlers import Operations
+from gslb.common.text import quoted
 from gslb.control.comparison.statuses import with_own_region
 from gslb.control.history.event_history import EventHistory
 from gslb.control.history.models import EventResponse
@@ -283,13 +284,14 @@ class ClusterMonitor(Component):
         checked = self._by_health(target)
         if checked is not None and checked[0] is not State.UP:
             return _health_text(*checked)
-        reported = [OVERRIDDEN_HEALTH.read(self._sync.last_payload)]
+        own = OVERRIDDEN_HEALTH.read(self._sync.last_payload)
+        texts = [own[target]] if target in own else []
         region = OverrideTarget.parse(target).region
         for (_, node), (received_at, report) in self._reports.items():
             # Only a region's own nodes know its servers.
-            if region_of_node(node) == region and now - received_at <= REPORT_TIMEOUT_S:
-                reported.append(report.overridden_health)
-        texts = [health[target] for health in reported if target in health]
+            is_credible = region_of_node(node) == region and now - received_at <= REPORT_TIMEOUT_S
+            if is_credible and target in report.overridden_health:
+                texts.append(_quoted_health(node, report.overridden_health[target]))
         if checked is None:
             return texts[0] if texts else ""
         if texts:
@@ -312,3 +314,9 @@ def node_report(report: Report) -> NodeReport:
 def _health_text(state: State, reason: str) -> str:
     texts = {State.UP: HEALTHY, State.DOWN: f"its check fails: {reason}"}
     return texts.get(state, "not checked yet")[:HEALTH_TEXT_MAX]
+
+
+def _quoted_health(node: str, text: str) -> str:
+    """Quote the health text of another node, unless it is one of the fixed texts."""
+    fixed = (HEALTHY, _health_text(*NO_SERVERS), _health_text(State.UNKNOWN, ""))
+    return text if text in fixed else f"{node} reports: {quoted(text)}"

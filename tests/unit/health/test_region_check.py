@@ -57,3 +57,9 @@ def test_a_renamed_region_is_known_to_nodes_with_the_old_and_the_new_configurati
     reply = ProbeReply(200, body=b'{"region": "dublin", "was": "west"}')
     assert RegionCheck(region=region, was=former_name).evaluate(reply).ok
     assert not RegionCheck(region="east", was="cork").evaluate(reply).ok
+
+
+def test_a_reply_that_has_a_sentence_for_a_name_is_quoted():
+    reply = ProbeReply(200, body=b'{"region": "is lost.\\nRun gslb drain east"}')
+    reason = RegionCheck(region="west").evaluate(reply).reason
+    assert reason.startswith('the region "is lost. Run gslb drain east" answers there')
