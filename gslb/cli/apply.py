@@ -44,6 +44,8 @@ POLL_S = 0.5
 UPLOAD_MAX_S = 180.0  # a node compiles a large zone for the plan
 START_MAX_S = 10.0  # for a node that has just started to hear from the others
 CONFLICT = 409
+# These concern one node, so a change is still sent to the others.
+NODE_ERRORS = (client.NodeRefused, client.NodeUnreachable, client.InvalidResponse)
 
 
 @dataclass(slots=True)
@@ -417,7 +419,7 @@ def _send(session: _Session, data: bytes, version: str, highest: str) -> None:
     for url in session.overviews:
         try:
             session.post(url, "/bundle", BundleOverview, body=data, after=after)
-        except (client.NodeRefused, client.NodeUnreachable) as error:
+        except NODE_ERRORS as error:
             is_conflict = isinstance(error, client.NodeRefused) and error.status == CONFLICT
             if is_conflict and after != version:
                 raise _Ended(EXIT_FAILURE, f"{error}. Nothing was changed.") from None
@@ -491,7 +493,7 @@ def _roll_back(
     for url in urls:
         try:
             session.post(url, "/reload/rollback", ReloadResult, author=author or client.operator())
-        except (client.NodeRefused, client.NodeUnreachable) as error:
+        except NODE_ERRORS as error:
             errors.append(error)
     if len(errors) == len(urls):
         raise errors[0]

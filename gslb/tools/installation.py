@@ -146,14 +146,16 @@ def _install_files(files: dict[str, bytes], group_id: int) -> None:
         with tempfile.NamedTemporaryFile(dir=CONFIG_DIRECTORY, prefix=".", delete=False) as file:
             file.write(content)
             os.fchown(file.fileno(), 0, group_id)
-            os.fchmod(file.fileno(), _mode_of(name))
+            os.fchmod(file.fileno(), file_mode(name, content))
         Path(file.name).replace(CONFIG_DIRECTORY / name)
 
 
-def _mode_of(name: str) -> int:
+def file_mode(name: str, content: bytes) -> int:
+    """Return the mode of an installed file. A private key may have any name, as in privkey.pem."""
     if name == redis_files.KEY_FILE:
         return 0o600  # systemd passes it to Redis
-    return 0o644 if name.endswith((".yaml", ".pem", ".pub")) else 0o640
+    is_public = name.endswith((".yaml", ".pem", ".pub")) and b"PRIVATE KEY-----" not in content
+    return 0o644 if is_public else 0o640
 
 
 def _start(service: HostService) -> None:

@@ -2,7 +2,8 @@
 
 NSD serves the parent zone, unbound resolves, Pebble stands for Let's Encrypt, and Chromium verifies the certificates.
 What the page shows below a command must be in its output. The test doesn't run the installation (```sh), which needs
-the Internet. It enters the records at the DNS provider, names Pebble's URL, and shortens the canary period.
+the Internet. It enters the records at the DNS provider, names Pebble's URL, and turns the canary off: on a busy
+machine, one late probe of the last region would fail it. tests/simulation/test_apply.py covers the canary.
 
 `pytest -s` prints the time of each command.
 """
@@ -11,6 +12,7 @@ import asyncio
 import json
 import re
 import shlex
+import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -50,7 +52,10 @@ ns 3600 IN A {PROVIDER}
 CONSOLE = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 # A reader repeats these until they show the result. All other commands must succeed at once.
 QUERY = re.compile(r"curl |dig |gslb delegation |ssh .* gslb status")
-SHOWN_S = 120.0
+# An order fails if the CA asks the second edge while that is starting. The next one follows after a minute.
+SHOWN_S = 240.0
+# The resolvers must not remember the NXDOMAIN of that edge for longer.
+RESOLVER_OPTIONS = "  cache-max-negative-ttl: 1"
 
 
 class Reader:
@@ -95,7 +100,7 @@ class Reader:
         self.network.start("nsd", "provider", *nsd(self.network.folder / "nsd", PROVIDER, zones))
         until(lambda: self.run(f"dig @{PROVIDER} example.com SOA", ["hostmaster"])[0], 20, "NSD")
         for path in self.home.rglob("gslb.yaml"):
-            path.write_text(path.read_text().replace("canary: 20s", "canary: 2s"))
+            path.write_text(path.read_text().replace("canary: 20s", "canary: 0s"))
 
     def _wait_for(self, command: str, shown: list[str]) -> None:
         outputs = []
@@ -142,7 +147,7 @@ def start_pebble(network: Network) -> Path:
         "provider",
         *command,
         folder=folder,
-        env={"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0"},
+        env={"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0", "PEBBLE_AUTHZREUSE": "0"},
     )
 
     fetch = shlex.split(
@@ -158,7 +163,9 @@ def start_pebble(network: Network) -> Path:
 def reader(tmp_path) -> Iterator[Reader]:
     with Network(tmp_path, ADDRESSES, dict.fromkeys(ADDRESSES, LAPTOP)) as network:
         for host in ("laptop", "ca-resolver"):
-            resolver = unbound(tmp_path / host, ADDRESSES[host], {"example.com": PROVIDER})
+            resolver = unbound(
+                tmp_path / host, ADDRESSES[host], {"example.com": PROVIDER}, RESOLVER_OPTIONS
+            )
             network.start(host, host, *resolver)
         try:
             trusted = start_pebble(network)
@@ -174,7 +181,8 @@ async def browse(reader: Reader, *urls: str) -> list[tuple[str, str, str]]:
     pages = []
     state = """[location.href, performance.getEntriesByType("navigation")[0].nextHopProtocol,
         document.body.innerText.trim()]"""
-    async with Browser(reader.network.folder / "chromium", LAPTOP) as browser:
+    folder = Path(tempfile.mkdtemp(dir=reader.network.folder))
+    async with Browser(folder / "chromium", LAPTOP) as browser:
         for url in urls:
             error = (await browser.call("Page.navigate", url=url)).get("errorText")
             if error:
@@ -194,13 +202,18 @@ def test_the_page(reader, monkeypatch):
 
     trust = "mkdir -p .pki/nssdb && certutil -d sql:.pki/nssdb -A -n pebble -t C,, -i ../root.pem"
     assert reader.run(f"cd && {trust}", []) == (True, "")
+
+    def browser_shows_the_site() -> bool:
+        site, address = asyncio.run(browse(reader, "http://app.example.com", "https://192.0.2.80"))
+        print(site, address)
+        # On a busy machine, a lookup may time out, and the edges may prefer the other region.
+        expected = {("https://app.example.com/", "h2", city) for city in ("Frankfurt", "New York")}
+        does_verify = address[2] == "net::ERR_CERT_COMMON_NAME_INVALID"
+        return site in expected and does_verify
+
     with monkeypatch.context() as patch, inside(reader.network.namespace("laptop")):
         patch.setenv("HOME", str(reader.home))
-        pages = asyncio.run(browse(reader, "http://app.example.com", "https://192.0.2.80"))
-    site, address = pages
-    # On a busy machine, the edges may prefer the other region for a moment.
-    assert site in {("https://app.example.com/", "h2", city) for city in ("Frankfurt", "New York")}
-    assert address[2] == "net::ERR_CERT_COMMON_NAME_INVALID"  # so Chromium does verify
+        until(browser_shows_the_site, SHOWN_S, "Chromium shows the site")
 
     reader.follow(rest)
 

@@ -7,6 +7,8 @@ import shutil
 import pytest
 
 from gslb.admin import client
+from gslb.admin.access_file import Access
+from gslb.cli.apply import _Session
 from gslb.config.files.bundle import Manifest, manifest_of, serialized, sign
 from gslb.config.files.deploy_keys import PUBLIC_FILE, DeployKey
 from gslb.config.files.texts import PackedTexts
@@ -319,3 +321,28 @@ def test_a_leaked_key_is_replaced(new_cluster):
     version = apply(cluster, 2)
     assert versions(cluster) == {version}
     assert first < version < FUTURE
+
+
+def test_an_invalid_response_of_one_edge_ends_neither_apply_nor_rollback(new_cluster, monkeypatch):
+    cluster = started(new_cluster)
+    [files] = versions(cluster)
+    request = client.request
+    connect = _Session.connect
+    broken = "http://broken.example"
+    aliases = {}
+
+    def connect_with_broken_edge(self, access):
+        aliases[broken] = next(iter(access.nodes))
+        connect(self, Access({**access.nodes, broken: ""}, access.token))
+
+    def request_through_broken_proxy(url, path, response_type, **options):
+        if url == broken and options.get("method") == "POST" and "dry_run" not in options:
+            raise client.InvalidResponse("it did not respond with JSON")
+        return request(aliases.get(url, url), path, response_type, **options)
+
+    monkeypatch.setattr(_Session, "connect", connect_with_broken_edge)
+    monkeypatch.setattr(client, "request", request_through_broken_proxy)
+    version = apply(cluster, 1)
+    assert versions(cluster) == {version}
+    run(cluster, "rollback", "--yes")
+    assert versions(cluster) == {files}

@@ -25,6 +25,7 @@ from gslb.edge.dns.records import parse_record
 from gslb.edge.dns.zone_builder import RecordConflict, ZoneBuilder, wire_name
 from gslb.errors import ConfigProblem
 from gslb.model import SharedBytes
+from gslb.model.types import HOST_NAME_MAX
 
 EXAMPLES = {
     "A": "192.0.2.10",
@@ -146,6 +147,12 @@ def _check_spellings(document: Document, section: str) -> None:
             )
 
 
+def _encodable_nameservers(zone: ZoneSection, origin: str) -> dict[str, tuple[str, ...]]:
+    """Return a zone's name servers, except those that `ZoneCheck` reports as too long."""
+    servers = nameservers(zone, origin)
+    return {host: glue for host, glue in servers.items() if len(host) <= HOST_NAME_MAX}
+
+
 class ZoneCheck:
     """Checks one zone, and builds its image.
 
@@ -172,9 +179,10 @@ class ZoneCheck:
         self._zone = zone
         self._steered = frozenset(steered)
         self._texts = texts
-        self._nameservers = nameservers(zone, origin)
+        self._nameservers = _encodable_nameservers(zone, origin)
         self._delegations = [
-            (name, nameservers(child, name), int(child.ttl)) for name, child in children.items()
+            (name, _encodable_nameservers(child, name), int(child.ttl))
+            for name, child in children.items()
         ]
         self._path: KeyPath = ("zones", key_as_written(document, "zones", origin))
         self._earlier_problems = len(document.problems)
@@ -230,7 +238,13 @@ class ZoneCheck:
         for name, addresses in self._zone.nameservers.items():
             host = absolute(name, self._origin)
             path = (*self._path, "nameservers", name)
-            if host.startswith("*"):
+            if len(host) > HOST_NAME_MAX:
+                self._document.add_at(
+                    path,
+                    f"with the zone's name, this name has {len(host)} characters",
+                    f"shorten it to at most {HOST_NAME_MAX}",
+                )
+            elif host.startswith("*"):
                 self._document.add_at(
                     path,
                     "the name of a name server can't be a wildcard",

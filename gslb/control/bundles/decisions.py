@@ -14,6 +14,7 @@ from enum import Enum
 from gslb.config.files.accepted import Accepted
 from gslb.config.files.bundle import Manifest, bundle_version
 from gslb.errors import GslbError
+from gslb.model.identifiers import NodeId
 
 YEAR = 10**10  # in a serial number
 
@@ -73,7 +74,9 @@ def next_serial(highest: str, serial_now: str) -> str:
 
 
 def version_in_use(views: Iterable[Mapping[str, str]]) -> str:
-    """Return the version that most nodes use, which a new bundle replaces.
+    """Return the version that most edges and regions use, which a new bundle replaces.
+
+    A region counts once, because one compromised host can report under many names of its region.
 
     Args:
         views: For each node that was asked, the version of each node that it knows. If they
@@ -81,7 +84,8 @@ def version_in_use(views: Iterable[Mapping[str, str]]) -> str:
     """
 
     def most_common(versions: Mapping[str, str]) -> str:
-        counts = Counter(versions.values())
+        votes = {(NodeId.parse(node).name, version) for node, version in versions.items()}
+        counts = Counter(version for _, version in votes)
         return max(sorted(counts), key=counts.__getitem__, default="")
 
     return max(map(most_common, views))

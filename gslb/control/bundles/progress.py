@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal
 
+from gslb.common.text import quoted
 from gslb.config.files.bundle import Manifest
 from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.control.bundles.models import KEY_PREFIX, BundleOverview, BundleState
-from gslb.model.identifiers import NodeId
+from gslb.model.identifiers import NodeId, is_region_node
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +48,7 @@ def cluster_progress(
     """Return the progress of each node with a bundle, or with its rollback; edges come first."""
     states = node_states(overviews)
     progress = {
-        node: _node_progress(state, bundle, is_rollback=is_rollback)
+        node: _node_progress(_with_quoted_texts(node, state), bundle, is_rollback=is_rollback)
         for node, state in states.items()
     }
     unreachable = {node for overview in overviews for node in overview.unreachable}
@@ -56,6 +57,18 @@ def cluster_progress(
     for node in unreachable - states.keys() - regions:
         progress[node] = NodeProgress("unreachable")
     return dict(sorted(progress.items(), key=lambda item: ("/" in item[0], item[0])))
+
+
+def _with_quoted_texts(node: str, state: BundleState) -> BundleState:
+    """Quote the words of a region's node, so that it can't give advice in the name of gslb."""
+    if not is_region_node(node):
+        return state
+    return replace(
+        state,
+        pending=quoted(state.pending),
+        refused=quoted(state.refused),
+        needs_restart=tuple(map(quoted, state.needs_restart)),
+    )
 
 
 def _node_progress(state: BundleState, bundle: Manifest, *, is_rollback: bool) -> NodeProgress:

@@ -280,3 +280,10 @@ def test_install_explains_a_wrong_folder_and_a_host_without_systemd(cluster, her
     assert "name one of the folders" in gslb(f"install {directory}").stderr
     assert "cluster.key: No such file" in gslb(f"install {directory}/config").stderr
     assert "doesn't run systemd" in gslb(f"install {directory}/hosts/edge-1").stderr
+
+
+def test_install_hides_a_private_key_in_a_pem_file_from_other_accounts():
+    certificate, key = redis_files.self_signed_certificate("192.0.2.1")
+    assert installation.file_mode("fullchain.pem", certificate.encode()) == 0o644
+    assert installation.file_mode("privkey.pem", key.encode()) == 0o640
+    assert installation.file_mode("combined.pem", (certificate + key).encode()) == 0o640

@@ -203,6 +203,13 @@ MISTAKES = [
         "can't be a wildcard",
         "write its name, such as ns1",
     ),
+    (
+        G,
+        'ns2: ["198.51.100.53"]',
+        f"{'.'.join(['n' * 60] * 3)}.{'n' * 59}: [192.0.2.1]§",
+        "this name has 254 characters",
+        "at most 253",
+    ),
     (G, "[nearest]", f"[{', '.join(['nearest'] * 17)}]§", "is too long", "at most 16"),
     (
         G,
