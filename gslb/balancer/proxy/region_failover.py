@@ -430,7 +430,8 @@ class RegionFailover:
             return region_hop.RegionHop(peer.address, peer.scheme, certificate_digest=digest)
 
         specials = request_specials(request[: request.index(b"\r\n\r\n") + 4])
-        address, forwarded_scheme = self._runtime.client_end(peer, specials)
+        # Never vouch for the proxy in place of an unknown client: access rules rely on the address.
+        address, forwarded_scheme = self._runtime.client_end(peer, specials, NOBODY)
         has_tls = uses_tls(client_scheme(specials, peer, forwarded_scheme))
         return region_hop.RegionHop(
             address, b"https" if has_tls else b"http", certificate_digest=digest

@@ -63,17 +63,27 @@ class AccessControl:
         if router is None:
             return ()
 
-        path = decoded_path(request.path.decode("ascii")).replace("\\", "/")
-        path = _SEGMENT_PARAMETERS.sub("", path).lower()
-        if "/../" in path + "/":
+        paths = _lenient_paths(request.path.decode("ascii"))
+        if any("/../" in path + "/" for path in paths):
             return router.of_host(request.host)
+        return [_route_for_path(router, request, path) for path in paths]
 
-        route = router.find(request.host, path)
-        if route is not None and route.conditional:
-            query = request.target[len(request.path) :]
-            target = path.encode("ascii") + query
-            route = router.choose(Request(request.method, request.host, target, request.head, b""))
-        return (route,)
+
+def _lenient_paths(received: str) -> set[str]:
+    """Return the ways in which servers may read a path, in lower case."""
+    # Tomcat removes parameters before it decodes the path, so `%2f` doesn't end one.
+    spellings = {received, _SEGMENT_PARAMETERS.sub("", received)}
+    decoded = (decoded_path(path).replace("\\", "/") for path in spellings)
+    return {_SEGMENT_PARAMETERS.sub("", path).lower() for path in decoded}
+
+
+def _route_for_path(router: Router[Route], request: Request, path: str) -> Route | None:
+    """Return the route that the request would have with this path."""
+    route = router.find(request.host, path)
+    if route is None or not route.conditional:
+        return route
+    target = path.encode("ascii") + request.target[len(request.path) :]
+    return router.choose(Request(request.method, request.host, target, request.head, b""))
 
 
 def _ignoring_case(route: Route) -> Route:

@@ -7,6 +7,7 @@ from contextlib import ExitStack, suppress
 import pytest
 
 from gslb.balancer.proxy.service_cells import HOST_MAX, HOSTS_MAX
+from gslb.http.client_address import NOBODY
 from gslb.http.region_hop import RegionHop, sign
 from gslb.model import HeadEdits, RegionStatus, Retries, Route, State, Status, World
 from tests.support.proxy_harness import (
@@ -98,6 +99,17 @@ async def test_requests_are_counted_by_the_service_of_their_host(start, backend)
     assert cells.look_up("x" * 30_000) == cells.look_up("example.org")
     assert len(cells.by_host) <= HOSTS_MAX
     assert max(map(len, cells.by_host)) <= HOST_MAX
+
+
+@pytest.mark.parametrize(
+    ("reported", "signed"), [(b"192.0.2.1", "192.0.2.1"), (b"unknown", str(NOBODY))]
+)
+async def test_a_trusted_proxy_is_never_signed_in_place_of_its_client(two, reported, signed):
+    """The other region may have an `allow` with the proxy's network."""
+    here, _, _, there = await two(DRAINING, trusted_proxies=("127.0.0.1",))
+    sent = GET.replace(b"\r\n", b"\r\nX-Forwarded-For: %b\r\n" % reported, 1)
+    assert parsed(await talk(here.port, sent)).whole == b"us-east!"
+    assert fields_of(there.heads[0])["x-real-ip"] == signed
 
 
 async def test_the_method_and_the_body_are_forwarded(two):
