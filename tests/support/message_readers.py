@@ -366,7 +366,9 @@ def read_probe(data: bytes) -> None:
 
 SIGNER = Signer("cluster")
 SIGNER.configure(("secret",), required=False, node_key="11" * 32)
-SENDERS = Senders(edges=frozenset({"n"}), keys={"n": frozenset({SIGNER.public_key})})
+SENDERS = Senders(
+    edges=frozenset({"n"}), regions=frozenset({"eu"}), keys={"n": frozenset({SIGNER.public_key})}
+)
 SIGNER.configure(("secret",), required=False, node_key="11" * 32, senders=SENDERS)
 OVERRIDE = {
     "target": "eu*/a?/b",
