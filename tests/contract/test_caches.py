@@ -27,7 +27,7 @@ CACHE_BYTES_MAX = 32 << 20
 HEAD_BYTES = 30_000
 SAMPLE = 1_000  # entries that are measured; a full cache has as much for each
 # they serve no clients
-SMALL = {"gslb.cli", "gslb.tools.demo", "gslb.tools.drill", "gslb.tools.geoip"}
+SMALL = {"gslb.cli", "gslb.tools.init", "gslb.tools.demo", "gslb.tools.drill", "gslb.tools.geoip"}
 
 # `lru_cache` whose keys come from the configuration alone, or are a clock's
 CONFIGURED = {
@@ -47,6 +47,9 @@ CONFIGURED = {
     "gslb.config.compile.fingerprints._compared_fields",
     "gslb.admin.static_files._files",
     "gslb.edge.dns.records.type_number",
+    "gslb.http.chunked._one_small_chunk",
+    "gslb.control.acme.models.digest_of",
+    "gslb.config.files.bundle.manifest_of",
     "gslb.edge.dns.master_file._classify_token",
 }
 

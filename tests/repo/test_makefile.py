@@ -37,6 +37,7 @@ TARGETS = {
     "differential",
     "failover-load",
     "apps",
+    "testssl",
     "test-all",
     "fresh",
     "oldest",

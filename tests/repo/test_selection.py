@@ -92,7 +92,8 @@ def test_no_test_looks_for_programs_or_root_by_itself():
         f"{path.relative_to(ROOT)}: {match[0]}"
         for pattern in ("**/test_*.py", "**/conftest.py", "support/*.py")
         for path in (ROOT / "tests").glob(pattern)
-        if path.name not in {"test_selection.py", "needs.py"}
+        # systemd_hosts.py sets the PATH inside its containers.
+        if path.name not in {"test_selection.py", "needs.py", "systemd_hosts.py"}
         for match in own_way.finditer(path.read_text())
         if match[2] not in {*BASIC_PROGRAMS, "kill"}  # a line of a systemd unit
     ]

@@ -85,7 +85,11 @@ WRONG = {
     "cluster_converges": (KILL_REGION, Trace(unsettled=["edge-1 sees dublin down"])),
     "verdicts_are_true": (
         KILL_REGION,
-        Trace(verdicts=[Verdict(25.0, "edge-1", False, "page", "www in dublin: all requests fail", ())]),
+        Trace(
+            verdicts=[
+                Verdict(25.0, "edge-1", False, "page", "www in dublin: all requests fail", ())
+            ]
+        ),
     ),
     "resolved_follows_firing": (KILL_REGION, Trace(notifications=[RESOLVED])),
     "nothing_is_resolved_while_its_fault_lasts": (

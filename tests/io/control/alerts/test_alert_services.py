@@ -66,7 +66,7 @@ async def test_slack_shows_a_hostile_text_and_carries_out_nothing_of_it(notify):
     assert began.splitlines()[1].startswith(f"firing (page): {EVIL.splitlines()[0]} resolved")
     assert began.rstrip().endswith(". Next: gslb status")
     assert len(began.splitlines()) == 2
-    assert "region_down eu<!here>: ended at " in over and over.endswith(" UTC, after 14 min")
+    assert 'region_down "eu<!here>": ended at ' in over and over.endswith(" UTC, after 14 min")
 
 
 async def test_slack_gets_as_many_lines_as_fit(notify):

@@ -17,6 +17,7 @@ import pytest
 
 from gslb.common.json_documents import to_json
 from gslb.common.resolver.names import ResolvedName
+from gslb.config.schema.acme import AcmeSection
 from gslb.control.zones import component as update_control
 from gslb.control.zones.component import UpdateControl
 from gslb.edge.dns.responder import Responder
@@ -72,7 +73,8 @@ def control(folder, publisher=None, redis=(), node="edge-1"):
         **clock_fields(),
     )
     edges = dict.fromkeys(("edge-1", "edge-2") if redis else ())
-    plans = SimpleNamespace(config=SimpleNamespace(state=SimpleNamespace(redis=redis), edges=edges))
+    config = SimpleNamespace(state=SimpleNamespace(redis=redis), edges=edges, acme=AcmeSection())
+    plans = SimpleNamespace(config=config)
     return UpdateControl(context, plans, publisher, lambda: None, lambda: None, lambda: True)
 
 
