@@ -147,7 +147,9 @@ def test_own_keys_come_and_are_replaced_without_a_moment_in_which_nodes_refuse_e
 def test_a_signature_is_verified_once_and_the_memory_for_that_is_bounded(monkeypatch):
     verified = []
     monkeypatch.setattr(
-        signatures, "_verify", lambda key, signature, digest: verified.append(digest) is None
+        signatures,
+        "is_valid_signature",
+        lambda key, signature, digest: verified.append(digest) is None,
     )
     monkeypatch.setattr(signatures, "VERIFIED_MAX", 3)
     reader = node("edge-2", "edge-1")
