@@ -142,19 +142,26 @@ class LwwMap(Generic[T]):
     def _ranked(self, now_ms: int, first: Container[Hashable] = ()) -> tuple[list[T], list[T]]:
         """Return the active entries and the tombstones.
 
-        Each list has the newest of each group, then the second newest, and so on. Within a group,
-        the keys in `first` come before all others.
+        Each list is in the order of `_in_turns`.
+        """
+        active = [entry for entry in self.entries.values() if entry.is_active(now_ms)]
+        tombstones = [entry for entry in self.entries.values() if not entry.is_active(now_ms)]
+        return self._in_turns(active, first), self._in_turns(tombstones, first)
+
+    def _in_turns(self, entries: Iterable[T], first: Container[Hashable] = ()) -> list[T]:
+        """Sort entries: the newest of each group, then the second newest, and so on.
+
+        Within a group, the keys in `first` come before all others.
         """
         turns: Counter[Hashable] = Counter()
-        ranked: dict[bool, list[tuple[int, T]]] = {True: [], False: []}
+        ranked = []
         for entry in sorted(
-            self.entries.values(), key=lambda entry: (entry.key in first, entry.stamp), reverse=True
+            entries, key=lambda entry: (entry.key in first, entry.stamp), reverse=True
         ):
-            is_active = entry.is_active(now_ms)
-            group = is_active, self._group_of(entry)
+            group = self._group_of(entry)
             turns[group] += 1
-            ranked[is_active].append((turns[group], entry))
-        return _in_order(ranked[True]), _in_order(ranked[False])
+            ranked.append((turns[group], entry))
+        return _in_order(ranked)
 
     def tick(self, now_ms: int) -> Stamp:
         """Return a stamp that is newer than all that were issued or received so far."""
@@ -219,8 +226,8 @@ class LwwMap(Generic[T]):
         return replace(entry, **converted)  # type: ignore[type-var]  # see LwwEntry
 
     def rows(self) -> list[JsonObject]:
-        """Return all entries as rows."""
-        return [_row(entry) for entry in self.entries.values()]
+        """Return all entries as rows, the newest of each group first."""
+        return [_row(entry) for entry in self._in_turns(self.entries.values())]
 
     def report_rows(
         self, bytes_max: int, now_ms: int, active_elsewhere: Container[Hashable] = ()

@@ -85,7 +85,7 @@ def test_clients_that_stay_in_their_fence_are_explained_and_fail_no_drill(box):
     assert done.stdout, done.stderr
     report = json.loads(done.stdout)
     assert done.exit_code == 0, report["violations"]
-    assert "from country DE, unknown location stay in eu-west" in report["notes"][0]
+    assert "from country DE and unknown location stay in eu-west" in report["notes"][0]
 
 
 def test_a_region_that_loses_its_servers_is_drilled_and_leaves_nothing_behind(box, tmp_path):

@@ -193,7 +193,7 @@ async def test_invalid_entries_are_counted_by_field_and_valid_ones_are_not(edge)
     edge.receive("view", {"edge-2": own})
     edge.receive("region", {f"{HOSTILE}/a": valid})
     assert await dropped() == {}
-    edge.receive("region", {f"{HOSTILE}/a": mutated(valid, ("traffic", "servers"), -1)})
+    edge.receive("region", {f"{HOSTILE}/a": mutated(valid, ("traffic", "requests_per_s"), -1)})
     assert await dropped() == {'gslb_report_entries_dropped_total{field="traffic"}': 1}
 
 

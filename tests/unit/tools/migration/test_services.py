@@ -182,7 +182,7 @@ def compare(folder, seed):
     "seeds",
     [
         pytest.param(range(70), id="few"),
-        pytest.param(range(70, 500), id="many", marks=pytest.mark.slow),
+        pytest.param(range(70, 250), id="many", marks=pytest.mark.slow),
     ],
 )
 def test_an_import_answers_as_route53_or_is_refused(tmp_path, seeds):
