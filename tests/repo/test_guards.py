@@ -88,7 +88,7 @@ GUARDS = [
     Guard(
         2,
         "gslb/health/region_view.py",
-        "if self._update_isolation(self._sees_nothing(vantages), now):",
+        "if self._update_isolation(isolated, now):",
         "if self._update_isolation(False, now):",
         "tests/unit/health/test_region_view.py",
         simulated="test_2_an_edge_without_a_network",

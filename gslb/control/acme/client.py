@@ -23,7 +23,7 @@ from josepy import json_util, jwa, jwk
 from josepy.errors import Error as JoseError
 
 from gslb import __version__
-from gslb.common.text import one_line
+from gslb.common.text import one_line, quoted
 from gslb.config.schema.acme import AcmeSection
 from gslb.control.acme.models import OrderError, RenewalWindow
 
@@ -269,16 +269,14 @@ class AcmeClient:
         except _MALFORMED as error:
             if isinstance(error, messages.Error):
                 kind = str(error.typ).rpartition(":")[2]
-                text = f"refuses: {kind}: {error.detail or error.title}"
+                text = f"refuses: {_excerpt(f'{kind}: {error.detail or error.title}')}"
             elif network.status >= HTTPStatus.BAD_REQUEST:
                 text = f"responds with status {network.status}"
             else:
-                text = f"sends an invalid response: {error}"
+                text = f"sends an invalid response: {_excerpt(error)}"
             affects_all = affects_all or network.status >= HTTPStatus.INTERNAL_SERVER_ERROR
             raise OrderError(
-                f"{self._host} {one_line(text[:DETAIL_MAX])}",
-                network.retry_after_s,
-                affects_all=affects_all,
+                f"{self._host} {text}", network.retry_after_s, affects_all=affects_all
             ) from error
 
 
@@ -286,7 +284,14 @@ def _root_cause(error: BaseException) -> str:
     """Return the innermost message. Those of `requests` consist mostly of its own objects."""
     while (cause := error.__cause__ or error.__context__) is not None:
         error = cause
-    return one_line(str(getattr(error, "strerror", None) or error)[:DETAIL_MAX])
+    if isinstance(error, OSError) and error.strerror:  # the words of the system or of OpenSSL
+        return one_line(str(error.strerror)[:DETAIL_MAX])
+    return _excerpt(error)
+
+
+def _excerpt(words: object) -> str:
+    """Quote the beginning of a text that the CA may have chosen."""
+    return quoted(str(words)[:DETAIL_MAX])
 
 
 def _retry_after_s(value: str) -> float:
