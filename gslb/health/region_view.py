@@ -122,7 +122,9 @@ class RegionHealth:
         capacities: The capacity of each region, in requests per second.
         agreed: The regions that two or more vantages see down.
         evaluated: The state of each region before the mass failure guard held any.
-        isolated: Whether all probes fail without a response, and no other vantage sees a region up.
+        sees_nothing: Whether all probes fail without a response, and no other vantage sees a region
+            up. The node's other checks then say nothing about their targets.
+        isolated: The same, unless all regions report that they drain.
         split: For each region that some vantages see up and others down, what each of them sees.
         unforced: The status that each region with an override would have without it.
         suspects: The vantages that see no region up while others do. Their views don't count.
@@ -140,6 +142,7 @@ class RegionHealth:
     agreed: set[str] = field(default_factory=set)
     evaluated: dict[str, State] = field(default_factory=dict)
     uptimes: Uptimes = field(default_factory=Uptimes)
+    sees_nothing: bool = False
     isolated: bool = False
     split: dict[str, dict[str, State]] = field(default_factory=dict)
     unforced: dict[str, RegionStatus] = field(default_factory=dict)
@@ -353,7 +356,8 @@ class RegionHealth:
         """
         # The end of an isolation may reset this observer's trackers, so collect the views again.
         vantages = self._views_by_vantage(now)
-        isolated = self._sees_nothing(vantages) and not self._all_drain(now)
+        self.sees_nothing = self._sees_nothing(vantages)
+        isolated = self.sees_nothing and not self._all_drain(now)
         if self._update_isolation(isolated, now):
             vantages = self._views_by_vantage(now)
 

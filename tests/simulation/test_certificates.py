@@ -268,6 +268,18 @@ def test_a_failing_renewal_of_six_days_is_a_ticket_and_then_a_page(new_cluster):
     assert served_serial(cluster, "dublin") == old
 
 
+def test_a_certificate_that_begins_far_in_the_future_is_refused(new_cluster):
+    cluster, ca = small(new_cluster)
+    ca.backdate_s = -30 * DAY_S
+    cluster.start()
+
+    def is_reported():
+        return any("isn't valid yet" in problem.text for problem in certificate_problems(cluster))
+
+    cluster.until(is_reported, ORDERED_S, 1.0)
+    assert served_serial(cluster, "dublin") == 0
+
+
 def test_the_cas_window_decides_when_to_renew(new_cluster):
     schedule.WINDOW_CHECK_MIN_S = 1
     cluster, ca = small(new_cluster)

@@ -377,6 +377,10 @@ class CertificateIssuer(Component):
             info = envelopes.check_chain(name, chain, key)
         except TlsError as error:
             raise OrderError(f"the certificate that the CA has issued {error}") from None
+        if info.not_before > self._context.unix_s() + schedule.POSTDATED_MAX_S:
+            raise OrderError(
+                "the certificate that the CA has issued isn't valid yet: is the clock right?"
+            )
         version = schedule.new_version(chain, info, self._certificates.version_of(name))
         return HeldCertificate(SignedChain(name, version, source, chain), key, info)
 

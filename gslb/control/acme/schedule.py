@@ -14,6 +14,8 @@ MINUTE_S = 60
 HOUR_S = 3600
 DAY_S = 86_400
 SHORT_LIFETIME_S = 10 * DAY_S
+# A certificate that begins later than this is refused: its dates would postpone the next renewal.
+POSTDATED_MAX_S = DAY_S
 # The pauses after failed orders. Let's Encrypt allows five failed validations of a name in an hour.
 ORDER_PAUSES_S = (MINUTE_S, 4 * MINUTE_S, 16 * MINUTE_S, HOUR_S, 3 * HOUR_S, 6 * HOUR_S)
 # The pauses after failures that cost nothing at the CA: it is down, or the delegation is missing.

@@ -174,7 +174,7 @@ class ServiceMonitor(Component):
             self._set_targets()
         region_health = self._regions.health
         results = self.health.evaluate(
-            regions, region_health.suspects, isolated=region_health.isolated
+            regions, region_health.suspects, isolated=region_health.sees_nothing
         )
         statuses = self.health.statuses(self._failover_services.values(), regions, results)
         self._log_changes(statuses, regions)

@@ -575,3 +575,13 @@ def test_one_other_observer_does_not_keep_a_region_down_that_has_recovered():
         state = states(regions, tick)["eu"]
         assert state == "down" or tick != 9
     assert state == "up"
+
+
+def test_regions_that_all_drain_end_the_isolation_but_not_the_distrust_of_other_checks():
+    regions = healthy()
+    for name in NAMES:
+        probe(regions, 3.0, **{name: False})
+        region_says(regions, f"{name}/a", name, 3.0, {}, "draining")
+    assert set(states(regions, 3.0).values()) == {"draining"}
+    assert not regions.isolated
+    assert regions.sees_nothing
