@@ -5,7 +5,7 @@ from __future__ import annotations
 import secrets
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, TypeVar
@@ -44,6 +44,7 @@ POLL_S = 0.5
 UPLOAD_MAX_S = 180.0  # a node compiles a large zone for the plan
 START_MAX_S = 10.0  # for a node that has just started to hear from the others
 CONFLICT = 409
+NO_IMPACT = "no client moves, and every name keeps its answers"
 # These concern one node, so a change is still sent to the others.
 NODE_ERRORS = (client.NodeRefused, client.NodeUnreachable, client.InvalidResponse)
 
@@ -275,8 +276,17 @@ def _version_name(version: str) -> str:
     return f"version {version}" if version else "the files on the hosts"
 
 
-def _error_text(error: GslbError) -> str:
-    return str(error) if isinstance(error, ConfigError) else f"gslb: {error}"
+def _run(command: Callable[[_Session], str], *, as_json: bool) -> int:
+    """Print the summary that a command returns, or why it has failed, and return the exit code."""
+    session = _Session(as_json=as_json)
+    try:
+        return session.finish(EXIT_OK, command(session))
+    except _Ended as ended:
+        return session.finish(ended.code, str(ended))
+    except ConfigError as error:
+        return session.finish(EXIT_ERROR, str(error))
+    except GslbError as error:
+        return session.finish(EXIT_ERROR, f"gslb: {error}")
 
 
 @click.command()
@@ -302,13 +312,7 @@ def apply(directory: Path, key_file: Path | None, as_json: bool, **options: Any)
     Exits with 0 if all reachable nodes use the configuration. Exits with 1 if one of them doesn't,
     or another apply has won, and with 2 after an error that has kept it from being sent.
     """
-    session = _Session(as_json=as_json)
-    try:
-        return session.finish(EXIT_OK, _apply(session, directory, key_file, **options))
-    except _Ended as ended:
-        return session.finish(ended.code, str(ended))
-    except GslbError as error:
-        return session.finish(EXIT_ERROR, _error_text(error))
+    return _run(lambda session: _apply(session, directory, key_file, **options), as_json=as_json)
 
 
 def _apply(  # noqa: PLR0913 - the options of the command
@@ -399,7 +403,7 @@ def _show_plan(session: _Session, manifest: Manifest, preview_bundle: bytes) -> 
     session.say(f"Compared with {_version_name(manifest.replaces)}:")
     for line in [f"{key} changes" for key in result.settings] or ["no setting changes"]:
         session.say(f"  {line}")
-    for line in result.changes or ["no client moves, and every name keeps its answers"]:
+    for line in result.changes or [NO_IMPACT]:
         session.say(f"  {line}")
 
     for view, preview in zip(session.views, previews, strict=True):
@@ -443,13 +447,7 @@ def rollback(directory: Path, as_json: bool, **options: Any) -> int:
     It reads access.json in this directory. On an edge's host, it needs no such file. The exit codes
     are those of `gslb apply`.
     """
-    session = _Session(as_json=as_json)
-    try:
-        return session.finish(EXIT_OK, _roll_back(session, directory, **options))
-    except _Ended as ended:
-        return session.finish(ended.code, str(ended))
-    except GslbError as error:
-        return session.finish(EXIT_ERROR, _error_text(error))
+    return _run(lambda session: _roll_back(session, directory, **options), as_json=as_json)
 
 
 def _roll_back(
@@ -480,7 +478,7 @@ def _roll_back(
     preview = session.post(urls[0], "/reload/rollback", ReloadPreview, dry_run="yes")
     session.result.changes = preview.changes
     lines = [*preview.problems, *preview.changes]
-    for line in lines or ["no client moves, and every name keeps its answers"]:
+    for line in lines or [NO_IMPACT]:
         session.say(f"  {line}")
     if dry_run:
         return "Nothing was changed: this is a dry run."
