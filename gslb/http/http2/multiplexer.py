@@ -19,6 +19,7 @@ from gslb.http.http2.codec import (
 from gslb.http.http2.messages import Fields
 from gslb.http.http2.stream import StreamTransport
 from gslb.http.http2.window import Windows
+from gslb.http.scheduler import get_scheduler
 from gslb.http.socket_reader import SocketReader
 
 # In one turn, a connection decodes for this long, and delivers for this long. A limit in bytes
@@ -121,6 +122,10 @@ class Multiplexer(asyncio.Protocol, ABC):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.is_closed = True
+        self._lose_transports(exc)
+
+    def _lose_transports(self, exc: Exception | None) -> None:
+        """Tell the transports that the connection has ended."""
         for transport in tuple(self.transports):
             transport.connection_lost(exc)
 
@@ -169,13 +174,30 @@ class Multiplexer(asyncio.Protocol, ABC):
             self._take(codec.receive(data, PART_HEADS_MAX))
             if not (self._input or codec.has_more):
                 break
-            is_turn_over = len(self.transports) >= transports_max or monotonic() > ends_at
-            if is_turn_over and not (self.reads_to_end and self.transport.is_closing()):
+            if len(self.transports) >= transports_max:
+                self._wait_for_connects()
+                return
+            if monotonic() > ends_at and not (self.reads_to_end and self.transport.is_closing()):
                 self._reader.pause(UNDECODED)
                 return
         self._has_input = False
         if self._reader.paused:
             self._reader.resume(UNDECODED)
+
+    def _wait_for_connects(self) -> None:
+        """Decode no more until the connects that are now waiting have started.
+
+        Otherwise a few connections could open streams faster than the worker connects to servers,
+        and the connects for all other clients would wait behind thousands of theirs.
+        """
+        self._has_input = False
+        self._reader.pause(UNDECODED)
+        get_scheduler().connects.submit(self._resume_decoding)
+
+    def _resume_decoding(self) -> None:
+        if not self.is_closed:
+            self._has_input = True
+            self.flush_soon()
 
     def _deliver(self) -> None:
         """Let the ready streams pass their data to their protocols, for up to STEP_S."""

@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from functools import partial
+from itertools import islice
 
 from gslb.http.http2.codec import GoAwayReceived, Http2Codec, RequestReceived
 from gslb.http.http2.frames import REFUSED_STREAM
@@ -19,11 +21,15 @@ from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.http2_stream import KnownRequest, RequestStream
 from gslb.http.listeners.http_server import HttpConnection
 from gslb.http.request_head import bad_request
+from gslb.http.scheduler import get_scheduler
 from gslb.model import Address
 
 # After the client was told to open no more streams, those that it opens within this time are still
 # served.
 END_S = 1.0
+
+# Cancelling all 1,024 requests of a connection in one turn would delay other clients by 35 ms.
+TURN_LOST_TRANSPORTS_MAX = 64
 
 
 class Http2Connection(Multiplexer):
@@ -136,6 +142,14 @@ class Http2Connection(Multiplexer):
         if self._counted_in is not None:
             self._counted_in[0].remove(self)
         super().connection_lost(exc)
+
+    def _lose_transports(self, exc: Exception | None) -> None:
+        """End the requests of this closed connection, over several turns if there are many."""
+        self.ready.clear()
+        for transport in tuple(islice(self.transports, TURN_LOST_TRANSPORTS_MAX)):
+            transport.connection_lost(exc)
+        if self.transports:
+            get_scheduler().transfers.submit(partial(self._lose_transports, exc))
 
     def go_away(self) -> None:
         """Tell the client to open its next streams on another connection, as this node drains."""

@@ -21,6 +21,7 @@ from gslb.http.http2 import multiplexer
 from gslb.http.listeners.acceptor import ProtocolServer
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.handshakes import BEGUN_MAX, Handshakes
+from gslb.http.listeners.http2_connection import TURN_LOST_TRANSPORTS_MAX
 from gslb.http.listeners.tls_handshake import READ_BYTES
 from gslb.http.scheduler import READS_PER_CHECK, RunQueue, get_scheduler
 from gslb.http.socket_reader import closed_by_peer
@@ -640,6 +641,41 @@ async def test_a_failed_tls_connection_is_logged_once_with_its_reason(
 
 
 # HTTP/2
+
+
+async def test_http2_opens_streams_no_faster_than_their_connects_start(http2, backend):
+    """Otherwise the connects for other clients wait behind thousands."""
+    running = await http2(await backend())
+    connects = get_scheduler().connects
+    async with Http2Client(running.port) as client:
+        with stopped(connects):
+            streams = [client.request() for _ in range(100)]
+            await until(lambda: len(connects) >= multiplexer.TURN_NEW_TRANSPORTS_MAX)
+            for _ in range(100):
+                await asyncio.sleep(0)  # one turn of the loop
+            assert len(connects) < 50
+        assert [(await client.reply(stream)).status for stream in streams] == [200] * 100
+
+
+async def test_the_requests_of_a_lost_http2_connection_end_over_several_turns(http2, backend):
+    async def wait(origin, reader, _):
+        origin.heads.append(await read_head(reader))
+        origin.bodies.append(await reader.read())  # until the proxy closes
+
+    count = 2 * TURN_LOST_TRANSPORTS_MAX + 1
+    server = await backend(wait)
+    running = await http2(server)
+    async with Http2Client(running.port) as client:
+        for _ in range(count):
+            client.request()
+        await until(lambda: len(server.heads) == count)
+        connection = next(iter(running.proxy.connections)).transport.connection
+        with stopped(get_scheduler().transfers):
+            connection.abort()
+            await until(lambda: connection.is_closed)
+            assert running.proxy.active == count - TURN_LOST_TRANSPORTS_MAX
+        await until(lambda: len(server.bodies) == count)
+        assert not running.proxy.active
 
 
 async def test_connections_of_http2_are_served_a_few_in_each_turn(http2, backend, monkeypatch):
