@@ -49,12 +49,13 @@ from gslb.model import Balancer, Connections, Plan, Pool, ServerTls, Status, Wor
 # Deadlines are checked at this interval, so a timeout is late by at most this much.
 SWEEP_INTERVAL_S = 0.25
 
-# If the sweep is this late twice in a row, the turns of the event loop are too long.
-CONGESTED_LAG_S = 0.04
+# If the sweep is this late twice in a row, the turns of the event loop are too long: a health probe
+# needs six turns, and has 800 ms by default.
+CONGESTED_LAG_S = 0.06
 
 # The run queues cost up to 15 % of the CPU time, so they stay in use only while work waits this
-# long in them. Without them, a turn would take half as long, and a health probe needs six turns.
-BACKLOG_S = 0.12
+# long in them. Without them, a turn would take half as long.
+BACKLOG_S = 2 * CONGESTED_LAG_S
 
 # The worker stays congested for this long after the last sign of congestion.
 CONGESTED_S = 1.0
