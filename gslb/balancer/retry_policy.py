@@ -18,6 +18,9 @@ from collections.abc import Callable, Collection
 from gslb.balancer.pool import PoolState
 from gslb.model import Retries, Server
 
+# Only requests with these methods are sent again after a server may have received them.
+IDEMPOTENT = frozenset({b"GET", b"HEAD", b"OPTIONS", b"PUT", b"DELETE"})  # RFC 9110 §9.2.2
+
 ATTEMPTS_MAX = 10
 BUDGET_MIN = 3  # concurrent retries that a pool may always have (Envoy's min_retry_concurrency)
 # The same for requests whose connection was lost: a dying server may lose many at once.

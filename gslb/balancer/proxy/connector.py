@@ -172,11 +172,13 @@ class Connector:
             _discard_failed(upstream)
             raise
         else:
-            # Adapt the patience to this server, which may be far away. A new stream on an open
+            # Adapt the threshold to this server, which may be far away. A new stream on an open
             # HTTP/2 connection takes no time, so it must not lower the estimate.
             timing = dial.timing
-            patience_min_s = timing.patience_s if connections.http2 else connections.rule.slow_s
-            timing.patience_s = max(patience_min_s, 2 * dial.silent_s())
+            threshold_min_s = (
+                timing.slow_connect_s if connections.http2 else connections.rule.slow_s
+            )
+            timing.slow_connect_s = max(threshold_min_s, 2 * dial.silent_s())
             dial.succeeded()
         finally:
             dial.leave_waiting()
@@ -483,7 +485,7 @@ class _Dial:
         """
         self._started_at = self._runtime.clock()
         self._schedule_check(
-            min(self.timing.patience_s, self.deadlines.timeouts.connect_failover_s)
+            min(self.timing.slow_connect_s, self.deadlines.timeouts.connect_failover_s)
         )
 
         # The timeout has no deadline of its own. `_check_timeouts` triggers it.
@@ -512,7 +514,7 @@ class _Dial:
 
         silent_s = self.silent_s()
         timeouts = self.deadlines.timeouts
-        patience_s = self.timing.patience_s
+        slow_connect_s = self.timing.slow_connect_s
         failover_s = timeouts.connect_failover_s
 
         if self._has_timed_out(silent_s):
@@ -521,7 +523,7 @@ class _Dial:
 
         # Tell the request once that the server is slow, so that it can try another one.
         if (
-            silent_s >= patience_s
+            silent_s >= slow_connect_s
             and not self._is_slow
             and self.request is not None
             and self.is_wanted
@@ -532,7 +534,7 @@ class _Dial:
         # Check again at the next threshold, or periodically once both have passed.
         remaining_s = [
             threshold_s - silent_s
-            for threshold_s in (patience_s, failover_s)
+            for threshold_s in (slow_connect_s, failover_s)
             if threshold_s > silent_s
         ]
         self._schedule_check(max(POLL_S, min(remaining_s, default=RECHECK_S)))

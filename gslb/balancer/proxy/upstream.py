@@ -184,7 +184,7 @@ class ServerConnections:
         http2_missing_until: When to try HTTP/2 again, if it is optional and the server lacks it.
         streams_max: The server's limit of concurrent streams per connection; 0 if unknown.
         handshakes: The start and end times of the most recent TLS handshakes.
-        patience_s: How long a request waits for a connection before it tries another server.
+        slow_connect_s: How long a request waits for a connection before it tries another server.
         unsafe_until: When requests that aren't safe to repeat may use idle connections again.
         warm_from: The earliest time to open spare connections again.
         tls_log_due: The earliest time to log another failed handshake.
@@ -201,7 +201,6 @@ class ServerConnections:
         "idle_max",
         "open",
         "parent",
-        "patience_s",
         "port",
         "private",
         "protocol",
@@ -211,6 +210,7 @@ class ServerConnections:
         "rule",
         "server_name",
         "shared",
+        "slow_connect_s",
         "streams_max",
         "tls",
         "tls_log_due",
@@ -259,7 +259,7 @@ class ServerConnections:
 
         # Timing, which adapts to how the server has behaved recently.
         self.handshakes: deque[tuple[float, float]] = deque(maxlen=HANDSHAKES_KEPT)
-        self.patience_s = rule.slow_s
+        self.slow_connect_s = rule.slow_s
         self.unsafe_until = 0.0
         self.warm_from = 0.0
         self.tls_log_due = 0.0

@@ -15,6 +15,7 @@ from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.retry import RequestRetries
 from gslb.balancer.proxy.runtime import Deadlines
 from gslb.balancer.proxy.upstream import ServerConnections, Upstream
+from gslb.balancer.retry_policy import IDEMPOTENT
 from gslb.balancer.server_stats import TLS_CONNECTS
 from gslb.errors import HttpError
 from gslb.http.forwarding import Peer
@@ -23,8 +24,6 @@ from gslb.http.region_hop import MISDIRECTED
 from gslb.http.request_head import is_connection_login
 from gslb.http.response_head import ResponseHead, is_connection_challenge
 from gslb.model import BuiltinLimit, Server
-
-IDEMPOTENT = frozenset({b"GET", b"HEAD", b"OPTIONS", b"PUT", b"DELETE"})  # RFC 9110 §9.2.2
 
 # A server that closes the connection after the client has paused for this long has not failed.
 LATE_BODY_S = 1.0

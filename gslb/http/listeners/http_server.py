@@ -121,7 +121,7 @@ class HttpServer:
         self.clients.remove(connection)
 
     def tick(self) -> None:
-        """Set the current time, and the deadlines of all that starts before the next tick."""
+        """Read the clock, and compute the deadlines for timeouts that start in this tick."""
         now = self.clock()
         self.now = now
         wall_s = self.wall_clock()

@@ -273,7 +273,7 @@ async def test_servers_that_are_far_away_are_given_more_time(start, backend, mon
     monkeypatch.setattr(running.proxy.connector, "_open", connect_far)
     assert parsed(await talk(running.port, GET)).status == 200
     await until(
-        lambda: all(connections.patience_s > 0.7 for connections in pool.connections.values())
+        lambda: all(connections.slow_connect_s > 0.7 for connections in pool.connections.values())
     )
     before = running.count("gslb_http_retries_total", pool="web")
     replies = await asyncio.gather(*(talk(running.port, GET) for _ in range(6)))
