@@ -80,7 +80,7 @@ class TrafficMonitor(Component):
         plans: Plans,
         publisher: Publisher,
         measure: Callable[[], RecentTraffic] | None,
-        summarize: Callable[[], TrafficSummary] | None = None,
+        summarize: Callable[[float], TrafficSummary] | None = None,
     ) -> None:
         """Create the monitor.
 
@@ -187,7 +187,7 @@ class TrafficMonitor(Component):
         if self._summarize is not None:
             yield from pool_problems(
                 self._context.region,
-                self._summarize(),
+                self._summarize,
                 snapshot.rules,
                 self.common_source,
                 self.shared_fault,

@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
@@ -426,9 +427,9 @@ class ServerRegistry(Component):
                     counts[name] += 1
         return counts
 
-    def summary(self) -> TrafficSummary:
+    def summary(self, within_s: float = math.inf) -> TrafficSummary:
         """Return the traffic of the region and of each pool (control/traffic/summary.py)."""
-        return self.traffic.summary(self.active_servers())
+        return self.traffic.summary(self.active_servers(), within_s)
 
     def servers(self) -> Iterator[ServerDetails]:
         """Yield the settings, state and counters of every declared or registered server.

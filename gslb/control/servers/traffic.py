@@ -6,6 +6,7 @@ balancer/server_stats.py and control/traffic/summary.py.
 
 from __future__ import annotations
 
+import math
 import time
 from array import array
 from collections import deque
@@ -133,10 +134,15 @@ class Traffic:
         self.sample()
         return self._samples[0], self._samples[-1], self.servers()
 
-    def summary(self, active: Mapping[str, int]) -> TrafficSummary:
-        """Summarize the last WINDOW_S. `active` is the number of servers in use, by pool."""
+    def summary(self, active: Mapping[str, int], within_s: float = math.inf) -> TrafficSummary:
+        """Summarize the last WINDOW_S, or only its samples of the last `within_s`.
+
+        `active` is the number of servers in use, by pool.
+        """
         self.sample()
-        return summary(self._samples[0], self.measure(time.monotonic()), active)
+        now = time.monotonic()
+        recent = (sample for sample in self._samples if now - sample.at <= within_s)
+        return summary(next(recent, self._samples[-1]), self.measure(now), active)
 
     def measure(self, now: float) -> TrafficSample:
         """Return the counters of every pool, summed over the workers."""

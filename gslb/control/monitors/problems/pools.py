@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Callable, Iterator
 
@@ -21,11 +22,14 @@ CLIENT_ERRORS_RISE = 0.1
 # UNEVEN times as often as their average.
 MOST_SERVERS = 0.75
 UNEVEN = 2.0
+# The numbers of a minute outlast the fault, so a problem pages only if those of this time show it,
+# too. It is shorter than the default `for`, or the alert would page after the repair.
+RECENT_S = 20.0
 
 
 def pool_problems(
     region: str,
-    summary: TrafficSummary,
+    summarize: Callable[[float], TrafficSummary],
     rules: RulesSection,
     common_source: Callable[[str], str],
     common_fault: Callable[[str], str],
@@ -34,11 +38,13 @@ def pool_problems(
 
     Args:
         region: The region of this node.
-        summary: Its recent traffic.
+        summarize: Returns its traffic of the last minute, or of fewer seconds.
         rules: The thresholds.
         common_source: Describes what nearly all failed requests to a pool share, or returns "".
         common_fault: Describes how all servers of a pool fail alike, or returns "".
     """
+    summary = summarize(math.inf)
+    recent: TrafficSummary | None = None  # rarely needed, and costly with many pools
     for pool, traffic in summary.pools.items():
         component = f"{region}/{pool}"
         if _exceeds_error_rate(traffic, summary.window_s, rules):
@@ -47,12 +53,22 @@ def pool_problems(
                 text += f", nearly all of them {source}"
             if fault := common_fault(pool):
                 text += f"; {fault}"
-            yield Problem("error_rate", component, text)
+            recent = recent or summarize(RECENT_S)
+            is_current = _failed_share(recent.pools[pool]) > rules.error_rate.above
+            yield _problem("error_rate", component, text, is_current=is_current)
         if _exceeds_latency(traffic, summary.window_s, rules):
             percentile = rules.latency.percentile
             latency_s = getattr(traffic, percentile)
             text = f"pool {pool} is slow at {{nodes}}: {percentile} is {latency_s:.2f} s"
-            yield Problem("latency", component, text)
+            recent = recent or summarize(RECENT_S)
+            is_current = (getattr(recent.pools[pool], percentile) or 0.0) > rules.latency.above
+            yield _problem("latency", component, text, is_current=is_current)
+
+
+def _problem(rule: str, component: str, text: str, *, is_current: bool) -> Problem:
+    if is_current:
+        return Problem(rule, component, text)
+    return Problem(rule, component, f"in the last minute, but not right now: {text}", "ticket")
 
 
 def _failed_share(traffic: RequestStatistics) -> float:

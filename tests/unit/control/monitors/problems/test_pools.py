@@ -27,7 +27,7 @@ def test_a_few_bad_requests_are_no_problem_unless_the_rule_is_about_small_pools(
     assert is_significant(bad, rate, least_rate) == enough
 
 
-def texts(**figures):
+def summary(**figures):
     healthy = {
         "requests_per_second": 100.0,
         "success_rate": 1.0,
@@ -38,11 +38,29 @@ def texts(**figures):
         "average_response_time": 0.1,
         "active_servers": 3,
     }
-    summary = TrafficSummary(
+    return TrafficSummary(
         **healthy, window_s=60.0, pools={"web": RequestStatistics(**healthy | figures)}
     )
-    problems = pool_problems("eu", summary, RulesSection(), lambda _: "for /cart", lambda _: "")
-    return [problem.text for problem in problems]
+
+
+def problems(minute, recent):
+    def summarize(within_s):
+        return minute if within_s >= 60 else recent
+
+    return pool_problems("eu", summarize, RulesSection(), lambda _: "for /cart", lambda _: "")
+
+
+def texts(**figures):
+    return [problem.text for problem in problems(summary(**figures), summary(**figures))]
+
+
+@pytest.mark.parametrize("fault", [{"success_rate": 0.8}, {"p95": 30.0, "p99": 30.0}])
+@pytest.mark.parametrize("since", [{}, {"success_rate": None, "p95": None}], ids=["well", "idle"])
+def test_a_fault_that_is_over_does_not_page(fault, since):
+    [current] = problems(summary(**fault), summary(**fault))
+    [past] = problems(summary(**fault), summary(**since))
+    assert (current.level, past.level) == ("", "ticket")
+    assert past.text == f"in the last minute, but not right now: {current.text}"
 
 
 def test_failures_and_latency_are_reported_with_their_figures():
