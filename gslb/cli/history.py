@@ -171,10 +171,7 @@ def _client_impact(response: HistoryResponse) -> Iterator[str]:
     if traffic.counted_from_unix_s is None:
         yield "Client impact is unknown: no requests were counted in this time range."
     elif not failures and response.problems:
-        yield (
-            "No requests failed in a region. Requests that reached no region were not counted: "
-            "see the problems."
-        )
+        yield "No impact on clients was measured. Requests that reached no region were not counted."
     elif not failures and not traffic.truncated_regions:
         interval = _format_interval(traffic.counted_from_unix_s, traffic.counted_to_unix_s)
         yield f"No client impact from {interval}."

@@ -108,6 +108,23 @@ def test_the_command_for_a_failing_server_drains_it_from_an_edge(new_cluster):
     assert {cluster.get("dublin").body for _ in range(10)} == {b"dublin-web-2"}
 
 
+@slow
+def test_the_errors_of_an_outage_do_not_page_after_its_end(new_cluster):
+    """They are a symptom while the regions are down, and are counted for another minute."""
+    cluster = started(new_cluster, servers_per_region=1)
+    cluster.kill(*cluster.servers)
+    send_requests(cluster, lambda: ("error_rate", "dublin/web") in cluster.alerts())
+    for _ in range(20):
+        cluster.get("dublin")
+    cluster.start()
+    send_requests(cluster, lambda: cluster.notified("error_rate"))
+    [alert] = [alert for alert in cluster.trace.notifications if alert.rule == "error_rate"]
+    assert alert.level == "ticket"
+    assert "but not right now" in shown(cluster, "error_rate").text
+    [past] = [one for one in cluster.api("/history")["problems"] if one["rule"] == "error_rate"]
+    assert past["from_unix_s"] == pytest.approx(shown(cluster, "error_rate").since_unix_s, abs=2)
+
+
 def test_a_bad_deploy_is_named_and_its_servers_are_listed_only_in_their_own_region(new_cluster):
     """The admin address of all regions is 127.0.0.1:9471, as by default."""
     cluster = started(new_cluster)

@@ -137,7 +137,7 @@ class AlertManager(Component):
         for event in events:
             level = logging.WARNING if event.status == "resolved" else logging.ERROR
             text = f"alert {event.status}: {event.text}"
-            # The problem ended earlier than the alert.
+            # The problem began and ended earlier than the alert.
             extra = {"ended_at": iso_time(event.ended_unix_s)} if event.ended_unix_s else {}
             emit(
                 log,
@@ -148,6 +148,7 @@ class AlertManager(Component):
                 level=level,
                 rule=event.rule,
                 alert_level=event.level,
+                started_at=iso_time(max(0.0, event.started_unix_s)),
                 **extra,
             )
         firing = self._alerts.firing(now, unix_s)

@@ -39,13 +39,9 @@ HOUR_LATE_S = 180.0  # all nodes have the sums of an hour within this time after
 
 
 class _StoredTraffic(NamedTuple):
-    """The traffic of a time range, with a resolution of `span_s`.
+    """The traffic of a time range: by the hour before `minutes_from_s`, and then by the minute."""
 
-    Attributes:
-        minutes: The rows that follow `hours`.
-    """
-
-    span_s: int
+    minutes_from_s: int
     hours: Sequence[Sums]
     minutes: Sequence[Sums]
     truncated_regions: Sequence[str]
@@ -157,16 +153,15 @@ class History(Component):
 
     async def _get_timeline(self, query: PeriodQuery) -> TimelineResponse:
         now_s = self._context.unix_s()
-        subject = query.subject
         from_s, to_s = period(query.begin or "1h", query.end, now_s)
         traffic = await self._read_traffic(from_s, to_s, now_s)
 
         def build_series() -> TimelineResponse:
             stored: list[Moment] = []
             for rows, span_s in ((traffic.hours, HOUR_S), (traffic.minutes, MINUTE_S)):
-                stored += moments(concerning(rows, subject) if subject else rows, span_s)
+                stored += moments(concerning(rows, query.subject), span_s)
             # The recent points cover the whole cluster, so they can't be filtered by subject.
-            live = [] if subject else self._recent_traffic()
+            live = [] if query.subject else self._recent_traffic()
             live_from_s = live[0].at_s if live else math.inf
             points = [*(point for point in stored if point.at_s < live_from_s), *live]
             series = time_series(points, from_s, to_s)
@@ -178,19 +173,18 @@ class History(Component):
         self, from_s: float, to_s: float, subject: str, now_s: float
     ) -> PeriodTraffic:
         """Summarize the traffic and the failed requests of a time range."""
-        span_s, hours, minutes, truncated_regions = await self._read_traffic(from_s, to_s, now_s)
+        minutes_from_s, hours, minutes, truncated = await self._read_traffic(from_s, to_s, now_s)
 
         def summarize() -> PeriodTraffic:
             rows = [*hours, *minutes]
-            selected = concerning(rows, subject) if subject else rows
+            selected = concerning(rows, subject)
             ends = [row.at_s + MINUTE_S for row in minutes] + [row.at_s + HOUR_S for row in hours]
-            end_s = min(max(ends, default=0), int(now_s))
             return PeriodTraffic(
-                failures=failures(selected, span_s, end_s),
+                failures=failures(selected, minutes_from_s),
                 totals=totals(selected),
                 counted_from_unix_s=min((row.at_s for row in rows), default=None),
-                counted_to_unix_s=end_s or None,
-                truncated_regions=truncated_regions,
+                counted_to_unix_s=min(max(ends), int(now_s)) if ends else None,
+                truncated_regions=truncated,
             )
 
         return await self._minutes.in_thread(summarize)
@@ -206,4 +200,4 @@ class History(Component):
         hours = await self._hours.between(first_s, min(minutes_from_s, end_s))
         minutes = await self._minutes.between(minutes_from_s, end_s)
         truncated = sorted(hours.truncated_regions | minutes.truncated_regions)
-        return _StoredTraffic(span_s, hours.rows, minutes.rows, truncated)
+        return _StoredTraffic(minutes_from_s, hours.rows, minutes.rows, truncated)

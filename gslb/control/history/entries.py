@@ -268,25 +268,22 @@ def grouped(events: Iterable[EventResponse]) -> list[EventResponse]:
     """Merge the events in which several nodes report the same change.
 
     Returns:
-        The first event of each change, with the number of nodes that reported it, oldest first.
+        The changes, oldest first. Each has the number of nodes that reported it, and the words of
+        the first edge among them, because those of a region are only a quotation.
     """
-    groups: list[tuple[EventResponse, set[str]]] = []
-    latest: dict[tuple[str, ...], tuple[EventResponse, set[str]]] = {}
+    groups: list[tuple[float, dict[str, EventResponse]]] = []  # the time, and the events by node
+    latest: dict[tuple[str, ...], tuple[float, dict[str, EventResponse]]] = {}
     for event in sorted(events, key=lambda event: event.at):
         key = (event.kind, event.subject, event.state, event.author)
-        first, nodes = latest.get(key, (event, set[str]()))
-        if (
-            first is event
-            or event.kind not in SHARED_KINDS
-            or event.node in nodes
-            or event.at - first.at > SAME_CHANGE_S
-        ):
-            nodes = set()
-            latest[key] = (event, nodes)
+        at, nodes = latest.get(key, (-math.inf, {}))
+        if event.kind not in SHARED_KINDS or event.node in nodes or event.at - at > SAME_CHANGE_S:
+            nodes = {}
+            latest[key] = (event.at, nodes)
             groups.append(latest[key])
-        nodes.add(event.node)
+        nodes[event.node] = event
     return [
-        replace(first, nodes=len(nodes)) if len(nodes) > 1 else first for first, nodes in groups
+        replace(nodes[min(nodes, key=is_region_node)], at=at, nodes=len(nodes))
+        for at, nodes in groups
     ]
 
 

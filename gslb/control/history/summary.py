@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from gslb.control.history.entries import Entry
 from gslb.control.history.models import PastOverride, PastProblem, ServiceImpact, ServiceTotals
-from gslb.control.history.sums import Sums, sum_by_service
+from gslb.control.history.sums import HOUR_S, MINUTE_S, Sums, sum_by_service
 from gslb.control.problems.merge import Key
 from gslb.control.traffic.latency import from_counts, p95_of
 from gslb.model.identifiers import NodeId, OverrideTarget, is_region_node, region_of_node
@@ -25,26 +25,24 @@ FAILED_SHARE = 0.01
 FAILED_MIN = 5
 
 
-def failures(rows: Iterable[Sums], span_s: int, end_s: int) -> list[ServiceImpact]:
+def failures(rows: Iterable[Sums], minutes_from_s: int) -> list[ServiceImpact]:
     """Return when the requests of each service failed in each region, worst first.
 
     Regions aren't added up, so that the numbers of one can't hide the failures of another.
 
     Args:
         rows: The sums of region nodes.
-        span_s: The resolution of the result. No row covers a longer time.
-        end_s: The end of the newest row, which may be within such a span.
+        minutes_from_s: The rows from this time on cover a minute, and the older ones an hour.
     """
     # By region and service, and then by time.
     requests = defaultdict[tuple[str, str], Counter[int]](Counter)
     failed = defaultdict[tuple[str, str], Counter[int]](Counter)
     for row in rows:
         region = region_of_node(row.node)
-        at_s = row.at_s // span_s * span_s
         for name, count, failed_count, _ in zip(row.services, *row.counts, strict=True):
             if count:
-                requests[region, name][at_s] += count
-                failed[region, name][at_s] += min(failed_count, count)
+                requests[region, name][row.at_s] += count
+                failed[region, name][row.at_s] += min(failed_count, count)
     impacts = []
     for key, by_time in failed.items():
         noticed = [
@@ -61,7 +59,7 @@ def failures(rows: Iterable[Sums], span_s: int, end_s: int) -> list[ServiceImpac
                 region=key[0],
                 service=key[1],
                 from_unix_s=first_s,
-                to_unix_s=min(last_s + span_s, end_s),
+                to_unix_s=last_s + (MINUTE_S if last_s >= minutes_from_s else HOUR_S),
                 requests=sum(requests[key][at_s] for at_s in within),
                 failed=sum(by_time[at_s] for at_s in within),
             )
@@ -124,13 +122,10 @@ def past_problems(
     for key, episodes in _episodes(alerts).items():
         for episode in episodes:
             episode.prefer_edges()
-            newest = episode.firing[-1]
-            end_s: float | None
-            if episode is episodes[-1] and key in unresolved:
-                end_s = unresolved[key]
-            else:
-                # The median, so that neither a node that was stopped nor a compromised one decides.
-                end_s = median_high(episode.ends_s.values() or [newest.at_ms / 1000])
+            first, newest = episode.firing[0], episode.firing[-1]
+            started_s = _unix_s(first.details.get("started_at", "")) or math.inf
+            # The median, so that neither a node that was stopped nor a compromised one decides.
+            end_s = median_high(episode.ends_s.values() or [newest.at_ms / 1000])
             levels = {event.details.get("alert_level") for event in episode.firing}
             problems.append(
                 PastProblem(
@@ -138,8 +133,8 @@ def past_problems(
                     component=key[1],
                     text=newest.text.replace("alert firing: ", "", 1),
                     level="page" if "page" in levels else "ticket",
-                    from_unix_s=episode.firing[0].at_ms / 1000,
-                    to_unix_s=end_s,
+                    from_unix_s=min(started_s, first.at_ms / 1000),
+                    to_unix_s=unresolved.get(key, end_s) if episode is episodes[-1] else end_s,
                 )
             )
     problems.sort(key=lambda problem: problem.from_unix_s)
@@ -238,8 +233,7 @@ def _unix_s(date: str) -> float | None:
 
 def concerning(rows: Sequence[Sums], name: str) -> list[Sums]:
     """Restrict rows to one region or one service. Return all rows if `name` is neither."""
-    region_rows = [row for row in rows if region_of_node(row.node) == name]
-    if region_rows:
+    if region_rows := [row for row in rows if region_of_node(row.node) == name]:
         return region_rows
     service_rows = []
     for row in rows:

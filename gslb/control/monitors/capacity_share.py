@@ -110,7 +110,7 @@ class CapacityMonitor(Component):
         share = self._controller.update(sample, now)
         if share != old_share:
             reason = self._controller.reason or "its full capacity is restored"
-            text = f"the region can serve {100 * share:.0f} % of its clients"
+            text = f"the capacity share of the region is {100 * share:.0f} %"
             emit(log, "share", plan.balancer.region, f"{share:.2f}", text, reason=reason)
         return share
 

@@ -131,7 +131,7 @@ def test_it_begins_with_what_clients_noticed(summary):
         "",
     ]
     assert summary(problems=[problem])[0].startswith(
-        "No requests failed in a region. Requests that reached no region"
+        "No impact on clients was measured. Requests that reached no region"
     )
     assert summary(counted_from_unix_s=None, external_regions=["ap-south"]) == [
         "Client impact is unknown: no requests were counted in this time range.",

@@ -207,6 +207,12 @@ def test_a_change_that_many_nodes_report_is_one_row():
     ]
 
 
+def test_a_change_is_shown_in_the_words_of_an_edge():
+    nodes = ("eu/a", "edge-2", "edge-1")
+    [change] = grouped(entry(node, 1000 * at).to_response() for at, node in enumerate(nodes, 1))
+    assert (change.at, change.node, change.nodes) == (1, "edge-2", 3)
+
+
 def test_a_text_from_another_node_can_hide_nothing_on_a_terminal():
     body = {
         "events": [GOOD | {"text": "down\x1b[2J\nall \u202efine", "details": {"why\r": "a\x9bb"}}]

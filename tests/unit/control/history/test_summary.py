@@ -29,10 +29,10 @@ def test_the_service_the_time_and_the_region_of_failed_requests():
         [minute(number) for number in range(20)],
         [minute(number, 2, "us-east/a") for number in range(20)],
     )
-    assert failures([*calm, *other], 60, 10**6) == []
+    assert failures([*calm, *other], 0) == []
     bad = {5: 80, 6: 5, 7: 35}  # one minute between them is better
     rows = [minute(number, bad.get(number, 0)) for number in range(20)]
-    assert to_json(failures([*rows, *other], 60, 10**6)) == [
+    assert to_json(failures([*rows, *other], 0)) == [
         {
             "service": "www",
             "from_unix_s": 300,
@@ -42,11 +42,20 @@ def test_the_service_the_time_and_the_region_of_failed_requests():
             "region": "eu-west",
         }
     ]
-    (found,) = failures([*rows, minute(3, 1, "us-east/a")], 60, 10**6)
+    (found,) = failures([*rows, minute(3, 1, "us-east/a")], 0)
     assert found.region == "eu-west"
-    assert failures(concerning([*rows, *other], "us-east"), 60, 10**6) == []
-    assert len(failures(concerning([*rows, *other], "www"), 60, 10**6)) == 1
-    assert failures(concerning([*rows, *other], "api"), 60, 10**6) == []
+    assert failures(concerning([*rows, *other], "us-east"), 0) == []
+    assert len(failures(concerning([*rows, *other], "www"), 0)) == 1
+    assert failures(concerning([*rows, *other], "api"), 0) == []
+
+
+def test_a_recent_outage_keeps_its_minute_in_a_range_of_hours():
+    hours = [minute(0, requests=60_000), minute(60, requests=60_000)]
+    minutes = [minute(number, 400 if number == 150 else 0) for number in range(120, 180)]
+    (found,) = failures([*hours, *minutes], 7200)
+    assert (found.from_unix_s, found.to_unix_s, found.requests) == (9000, 9060, 1000)
+    (found,) = failures([minute(60, 6000, requests=60_000)], 7200)
+    assert (found.from_unix_s, found.to_unix_s) == (3600, 7200)
 
 
 def test_the_traffic_by_region_and_service():
@@ -103,6 +112,13 @@ def test_a_problem_ends_when_it_was_over_not_when_its_alert_was_resolved():
         resolved, details={**resolved.details, "ended_at": "1970-01-01T00:23:20.000Z"}
     )
     assert past_problems([alert(1000), resolved], 0, 2000, {})[0].to_unix_s == 1400
+
+
+@pytest.mark.parametrize(("started_at", "from_s"), [("00:11:40", 700), ("09:00:00", 1000)])
+def test_a_problem_begins_before_its_alert_has_waited(started_at, from_s):
+    firing = alert(1000)
+    firing = replace(firing, details={**firing.details, "started_at": f"1970-01-01T{started_at}Z"})
+    assert past_problems([firing], 0, 2000, {})[0].from_unix_s == from_s
 
 
 def test_a_problem_lasts_exactly_as_long_as_this_node_has_its_alert():
@@ -167,7 +183,7 @@ def test_an_override_is_active_until_it_is_removed_replaced_or_expired():
 def test_the_region_of_failed_requests_is_where_they_failed_at_that_time():
     # more in a day than the incident
     usual = [minute(number, 4, "us-east/a") for number in range(1000)]
-    (found,) = failures([*usual, minute(500, 300, "eu-west/a")], 60, 10**6)
+    (found,) = failures([*usual, minute(500, 300, "eu-west/a")], 0)
     assert (found.from_unix_s, found.region) == (30_000, "eu-west")
 
 
