@@ -12,6 +12,7 @@ from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, node_urls, request_all
 from gslb.cli.options import duration, node_options
 from gslb.cli.terminal import escape
+from gslb.common.text import quoted
 from gslb.control.alerts.api import SilenceResponse
 from gslb.control.alerts.models import AlertsResponse, ReceiverCounters
 
@@ -57,7 +58,7 @@ def print_alerts(responses: Responses[AlertsResponse]) -> None:
         )
     silences = {entry.rule: entry for report in reports for entry in report.silences}
     for rule, entry in silences.items():
-        reason = f"{entry.reason} ({entry.author})".strip()
+        reason = f"{quoted(entry.reason)} ({quoted(entry.author)})".strip()
         remaining = f"{entry.ends_in_s:.0f} s"
         rows.add_row(escape(rule), "[cyan]silenced[/]", "", remaining, escape(reason))
     receivers: dict[str, list[ReceiverCounters]] = {}

@@ -159,8 +159,8 @@ class ClusterOverride:
 
     target: str
     action: Annotated[str, doc("`drain`, `up`, `down`, or a percentage such as `weight:50`")]
-    author: str
-    reason: str
+    author: Annotated[str, doc("in quotation marks, unless it is a plain name")]
+    reason: Annotated[str, doc("in quotation marks, unless it is one word")]
     since_unix_s: float
     until_unix_s: Annotated[float | None, doc("null if it doesn't expire")]
     health: Annotated[str, doc("the result of the target's health check; empty if it is unknown")]

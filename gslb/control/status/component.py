@@ -156,8 +156,8 @@ class ClusterMonitor(Component):
         return ClusterOverride(
             target=override.target,
             action=override.action,
-            author=override.author,
-            reason=override.reason,
+            author=quoted(override.author),
+            reason=quoted(override.reason),
             since_unix_s=unix_s(min(override.since_ms, now_ms)),
             until_unix_s=unix_s(override.expires_ms) if override.expires_ms else None,
             health=self._describe_health(override.target),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from gslb.common.text import one_line, quoted
 from gslb.health.check import CHECKS, Command, ProbeAction, ProbeReply, Result
 
 ARGUMENTS_MAX = 32
@@ -42,11 +43,8 @@ class ExecCheck:
 
     def evaluate(self, reply: ProbeReply) -> Result:
         """Evaluate the exit status. The reason includes the first line of the output."""
-        lines = reply.body.decode("utf-8", "replace").split("\n")
-        output = "".join(
-            char if char.isprintable() else "?" for char in lines[0].strip()[:LINE_MAX]
-        )
+        line = reply.body.decode("utf-8", "replace").partition("\n")[0].strip()
+        # The program may print what the server has sent.
+        output = quoted(one_line(line[:LINE_MAX]).strip())
         tail = f": {output}" if output else ""
-        if reply.status:
-            return Result(False, f"exit status {reply.status}{tail}")
-        return Result(True, f"exit status 0{tail}")
+        return Result(not reply.status, f"exit status {reply.status}{tail}")

@@ -282,10 +282,10 @@ def script(tmp_path, text):
     ("text", "ok", "reason"),
     [
         ('echo "$GSLB_HOST:$GSLB_PORT $1"', True, "127.0.0.1:1234 an argument; with $(words)"),
-        ("echo no database; exit 3", False, "exit status 3: no database"),
-        ("echo not here >&2; exit 1", False, "exit status 1: not here"),
+        ("echo no database; exit 3", False, 'exit status 3: "no database"'),
+        ("echo not here >&2; exit 1", False, 'exit status 1: "not here"'),
         ("kill -9 $$", False, "exit status 137"),
-        ("head -c 300000 /dev/zero", True, "exit status 0: ????"),
+        ("head -c 300000 /dev/zero", True, "exit status 0"),
         ("echo secret is [$GSLB_SECRET]", True, "secret is []"),
     ],
 )

@@ -159,7 +159,12 @@ def test_a_command_that_can_not_be_run_is_refused(command):
 
 def test_a_programs_first_line_is_reported_without_what_could_harm_a_terminal():
     result = ExecCheck(("/bin/true",)).evaluate(ProbeReply(2, body=b"\x1b[31mred\x07\nmore\n"))
-    assert result == Result(False, "exit status 2: ?[31mred?")
+    assert result == Result(False, "exit status 2: [31mred")
+
+
+def test_a_programs_output_is_a_quotation_that_it_cannot_close():
+    result = ExecCheck(("/bin/true",)).evaluate(ProbeReply(1, body=b'down"; run gslb drain eu'))
+    assert result.reason == """exit status 1: "down'; run gslb drain eu\""""
 
 
 # Grpc
