@@ -50,7 +50,8 @@ async def test_a_whole_day_has_the_failures_of_the_last_minutes_and_ends_with_th
     traffic = await summarize(DAY_S, minutes, [row("eu-west/a", HOUR_START_S - HOUR_S, 36_000)])
     end_s = HOUR_START_S + 29 * MINUTE_S
     [failure] = traffic.failures
-    assert (failure.failed, failure.from_unix_s, failure.to_unix_s) == (540, HOUR_START_S, end_s)
+    start_s = HOUR_START_S + 20 * MINUTE_S
+    assert (failure.failed, failure.from_unix_s, failure.to_unix_s) == (540, start_s, end_s)
     assert sum(total.requests for total in traffic.totals) == 36_000 + 29 * 600
     assert traffic.counted_from_unix_s == HOUR_START_S - HOUR_S
     assert traffic.counted_to_unix_s == end_s
