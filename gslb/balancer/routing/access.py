@@ -3,26 +3,26 @@
 A request must pass the rule of the balancer and that of its route. But servers get the path as the
 client sent it, and they don't all read it as routes do (normal_path.py):
 
-- Express and IIS ignore case, Tomcat ignores what follows `;` in a segment, and IIS reads a
-  backslash as `/`. So a request must also pass the rule of the route that matches if its path is
-  read in these ways.
+- Express and IIS ignore case, and servers differ in what ends a segment (`lenient_paths`). So a
+  request must also pass the rules of the routes that match if its path is read in these ways.
+- Express and Rails ignore a final slash. So `/metrics/` must pass the rule of `/metrics`.
+- Apache and PHP run the script `/admin.php` for `/admin.php/x`. So the rule for a file name also
+  applies to all paths below it.
 - Servers differ in which `..` they resolve: many read `/admin/..%2fpublic` as a path below /admin.
   So a path with `..` must pass the rules of all routes of its host. Browsers never send one.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from itertools import takewhile
 
-from gslb.balancer.routing.normal_path import decoded_path, normal_path
+from gslb.balancer.routing.normal_path import has_parent_segment, lenient_paths, normal_path
 from gslb.balancer.routing.router import Router
 from gslb.http.probe_token import is_signed_check
 from gslb.http.request import Request
 from gslb.model import AccessRule, Address, Balancer, Route
-
-_SEGMENT_PARAMETERS = re.compile(";[^/]*")
 
 
 class AccessControl:
@@ -40,8 +40,9 @@ class AccessControl:
         self._secrets = secrets
         self._lenient_router: Router[Route] | None = None
         if any(route.access is not None for route in balancer.routes):
-            routes = [_ignoring_case(route) for route in balancer.routes]
-            self._lenient_router = Router(routes, routes)
+            pairs = [(form, route) for route in balancer.routes for form in _lenient_forms(route)]
+            forms, routes = zip(*pairs, strict=True)
+            self._lenient_router = Router(forms, routes)
 
     def permits(self, route: Route | None, request: Request, client: Address) -> bool:
         """Return whether a request may pass.
@@ -51,43 +52,44 @@ class AccessControl:
             request: The request as the client sent it.
             client: The verified address of the client, or NOBODY.
         """
-        routes = (route, *self._other_routes(request))
+        routes = (route, *self._other_routes(route, request))
         rules: list[AccessRule | None] = [route.access for route in routes if route is not None]
         if all(rule.permits(client) for rule in (self._for_all, *rules) if rule is not None):
             return True
         return is_signed_check(request, self._secrets)
 
-    def _other_routes(self, request: Request) -> Sequence[Route | None]:
-        """Return the routes to which a server may think that the request's path belongs."""
+    def _other_routes(self, own: Route | None, request: Request) -> Iterator[Route]:
+        """Yield the routes to which a server may think that the request's path belongs."""
         router = self._lenient_router
         if router is None:
-            return ()
+            return
 
-        paths = _lenient_paths(request.path.decode("ascii"))
-        if any("/../" in path + "/" for path in paths):
-            return router.of_host(request.host)
-        return [_route_for_path(router, request, path) for path in paths]
+        received = request.path.decode("ascii")
+        if has_parent_segment(received):
+            yield from router.of_host(request.host)
+            return
 
+        for path in map(normal_path, lenient_paths(received)):
+            # The first match isn't enough: an open `/Docs/*` would hide a restricted `/docs/*`.
+            matching = list(router.matching(request, path))
+            yield from takewhile(lambda route: route is not own, matching)
 
-def _lenient_paths(received: str) -> set[str]:
-    """Return the ways in which servers may read a path, in lower case."""
-    # Tomcat removes parameters before it decodes the path, so `%2f` doesn't end one.
-    spellings = {received, _SEGMENT_PARAMETERS.sub("", received)}
-    decoded = (decoded_path(path).replace("\\", "/") for path in spellings)
-    return {_SEGMENT_PARAMETERS.sub("", path).lower() for path in decoded}
-
-
-def _route_for_path(router: Router[Route], request: Request, path: str) -> Route | None:
-    """Return the route that the request would have with this path."""
-    route = router.find(request.host, path)
-    if route is None or not route.conditional:
-        return route
-    target = path.encode("ascii") + request.target[len(request.path) :]
-    return router.choose(Request(request.method, request.host, target, request.head, b""))
+            # A route that matches with the slash, too, has been dealt with. It may be a restricted
+            # route for all other paths, which must not close an open `/docs/*`.
+            if path.endswith("/") and path != "/":
+                seen = set(map(id, matching))
+                without_slash = router.matching(request, path[:-1])
+                yield from (route for route in without_slash if id(route) not in seen)
 
 
-def _ignoring_case(route: Route) -> Route:
-    """Return a route that matches the lower-case form of each path that `route` matches."""
+def _lenient_forms(route: Route) -> Iterator[Route]:
+    """Yield routes that match the lower-case form of each path that belongs to `route`."""
     if route.pattern:
-        return replace(route, pattern=f"(?i){route.pattern}")
-    return replace(route, path=normal_path(route.path.lower()))
+        yield replace(route, pattern=f"(?i){route.pattern}")
+        return
+
+    path = normal_path(route.path.lower())
+    yield replace(route, path=path)
+    is_file_name = "." in path.rpartition("/")[2] and not path.endswith("*")
+    if route.access is not None and is_file_name:
+        yield replace(route, path=f"{path}/**" if "*" in path else f"{path}/*")

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 
-from gslb.balancer.routing.normal_path import normal_path
+from gslb.balancer.routing.normal_path import has_parent_segment, normal_path
 from gslb.common.patterns import compile_pattern
 from gslb.errors import HttpError
 from gslb.http.request import Request
@@ -54,11 +54,13 @@ DESCRIBING = frozenset({"content-type", "content-encoding", "location"})
 _HOST_LINE = re.compile(rb"\r\nhost:[^\r\n]*", re.IGNORECASE)
 _GROUP_REFERENCE = re.compile(r"\\(.)", re.DOTALL)
 _HEAD_END = b"\r\n\r\n"
+_PUNCTUATION = b"!#$%&'*+.^_`|~"
+_PUNCTUATION_TO_HYPHEN = bytes.maketrans(_PUNCTUATION, b"-" * len(_PUNCTUATION))
 
 
 def canonical(name: bytes) -> bytes:
-    """Normalize a header name: lower case, and `-` for `_`, which CGI-like servers confuse."""
-    return name.lower().replace(b"_", b"-")
+    """Normalize a header name: lower case, and `-` for punctuation, as CGI-like servers do."""
+    return name.lower().translate(_PUNCTUATION_TO_HYPHEN)
 
 
 # Fields
@@ -196,11 +198,14 @@ class TargetRewrite:
 
         Raises:
             HttpError: The new target is invalid. The configuration is at fault, so this is a 500.
+                Or the client tries to leave the path to which the route leads (404).
         """
         if target[:1] != b"/":
             return target  # `OPTIONS *` has no path
         path, mark, query = target.decode("latin-1").partition("?")
-        new_target = self._new_path(path)
+        # `..` must be resolved in the path that the route has matched, not in the new one.
+        has_parent = not self._normalize and has_parent_segment(path)
+        new_target = self._new_path(normal_path(path) if has_parent else path)
         if mark:
             new_target += ("&" if "?" in new_target else "?") + query
         result = new_target.encode("latin-1")
@@ -215,6 +220,12 @@ class TargetRewrite:
                 status=500,
                 reason="bad_rewrite",
             )
+
+        # The rewrite can also create one: `/static*` to `/files/` would turn `/static../admin` into
+        # `/files/../admin`, which no route and no access rule has seen.
+        if has_parent_segment(new_target.partition("?")[0]):
+            message = "the rewritten path has the segment `..`"
+            raise HttpError(message, blame="client", status=404, reason="no_route")
         return result
 
     def _new_path(self, path: str) -> str:
@@ -261,7 +272,7 @@ class RequestRewrite:
             request: The request as the client sent it, for variables.
 
         Raises:
-            HttpError: The new target is invalid (500).
+            HttpError: See `TargetRewrite.of`.
         """
         end = sent.index(_HEAD_END) + len(_HEAD_END)
         head = sent[:end]

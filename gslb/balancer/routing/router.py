@@ -18,7 +18,7 @@ from gslb.model import Condition, Route
 T = TypeVar("T")
 
 Test = Callable[[Request], bool]
-# For each path, the indexes of its routes in declared order, up to the first without conditions.
+# For each path, the indexes of its routes in declared order.
 Indexes = dict[str, list[int]]
 
 
@@ -38,8 +38,6 @@ class _PathIndex:
         self._exact: Indexes = {}
         self._prefixes: Indexes = {}
         patterns: Indexes = {}
-        # A route without conditions hides later routes with the same path.
-        unconditional: set[int] = set()
         for index, route in routes:
             path = route.path
             if route.pattern or is_glob(path):
@@ -48,10 +46,7 @@ class _PathIndex:
                 indexes = self._prefixes.setdefault(path[:-1], [])
             else:
                 indexes = self._exact.setdefault(path, [])
-            if not indexes or indexes[-1] not in unconditional:
-                indexes.append(index)
-            if not route.conditional:
-                unconditional.add(index)
+            indexes.append(index)
         self._prefix_lengths = tuple(sorted({len(prefix) for prefix in self._prefixes if prefix}))
         self._any_path = self._prefixes.get("", ())
         self._patterns = list(patterns.values())  # by index in the set
@@ -157,13 +152,16 @@ class Router(Generic[T]):
 
     def choose(self, request: Request) -> T | None:
         """Return the value of the first route that matches, including its conditions, or None."""
-        path = normal_path(request.path.decode("ascii"))
+        return next(self.matching(request, request.path.decode("ascii")), None)
+
+    def matching(self, request: Request, path: str) -> Iterator[T]:
+        """Yield the values of all routes that would match a request with this path, in order."""
+        path = normal_path(path)
         matching = set[int]().union(*(paths.all(path) for paths in self._indexes_for(request.host)))
         for index in sorted(matching):
             conditions = self._conditions[index]
             if conditions is None or conditions(request):
-                return self._values[index]
-        return None
+                yield self._values[index]
 
     def of_host(self, host: str) -> list[T]:
         """Return the values of the routes that match a host, with any path and any conditions."""

@@ -20,6 +20,17 @@ ROUTES = (
     Route("web", HOSTS, "/admin/*", access=INTERNAL),
     Route("web", HOSTS, "/Caf%C3%A9/*", access=INTERNAL),
     Route("web", HOSTS, "/api/*", methods=("POST",), access=INTERNAL),
+    Route("other", HOSTS, "/Docs/*"),
+    Route("web", HOSTS, "/docs/*", access=INTERNAL),
+    Route("web", HOSTS, "/users/*/secret", access=INTERNAL),
+    Route("web", HOSTS, "/list/*"),
+    Route("web", HOSTS, "/list", access=INTERNAL),
+    Route("web", HOSTS, "/metrics", access=INTERNAL),
+    Route("web", HOSTS, "/setup.php", access=INTERNAL),
+    Route("web", HOSTS, "/**.cgi", access=INTERNAL),
+    Route("web", ("closed.test",), "/Open/*"),
+    Route("web", ("closed.test",), "/open/*"),
+    Route("web", ("closed.test",), access=INTERNAL),
     Route("web"),
 )
 
@@ -56,6 +67,15 @@ def permits(target, client=OUTSIDE, *, method=b"GET", host="a.test", lines=b"", 
         "/x/..;/admin/x",
         "/admin/Public/..;/x",
         "/x/../admin/a%2f..%2f..%2fx",
+        "/DOCS/x",
+        "/metrics/",
+        "/METRICS//.",
+        "/list/",
+        "/setup.php/x/y",
+        "/a/b.cgi/x/y",
+        "/users/a/secret/",
+        "/users/group%2Fa/secret",
+        "/USERS/group\\a/secret",
     ],
 )
 def test_every_spelling_is_restricted(target):
@@ -69,6 +89,17 @@ def test_every_spelling_is_restricted(target):
 )
 def test_other_paths_stay_open(target):
     assert permits(target)
+
+
+@pytest.mark.parametrize("target", ["/Docs/x", "/list/x", "/metrics/x", "/users/a%2fb/profile"])
+def test_the_neighbours_of_restricted_paths_stay_open(target):
+    assert permits(target)
+
+
+@pytest.mark.parametrize("target", ["/open/", "/open/a%2fb;c", "/Open/x/"])
+def test_open_paths_stay_open_if_all_others_are_restricted(target):
+    assert permits(target, host="closed.test")
+    assert not permits("/x" + target, host="closed.test")
 
 
 def test_other_hosts_stay_open():

@@ -77,6 +77,27 @@ def test_targets(rewrite, target, expected):
     assert TargetRewrite(rewrite, "/old/*").of(target) == expected
 
 
+@pytest.mark.parametrize(
+    "rewrite", [Rewrite(prefix="/files/"), Rewrite(regex="/static/?(.*)", substitute=r"/files/\1")]
+)
+def test_no_path_leaves_the_folder_to_which_it_is_rewritten(rewrite):
+    rewritten = TargetRewrite(rewrite, "/static*").of
+    assert rewritten(b"/static/../static/a") == b"/files/a"
+    assert rewritten(b"/static/%2e%2e/static/a") == b"/files/a"
+    assert rewritten(b"/static/a..b/%2Fc?d=/../") == b"/files/a..b/%2Fc?d=/../"
+    for target in (b"/static../admin", b"/static.%2E%2fadmin", b"/static/..;/admin", b"/static.."):
+        with pytest.raises(HttpError) as caught:
+            rewritten(target)
+        assert (caught.value.status, caught.value.reason) == (404, "no_route")
+
+
+@pytest.mark.parametrize("name", [b"X_User", b"x.user", b"X~USER"])
+def test_a_header_that_is_set_replaces_all_that_cgi_reads_as_the_same(name):
+    edits = HeaderEdits(HeadEdits(set=(("X-User", "nobody"),)))
+    head = edits.apply(b"GET / HTTP/1.1\r\n%b: root\r\n\r\n" % name)
+    assert head == b"GET / HTTP/1.1\r\nX-User: nobody\r\n\r\n"
+
+
 def test_a_target_that_is_none_is_our_fault():
     with pytest.raises(HttpError) as caught:
         TargetRewrite(Rewrite(regex="/old/(.*)", substitute=r"/\1\1\1"), "").of(
