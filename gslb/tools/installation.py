@@ -8,6 +8,7 @@ from __future__ import annotations
 import grp
 import os
 import shutil
+import stat
 import subprocess
 import tempfile
 import time
@@ -89,8 +90,8 @@ def install_host(folder: Path, report: Callable[[str], object]) -> None:
     """
     try:
         services = services_of(folder)
+        files = read_folder(folder)
         _check_requirements(services)
-        files = {path.name: path.read_bytes() for path in folder.iterdir()}
         _refuse_other_cluster(files)
 
         _install_files(files, _group_id())
@@ -104,6 +105,32 @@ def install_host(folder: Path, report: Callable[[str], object]) -> None:
             report(f"{service.unit} is running, and starts at boot")
     except OSError as error:
         raise GslbError(f"{error.filename or folder}: {error.strerror}") from None
+
+
+def read_folder(folder: Path) -> dict[str, bytes]:
+    """Return the files of a host's folder by name, or raise `GslbError`.
+
+    Root reads them, and makes some copies public. So a link such as `x.pem` to /etc/shadow would
+    reveal that file. And whoever can write to the folder can run programs with the nodes' secrets.
+    """
+    paths = sorted(folder.iterdir())
+    for path in paths:
+        if not stat.S_ISREG(path.lstat().st_mode):
+            raise GslbError(f"{path} is not a regular file: replace it with one, or remove it")
+    for path in (folder, *paths):
+        if path.stat().st_mode & stat.S_IWOTH:
+            raise GslbError(
+                f"every account can change {path}: copy the folder again, into your home directory"
+            )
+
+    def without_link(name: str, flags: int) -> int:
+        return os.open(name, flags | os.O_NOFOLLOW)  # it may have been replaced since the check
+
+    files = {}
+    for path in paths:
+        with open(path, "rb", opener=without_link) as file:
+            files[path.name] = file.read()
+    return files
 
 
 def _check_requirements(services: list[HostService]) -> None:

@@ -16,6 +16,7 @@ from gslb.admin.operators import fingerprint
 from gslb.cli.main import cli
 from gslb.config.files.deploy_keys import DeployKey, read_public_keys
 from gslb.config.load import load
+from gslb.errors import GslbError
 from gslb.tools import installation
 from gslb.tools.init import folder, redis_files
 from tests.support.json_schema import parse_yaml
@@ -183,6 +184,24 @@ def test_ipv6_coordinates_and_a_host_with_two_nodes(here):
         "gslb-edge@edge-1.service",
         "gslb-region@null.service",
     ]
+
+
+@pytest.mark.parametrize(
+    ("tamper", "error"),
+    [
+        (lambda folder: (folder / "x.pem").symlink_to(folder / "node.key"), "not a regular file"),
+        (lambda folder: folder.chmod(0o777), "every account can change"),
+        (lambda folder: (folder / "gslb.yaml").chmod(0o666), "every account can change"),
+    ],
+    ids=["link", "folder", "file"],
+)
+def test_install_refuses_a_folder_that_another_account_may_have_prepared(here, tamper, error):
+    assert gslb(f"init {OPTIONS}").exit_code == 0
+    folder = min((here / "hosts").iterdir())
+    assert "node.key" in installation.read_folder(folder)
+    tamper(folder)
+    with pytest.raises(GslbError, match=error):
+        installation.read_folder(folder)
 
 
 def test_odd_but_valid_values_are_written_literally(here):
