@@ -345,9 +345,7 @@ def _apply(  # noqa: PLR0913 - the options of the command
     manifest = Manifest(
         cluster=config.cluster,
         version=_next_version(highest),
-        replaces=version_in_use(
-            {node: state.uses for node, state in view.nodes.items()} for view in session.views
-        ),
+        replaces=_replaced_version(session),
         author=(author or client.operator())[:AUTHOR_MAX],
         accept=accept,
         skip_canary=skip_canary,
@@ -363,6 +361,22 @@ def _apply(  # noqa: PLR0913 - the options of the command
     session.say(f"Sent version {bundle.version}.")
     others = session.follow(manifest_of(bundle.manifest), timeout_s, is_rollback=False)
     return f"All reachable nodes use version {bundle.version}.{others}"
+
+
+def _replaced_version(session: _Session) -> str:
+    """Return the version in use. Warn if edges disagree, because one of them may be lying."""
+    views = {
+        url: {node: state.uses for node, state in view.nodes.items()}
+        for url, view in session.overviews.items()
+    }
+    version = version_in_use(views.values())
+    for url, view in views.items():
+        if (other := version_in_use([view])) != version:
+            session.say(
+                f"warning: {url} says that the cluster uses {_version_name(other)}, but a rollback "
+                f"would return to {_version_name(version)}"
+            )
+    return version
 
 
 def _load(directory: Path) -> tuple[Config, str]:

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import shutil
+from dataclasses import replace
 
 import pytest
 
@@ -321,6 +322,26 @@ def test_a_leaked_key_is_replaced(new_cluster):
     version = apply(cluster, 2)
     assert versions(cluster) == {version}
     assert first < version < FUTURE
+
+
+def test_apply_warns_if_an_edge_names_a_version_that_was_rolled_back(new_cluster, monkeypatch):
+    cluster = started(new_cluster, edge_count=1)
+    rolled_back = apply(cluster, 1)
+    run(cluster, "rollback", "--yes")
+    change(cluster, 2)
+    connect = _Session.connect
+
+    def connect_with_lying_edge(self, access):
+        connect(self, access)
+        view = self.views[0]
+        nodes = {node: replace(state, uses=rolled_back) for node, state in view.nodes.items()}
+        self.overviews["https://liar.example"] = replace(view, nodes=nodes)
+
+    assert "warning" not in cluster.output(*apply_command(cluster, "--dry-run"))
+    monkeypatch.setattr(_Session, "connect", connect_with_lying_edge)
+    monkeypatch.setattr("gslb.cli.apply._show_plan", lambda *_: None)
+    output = cluster.output(*apply_command(cluster, "--dry-run"))
+    assert f"but a rollback would return to version {rolled_back}" in output
 
 
 def test_an_invalid_response_of_one_edge_ends_neither_apply_nor_rollback(new_cluster, monkeypatch):

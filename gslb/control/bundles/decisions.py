@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from enum import Enum
+from statistics import median_high
 
 from gslb.config.files.accepted import Accepted
 from gslb.config.files.bundle import Manifest, bundle_version
@@ -80,7 +81,8 @@ def version_in_use(views: Iterable[Mapping[str, str]]) -> str:
 
     Args:
         views: For each node that was asked, the version of each node that it knows. If they
-            disagree, the highest result counts, so that none can send a rollback further back.
+            disagree, the median counts, which one liar among three can't choose. Of two, the higher
+            one counts, so that neither can send a rollback further back.
     """
 
     def most_common(versions: Mapping[str, str]) -> str:
@@ -88,4 +90,4 @@ def version_in_use(views: Iterable[Mapping[str, str]]) -> str:
         counts = Counter(version for _, version in votes)
         return max(sorted(counts), key=counts.__getitem__, default="")
 
-    return max(map(most_common, views))
+    return median_high(map(most_common, views))
