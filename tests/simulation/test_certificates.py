@@ -7,12 +7,16 @@ from dataclasses import replace
 import pytest
 
 from gslb.common.json_documents import to_json
+from gslb.common.lww_map import COUNT_MAX
 from gslb.control.acme import envelopes, schedule
+from gslb.control.acme.component import PEER_TIMEOUT_S
 from gslb.control.acme.models import (
     DELIVERIES,
     INVENTORY,
+    ISSUER,
     HeldCertificate,
     KeyDelivery,
+    OrderAttempt,
     OrderError,
     RenewalWindow,
     SignedChain,
@@ -318,32 +322,38 @@ def test_a_trusted_certificate_isnt_replaced_by_one_that_clients_would_reject(ne
 
 
 class Intruder(Program):
-    """Has all keys of Virginia, and reports whatever the test puts into `payload`."""
+    """Has all keys of a node, and reports whatever the test puts into `payload`."""
 
-    def __init__(self, host, node_key):
+    def __init__(self, host, node_key, node="virginia/a"):
         super().__init__(host)
+        self.node = node
         self.signer = Signer("simulated")
         self.signer.configure([CLUSTER_KEY], required=True, node_key=node_key)
         self.exchange = envelopes.KeyExchange()
         self.payload = {}
+        self.settings = ""
         self.public_keys = {}
         self.received = {}
 
     async def main(self):
         stores = open_store([f"redis://{address('redis')}"], self.signer)
+        is_region = "/" in self.node
+        required = {"region": "virginia", "state": "up"} if is_region else {"regions": {}}
         node = LocalNode(
-            name="virginia/a",
-            report_kind="region",
+            name=self.node,
+            report_kind="region" if is_region else "view",
             incarnation=1,
-            build_payload=lambda: {"region": "virginia", "state": "up", **self.payload},
+            build_payload=lambda: required | self.payload,
             on_reports=self._receive,
         )
         await StoreSync(stores, self.signer, node, clock=time.monotonic).run()
 
     def _receive(self, kind, reports, now):
         for report in reports:
-            if report.node == "virginia/a" or not (inventory := report.get(INVENTORY)):
+            if report.node == self.node or not (inventory := report.get(INVENTORY)):
                 continue
+            if issuer := report.get(ISSUER):
+                self.settings = issuer.settings
             self.public_keys[report.node] = inventory.public_key
             for delivery in report.get(DELIVERIES):
                 for encrypted in delivery.keys.values():
@@ -403,3 +413,34 @@ def test_a_compromised_region_gets_only_its_own_keys_and_can_inject_nothing(new_
     after = cluster.api("/status")["automatic_certificates"]
     assert [row["version"] for row in after] == [row["version"] for row in version]
     assert served_serial(cluster, "dublin") == 3
+
+
+def test_a_compromised_edge_can_not_stop_renewals_after_it_is_gone(new_cluster):
+    """It leaves a certificate with the greatest version, and the record of an endless pause."""
+    cluster, ca = small(new_cluster, edge_count=2)
+    keys = use_node_keys(cluster)
+    intruder = cluster.add("edge-2", lambda host: Intruder(host, keys["edge-2"], "edge-2"))
+    intruder.claim({NEAREST: 0})
+    cluster.start("redis", "edge-1", "dublin")
+    wait_for_serial(cluster, 1)
+    cluster.start("edge-2")
+    cluster.until(lambda: intruder.received, 5)
+
+    real = intruder.received[NEAREST].public
+    key, request = envelopes.new_request(NEAREST)
+    ca.orders.append(Order("intruder", NEAREST, 0))
+    own = replace(real, version=COUNT_MAX, chain=ca.issue(ca.orders[-1], request))
+    intruder.send(HeldCertificate(envelopes.signed(own, "edge-2", intruder.signer), key, None))
+    endless = OrderAttempt(real.version, failures=9, wait_s=COUNT_MAX)
+    intruder.payload[ISSUER.name] = {
+        "settings": intruder.settings,
+        "attempts": {digest_of(NEAREST): list(endless)},
+        "is_busy": False,
+        "is_stuck": False,
+    }
+    cluster.wait(3)
+    cluster.kill("edge-2")
+    cluster.wait(PEER_TIMEOUT_S + 1)
+
+    ca.skip(70 * DAY_S)
+    wait_for_serial(cluster, 3)

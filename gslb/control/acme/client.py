@@ -58,9 +58,9 @@ class _Network(client.ClientNetwork):
         retry_after_s: Its Retry-After, or 0.
     """
 
-    def __init__(self, key: str, ca: str | None) -> None:
+    def __init__(self, key: str, settings: AcmeSection) -> None:
         system = ssl.get_default_verify_paths()
-        trusted: Any = ca or system.cafile or system.capath or True
+        trusted: Any = settings.ca or system.cafile or system.capath or True
         super().__init__(
             jwk.JWKEC.load(key.encode()),
             alg=jwa.ES256,
@@ -71,6 +71,11 @@ class _Network(client.ClientNetwork):
         self.status = 0
         self.retry_after_s = 0.0
         self.session.hooks["response"].append(self._read)
+
+        # The CA chooses all other URLs, also by redirects. Without TLS, they could lead to a service
+        # that trusts this host, such as a cloud's metadata. ACME requires HTTPS (RFC 8555 §6.1).
+        if settings.directory.startswith("https://"):
+            del self.session.adapters["http://"]
 
     def _read(self, response: requests.Response, **_: object) -> None:
         self.status = response.status_code
@@ -104,7 +109,7 @@ class AcmeClient:
     def __init__(self, settings: AcmeSection, account_key: str) -> None:
         self._settings = settings
         self._host = urlsplit(settings.directory).hostname
-        self._network = _Network(account_key, settings.ca)
+        self._network = _Network(account_key, settings)
         with self._explained(affects_all=True):
             self._directory = client.ClientV2.get_directory(settings.directory, self._network)
         self._acme = client.ClientV2(self._directory, self._network)
@@ -242,7 +247,7 @@ class AcmeClient:
         The request is signed with that key. This works at any edge, and proves the compromise.
         """
         leaf = x509.load_pem_x509_certificate(chain.encode())
-        holder = client.ClientV2(self._directory, _Network(key, self._settings.ca))
+        holder = client.ClientV2(self._directory, _Network(key, self._settings))
         with self._explained():
             try:
                 holder.revoke(leaf, KEY_COMPROMISE)
@@ -261,6 +266,8 @@ class AcmeClient:
         except requests.exceptions.SSLError as error:
             text = f"TLS with {self._host} fails; a private CA needs acme.ca: {_root_cause(error)}"
             raise OrderError(text, affects_all=True) from error
+        except requests.exceptions.InvalidSchema as error:
+            raise OrderError(f"{self._host} names a URL without HTTPS", affects_all=True) from error
         except requests.exceptions.JSONDecodeError as error:
             raise OrderError(f"{self._host} doesn't respond with JSON", affects_all=True) from error
         except OSError as error:

@@ -350,6 +350,8 @@ class AutomaticCertificates(Component):
         encrypted = delivery.keys.get(self._context.node)
         if not encrypted or public.name not in self._held_names:
             return None
+        if not schedule.is_plausible_version(public.version, self._context.unix_s()):
+            return None
         if not envelopes.is_signed_by_edge(public, self._store.signer):
             return None
         key = self._exchange.decrypt(public, encrypted, sender.inventory.public_key)

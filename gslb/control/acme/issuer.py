@@ -463,7 +463,10 @@ class CertificateIssuer(Component):
                 continue
             for name in self._certificates.names if peer.issuer.attempts else ():
                 attempt = peer.issuer.attempts.get(digest_of(name))
-                if attempt is not None and attempt > self._attempts.get(name, OrderAttempt()):
+                if attempt is None or attempt <= self._attempts.get(name, OrderAttempt()):
+                    continue
+                version = self._certificates.version_of(name)
+                if schedule.is_plausible_attempt(attempt, version, self._context.unix_s()):
                     self._attempts[name] = attempt
         if self._attempts != before:
             self._save()

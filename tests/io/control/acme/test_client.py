@@ -2,6 +2,7 @@
 
 import base64
 import json
+import ssl
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
@@ -97,3 +98,24 @@ def test_a_ca_that_is_down_affects_all_names():
     with pytest.raises(OrderError, match="can't be reached: Connection refused") as caught:
         connect(free_port())
     assert caught.value.affects_all
+
+
+def test_the_ca_cant_send_the_edge_to_a_service_without_tls(stub, tmp_path):
+    """The stub stands for that service. The CA's directory has its URLs."""
+    authority = Authority(tmp_path)
+    issued = authority.issue("127.0.0.1")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(issued.certificate, issued.key)
+    with HTTPServer(("127.0.0.1", free_port()), Handler) as ca:
+        ca.socket = context.wrap_socket(ca.socket, server_side=True)
+        ca.responses = stub.responses
+        ca.requests = []
+        threading.Thread(target=ca.handle_request, daemon=True).start()
+        directory = f"https://127.0.0.1:{ca.server_port}/directory"
+        settings = AcmeSection.model_construct(directory=directory, ca=str(authority.file))
+        client = AcmeClient(settings, new_key())
+
+    with pytest.raises(OrderError) as caught:
+        client.begin("a.test", "")
+    assert stub.requests == []
+    assert "names a URL without HTTPS" in str(caught.value)

@@ -56,6 +56,26 @@ def test_a_successor_has_a_greater_version_even_if_it_is_backdated():
     assert schedule.new_version("two", valid(10, 100), 0) != first
 
 
+def test_the_greatest_plausible_version_has_a_successor_a_moment_later():
+    now = 20_000 * DAY_S
+    greatest = schedule.new_version("one", valid(20_000 + 100 * 365, 0), 0)
+    successor = schedule.new_version("two", valid(20_000, 20_090), greatest)
+    assert schedule.is_plausible_version(greatest, now)
+    assert not schedule.is_plausible_version(successor, now)
+    assert schedule.is_plausible_version(successor, now + 1)
+
+
+def test_a_clock_at_1970_accepts_real_versions():
+    assert schedule.is_plausible_version(schedule.new_version("one", valid(30_000, 30_090), 0), 0)
+
+
+@pytest.mark.parametrize("field", OrderAttempt._fields)
+def test_no_edge_adopts_a_record_that_would_last_forever(field):
+    longest = schedule.failed(schedule.started(OrderAttempt(), 5, DAY_S), 365 * DAY_S, DAY_S)
+    assert schedule.is_plausible_attempt(longest, 5, DAY_S)
+    assert not schedule.is_plausible_attempt(longest._replace(**{field: 2**50}), 5, DAY_S)
+
+
 def test_a_node_waits_for_its_turn_unless_its_certificate_expires():
     assert [schedule.switch_delay_s(position, 3, 60) for position in range(3)] == [0, 60, 80]
     assert not schedule.may_switch(valid(0, 90), valid(59, 149), 60, 60 * DAY_S)
