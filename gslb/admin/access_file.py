@@ -1,4 +1,4 @@
-"""`access.json`, with which `gslb apply` and `gslb rollback` reach a cluster from another host.
+"""`access.json`, with which commands reach a cluster from another host.
 
 It lists the admin URLs of the edges, each with the fingerprint of its certificate, and has an
 operator's token. The token is sent only to a node with that certificate, so no certificate
@@ -19,6 +19,14 @@ from gslb.errors import GslbError
 
 ACCESS_FILE = "access.json"
 CERTIFICATE_DAYS = 20 * 365  # commands check its fingerprint, so it needs no renewal
+
+
+class AccessUrl(str):
+    """An admin URL from an access file. Requests to it use that file's token and fingerprint."""
+
+    __slots__ = ("fingerprint", "token")
+    fingerprint: str
+    token: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +54,17 @@ class Access:
         if not access.nodes or not all(url.startswith("https://") for url in access.nodes):
             raise GslbError(f"{path}: `nodes` must list URLs that begin with https://")
         return access
+
+    @property
+    def urls(self) -> dict[str, str]:
+        """The admin URLs with their credentials, by a name for messages."""
+        urls: dict[str, str] = {}
+        for text, fingerprint in self.nodes.items():
+            url = AccessUrl(text)
+            url.fingerprint = fingerprint
+            url.token = self.token
+            urls[f"the edge at {text.removeprefix('https://')}"] = url
+        return urls
 
     @property
     def text(self) -> str:

@@ -22,7 +22,7 @@ from pydantic import ValidationError
 
 from gslb import __version__
 from gslb.admin import unix_socket
-from gslb.admin.access_file import certificate_fingerprint
+from gslb.admin.access_file import AccessUrl, certificate_fingerprint
 from gslb.admin.operators import OPEN_PATHS, V1
 from gslb.admin.responses import NodeVersion
 from gslb.balancer.own_address import is_loopback
@@ -157,7 +157,7 @@ def request_json(node: str, path: str, **options: Any) -> JsonObject:
     """Send a request to a node, and return the JSON object in its response.
 
     Args:
-        node: The node's admin URL.
+        node: The node's admin URL. An `AccessUrl` brings its token and fingerprint.
         path: The path, without the `/v1` prefix.
         **options: The keyword arguments of `_request`: `method`, `body`, `token`, `timeout_s`, and
             query parameters.
@@ -168,6 +168,8 @@ def request_json(node: str, path: str, **options: Any) -> JsonObject:
         InvalidResponse: If the response isn't JSON.
         GslbError: If the URL is invalid.
     """
+    if isinstance(node, AccessUrl):
+        options |= {"token": node.token, "fingerprint": node.fingerprint}
     return _request(node, path if path in OPEN_PATHS else V1 + path, **options)
 
 

@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 import click
 
 from gslb.admin import client
+from gslb.admin.access_file import ACCESS_FILE, Access
 from gslb.common import json_documents, packaged_data
 from gslb.common.json_documents import JsonObject
 from gslb.config.files.zone_cache import NoZones
@@ -41,6 +42,7 @@ def load_usable(directory: Path) -> Config:
     Raises:
         ConfigError: If no part of the configuration is usable.
     """
+    refuse_sample_for_operator(directory)
     if directory == packaged_data.regions_directory():
         click.echo(
             f"gslb: no regions/ directory here, using the included sample: {NAME_FOLDER}",
@@ -56,7 +58,46 @@ def load_usable(directory: Path) -> Config:
         return error.usable
 
 
+def refuse_sample_for_operator(directory: Path) -> None:
+    """Raise `GslbError` if the command would use the sample, although the user has a cluster."""
+    if directory == packaged_data.regions_directory() and access_urls(directory):
+        raise GslbError(f"this command doesn't use {ACCESS_FILE}: run it on the host of a node")
+
+
+def access_urls(directory: Path) -> dict[str, str]:
+    """Return the admin URLs in the operator's access file by name; none if there is no such file.
+
+    The file is beside the configuration directory, so that ``--config`` always selects the cluster.
+    Without a configuration, it is in the current directory.
+    """
+    if named := os.environ.get("GSLB_ACCESS_FILE"):
+        return Access.read(Path(named)).urls
+    is_sample = directory == packaged_data.regions_directory()
+    file = Path(ACCESS_FILE) if is_sample else directory / ".." / ACCESS_FILE
+    return Access.read(file).urls if os.access(file, os.R_OK) else {}
+
+
 def node_urls(directory: Path, node: str | None, *, as_json: bool = True) -> dict[str, str]:
+    """Return the admin URLs for a command that concerns the whole cluster, by name.
+
+    They are those of the access file, or else as for `configured_urls`.
+    """
+    urls = access_urls(directory)
+    if node:
+        node = next((url for url in urls.values() if url == node), node)
+    elif urls:
+        return urls
+    return configured_urls(directory, node, as_json=as_json)
+
+
+def edge_urls(directory: Path, node: str | None) -> list[str]:
+    """Return the admin URLs for a request that only edges answer. See `node_urls`."""
+    if node or access_urls(directory):
+        return list(node_urls(directory, node).values())
+    return list(client.edge_urls(load_usable(directory)).values())
+
+
+def configured_urls(directory: Path, node: str | None, *, as_json: bool = True) -> dict[str, str]:
     """Return the admin URLs of all nodes by name, or only that of ``node`` (see `client.named`)."""
     if node:
         return client.named(node, as_json=as_json)

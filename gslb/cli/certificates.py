@@ -14,7 +14,7 @@ from gslb.cli.answers import (
     EXIT_FAILURE,
     EXIT_OK,
     Responses,
-    load_usable,
+    edge_urls,
     node_urls,
     request_all,
     show,
@@ -119,7 +119,7 @@ def _request_renewal(
 ) -> RenewalResponse:
     """Send the request to one edge. Raises GslbError."""
     body = {"name": name.lower().removesuffix("."), "revoke": revoke, "author": client.operator()}
-    for url in [node] if node else client.edge_urls(load_usable(directory)).values():
+    for url in edge_urls(directory, node):
         try:
             return client.request(
                 url,
@@ -132,7 +132,9 @@ def _request_renewal(
         except client.NodeUnreachable:
             if node:
                 raise
-    raise GslbError("no edge responds on this host: run the command at an edge, or use --node")
+    raise GslbError(
+        "no edge responds: run the command at an edge or beside access.json, or use --node"
+    )
 
 
 def _print_renewal(response: RenewalResponse) -> None:

@@ -317,10 +317,22 @@ def _instructions(host: NewHost) -> HostInstructions:
     )
 
 
+def _family(address: str) -> str:
+    return "IPv6" if ":" in address else "IPv4"
+
+
 def _layout_notes(layout: ClusterLayout) -> Iterator[str]:
     domain = layout.domain
     if len(layout.edges) == 1:
         yield f"there is only one edge: while it is down, {domain} can't be resolved"
+    for edge, addresses in layout.edges.items():
+        # Its Redis is reached at its first address.
+        family = _family(addresses[0])
+        if cut_off := [h.name for h in layout.hosts if family not in map(_family, h.addresses)]:
+            yield (
+                f"the Redis of {edge} is reached by {family}: make sure that "
+                f"{', '.join(cut_off)} can connect to {addresses[0]}"
+            )
     if not parent_zone(domain):
         yield (
             f"the edges will answer for all of {domain}. If it has other records, such as those "
@@ -369,3 +381,4 @@ def _format_summary(summary: InitSummary) -> Iterator[str]:
 
     yield f"\n4. Open https://{summary.domain}. To change something, edit {folder.CONFIG}/, and run:\n"
     yield f"  gslb apply {folder.CONFIG}"
+    yield "\nIn this folder, `gslb status` shows the cluster, and `gslb drain` empties a region."

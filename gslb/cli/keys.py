@@ -116,7 +116,7 @@ def token(name: str, scope: str, as_json: bool) -> None:
         return
     click.echo(
         f"1. Give this token to {name}. It is shown only now:\n  {secret}\n"
-        "2. Add this to gslb.yaml on all hosts, and run `gslb reload` on each:\n"
+        "2. Add this to gslb.yaml, and run `gslb apply`, or else `gslb reload` on each host:\n"
         f'  admin:\n    operators:\n      {name}: {{token: "{generated.token}", scope: {scope}}}'
     )
 

@@ -116,8 +116,8 @@ def cli() -> None:
     `gslb init`.
 
     On a node's own host, commands work for root, the node's user and the group of its admin socket.
-    Elsewhere, they need a token in the environment variable GSLB_ADMIN_TOKEN; see gslb token
-    --help.
+    Elsewhere, they need the file access.json that `gslb init` writes, or a token in the environment
+    variable GSLB_ADMIN_TOKEN; see gslb token --help.
     """
 
 

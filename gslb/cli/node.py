@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import time
-from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -12,7 +11,7 @@ import click
 from gslb.admin import client
 from gslb.admin.explanation import Explanation
 from gslb.cli import render
-from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, load_usable, show
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, access_urls, edge_urls, show
 from gslb.cli.check_results import CheckErrors, CheckSummary, print_check_summary
 from gslb.cli.options import DIRECTORY, json_option, node_options, own_config_option, secrets_option
 from gslb.config.compile.plan import compile_plan, edge_settings, geo_source
@@ -114,11 +113,13 @@ def explain(name: str, client_text: str, directory: Path, node: str | None, as_j
 
 def _explain(directory: Path, name: str, client_text: str, node: str | None) -> Explanation:
     """Get the explanation from a running edge, or else from the configuration alone."""
-    if node:
-        return client.request(node, "/explain", Explanation, name=name, client=client_text)
-    for url in client.edge_urls(load_usable(directory)).values():
-        with suppress(client.NodeUnreachable):
+    for url in (urls := edge_urls(directory, node)):
+        try:
             return client.request(url, "/explain", Explanation, name=name, client=client_text)
+        except client.NodeUnreachable:
+            # With an access file, `directory` may be the sample, which says nothing about the cluster.
+            if url == urls[-1] and (node or access_urls(directory)):
+                raise
     return _explain_offline(directory, name, client_text)
 
 

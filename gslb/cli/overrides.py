@@ -1,4 +1,4 @@
-"""``gslb drain``, ``undrain``, ``force`` and ``weight``, which set overrides on the local nodes."""
+"""``gslb drain``, ``undrain``, ``force`` and ``weight``, which set overrides."""
 
 from __future__ import annotations
 
@@ -14,7 +14,16 @@ import click
 from gslb.admin import client
 from gslb.admin.client import admin_urls
 from gslb.cli import render
-from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, load_usable, show
+from gslb.cli.answers import (
+    EXIT_ERROR,
+    EXIT_FAILURE,
+    EXIT_OK,
+    Responses,
+    access_urls,
+    load_usable,
+    node_urls,
+    show,
+)
 from gslb.cli.options import duration, node_options, together
 from gslb.cli.terminal import escape, new_console
 from gslb.common.json_documents import json_fields
@@ -160,8 +169,8 @@ def _override(
         raise click.UsageError(
             "--wait is for a whole region; `gslb servers` shows the running requests of a server"
         )
-    config = None if node else load_usable(directory)
-    urls = admin_urls(config) if config is not None else client.named(str(node), as_json=as_json)
+    config = None if node or access_urls(directory) else load_usable(directory)
+    urls = node_urls(directory, node, as_json=as_json) if config is None else admin_urls(config)
     if (
         wait_s
         and not dry_run
@@ -198,7 +207,7 @@ def _override(
         return EXIT_ERROR
     if not responses.received:
         return EXIT_FAILURE
-    if config is not None and not as_json and not parsed_target.pool:
+    if not node and not as_json and not parsed_target.pool:
         accepted = [urls[name] for name in responses.received]
         if warning := _unreached_warning(config, accepted):
             click.echo(warning)
@@ -341,11 +350,11 @@ def _partial_warning(
     return f"{text} To undo it, run: {undo}" if undo else text
 
 
-def _unreached_warning(config: Config, accepted: Iterable[str]) -> str:
+def _unreached_warning(config: Config | None, accepted: Iterable[str]) -> str:
     """Return a warning that names the nodes that an override doesn't reach, or "".
 
     Args:
-        config: The configuration, which lists all nodes.
+        config: The configuration, which lists all nodes; None if the command uses an access file.
         accepted: The admin URLs of the nodes that accepted the override.
     """
     nodes = []
@@ -358,14 +367,18 @@ def _unreached_warning(config: Config, accepted: Iterable[str]) -> str:
             shared += [endpoint for endpoint in endpoints if endpoint.is_shared]
     except GslbError:
         return ""
+    if any(endpoint.up for endpoint in shared):
+        return ""
+    reason = "The shared Redis can't be reached" if shared else "The nodes share no Redis"
+    if config is None:
+        return f"{reason}: run this command on the hosts of all other nodes, too."
     # The node of a renamed region keeps its old name until it is stopped and started.
     renamed = {region.was: name for name, region in config.regions.items()}
     names = [NodeId.parse(node).name for node in nodes]
     reached = {renamed.get(name, name) for name in names}
     others = sorted({*config.edges, *config.balancers} - reached)
-    if not others or any(endpoint.up for endpoint in shared):
+    if not others:
         return ""
-    reason = "The shared Redis can't be reached" if shared else "The nodes share no Redis"
     return f"{reason}: run this command on the hosts of {', '.join(others)}, too."
 
 

@@ -17,7 +17,14 @@ from gslb.admin.client import admin_urls
 from gslb.admin.reload_responses import ReloadResult, RestartAccepted
 from gslb.admin.responses import ErrorResponse
 from gslb.cli import render
-from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, node_urls
+from gslb.cli.answers import (
+    EXIT_ERROR,
+    EXIT_FAILURE,
+    EXIT_OK,
+    Responses,
+    configured_urls,
+    refuse_sample_for_operator,
+)
 from gslb.cli.options import node_options
 from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject, json_fields
@@ -91,7 +98,7 @@ def reload(
         )
     if accept or skip_canary:
         raise click.UsageError("--rollback can't be combined with --accept or --skip-canary")
-    urls = node_urls(directory, node, as_json=as_json)
+    urls = configured_urls(directory, node, as_json=as_json)
     code = _reload_each(urls, "/reload/rollback", as_json=as_json)
     if code == EXIT_OK and not has_public_keys(directory):
         click.echo("gslb: restore the previous files, too: the next reload reads them", err=True)
@@ -115,8 +122,9 @@ def reload_nodes(
     if node:
         urls = client.named(node, as_json=as_json)
     elif has_public_keys(directory):  # errors in the files may not matter
-        urls = node_urls(directory, None)
+        urls = configured_urls(directory, None)
     else:
+        refuse_sample_for_operator(directory)
         try:
             # Zone files are skipped, since the nodes read them anyway.
             config = load(directory, environment=dict(os.environ), zones=NoZones())
@@ -241,7 +249,7 @@ def restart(directory: Path, node: str | None, as_json: bool) -> int:
 
     To change environment variables, stop and start the node instead.
     """
-    urls = node_urls(directory, node, as_json=as_json)
+    urls = configured_urls(directory, node, as_json=as_json)
     code = EXIT_FAILURE
     responses = Responses[RestartResult]()
     for name, url in urls.items():

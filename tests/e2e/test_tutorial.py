@@ -51,7 +51,7 @@ ns 3600 IN A {PROVIDER}
 """
 CONSOLE = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 # A reader repeats these until they show the result. All other commands must succeed at once.
-QUERY = re.compile(r"curl |dig |gslb delegation |ssh .* gslb status")
+QUERY = re.compile(r"curl |dig |gslb delegation |gslb status")
 # An order fails if the CA asks the second edge while that is starting. The next one follows after a minute.
 SHOWN_S = 240.0
 # The resolvers must not remember the NXDOMAIN of that edge for longer.

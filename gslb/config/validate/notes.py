@@ -172,9 +172,10 @@ def _note_missing_families(config: Config, plan: Plan) -> Iterator[str]:
     for (family, lacking), names in affected.items():
         services = _abbreviate(names)
         remedy = ", or write `families: together`" if family == 6 else ""
+        verb, pronoun = ("has", "it") if len(lacking) == 1 else ("have", "them")
         yield (
-            f"{services}: {', '.join(lacking)} has no IPv{family} address, so clients near it "
-            f"that use IPv{family} go to another region. Give it one{remedy}"
+            f"{services}: {', '.join(lacking)} {verb} no IPv{family} address, so clients near "
+            f"{pronoun} that use IPv{family} go to another region. Give {pronoun} one{remedy}"
         )
 
 

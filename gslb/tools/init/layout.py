@@ -152,6 +152,8 @@ def _refuse_shared(addresses: tuple[str, ...], others: tuple[str, ...], owner: s
 
 def parse_domain(text: str) -> str:
     """Parse the domain. Letters outside ASCII are refused, with the form that DNS uses."""
+    if "://" in text:
+        raise GslbError(f"{text!r} is a URL: write only the name, such as app.example.com")
     domain: str = _validate(Domain, _validate(ServerHost, text.strip()))
     if domain.rpartition(".")[2].isdigit():
         raise GslbError(f"{text!r} is not a domain: write a name, such as app.example.com")
@@ -188,7 +190,7 @@ def parse_servers(text: str) -> tuple[tuple[str, int], ...]:
         has_port = (
             port.isascii() and port.isdigit() and len(port) <= 5 and 0 < int(port) <= PORT_MAX
         )
-        if not has_port or "%" in host or is_bracketed != (":" in host):
+        if not host or not has_port or "%" in host or is_bracketed != (":" in host):
             raise GslbError(
                 f"{word!r} is not a server: write its host and port, such as 10.0.0.1:8000 or "
                 "[2001:db8::1]:8000"

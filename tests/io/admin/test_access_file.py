@@ -1,25 +1,40 @@
-"""The client sends its token only to the certificate that the access file names."""
+"""Commands use the access file, and send its token only to the certificate that it names."""
 
 import ssl
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from click.testing import CliRunner
 
 from gslb.admin import client
 from gslb.admin.access_file import Access, new_admin_certificate
+from gslb.cli import options
+from gslb.cli.main import cli
 from gslb.errors import GslbError
 
 
-def test_only_the_pinned_certificate_gets_the_token(tmp_path, monkeypatch):
+@pytest.fixture
+def edge(tmp_path, monkeypatch):
+    """An HTTPS server that notes the token of each request. Commands run in an empty folder."""
     monkeypatch.setattr(client, "_connect_unix", lambda *_, **__: None)  # as on another host
     monkeypatch.setattr(client, "TIMEOUT_S", 60.0)
+    monkeypatch.setattr(options, "INSTALLED_DIRECTORY", tmp_path / "etc")
+    monkeypatch.chdir(tmp_path)
+    for name in ("GSLB_CONFIG", "GSLB_ACCESS_FILE", "GSLB_ADMIN_TOKEN"):
+        monkeypatch.delenv(name, raising=False)
     tokens = []
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self):
+            self.rfile.read(int(self.headers.get("Content-Length", 0)))
             tokens.append(self.headers["Authorization"])
             self.wfile.write(b"HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+
+        def do_POST(self):
+            self.do_GET()
 
     own = new_admin_certificate()
     (tmp_path / "admin.pem").write_text(own.certificate + own.key)
@@ -29,21 +44,75 @@ def test_only_the_pinned_certificate_gets_the_token(tmp_path, monkeypatch):
         server.socket = context.wrap_socket(server.socket, server_side=True)
         server.handle_error = lambda *_: None  # the client closes the refused connections
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-
-        def request(fingerprint):
-            url = f"https://127.0.0.1:{server.server_port}"
-            options = {"token": "secret", "fingerprint": fingerprint, "timeout_s": 60.0}
-            return client.request_json(url, "/bundle", **options)
-
+        url = f"https://127.0.0.1:{server.server_port}"
         try:
-            with pytest.raises(client.NodeUnreachable, match="not the expected one"):
-                request(new_admin_certificate().fingerprint)
-            with pytest.raises(client.NodeUnreachable, match="CERTIFICATE_VERIFY_FAILED"):
-                request("")
-            assert request(own.fingerprint) == {}
+            yield SimpleNamespace(url=url, fingerprint=own.fingerprint, tokens=tokens)
         finally:
             server.shutdown()
-    assert tokens == ["Bearer secret"]
+
+
+def write_access(url, fingerprint):
+    Path("access.json").write_text(Access({url: fingerprint}, "secret").text)
+
+
+def gslb(line, **environment):
+    return CliRunner().invoke(cli, line.split(), env=environment, catch_exceptions=False)
+
+
+def test_only_the_pinned_certificate_gets_the_token(edge):
+    def request(fingerprint):
+        return client.request_json(
+            edge.url, "/bundle", token="secret", fingerprint=fingerprint, timeout_s=60.0
+        )
+
+    with pytest.raises(client.NodeUnreachable, match="not the expected one"):
+        request(new_admin_certificate().fingerprint)
+    with pytest.raises(client.NodeUnreachable, match="CERTIFICATE_VERIFY_FAILED"):
+        request("")
+    assert request(edge.fingerprint) == {}
+    assert edge.tokens == ["Bearer secret"]
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "status",
+        "status --config config",
+        "status --node URL",
+        "history",
+        "alerts",
+        "alerts unsilence",
+        "certificates",
+        "certificates renew app.example.com",
+        "explain app.example.com --client 192.0.2.1",
+        "drain frankfurt",
+        "undrain frankfurt --node URL",
+    ],
+)
+def test_commands_use_the_access_file(edge, command):
+    Path("config").mkdir()
+    command = command.replace("URL", edge.url)
+    write_access(edge.url, new_admin_certificate().fingerprint)
+    assert (gslb(command).exit_code != 0, edge.tokens) == (True, [])
+    write_access(edge.url, edge.fingerprint)
+    gslb(command)
+    assert set(edge.tokens) == {"Bearer secret"}
+
+
+def test_the_configuration_selects_the_cluster_unless_a_file_is_named(edge):
+    write_access(edge.url, edge.fingerprint)
+    Path("other/config").mkdir(parents=True)
+    assert "gslb.yaml" in gslb("undrain frankfurt --config other/config").stderr
+    assert edge.tokens == []
+    gslb("undrain frankfurt --config other/config", GSLB_ACCESS_FILE="access.json")
+    assert edge.tokens == ["Bearer secret"]
+
+
+@pytest.mark.parametrize("command", ["reload", "restart", "servers"])
+def test_commands_for_one_host_neither_use_the_access_file_nor_the_sample(edge, command):
+    write_access(edge.url, edge.fingerprint)
+    assert "run it on the host of a node" in gslb(command).stderr
+    assert edge.tokens == []
 
 
 def test_an_access_file_has_only_https_urls(tmp_path):

@@ -168,6 +168,9 @@ def test_ipv6_coordinates_and_a_host_with_two_nodes(here):
     regions = "--region null=-33.9,18.4 192.0.2.1 [::1]:81 --region Oslo 2001:db8::3 true:81"
     result = gslb(f"init --domain a.example.com {edges} {regions} --agree-to-terms")
     assert "scp -r hosts/edge-2 '[2001:db8::2]:' && ssh -t 2001:db8::2 " in result.output
+    assert re.findall(r"note: the Redis of .*", result.output) == [
+        "note: the Redis of edge-1 is reached by IPv4: make sure that edge-2, oslo can connect to 192.0.2.1"
+    ]
     config = load(here / "config", environment=None)
     assert (config.regions["null"].location.latitude, config.regions["oslo"].location.country) == (
         -33.9,
@@ -201,6 +204,7 @@ def test_odd_but_valid_values_are_written_literally(here):
     [
         ("app.example.com", "'a.example.com\ncluster: x'", "is not a host"),
         ("app.example.com", "../../x.com", "is not a DNS name"),
+        ("app.example.com", "https://app.example.com/", "write only the name"),
         ("app.example.com", "192.0.2.1", "is not a domain"),
         ("app.example.com", "localhost", "at least two labels"),
         ("app.example.com", "bücher.example", "xn--bcher-kva.example"),
@@ -222,6 +226,7 @@ def test_odd_but_valid_values_are_written_literally(here):
         ("Frankfurt", "50.1,8.7", "a name and coordinates"),
         ("Frankfurt", "a=91,0", "is not a location"),
         ("10.0.0.1:8000", "10.0.0.1", "write its host and port"),
+        ("10.0.0.1:8000", "8000", "write its host and port"),
         ("10.0.0.1:8000", "10.0.0.1:65536", "write its host and port"),
         ("10.0.0.1:8000", "'[::1%}]:81'", "write its host and port"),
         ("10.0.0.1:8000", "'a}]:81'", "is not a DNS name"),
