@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 from collections import OrderedDict
-from typing import Any
+from typing import Any, SupportsIndex
 
 from gslb.balancer.proxy.upstream import ServerConnections, Upstream
 from gslb.common.limit_log import LimitLog
@@ -45,14 +45,14 @@ class ConnectionsByName(ServerConnections):
         settings: The arguments of ServerConnections.
     """
 
-    __slots__ = ("_by_name", "_limit_log", "_recently_idle")
+    __slots__ = ("_by_name", "_idle_of_names", "_limit_log")
 
     def __init__(self, limit_log: LimitLog, *settings: Any) -> None:
         super().__init__(*settings)
         self._limit_log = limit_log
         self._by_name: dict[str, _NamedConnections] = {}
-        # The connections that have last become idle, the oldest first. Some are busy again.
-        self._recently_idle: OrderedDict[Upstream, None] = OrderedDict()
+        # The idle connections of all other names, the oldest first.
+        self._idle_of_names: OrderedDict[Upstream, None] = OrderedDict()
 
         # Requests call `choose` only if there is an alternative, so that other pools pay nothing.
         self.alternative = self
@@ -74,18 +74,17 @@ class ConnectionsByName(ServerConnections):
 
     def note_idle(self, upstream: Upstream) -> None:
         """Count an idle connection of another name, and close the oldest if there are too many."""
-        self._recently_idle[upstream] = None
-        self._recently_idle.move_to_end(upstream)
+        self._idle_of_names[upstream] = None
 
         idle_max = IDLE_DEFAULT if self.rule.idle == IDLE_MAX else self.rule.idle
-        if len(self._recently_idle) > idle_max:
-            oldest, _ = self._recently_idle.popitem(last=False)
-            if oldest in oldest.connections.idle:
-                self._limit_log.reached(BuiltinLimit.SNI_CONNECTIONS, server=self.host)
-                oldest.abort()
+        if len(self._idle_of_names) > idle_max:
+            self._limit_log.reached(BuiltinLimit.SNI_CONNECTIONS, server=self.host)
+            oldest, _ = self._idle_of_names.popitem(last=False)
+            oldest.abort()
 
-    def note_closed(self, upstream: Upstream) -> None:
-        self._recently_idle.pop(upstream, None)
+    def forget_idle(self, upstream: Upstream) -> None:
+        """Stop counting a connection of another name, which is now busy or closed."""
+        self._idle_of_names.pop(upstream, None)
 
     def close_idle(self) -> None:
         super().close_idle()
@@ -108,6 +107,24 @@ class ConnectionsByName(ServerConnections):
         return open_count
 
 
+class _IdleOfName(list[Upstream]):
+    """The idle connections for one name.
+
+    Requests take a connection with `pop`. Overriding it keeps the count off the path of other pools.
+    """
+
+    __slots__ = ("_parent",)
+
+    def __init__(self, parent: ConnectionsByName) -> None:
+        super().__init__()
+        self._parent = parent
+
+    def pop(self, index: SupportsIndex = -1) -> Upstream:
+        upstream = super().pop(index)
+        self._parent.forget_idle(upstream)
+        return upstream
+
+
 class _NamedConnections(ServerConnections):
     """The connections to a server for one name that a request has chosen."""
 
@@ -127,6 +144,7 @@ class _NamedConnections(ServerConnections):
         )
         self.parent = parent
         self.server_name = name
+        self.idle = _IdleOfName(parent)
         self.retired = parent.retired
         # The limit of private connections applies to all names together, too.
         self.private = parent.private
@@ -138,4 +156,4 @@ class _NamedConnections(ServerConnections):
 
     def remove(self, upstream: Upstream) -> None:
         super().remove(upstream)
-        self.parent.note_closed(upstream)
+        self.parent.forget_idle(upstream)
