@@ -172,9 +172,7 @@ class Stream:
             path = path[: path.index("?")]
         entry = self._rules.find(request.host, path)
         if entry is None:
-            self._begin_log(target, specials)
-            if not self._rules.screens or self._screen(target, data[:end], specials) is not None:
-                self.fail("no_route")
+            self._refuse_without_route(target, data[:end], specials)
             return
 
         request.inspects_response = entry.inspects_response or self._writer.closing
@@ -299,20 +297,21 @@ class Stream:
         request = self.request
         extras = self._make_extras()
         head = data[:end]
-        received = Request(request.method, request.host, target, head, self._address(specials))
-        pool = self._rules.find_pool(received)
+        received = self._as_received(target, head, specials)
+        entry = self._rules.find_route(received)
 
         # A request that goes to no server, or that is complete and asks for no allowed upgrade,
         # can't occupy a server for long. It needs no special treatment.
-        if pool is None or not (request.body_left or extras.upgrade):
+        if entry is None or not entry.route.pools or not (request.body_left or extras.upgrade):
             self.dispatch(target, data, end, specials)
             return
 
         # Refuse a request before its body is read, and before `100 Continue` asks for it.
         self._begin_log(target, specials)
-        if self._rules.screens and self._screen(target, head, specials) is None:
+        if self._rules.screens and not self._screen(entry, self._describe(received), specials):
             return
 
+        pool = entry.pool
         request.pool = pool
         request.started = self._runtime.clock()
 
@@ -403,12 +402,25 @@ class Stream:
         self._apply_rules(entry, Request(request.method, request.host, target, data[:end], address))
         return True
 
+    def _refuse_without_route(self, target: bytes, head: bytes, specials: Sequence[Field]) -> None:
+        """Answer with 404, unless the balancer's access rule refuses the client."""
+        self._begin_log(target, specials)
+        if not self._rules.screens or self._screen(
+            None, self._describe(self._as_received(target, head, specials)), specials
+        ):
+            self.fail("no_route")
+
     def _screen_and_apply_rules(
         self, entry: RouteEntry, target: bytes, head: bytes, specials: Sequence[Field]
     ) -> bool:
         """The rest of `_inspect` for a route whose requests are screened."""
-        received = self._screen(target, head, specials)
-        if received is None:
+        extras = self.extras or NO_EXTRAS
+        received = extras.received or self._describe(self._as_received(target, head, specials))
+        chosen = self._rules.choose(received) if entry.route.conditional else entry
+
+        # `begin` has screened an upload, but a reload may have replaced its route since then.
+        has_passed = chosen is not None and chosen is extras.screened_for
+        if not (has_passed or self._screen(chosen, received, specials)):
             return True
 
         request = self.request
@@ -420,30 +432,27 @@ class Stream:
         return True
 
     def _screen(
-        self, target: bytes, head: bytes, specials: Sequence[Field]
-    ) -> RequestVariables | None:
+        self, entry: RouteEntry | None, received: RequestVariables, specials: Sequence[Field]
+    ) -> bool:
         """Apply the access rules and the body size limit, and choose the request's timeouts.
 
         This comes before all other rules, so a refused request never reaches a server, a mirror or
-        another region. An upload is screened both before and after its body is buffered.
-
-        Returns:
-            The request, or None if it was refused.
+        another region. Return whether the request has passed.
         """
         request = self.request
-        is_first_time = self.extras is None or self.extras.received is None
-        received = self._describe(target, head, specials)
-        entry = self._rules.find_route(received)
         request.pool = None  # it may still be that of the previous request
 
         access = self._rules.access
         route = entry.route if entry is not None else None
         if access is not None and not access.permits(route, received, self._verified(specials)):
             self.shed("forbidden")
-            return None
+            return False
         if entry is None:
-            return received
+            return True
 
+        extras = self._make_extras()
+        is_first_time = extras.screened_for is None
+        extras.screened_for = entry
         request.deadlines = entry.deadlines
         bytes_max = entry.request_limits.body_bytes_max
         if bytes_max and is_first_time and (request.body_left or len(request.message) > bytes_max):
@@ -452,9 +461,9 @@ class Stream:
                 limit.check_start(request.message, request.body_left)
             except HttpError as error:
                 self.refuse(error)
-                return None
+                return False
             self._connection.observe_chunks(limit.check_chunks)
-        return received
+        return True
 
     def _verified(self, specials: Sequence[Field]) -> Address:
         """Return the client's address for access rules, or NOBODY if it is unknown.
@@ -467,13 +476,14 @@ class Stream:
             return NOBODY
         return parse_address(self._address(specials, NOBODY).decode()) or NOBODY
 
-    def _describe(self, target: bytes, head: bytes, specials: Sequence[Field]) -> RequestVariables:
-        """Keep the request in the extras, for variables and for the access log."""
+    def _as_received(self, target: bytes, head: bytes, specials: Sequence[Field]) -> Request:
         request = self.request
+        return Request(request.method, request.host, target, head, self._address(specials))
+
+    def _describe(self, received: Request) -> RequestVariables:
+        """Keep the request in the extras, for variables and for the access log."""
         extras = self._make_extras()
-        extras.received = self._variables(
-            Request(request.method, request.host, target, head, self._address(specials))
-        )
+        extras.received = self._variables(received)
 
         # The logger looks at the extras only if the request has an assigned id.
         log = self._runtime.access_log

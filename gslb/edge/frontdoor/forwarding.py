@@ -290,7 +290,7 @@ class ForwardingStream(Stream):
         proxy = self._proxy
         self._begin_log(target, specials)
         if self._rules.screens:
-            self._describe(target, data[:end], specials)
+            self._describe(self._as_received(target, data[:end], specials))
 
         try:
             service = proxy.redirects.requested(request.method, request.host.encode(), target)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gslb.balancer.proxy.rules import RoutedRequest
+from gslb.balancer.proxy.rules import RoutedRequest, RouteEntry
 from gslb.balancer.proxy.streams.mirror import MirroredRequest
 from gslb.balancer.proxy.streams.uploads import UnfinishedRequest
 from gslb.http.forwarding import Peer
@@ -21,6 +21,7 @@ class RequestExtras:
         scheme: The scheme that the client used, if the head had special fields (`client_scheme`).
         upgrade: The protocols that the server may switch to.
         received: The request as the client sent it, if it was screened (`Stream._screen`).
+        screened_for: The route whose access rules and limits it has passed.
         routed: What the rules have decided.
         original: The request before the rules changed it, for region failover.
         reason: Why the request was sent to another region.
@@ -38,6 +39,7 @@ class RequestExtras:
         "request_id",
         "routed",
         "scheme",
+        "screened_for",
         "unfinished",
         "upgrade",
     )
@@ -49,6 +51,7 @@ class RequestExtras:
         self.scheme = b""
         self.upgrade = b""
         self.received: RequestVariables | None = None
+        self.screened_for: RouteEntry | None = None
         self.routed: RoutedRequest | None = None
         self.original = b""
         self.reason = ""
