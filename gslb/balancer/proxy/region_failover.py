@@ -234,11 +234,11 @@ class RegionFailover:
 
     def applies(self, reason: str, request: UpstreamRequest) -> bool:
         """Whether a request that has failed may be sent to another region."""
-        pool = request.pool
-        # A request whose pool consists of other regions has already left this one.
-        return _may_leave_region(reason, request) and (
-            pool is None or pool.state.pool.name not in self.pools
-        )
+        return _may_leave_region(reason, request) and not self.has_left(request)
+
+    def has_left(self, request: UpstreamRequest) -> bool:
+        """Whether a request was sent to another region."""
+        return request.pool is not None and request.pool.state.pool.name in self.pools
 
     def error(
         self, reason: str, request: UpstreamRequest, extras: RequestExtras | None

@@ -22,7 +22,7 @@ from gslb.http.response_head import UNTIL_CLOSE, ResponseHead
 class ResponseWriter:
     """Writes the responses of one client connection.
 
-    A plain response is written unchanged by `plain`. For any other final response of a server,
+    A plain response is written by `plain`, without parsing. For any other final response of a server,
     `frame` builds the head and chooses a framing that the client understands, `body` forwards each
     part of the body, and `end_body` completes it. Methods such as `error` and `redirect` build
     gslb's own responses, which `respond` writes.
@@ -42,15 +42,19 @@ class ResponseWriter:
     # Responses of servers
 
     def plain(self, data: bytes, end: int) -> None:
-        """Write a plain response unchanged. This is on the hot path.
+        """Write a plain response, with the headers for all routes. This is on the hot path.
 
         Args:
             data: A head that `PLAIN_RESPONSE` matches, followed by the whole body or by nothing.
             end: The length of the head.
         """
+        runtime = self.runtime
+        if runtime.response_edits is not None:
+            data = runtime.response_edits.apply_constants(data, end)
+
         size = len(data)
         self.sent_bytes = size
-        self.runtime.sent += size
+        runtime.sent += size
         self._write(data)
 
     def interim(self, data: bytes, head: ResponseHead) -> None:

@@ -37,7 +37,7 @@ from gslb.http.compression import Coder, Compression, coded_head, not_modified_h
 from gslb.http.cookies import cookie_set_by, set_cookie, with_cookie, without_cookie
 from gslb.http.request import Request
 from gslb.http.response_head import ResponseHead
-from gslb.model import Balancer, Route, Server
+from gslb.model import Balancer, HeadEdits, Route, Server
 
 _NOT_MODIFIED = b"HTTP/1.1 304 "
 
@@ -99,7 +99,7 @@ class RouteEntry:
     ) -> None:
         self.route = route
         self.breaker = breaker
-        self.actions = compile_actions(route, runtime.balancer.response_fields)
+        self.actions = compile_actions(route, _edits_for_all(route, runtime))
         self.request_limits = request_limits(runtime.balancer, route)
         has_timeouts = self.request_limits.timeouts != runtime.timeouts
         self.deadlines = RouteDeadlines(runtime, self.request_limits) if has_timeouts else runtime
@@ -155,6 +155,17 @@ class RouteEntry:
         self.inspects_request = self.has_rules
         self.only_logs = False
         self.only_sessions = False
+
+
+def _edits_for_all(route: Route, runtime: Runtime) -> HeadEdits | None:
+    """Return the response edits for all routes, if the actions of this route must include them.
+
+    Constant ones, such as HSTS, need no rule: they are applied where a server's response is
+    written, so that its request stays on the fast path.
+    """
+    has_variables = runtime.response_edits is not None and runtime.response_edits.has_variables
+    needs_rule = has_variables or route.response_fields is not None or not route.pools
+    return runtime.balancer.response_fields if needs_rule else None
 
 
 def _inspects_response(pool: ProxyPool) -> bool:
@@ -599,8 +610,12 @@ class Rules:
         """
         if routed.compression is not None:
             head = routed.coded(head)
+
+        # The edits come before the cookie, which depends on the final Cache-Control.
         if routed.edits is not None:
             head = routed.edits.apply(head, routed.received)
+        elif self._runtime.response_edits is not None:
+            head = self._runtime.response_edits.apply_constants(head, len(head))
 
         stickiness = routed.pool.stickiness
         wall_s = self._runtime.wall_s

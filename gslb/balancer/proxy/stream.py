@@ -677,10 +677,13 @@ class Stream:
             )
 
         client_head = writer.frame(data, head, length, coder, to_head=request.method == b"HEAD")
+        for_all = self._runtime.response_edits
         if routed is not None and request.server is not None:
             client_head = self._rules.edit_response_head(
                 routed, client_head, request.server, secure=self._client_uses_tls
             )
+        elif for_all is not None and not self._shared.failover.has_left(request):
+            client_head = for_all.apply_constants(client_head, len(client_head))
         writer.respond(client_head)
 
     def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None:

@@ -64,6 +64,12 @@ def canonical(name: bytes) -> bytes:
 # Fields
 
 
+def _lines_named(names: Collection[str]) -> re.Pattern[bytes]:
+    """Return a pattern for the lines with these names in any spelling (see `canonical`)."""
+    spellings = [re.escape(canonical(name.encode())).replace(b"\\-", b"[-_]") for name in names]
+    return re.compile(rb"\n(?i:%b):[^\n]*+" % (b"|".join(spellings) or b"(?!)"))
+
+
 class HeaderEdits:
     """Sets, adds and removes headers.
 
@@ -71,13 +77,11 @@ class HeaderEdits:
         has_variables: Whether `apply` needs the request, as RequestVariables.
     """
 
-    __slots__ = ("_added", "_removed", "_templates", "has_variables")
+    __slots__ = ("_ending", "_remove", "_templates", "has_variables")
 
     def __init__(self, edits: HeadEdits) -> None:
-        self._removed = frozenset(
-            canonical(name.encode("ascii")) for name in (*dict(edits.set), *edits.remove)
-        )
-        self._added: list[bytes] = []
+        self._remove = _lines_named((*dict(edits.set), *edits.remove)).sub
+        constant_lines = []
         self._templates: list[tuple[bytes, HeaderTemplate]] = []
         for name, value in (*edits.set, *edits.add):
             start = f"{name}: ".encode("ascii")
@@ -85,19 +89,22 @@ class HeaderEdits:
             if template.constant is None:
                 self._templates.append((start, template))
             else:
-                self._added.append(start + template.constant)
+                constant_lines.append(start + template.constant + b"\r\n")
+        self._ending = b"".join(constant_lines) + b"\r\n"
         self.has_variables = bool(self._templates)
 
     def apply(self, head: bytes, request: Request | None = None) -> bytes:
         """Apply the edits to a complete, valid head. Variables that yield nothing add no header."""
-        lines = head.split(b"\r\n")  # the last two are empty
-        removed = self._removed
-        kept = [line for line in lines[1:-2] if canonical(line.partition(b":")[0]) not in removed]
+        lines = self._remove(b"", head[:-2])
         if self.has_variables:
             assert isinstance(request, RequestVariables)
             values = ((start, template.of(request)) for start, template in self._templates)
-            kept += [start + value for start, value in values if value]
-        return b"\r\n".join((lines[0], *kept, *self._added, b"", b""))
+            lines += b"".join(start + value + b"\r\n" for start, value in values if value)
+        return lines + self._ending
+
+    def apply_constants(self, message: bytes, end: int) -> bytes:
+        """Apply the edits that need no request to a message whose head has the length `end`."""
+        return self._remove(b"", message[: end - 2]) + self._ending + message[end:]
 
     def apply_to_message(self, message: bytes, request: Request | None = None) -> bytes:
         """Apply the edits to a head that may be followed by a part of the body."""

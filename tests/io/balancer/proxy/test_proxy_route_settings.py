@@ -11,6 +11,7 @@ from functools import partial
 
 import pytest
 
+from gslb.balancer.routing.access import AccessControl
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
 from gslb.http import region_hop
@@ -417,6 +418,30 @@ async def test_a_reload_changes_the_settings_of_an_open_connection(region):
         assert await region.status("/", connection=connection) == status
 
 
+async def test_an_upload_is_screened_once_unless_a_reload_replaces_its_route(region, monkeypatch):
+    screened = []
+    permits = AccessControl.permits
+    monkeypatch.setattr(
+        AccessControl, "permits", lambda *args: screened.append(args) or permits(*args)
+    )
+    await region.run(route("/*", deny=[OUTSIDE]))
+
+    async def upload(meanwhile):
+        reader, writer = await asyncio.open_connection("127.0.0.1", region.running.port)
+        region.cleanup.callback(abort, writer)
+        writer.write(request("PUT", "Content-Length: 1", "Expect: 100-continue"))
+        assert (await read_head(reader)).startswith(b"HTTP/1.1 100")
+        meanwhile()
+        writer.write(b"x")
+        return (await one_response(reader))[0]
+
+    assert await upload(lambda: None) == 200
+    assert len(screened) == 1
+
+    denying = World(region.plan(route("/*", deny=["127.0.0.1"])), Status())
+    assert await upload(lambda: region.running.proxy.swap(denying)) == 403
+
+
 # Headers
 
 
@@ -478,6 +503,62 @@ async def test_response_headers_for_all_routes(region):
         assert (reply.status, reply.fields["x-a"], reply.fields["cache-control"]) == values
         assert reply.fields["strict-transport-security"] == "max-age=1"
         assert "server" not in reply.fields
+
+
+@pytest.mark.parametrize(
+    "reply",
+    [
+        OK,
+        OK.replace(b"200 OK", b"503 Busy"),
+        b"HTTP/1.1 200 OK\r\nDate: x\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n",
+    ],
+    ids=["plain", "parsed", "chunked"],
+)
+async def test_constant_headers_for_all_routes_are_added_once_and_need_no_rule(region, reply):
+    await region.run(
+        route("/served"),
+        route("/own", response_headers={"add": {"X-B": "route"}}),
+        route("/rewritten", rewrite={"path": "/"}),
+        route("/compressed", compression={}),
+        {"match": {"path": "/fixed"}, "respond": {"body": "ok"}},
+        reply=reply.replace(b"Date", b"SERVER: s\r\nx_a: server\r\nServer-Id: 1\r\nDate"),
+        response_headers={"set": {"X-A": "all"}, "add": {"X-Once": "1"}, "remove": ["Server"]},
+    )
+    assert not region.running.proxy._rules.find(WWW, "/served").inspects_request
+
+    for path in ("/served", "/served", "/own", "/rewritten", "/compressed", "/fixed"):
+        reader, writer = await asyncio.open_connection("127.0.0.1", region.running.port)
+        region.cleanup.callback(abort, writer)
+        writer.write(request(target=path))
+        assert (await read_head(reader)).count(b"\r\nX-Once: 1\r\n") == 1
+
+        answer = await region.ask(path)
+        assert (answer.fields["x-a"], answer.body) == ("all", b"ok")
+        assert not {"server", "x_a"} & answer.fields.keys()
+        assert ("server-id" in answer.fields) is (path != "/fixed")
+
+
+async def test_a_session_cookie_stays_private_despite_the_headers_for_all_routes(region):
+    for_all = {"set": {"Cache-Control": "no-cache"}}
+    await region.run(route("/*"), pool={"sticky": {"by": "cookie"}}, response_headers=for_all)
+    reader, writer = await asyncio.open_connection("127.0.0.1", region.running.port)
+    region.cleanup.callback(abort, writer)
+    writer.write(request())
+    head = await read_head(reader)
+    assert b"\r\nCache-Control: no-cache\r\nCache-Control: private\r\nSet-Cookie: " in head
+
+
+async def test_a_response_from_another_region_gets_no_constant_headers_here(cluster):
+    await cluster.run(
+        balancer={"response_headers": {"add": {"X-Once": "1"}}, "region_failover": "proxy"}
+    )
+    cluster.region_sees("eu", draining=True)
+    reader, writer = await asyncio.open_connection("127.0.0.1", cluster.ports["eu"])
+    cluster.stops.append(partial(abort, writer))
+    writer.write(request())
+    head = await read_head(reader)
+    assert head.startswith(b"HTTP/1.1 200")
+    assert head.count(b"X-Once") == 1
 
 
 async def test_each_response_of_a_cluster_has_the_headers_of_one_node(cluster):

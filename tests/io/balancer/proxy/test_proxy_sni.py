@@ -146,6 +146,32 @@ async def test_invented_hosts_leave_a_limited_number_of_connections(
     await until(lambda: not server.writers)
 
 
+async def test_busy_connections_do_not_count_against_the_limit(proxy_for, server_for, monkeypatch):
+    monkeypatch.setattr(sni, "IDLE_DEFAULT", 2)
+    released = asyncio.Event()
+
+    async def answer(backend, reader, writer):
+        while True:
+            backend.heads.append(head := await read_head(reader))
+            if head.startswith(b"DELETE"):
+                await released.wait()
+            writer.write(OK)
+
+    server = await server_for(handler=answer)
+    running = await proxy_for(server)
+    await get(running, "rare.example.com")
+    await get(running, "busy.example.com")
+    slow = request("DELETE", "Connection: close", host="busy.example.com")
+    busy = asyncio.create_task(talk(running.port, slow))
+    await until(lambda: len(server.heads) == 3)
+
+    for host in ("other.example.com", "rare.example.com"):
+        await get(running, host)
+    released.set()
+    await busy
+    assert server.connections == 3
+
+
 async def test_connections_idle_raises_the_limit_for_many_real_hosts(
     proxy_for, server_for, monkeypatch
 ):
