@@ -66,8 +66,11 @@ def canonical(name: bytes) -> bytes:
 
 def _lines_named(names: Collection[str]) -> re.Pattern[bytes]:
     """Return a pattern for the lines with these names in any spelling (see `canonical`)."""
-    spellings = [re.escape(canonical(name.encode())).replace(b"\\-", b"[-_]") for name in names]
-    return re.compile(rb"\n(?i:%b):[^\n]*+" % (b"|".join(spellings) or b"(?!)"))
+    return re.compile(rb"\n(?i:%b):[^\n]*+" % b"|".join(map(_spellings, names)))
+
+
+def _spellings(name: str) -> bytes:
+    return re.escape(canonical(name.encode())).replace(b"\\-", b"[-_]")
 
 
 class HeaderEdits:
