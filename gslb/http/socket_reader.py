@@ -36,6 +36,7 @@ SHUTDOWN_S = 2.0
 UNREAD_S = 60.0  # how long it waits for a peer that reads none of its last data
 # Shared by all connections: each uses it only until its protocol has the data.
 _decrypted = memoryview(bytearray(16_384 + TLS_READ_BYTES))
+_CLOSED = asyncio.BufferedProtocol()  # the protocol of all TLS connections that have ended
 
 
 def open_socket(transport: asyncio.BaseTransport) -> socket.socket | None:
@@ -210,6 +211,10 @@ class _TlsChunkReader(asyncio.BufferedProtocol):
         if self._shutdown_timer is not None:
             self._shutdown_timer.cancel()
         self._protocol.connection_lost(exc)
+
+        # uvloop keeps the methods of its last protocol, which refers to the transport. This cycle
+        # would hold the TLS buffers until a garbage collection, and those are rare in a worker.
+        self._reader.transport.set_protocol(_CLOSED)
 
     def watch_shutdown(self) -> None:
         """Limit the duration of the shutdown that begins now.

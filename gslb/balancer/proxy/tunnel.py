@@ -101,6 +101,8 @@ class Tunnel:
         self._open_ends -= 1
         if not self._open_ends:
             self.client.tunnel_ended(self.upstream)
+            # Break the reference cycles, so that nothing waits for the garbage collector.
+            del self.client_end.other, self.client_end, self.client, self.upstream
 
 
 class TunnelDrain:
@@ -112,8 +114,8 @@ class TunnelDrain:
     """
 
     def __init__(self) -> None:
-        # These tunnels were asked to leave. Each is stored with the time when it is aborted.
-        self._leaving: deque[tuple[float, Tunnel]] = deque()
+        # The clients that were asked to leave, each with the time when it is aborted.
+        self._leaving: deque[tuple[float, asyncio.Transport]] = deque()
         # Before the worker stops, the WebSockets leave between these two times.
         self._first_leaves_at = math.inf
         self._last_leaves_at = math.inf
@@ -159,14 +161,14 @@ class TunnelDrain:
 
     def _begin_close(self, tunnel: Tunnel, now: float) -> None:
         """Ask a tunnel to close, and schedule its abort in case it doesn't."""
+        self._leaving.append((now + ANSWER_S, tunnel.client.transport))
         tunnel.leave()
-        self._leaving.append((now + ANSWER_S, tunnel))
 
     def close_late(self, now: float) -> None:
         """Abort the leaving tunnels that are still open after ANSWER_S."""
         while self._leaving and self._leaving[0][0] < now:
-            _, tunnel = self._leaving.popleft()
-            tunnel.client.transport.abort()
+            _, transport = self._leaving.popleft()
+            transport.abort()
 
 
 class TunnelEnd(asyncio.Protocol):

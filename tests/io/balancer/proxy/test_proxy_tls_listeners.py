@@ -2,9 +2,11 @@
 
 import asyncio
 import base64
+import gc
 import socket
 import ssl
 import subprocess
+import weakref
 from dataclasses import dataclass
 from functools import partial
 
@@ -19,7 +21,7 @@ from gslb.model import KeyPair, ListenTls
 from tests.support.certificates import Authority, Issued
 from tests.support.frontdoor_cluster import WWW, request
 from tests.support.http2_client import Http2Client
-from tests.support.proxy_harness import OK, fields_of, plan_of, pool_of, read_head, talk
+from tests.support.proxy_harness import OK, fields_of, plan_of, pool_of, read_head, talk, until
 
 FORGED = (
     "Client-Cert: :forged:",
@@ -343,3 +345,26 @@ async def test_cbc_ciphers_are_offered_only_while_they_are_configured(region, li
     assert (await listener.send(context))[0] == 200
     listener.configure()
     assert (await listener.send(context))[0] == 0
+
+
+@pytest.mark.parametrize("is_tunnel", [False, True], ids=["request", "websocket"])
+async def test_a_closed_connection_is_freed_without_a_garbage_collection(
+    listen, start, backend, is_tunnel
+):
+    upgrade = ("Connection: upgrade", "Upgrade: websocket") if is_tunnel else ()
+    switched = b"HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"
+    server = await backend(reply=switched if is_tunnel else OK)
+    listener = await listen((await start(plan_of(pool_of([server])))).proxy)
+
+    alive = weakref.WeakSet()
+    select = listener.handshakes.context.sni_callback
+    listener.handshakes.context.sni_callback = lambda tls, *rest: (
+        alive.add(tls) or select(tls, *rest)
+    )
+    gc.disable()
+    try:
+        status, _ = await listener.send(client_context(), *upgrade)
+        assert status == (101 if is_tunnel else 200)
+        await until(lambda: not alive)
+    finally:
+        gc.enable()
