@@ -98,4 +98,8 @@ def describe_changes(plans: Plans, config: Config) -> list[str]:
         comparison = compare_config(plans.plan, config, plans.recent.sample())
     except GeoError as error:
         return [*notes, f"the answers for clients can't be compared: {error}"]
-    return [*notes, *islice(comparison.texts(), CHANGES_MAX)]
+    texts = comparison.texts()
+    notes += islice(texts, CHANGES_MAX)
+    if more := sum(1 for _ in texts):
+        notes.append(f"and {more} more changes")
+    return notes
