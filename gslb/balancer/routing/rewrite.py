@@ -72,7 +72,8 @@ def _lines_named(names: Collection[str]) -> re.Pattern[bytes]:
 
 
 def _spellings(name: str) -> bytes:
-    return re.escape(canonical(name.encode())).replace(b"\\-", b"[-_]")
+    separator = b"[-%b]" % re.escape(_PUNCTUATION)
+    return separator.join(canonical(name.encode()).split(b"-"))
 
 
 class HeaderEdits:
