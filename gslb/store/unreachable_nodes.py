@@ -7,6 +7,7 @@ leaves its last report behind, and the store deletes it when its TTL ends.
 from __future__ import annotations
 
 from collections.abc import Set as AbstractSet
+from typing import TypeVar
 
 from gslb.model.identifiers import NodeId
 
@@ -14,6 +15,27 @@ from gslb.model.identifiers import NodeId
 LOST_S = 3600.0
 # Further unreachable nodes of a region count as stopped: a host with its key can invent any number.
 LOST_OF_REGION_MAX = 64
+REMEMBERED_MAX = 2048
+REMEMBERED_OF_REGION_MAX = 128
+RECENT_S = 15.0
+
+T = TypeVar("T")
+
+
+def remember(table: dict[str, tuple[float, T]], node: str, now: float, value: T) -> None:
+    """Store a value for a node, with the time. The table has its oldest entry first.
+
+    A host with the key of a region can invent new nodes all the time. They displace the silent
+    nodes of that region, and not those of others.
+    """
+    if table.pop(node, None) is None:
+        prefix = f"{NodeId.parse(node).name}/"
+        peers = [other for other in table if other.startswith(prefix)]
+        if len(peers) >= REMEMBERED_OF_REGION_MAX and now - table[peers[0]][0] > RECENT_S:
+            del table[peers[0]]
+        elif len(table) >= REMEMBERED_MAX:
+            del table[next(iter(table))]
+    table[node] = now, value
 
 
 class UnreachableNodes:

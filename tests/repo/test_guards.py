@@ -311,7 +311,7 @@ GUARDS = [
     Guard(
         10,
         "gslb/control/alerts/deduplication.py",
-        "if len(self._sent) > SENT_MAX:",
+        "if len(self._sent) > SENT_MAX * len(self._receivers()):",
         "if False:",
         "tests/unit/control/alerts/test_deduplication.py",
     ),

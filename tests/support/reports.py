@@ -113,6 +113,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "4 % of the requests fail",
             ]
         ],
+        "displaced_problems": [3_735_928_559],
         "notifications": [["ops 0123456789abcdef", "page", unix_s]],
         "silences": [
             {

@@ -91,7 +91,8 @@ class AlertManager(Component):
         self._problems = problems
         self._alerts = Alerts(plans.config.cluster, context.node)
         self._silences = Silences(context.node)
-        self._deduplicator = AlertDeduplicator(context.node, is_edge=context.role == "edge")
+        self._active_elsewhere: set[str] = set()  # silences received since this node's last report
+        self._deduplicator = AlertDeduplicator(context.node, lambda: plans.config.alerts.receivers)
         # Resolved alerts of which some receivers may not have been notified, by fingerprint.
         self._ended: dict[str, AlertEvent] = {}
         self._receivers: dict[str, AlertReceiver] = {}
@@ -128,7 +129,10 @@ class AlertManager(Component):
         rules = alert_rules(self._plans.config)
         unix_s = self._context.unix_s()
         problems = self._problems.update(now)
-        events = self._alerts.update(problems, rules, now, unix_s, self._silent_regions(now))
+        is_cut_off = bool(self._plans.config.state.redis) and not self._has_store()
+        reported = {} if is_cut_off else self._problems.digests_by_region(now)
+        silent = {"", *self._plans.config.regions} - reported.keys()
+        events = self._alerts.update(problems, rules, now, unix_s, silent, reported)
         if self._alerts.ignored and not is_repeat("the limit of alerts"):
             log.error(
                 "the limit of alerts is reached: this node sends none for %d problems",
@@ -171,13 +175,6 @@ class AlertManager(Component):
         if events or self._ticks % SAVE_EVERY_TICKS == 0:
             self._save()
 
-    def _silent_regions(self, now: float) -> set[str]:
-        """Return the regions whose problems this node can't know now. "" stands for the edges."""
-        config = self._plans.config
-        is_cut_off = bool(config.state.redis) and not self._has_store()
-        reporting = () if is_cut_off else self._problems.reporting_regions(now)
-        return {"", *config.regions}.difference(reporting)
-
     def end_times(self) -> Mapping[Key, float | None]:
         """Return the alerts that have fired, each with the Unix time of its end, or None."""
         return self._alerts.end_times(time.monotonic(), self._context.unix_s())
@@ -197,11 +194,8 @@ class AlertManager(Component):
             for event in self._ended.values()
             if event.rule in rules and (event.rule, event.subject) not in self._alerts
         ]
-        silenced = {
-            rule
-            for rule in {event.rule for event in (*firing, *ended)}
-            if self._silences.covers(rule, now_ms)
-        }
+        present = {event.rule for event in (*firing, *ended)}
+        silenced = {rule for rule in present if self._silences.covers(rule, now_ms)}
         for name, receiver in self._receivers.items():
             level = receiver.settings.level
             matching = [
@@ -255,28 +249,29 @@ class AlertManager(Component):
 
     def report(self) -> Mapping[str, object]:
         sent = self._deduplicator.report(time.monotonic(), self._context.unix_s())
-        silences = self._silences.report_rows(SILENCES_MAX_BYTES, self._context.now_ms())
+        now_ms = self._context.now_ms()
+        silences = self._silences.report_rows(SILENCES_MAX_BYTES, now_ms, self._active_elsewhere)
+        self._active_elsewhere.clear()
         parts = {SILENCES.name: silences, NOTIFICATIONS.name: sent}
         return {name: part for name, part in parts.items() if part}
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
         changed = False
+        now_ms = self._context.now_ms()
         unix_s = self._context.unix_s()
         for report in reports:
             if report.node == self._context.node:
                 continue
-            self._deduplicator.receive_report(
-                report.node, report.get(NOTIFICATIONS), now, unix_s, is_edge=kind == "view"
-            )
+            self._deduplicator.receive_report(report.node, report.get(NOTIFICATIONS), now, unix_s)
             if silences := report.get(SILENCES):
                 sent_ms = self._context.sent_ms(report)
-                if self._silences.merge_entries(silences, self._context.now_ms(), sent_ms):
-                    changed = True
+                self._active_elsewhere |= {
+                    silence.key for silence in silences if silence.is_active(sent_ms)
+                }
+                changed |= self._silences.merge_entries(silences, now_ms, sent_ms)
         if changed:
-            log.info(
-                "new silences from other nodes: %d are active",
-                len(self._silences.active(self._context.now_ms())),
-            )
+            active = self._silences.active(now_ms)
+            log.info("new silences from other nodes: %d are active", len(active))
             self._save()
 
     # Silence
@@ -309,10 +304,8 @@ class AlertManager(Component):
             raise ChangeRefused(str(error), 400, "rule") from None
         rules = [name for name in RulesSection.model_fields if matches(name)]
         if not rules:
-            rule_names = ", ".join(RulesSection.model_fields)
-            raise ChangeRefused(
-                f"unknown rule {rule!r}; use * or one of: {rule_names}", 404, "rule"
-            )
+            names = ", ".join(RulesSection.model_fields)
+            raise ChangeRefused(f"unknown rule {rule!r}; use * or one of: {names}", 404, "rule")
         now_ms = self._context.now_ms()
         until_ms = now_ms + int(request.for_s * 1000) if request.for_s else 0
         try:

@@ -12,7 +12,7 @@ region node doesn't trust other regions: a compromised host in a region can't su
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, replace
 from typing import Annotated, Final
 
@@ -24,7 +24,8 @@ from gslb.control.alerts.models import (
     SentNotification,
 )
 from gslb.control.problems.merge import LEVELS
-from gslb.model.identifiers import NodeId
+from gslb.model.alerts import RECEIVERS_MAX
+from gslb.model.identifiers import NodeId, is_region_node
 
 # Each node waits this much longer than the previous one: a notification and two rounds of reports.
 STEP_S = 3.0
@@ -39,11 +40,11 @@ LATE_S = 10.0  # a notification may arrive this long after the end of its proble
 # Notifications that don't fit into one report are listed in turns, each for this time.
 TURN_S = 1.0
 PEERS_MAX = 4096
-SENT_MAX = 2000
+SENT_MAX = 2000  # for each receiver; a firing alert that is forgotten here is sent again
 RESOLVED: Final = "resolved"
 
 _SAVED_NOTIFICATIONS = ReportType[tuple[SentNotification, ...]](
-    Annotated[tuple[Row[SentNotification], ...], Entries(SENT_MAX)], default=()
+    Annotated[tuple[Row[SentNotification], ...], Entries(SENT_MAX * RECEIVERS_MAX)], default=()
 )
 
 
@@ -62,8 +63,9 @@ class AlertDeduplicator:
     `now` is seconds on a monotonic clock, and `unix_s` is Unix time.
     """
 
-    def __init__(self, node: str, *, is_edge: bool) -> None:
-        self._own_key = (not is_edge, node)  # sorts edges first
+    def __init__(self, node: str, receivers: Callable[[], Collection[str]]) -> None:
+        self._own_key = (is_region_node(node), node)  # sorts edges first
+        self._receivers = receivers
         self._peers: dict[tuple[bool, str], float] = {}  # when each reported last
         self._sent: dict[str, _Sent] = {}  # by receiver and fingerprint; the last are listed next
         # By receiver: the notifications that it lacks, and since when.
@@ -75,20 +77,14 @@ class AlertDeduplicator:
         self._listing_s = 0.0
 
     def receive_report(
-        self,
-        node: str,
-        rows: Iterable[SentNotification],
-        now: float,
-        unix_s: float,
-        *,
-        is_edge: bool,
+        self, node: str, rows: Iterable[SentNotification], now: float, unix_s: float
     ) -> None:
         """Record a new report of another node; `rows` are the notifications that it lists."""
-        peer = not is_edge, node
+        peer = is_region_node(node), node
         if peer not in self._peers and len(self._peers) >= PEERS_MAX:
             del self._peers[min(self._peers, key=lambda key: self._peers[key])]
         self._peers[peer] = now
-        if is_edge or self._own_key[0]:  # an edge trusts only edges
+        if not is_region_node(node) or self._own_key[0]:  # an edge trusts only edges
             for row in rows:
                 self._record(row.key, _Sent(row.state, min(row.at_s, unix_s), own=False))
 
@@ -97,7 +93,7 @@ class AlertDeduplicator:
         if previous is None or previous.at_s < sent.at_s:
             self._sent.pop(key, None)
             self._sent[key] = sent
-            if len(self._sent) > SENT_MAX:
+            if len(self._sent) > SENT_MAX * len(self._receivers()):
                 resolved = (key for key, sent in self._sent.items() if sent.state == RESOLVED)
                 del self._sent[next(resolved, next(iter(self._sent)))]
 
@@ -112,12 +108,6 @@ class AlertDeduplicator:
                 site = NodeId.parse(peer[1]).name
                 earlier.add(peer if site == own_site else (peer[0], site))
         return len(earlier)
-
-    def _wait_s(self, event: AlertEvent, now: float) -> float:
-        """Return how long this node waits for the nodes before it to send an alert."""
-        if event.rule == "store_unreachable":
-            return self._rank(now, PEER_RETENTION_S) * WITHOUT_STORE_STEP_S
-        return self._rank(now) * STEP_S
 
     def due(
         self,
@@ -137,6 +127,9 @@ class AlertDeduplicator:
             now: The time on the monotonic clock.
             unix_s: The same moment as Unix time.
         """
+        # This node waits for the nodes before it to send an alert.
+        usual_s = self._rank(now) * STEP_S
+        without_store_s = self._rank(now, PEER_RETENTION_S) * WITHOUT_STORE_STEP_S
         was_waiting = self._waiting.get(receiver, {})
         waiting: dict[str, float] = {}
         due = []
@@ -149,10 +142,9 @@ class AlertDeduplicator:
             notification = f"{key} {state}"
             since = was_waiting.get(notification, now - self._listing_s)
             waiting[notification] = since
-            if (
-                now - self._listing_s - since >= self._wait_s(event, now)
-                and now - self._tried.get(notification, -math.inf) >= RETRY_S
-            ):
+            wait_s = without_store_s if event.rule == "store_unreachable" else usual_s
+            tried_at = self._tried.get(notification, -math.inf)
+            if now - self._listing_s - since >= wait_s and now - tried_at >= RETRY_S:
                 self._tried[notification] = now
                 due.append(replace(event, repeated=last is not None and last.state == state))
         self._waiting[receiver] = waiting
@@ -172,10 +164,8 @@ class AlertDeduplicator:
 
     def awaits_resolution(self, event: AlertEvent) -> bool:
         """Return whether a receiver still considers this alert to be firing."""
-        return any(
-            key.endswith(f" {event.fingerprint}") and sent.state != RESOLVED
-            for key, sent in self._sent.items()
-        )
+        last = (self._sent.get(f"{name} {event.fingerprint}") for name in self._receivers())
+        return any(sent and sent.state != RESOLVED for sent in last)
 
     # Reports and persistence
 

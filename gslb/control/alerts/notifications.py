@@ -9,6 +9,7 @@ import smtplib
 import ssl
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from email.message import EmailMessage
 from functools import partial
 from pathlib import Path
@@ -68,7 +69,7 @@ class AlertReceiver:
         """Send the queued notifications in order, until it is cancelled."""
         while True:
             notification = await self._queue.get()
-            for send in self._requests(notification):
+            for index, send in enumerate(self._requests(notification)):
                 if not await self._send_with_retries(send):
                     self.failed += 1
                     log.error(
@@ -77,6 +78,8 @@ class AlertReceiver:
                         notification.subject,
                         extra={"reason": self.error},
                     )
+                    if index:  # PagerDuty has opened these incidents, and must learn of their end
+                        self._on_sent(replace(notification, alerts=notification.alerts[:index]))
                     break
             else:
                 self.sent += 1

@@ -16,8 +16,8 @@ fired, that problem fires instead, with the symptom's level. If the symptom outl
 fires after another `for_s`.
 
 A problem is also missing if nobody can see it. An alert therefore ends only while this node hears
-from those that have reported its problem. Alerts that were firing when the node stopped are still
-firing when it starts.
+from those that have reported its problem, and not because a limit has displaced the problem. Alerts
+that were firing when the node stopped are still firing when it starts.
 """
 
 from __future__ import annotations
@@ -26,19 +26,20 @@ import hashlib
 import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Annotated
 
 from gslb.common.report_fields import Displayed, Entries, Quantity, ReportType
 from gslb.common.text import one_line, quoted
 from gslb.control.alerts.models import AlertEvent, AlertState, AlertSummary, EventStatus
-from gslb.control.problems.merge import ClusterProblem, Key, worst_level
+from gslb.control.problems.merge import ClusterProblem, Key, digest, worst_level
 from gslb.model.alerts import AlertLevel, AlertRule
 from gslb.model.identifiers import region_of_node
 from gslb.model.units import iso_time, rough_duration
 
 ALERTS_MAX = 1000  # alerts at the same time; further problems are ignored
 PAGES_MAX = 200  # the part of ALERTS_MAX that is reserved for pages
+RULE_PAGES_MAX = 50  # a rule with so many pages leaves that part to the other rules
 # The same limits for the alerts that this node knows only from one other edge or region.
 SITE_ALERTS_MAX = 50
 SITE_PAGES_MAX = 10
@@ -141,6 +142,7 @@ class Alerts:
         now: float,
         unix_s: float = 0.0,
         silent: Collection[str] = (),
+        reported: Mapping[str, Collection[int]] | None = None,
     ) -> list[AlertEvent]:
         """Update the alerts, and return an event for each change.
 
@@ -150,6 +152,7 @@ class Alerts:
             now: The time on the monotonic clock.
             unix_s: The same moment as Unix time.
             silent: The regions from which this node gets no reports; "" stands for the edges.
+            reported: By region, the digests of its problems, including the displaced ones.
         """
         self._updated_at = now
         for key in [key for key in self._alerts if key[0] not in rules]:
@@ -188,23 +191,26 @@ class Alerts:
                 continue
             alert.level = level
             events.append(self._event("firing", key, alert, now, unix_s))
-        return events + self._resolve(active, rules, silent, now, unix_s)
+        return events + self._resolve(active, rules, silent, reported or {}, now, unix_s)
 
     def _admit(
         self, problems: Collection[ClusterProblem], now: float, unix_s: float
     ) -> dict[Key, ClusterProblem]:
         """Add pending alerts as far as there is room, and return the problems that have alerts."""
         counts = Counter(alert.site for alert in self._alerts.values())
+        pages = Counter(rule for (rule, _), alert in self._alerts.items() if alert.level == "page")
         for problem in problems:
             if problem.key in self._alerts:
                 continue
             sites = () if self._node in problem.nodes else sorted(problem.sites)
             site = min(sites, key=lambda name: counts[name], default="")
             is_page = problem.level == "page"
-            limit = ALERTS_MAX if is_page else ALERTS_MAX - PAGES_MAX
+            has_reserve = is_page and pages[problem.rule] < RULE_PAGES_MAX
+            limit = ALERTS_MAX if has_reserve else ALERTS_MAX - PAGES_MAX
             site_limit = SITE_ALERTS_MAX if is_page else SITE_ALERTS_MAX - SITE_PAGES_MAX
             if len(self._alerts) < limit and (not site or counts[site] < site_limit):
                 counts[site] += 1
+                pages[problem.rule] += is_page
                 began = now - max(0.0, unix_s - problem.since_unix_s)
                 self._alerts[problem.key] = _Alert(
                     AlertState.PENDING, now, began, now, site=site, pending_unix_s=unix_s
@@ -238,6 +244,7 @@ class Alerts:
         active: Collection[Key],
         rules: Mapping[str, AlertRule],
         silent: Collection[str],
+        reported: Mapping[str, Collection[int]],
         now: float,
         unix_s: float,
     ) -> list[AlertEvent]:
@@ -249,7 +256,10 @@ class Alerts:
             if alert.state is AlertState.PENDING:
                 del self._alerts[key]
                 continue
-            if (SUCCESSORS.get(rule), subject) in active:
+            is_displaced = any(digest(key) in reported.get(one, ()) for one in alert.observers)
+            if is_displaced:
+                alert.seen_at = now
+            if is_displaced or (SUCCESSORS.get(rule), subject) in active:
                 alert.state = AlertState.FIRING
                 continue
             if now < self._resolves_after or _is_unobserved(alert, silent, now):
@@ -277,7 +287,7 @@ class Alerts:
         receiver, but it is no news. Another node may have resolved it already.
         """
         return [
-            replace(self._event("firing", key, alert, now, unix_s), repeated=alert.seen_at != now)
+            self._event("firing", key, alert, now, unix_s)
             for key, alert in self._alerts.items()
             if alert.state is not AlertState.PENDING and alert.explained_at != now
         ]
@@ -301,6 +311,7 @@ class Alerts:
             alert.level,
             self.fingerprint(*key),
             round(duration_s, 1),
+            repeated=not is_resolved and alert.seen_at != now,
             started_unix_s=round(unix_s - (now - alert.began), 1),
             ended_unix_s=ended_unix_s,
             command="" if is_resolved else alert.command,

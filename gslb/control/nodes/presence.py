@@ -17,7 +17,8 @@ from gslb.model.identifiers import NodeId, is_region_node
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
-from gslb.store.store import KINDS, NODES_MAX, Report
+from gslb.store.store import Report
+from gslb.store.unreachable_nodes import remember
 
 SETTLED_S = 10.0  # the time for nodes to find each other in a new cluster, or after a Redis outage
 SURE_S = 3.0  # a report can be missing briefly if one of several Redis servers has lost it
@@ -61,9 +62,7 @@ class NodePresence(Component):
             if stopped_by is None:
                 self._left.pop(report.node, None)
             elif report.node not in self._left:
-                if len(self._left) >= len(KINDS) * NODES_MAX:
-                    del self._left[next(iter(self._left))]
-                self._left[report.node] = now, stopped_by
+                remember(self._left, report.node, now, stopped_by)
 
     def has_left(self, node: str) -> bool:
         """Return whether another node has announced its stop, and hasn't started since."""

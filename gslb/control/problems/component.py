@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -20,12 +21,13 @@ from gslb.control.problems.merge import (
     ClusterProblem,
     Key,
     NodeProblems,
+    digest,
     from_rows,
     merge,
     site_of,
     to_rows,
 )
-from gslb.control.problems.reports import PROBLEMS, TEXT_MAX, ProblemRow
+from gslb.control.problems.reports import DISPLACED, DISPLACED_MAX, PROBLEMS, TEXT_MAX, ProblemRow
 from gslb.control.problems.symptoms import link_symptoms, without_symptoms
 from gslb.health.overrides import Override
 from gslb.model.alerts import AlertLevel, AlertRule
@@ -45,6 +47,7 @@ FRESH_S = 0.1
 GAP_MAX_S = 30.0  # a problem that returns within this time keeps its start time
 START_S = 10.0  # see NodeSnapshot.is_starting
 SHOWN_MAX = 200
+RULE_PROBLEMS_MAX = 1000  # own problems of one rule and level; no node has more alerts than that
 OWN_TEXT_MAX = 600  # has room for the remedy at the end of an error with long paths
 NODES_MAX = 4096
 
@@ -57,6 +60,7 @@ class _Received(NamedTuple):
     at: float
     rows: Sequence[ProblemRow]
     problems: Sequence[ClusterProblem]
+    digests: Collection[int]  # of its problems, including the displaced ones
 
 
 class _Seen(NamedTuple):
@@ -119,10 +123,11 @@ class ProblemList(Component):
         self._own: list[ClusterProblem] = []
         self._seen: dict[Key, _Seen] = {}
         self._received: dict[str, _Received] = {}  # by node
-        # The rows for this node's report, when they were made, and from which keys and levels.
-        self._rows: list[ProblemRow] = []
-        self._rows_made_at = 0.0
-        self._rows_made_from: list[tuple[Key, AlertLevel]] = []
+        # The fields of this node's report, when they were made, and from which keys and levels.
+        self._report: dict[str, object] = {}
+        self._report_made_at = 0.0
+        self._report_made_from: dict[Key, AlertLevel] = {}
+        self._reported: list[Key] = []  # in this or in an earlier report, the latest first
         self.problems: list[ClusterProblem] = []
         self._updated_at = 0.0
 
@@ -166,10 +171,13 @@ class ProblemList(Component):
             problems[root.key] = replace(problems[root.key], command=root.command)
         return list(problems.values())
 
-    def reporting_regions(self, now: float) -> set[str]:
-        """Return the regions from which this node has recent reports. "" stands for the edges."""
-        recent = (node for node, one in self._received.items() if now - one.at <= REPORT_TIMEOUT_S)
-        return {region_of_node(node) for node in (self._context.node, *recent)}
+    def digests_by_region(self, now: float) -> dict[str, set[int]]:
+        """Return the problems of each region with recent reports. "" stands for the edges."""
+        digests: dict[str, set[int]] = {region_of_node(self._context.node): set()}
+        for node, received in self._received.items():
+            if now - received.at <= REPORT_TIMEOUT_S:
+                digests.setdefault(region_of_node(node), set()).update(received.digests)
+        return digests
 
     def _problems_by_node(self, now: float) -> dict[str, NodeProblems]:
         """Return the problems of each node, and forget nodes that have stopped or expired."""
@@ -184,7 +192,7 @@ class ProblemList(Component):
                 del self._received[node]
         return by_node
 
-    def _query_components(self, now: float) -> list[Problem]:
+    def _query_components(self, now: float) -> dict[Key, Problem]:
         snapshot = NodeSnapshot(
             plan=self._plans.plan,
             status=self._publisher.status,
@@ -196,17 +204,24 @@ class ProblemList(Component):
         for component in self._components:
             with Contained(f"problems in {type(component).__name__}"):
                 problems += component.find_problems(snapshot)
-        return problems
+        return {(one.rule, one_line(one.component)[:TEXT_MAX]): one for one in problems}
 
     def _detect(
         self, rules: Mapping[str, AlertRule], now: float, unix_s: float
     ) -> list[ClusterProblem]:
-        """Return the problems that this node sees."""
-        detected: dict[Key, ClusterProblem] = {}
-        for problem in self._query_components(now):
+        """Return the problems that this node sees. The limit keeps those that it knows already."""
+        found = self._query_components(now)
+        counts = Counter[object]()
+        detected = []
+        for key in sorted(found, key=lambda key: key not in self._seen):
+            problem = found[key]
             if problem.rule not in rules:
                 continue
-            key = problem.rule, one_line(problem.component)[:TEXT_MAX]
+            level = problem.level or rules[problem.rule].level
+            counts[problem.rule, level] += 1
+            if counts[problem.rule, level] > RULE_PROBLEMS_MAX and key not in self._seen:
+                _log_omission("too many problems of the rule %s: ignoring the newest", problem.rule)
+                continue
             if problem.since:
                 since_unix_s = unix_s - (now - problem.since)
             elif key in self._seen:
@@ -214,16 +229,12 @@ class ProblemList(Component):
             else:
                 since_unix_s = unix_s
             self._seen[key] = _Seen(since_unix_s, now)
-            detected[key] = ClusterProblem(
-                *key,
-                level=problem.level or rules[problem.rule].level,
-                since_unix_s=since_unix_s,
-                text=one_line(problem.text)[:OWN_TEXT_MAX],
-            )
+            text = one_line(problem.text)[:OWN_TEXT_MAX]
+            detected.append(ClusterProblem(*key, level, since_unix_s, text))
         self._seen = {
             key: seen for key, seen in self._seen.items() if now - seen.last_at <= GAP_MAX_S
         }
-        return list(detected.values())
+        return detected
 
     # Persistence
 
@@ -241,22 +252,28 @@ class ProblemList(Component):
             (row.rule, row.component): _Seen(row.since_unix_s, now)
             for row in from_json(list[ProblemStart], rows or [])
         }
+        self._reported = list(self._seen)
 
     # Among nodes
 
     def report(self) -> Mapping[str, object]:
         now = time.monotonic()
-        keys = [(problem.key, problem.level) for problem in self._own]
+        levels = {problem.key: problem.level for problem in self._own}
         newest_unix_s = max((problem.since_unix_s for problem in self._own), default=0.0)
         # The text of a new problem soon gains detail, and that is when people read it.
         renew_s = min(RENEW_S, (self._context.unix_s() - newest_unix_s) / 2)
-        if keys != self._rows_made_from or now - self._rows_made_at > renew_s:
-            self._rows = to_rows(self._own)
-            if len(self._rows) < len(self._own):
+        if levels != self._report_made_from or now - self._report_made_at > renew_s:
+            rows = to_rows(self._own)
+            if len(rows) < len(self._own):
                 _log_omission("%s tells other nodes only of its worst problems", self._context.node)
-            self._rows_made_at = now
-            self._rows_made_from = keys
-        return {PROBLEMS.name: self._rows} if self._rows else {}
+            listed = [(row.rule, row.component) for row in rows]
+            earlier = [key for key in self._reported if key in self._seen and key not in listed]
+            self._reported = listed + earlier[:DISPLACED_MAX]
+            displaced = [digest(key) for key in earlier[:DISPLACED_MAX] if key in levels]
+            self._report = {PROBLEMS.name: rows, DISPLACED.name: displaced}
+            self._report_made_at = now
+            self._report_made_from = levels
+        return {name: field for name, field in self._report.items() if field}
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
         unix_s = self._context.unix_s()
@@ -266,4 +283,5 @@ class ProblemList(Component):
                 continue
             rows = report.get(PROBLEMS)
             problems = last.problems if last and last.rows == rows else from_rows(rows, unix_s)
-            self._received[report.node] = _Received(now, rows, problems)
+            digests = [*report.get(DISPLACED), *(digest(problem.key) for problem in problems)]
+            self._received[report.node] = _Received(now, rows, problems, digests)

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json
 import re
+import zlib
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -99,20 +100,27 @@ def worst_level(levels: Iterable[AlertLevel]) -> AlertLevel:
 def worst_first(problems: Iterable[ClusterProblem]) -> list[ClusterProblem]:
     """Sort problems: first those that page, then by age.
 
-    Within a level, sites take turns, so that the many problems of one don't hide those of another.
+    Within a level, sites take turns, and within a site its rules. So the many problems of one don't
+    hide those of another.
     """
     turns = Counter[object]()
 
-    def rank(problem: ClusterProblem) -> tuple[bool, int]:
+    def rank(problem: ClusterProblem, rule: str = "") -> tuple[bool, int]:
         is_from_regions = problem.nodes and not problem.is_from_edge
-        group = problem.level, problem.sites if is_from_regions else site_of(problem.component)
-        turns[group] += 1
-        return problem.level != "page", turns[group]
+        site = problem.sites if is_from_regions else site_of(problem.component)
+        turns[problem.level, site, rule] += 1
+        return problem.level != "page", turns[problem.level, site, rule]
 
-    return sorted(sorted(problems, key=attrgetter("since_unix_s", "rule", "component")), key=rank)
+    by_age = sorted(problems, key=attrgetter("since_unix_s", "rule", "component"))
+    return sorted(sorted(by_age, key=lambda problem: rank(problem, problem.rule)), key=rank)
 
 
 # In reports
+
+
+def digest(key: Key) -> int:
+    """Return a number that stands for a problem in a report."""
+    return zlib.crc32(" ".join(key).encode())
 
 
 def to_rows(problems: Iterable[ClusterProblem]) -> list[ProblemRow]:
@@ -131,11 +139,10 @@ def to_rows(problems: Iterable[ClusterProblem]) -> list[ProblemRow]:
 
 def from_rows(rows: Iterable[ProblemRow], unix_s: float) -> list[ClusterProblem]:
     """Return the problems in another node's report. `unix_s` is the present time."""
-    problems = []
-    for row in rows:
-        since_unix_s = min(max(row.since_unix_s, unix_s - OLDEST_S), unix_s)
-        problems.append(ClusterProblem(row.rule, row.component, row.level, since_unix_s, row.text))
-    return problems
+    return [
+        ClusterProblem(rule, component, level, min(max(since, unix_s - OLDEST_S), unix_s), text)
+        for rule, component, level, since, text in rows
+    ]
 
 
 # The list of the cluster
@@ -178,7 +185,6 @@ def merge(
             if not is_forged and _is_current(node, report, problem, reporting_regions):
                 claims.append((node, problem))
 
-    # The limit keeps pages, and then the oldest: the alert of a displaced problem would be resolved.
     def rank(claim: tuple[str, ClusterProblem]) -> tuple[bool, bool, float]:
         node, problem = claim
         return node not in recent, problem.level != "page", problem.since_unix_s

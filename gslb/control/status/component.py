@@ -42,12 +42,12 @@ from gslb.health.overrides import Override, Overrides
 from gslb.health.quorum import SelfReportState
 from gslb.health.region_reports import REGION_STATE
 from gslb.model import State
-from gslb.model.identifiers import NodeId, OverrideTarget, region_of_node
+from gslb.model.identifiers import OverrideTarget, region_of_node
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
-from gslb.store.store import KINDS, NODES_MAX, Report
-from gslb.store.unreachable_nodes import LOST_S
+from gslb.store.store import Report
+from gslb.store.unreachable_nodes import LOST_S, remember
 
 HEALTHY = "healthy"
 NO_SERVERS = (State.DOWN, "no servers left")
@@ -86,16 +86,12 @@ class ClusterMonitor(Component):
         self._history = history
         self._presence = presence
         self._moments = deque[Moment](maxlen=MOMENTS_MAX)
-        # By kind and node, oldest first: when the last report was received, and its fields.
-        self._reports: dict[tuple[str, str], tuple[float, NodeReport]] = {}
+        # By node, oldest first: when the last report was received, and its fields.
+        self._reports: dict[str, tuple[float, NodeReport]] = {}
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
         for report in reports:
-            key = (kind, report.node)
-            self._reports.pop(key, None)
-            if len(self._reports) >= len(KINDS) * NODES_MAX:
-                del self._reports[next(iter(self._reports))]
-            self._reports[key] = (now, node_report(report))
+            remember(self._reports, report.node, now, node_report(report))
 
     def recent_traffic(self) -> list[Moment]:
         """Return the traffic of all regions in the last half hour, oldest first."""
@@ -180,10 +176,10 @@ class ClusterMonitor(Component):
         nodes = {}
         health = self._regions.health
         may_run = self._sync.lost.may_run(now)
-        for (kind, node), (received_at, report) in self._reports.items():
+        for node, (received_at, report) in self._reports.items():
             age_s = now - received_at
-            name = NodeId.parse(node).name
-            region = renamed.get(name, name) if kind == "region" else ""
+            name = region_of_node(node)
+            region = renamed.get(name, name)
             # If all probes fail, the regions keep their last state.
             if health.evaluated.get(region) is State.DOWN or (region and health.isolated):
                 timeout_s = REPORT_TIMEOUT_IF_DOWN_S
@@ -287,7 +283,7 @@ class ClusterMonitor(Component):
         own = OVERRIDDEN_HEALTH.read(self._sync.last_payload)
         texts = [own[target]] if target in own else []
         region = OverrideTarget.parse(target).region
-        for (_, node), (received_at, report) in self._reports.items():
+        for node, (received_at, report) in self._reports.items():
             # Only a region's own nodes know its servers.
             is_credible = region_of_node(node) == region and now - received_at <= REPORT_TIMEOUT_S
             if is_credible and target in report.overridden_health:

@@ -19,7 +19,9 @@ from gslb.store.store import NUMBER_MAX, REPORT_MAX_BYTES, Report
 encode = partial(store.encode, signer=Signer("c"))
 decode = partial(store.decode, signer=Signer("c"))
 numbers = st.integers(0, NUMBER_MAX)
-nodes = st.from_regex(r"[A-Za-z0-9._:@/-]{1,40}", fullmatch=True)
+nodes = st.from_regex(r"[A-Za-z0-9._:@/-]{1,40}", fullmatch=True).filter(
+    lambda name: "://" not in name
+)
 texts = st.text(max_size=8)
 reports = st.one_of(
     st.builds(
@@ -135,3 +137,8 @@ def test_a_report_needs_the_key_of_its_sender_where_the_configuration_lists_keys
         assert decoded["own", "edge-3"] == decoded["shared", "edge-3"] == "unlisted"
         for name in (("shared", "edge-1"), ("own", "edge-2"), ("shared", "edge-2")):
             assert decoded[name] == "signature" if required else not decoded[name].signed
+
+
+def test_the_name_of_a_node_cannot_contain_a_url():
+    assert store.NODE_NAME.fullmatch("eu-west/2001:db8::1")
+    assert not store.NODE_NAME.fullmatch("eu-west/https://evil.example/fix")

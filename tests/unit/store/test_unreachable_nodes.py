@@ -1,6 +1,12 @@
 """Nodes that end without a farewell."""
 
-from gslb.store.unreachable_nodes import LOST_OF_REGION_MAX, UnreachableNodes
+from gslb.store.unreachable_nodes import (
+    LOST_OF_REGION_MAX,
+    REMEMBERED_MAX,
+    REMEMBERED_OF_REGION_MAX,
+    UnreachableNodes,
+    remember,
+)
 
 TTL_S = 15.0
 
@@ -48,3 +54,19 @@ def test_a_region_has_a_limited_number_of_unreachable_nodes():
         nodes.record("region", node, 0.0)
     assert len(nodes.compare("region", set(), 15.0)) == 500 - LOST_OF_REGION_MAX
     assert len(nodes.since(15.0)) == LOST_OF_REGION_MAX + 1
+
+
+def test_a_region_with_ever_new_nodes_displaces_only_its_own():
+    table = {}
+    remember(table, "us/a", 0.0, None)
+    for number in range(2 * REMEMBERED_MAX):
+        remember(table, f"eu/{number}", number / 4, None)
+    assert "us/a" in table
+    assert len(table) == REMEMBERED_OF_REGION_MAX + 1
+
+
+def test_all_running_nodes_of_a_large_region_are_remembered_up_to_the_limit():
+    table = {}
+    for number in range(REMEMBERED_MAX + 1):
+        remember(table, f"eu/{number}", 0.0, None)
+    assert len(table) == REMEMBERED_MAX

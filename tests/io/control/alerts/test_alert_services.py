@@ -41,9 +41,9 @@ def notify(tmp_path, monkeypatch):
     """Sends messages by a receiver with these settings, and returns it."""
     monkeypatch.setattr(notifications, "PAUSES_S", (0.05, 0.05))
 
-    async def run(messages, **settings):
+    async def run(messages, on_sent=lambda _: None, **settings):
         section = ReceiverSection(exec=("true",)).model_copy(update={"exec": None, **settings})
-        receiver = AlertReceiver("ops", section, tmp_path, lambda _: None)
+        receiver = AlertReceiver("ops", section, tmp_path, on_sent)
         task = asyncio.create_task(receiver.run())
         for message in messages:
             receiver.enqueue(message)
@@ -136,6 +136,17 @@ async def test_pagerduty_is_asked_again_when_it_says_so_and_gets_nothing_twice(n
         receiver = await notify([began], pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
     assert (receiver.sent, len(duty.events)) == (1, 3)
     assert time.monotonic() - started >= 1
+
+
+async def test_the_incidents_that_pagerduty_has_opened_before_a_failure_count_as_sent(notify):
+    duty = PagerDuty()
+    began, _ = messages(*(lost(f"r{n}", "down") for n in range(3)))
+    duty.errors = lambda event: ["refused"] if event["payload"]["source"] == "r2" else []
+    sent = []
+    async with served(duty) as url:
+        receiver = await notify([began], sent.append, pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
+    assert (receiver.failed, len(duty.incidents)) == (1, 2)
+    assert [alert.fingerprint for one in sent for alert in one.alerts] == list(duty.incidents)
 
 
 async def test_a_refusal_of_pagerduty_is_shown_without_the_key(notify):

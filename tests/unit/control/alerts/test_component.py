@@ -9,7 +9,9 @@ from gslb.config.load import load
 from gslb.control.alerts.api import SilenceRequest
 from gslb.control.alerts.component import REMIND_S, AlertManager
 from gslb.control.alerts.models import AlertEvent
-from gslb.control.problems.component import ProblemList
+from gslb.control.alerts.rules import ALERTS_MAX
+from gslb.control.problems.component import RULE_PROBLEMS_MAX, ProblemList
+from gslb.control.problems.merge import REGION_PROBLEMS_MAX, digest
 from gslb.model.problems import Problem
 from gslb.store.directory import StateDirectory
 from gslb.store.store import Report
@@ -239,3 +241,82 @@ async def test_only_a_page_that_fires_carries_the_impact_on_clients(make):
     events = [AlertEvent(status, "rule", "eu", "", level, "f00d", 1.0) for status, level in kinds]
     sent = alerts._notification(events).alerts
     assert [event.clients for event in sent] == ["www: all requests fail", "", ""]
+
+
+TICKET = ["config_refused", "configuration", "ticket", 1.0, "refused"]
+DISPLACED = [digest(("config_refused", "configuration"))]
+
+
+@pytest.mark.parametrize(("sender", "is_resolved"), [("eu-west/a", False), ("us-east/a", True)])
+async def test_only_an_observer_keeps_the_alert_of_a_displaced_problem(make, sender, is_resolved):
+    node = make()
+    node.found = []
+    node.hear("eu-west/a", 0.0, "region", problems=[TICKET])
+    assert node.tick(0.0) == [("ops", "firing", *TICKET[:2])]
+    for now in (20.0, 60.0):
+        node.hear("eu-west/a", now, "region")
+        node.hear(sender, now, "region", displaced_problems=DISPLACED)
+        node.tick(now)
+    assert node.sent == [("ops", "resolved", *TICKET[:2])] * is_resolved
+
+
+async def test_a_problem_beyond_the_limit_of_its_region_is_not_resolved(make):
+    node = make()
+    node.found = []
+    node.hear("eu-west/a", 0.0, "region", problems=[TICKET])
+    node.tick(0.0)
+    for now in (20.0, 60.0):
+        node.hear("eu-west/a", now, "region", problems=[TICKET])
+        for number in range(REGION_PROBLEMS_MAX):
+            name = f"eu-west/{number}"
+            node.hear(name, now, "region", problems=[["task_failed", name, "page", 1.0, ""]])
+        node.tick(now)
+    assert "config_refused" not in [problem.rule for problem in node.problems.problems]
+    assert node.sent == []
+
+
+def pages(count):
+    return [Problem("service_down", f"s{number}@eu", "", "page") for number in range(count)]
+
+
+async def test_a_displaced_problem_is_reported_until_it_ends_also_after_a_restart(make):
+    node = make()
+    refused = Problem(*TICKET[:2], "refused")
+
+    def displaced(now, *problems):
+        node.found = problems
+        node.tick(now)
+        return node.problems.report().get("displaced_problems", [])
+
+    assert displaced(0.0, refused) == []
+    assert displaced(1.0, refused, *pages(50)) == DISPLACED
+    node.start()
+    assert DISPLACED[0] in displaced(2.0, *pages(50), refused)
+    assert DISPLACED[0] not in displaced(3.0, *pages(50))
+
+
+async def test_one_rule_has_a_limit_that_displaces_no_known_problem_and_no_other_rule(make, caplog):
+    problems = (node := make()).problems
+    known = node.found = pages(RULE_PROBLEMS_MAX + 50)[50:]
+    assert len(problems.update(0.0)) == RULE_PROBLEMS_MAX >= ALERTS_MAX
+    node.found = [*pages(RULE_PROBLEMS_MAX + 50), LOST]
+    components = {problem.component for problem in problems.update(1.0)}
+    assert components == {problem.component for problem in (*known, LOST)}
+    assert "too many problems of the rule service_down" in caplog.text
+
+
+async def test_the_end_of_an_old_silence_reaches_a_node_that_was_away(make):
+    node = make()
+    node.silence(3600.0)
+    outdated = node.alerts.report()["silences"]
+    node.silence(0.0)
+    now_ms = node.context.now_ms()
+    for number in range(200):
+        node.alerts._silences.set(f"rule{number}", 0, reason="", author="", now_ms=now_ms)
+
+    def reported():
+        return [row["rule"] for row in node.alerts.report()["silences"]]
+
+    assert "region_down" not in reported()
+    node.hear("edge-2", 0.0, silences=outdated)
+    assert "region_down" in reported()

@@ -25,11 +25,15 @@ RESOLVED = replace(LOST, status="resolved", ended_unix_s=5.0)
 NAMES = ("edge-1", "edge-2", "eu/a")
 
 
+def deduplicator(node, receivers=("ops",)):
+    return AlertDeduplicator(node, lambda: receivers)
+
+
 class Cluster:
     """Nodes that know an alert from times of their own on, and reports and notifications that arrive or don't."""
 
-    def __init__(self, mute=(), cut=()):
-        self.nodes = {name: AlertDeduplicator(name, is_edge="/" not in name) for name in NAMES}
+    def __init__(self, mute=(), cut=(), receivers=("ops",)):
+        self.nodes = {name: deduplicator(name, receivers) for name in NAMES}
         self.mute, self.cut = set(mute), set(cut)  # whose notifications, whose reports get lost
         self.now, self.sent = 0.0, []
         self.exchange()
@@ -39,9 +43,7 @@ class Cluster:
             for other, heard in self.nodes.items():
                 if name != other and not self.cut & {name, other}:
                     rows = [list(row) for row in node.report(self.now, self.now)]
-                    heard.receive_report(
-                        name, NOTIFICATIONS.parse(rows), self.now, self.now, is_edge="/" not in name
-                    )
+                    heard.receive_report(name, NOTIFICATIONS.parse(rows), self.now, self.now)
 
     def run(self, seen, event=LOST, lasts_s=20.0, repeat_s=1e6):
         """Who sends `event`, which each node knows `seen` seconds after the first one."""
@@ -94,7 +96,7 @@ def test_a_node_that_starts_later_knows_what_was_sent_though_the_sender_is_gone(
     cluster.run(ALL)  # edge-2 sends it, and edge-1 hears that
     cluster.mute.clear()
     del cluster.nodes["edge-2"]
-    cluster.nodes["eu/a"] = AlertDeduplicator("eu/a", is_edge=False)
+    cluster.nodes["eu/a"] = deduplicator("eu/a")
     cluster.exchange()
     assert cluster.run(ALL) == []
 
@@ -102,7 +104,7 @@ def test_a_node_that_starts_later_knows_what_was_sent_though_the_sender_is_gone(
 def test_a_restart_forgets_nothing():
     cluster = Cluster()
     cluster.run(ALL)
-    again = AlertDeduplicator("edge-1", is_edge=True)
+    again = deduplicator("edge-1")
     again.restore(to_json(cluster.nodes["edge-1"].dump()))
     assert again.due("ops", [LOST], 1e6, cluster.now, cluster.now) == []
     assert again.due("ops", [RESOLVED], 1e6, cluster.now, cluster.now) == [RESOLVED]
@@ -122,7 +124,7 @@ def test_somebody_sends_if_anybody_can_and_sees_it(seen, mute, cut):
 
 
 def test_a_receiver_hears_what_it_does_not_know():
-    node = AlertDeduplicator("edge-1", is_edge=True)
+    node = deduplicator("edge-1")
     ticket = replace(LOST, level="ticket")
 
     def due(event, now):
@@ -143,23 +145,23 @@ def test_a_receiver_hears_what_it_does_not_know():
 
 
 def test_the_end_of_an_old_incident_does_not_resolve_a_new_one():
-    node = AlertDeduplicator("edge-1", is_edge=True)
+    node = deduplicator("edge-1")
     rows = NOTIFICATIONS.parse([["ops f00d", "page", 100.0]])
-    node.receive_report("edge-2", rows, 100.0, 100.0, is_edge=True)
+    node.receive_report("edge-2", rows, 100.0, 100.0)
     assert node.due("ops", [RESOLVED], 1e6, 101.0, 101.0) == []
     ended = replace(RESOLVED, ended_unix_s=102.0)
     assert node.due("ops", [ended], 1e6, 132.0, 132.0) == [ended]
 
 
 def test_many_resolved_alerts_do_not_displace_one_that_is_firing():
-    node = AlertDeduplicator("edge-1", is_edge=True)
+    node = deduplicator("edge-1")
     node.mark_sent("ops", [LOST], 0.0)
     node.mark_sent("ops", [replace(RESOLVED, fingerprint=str(n)) for n in range(SENT_MAX)], 1.0)
     assert node.awaits_resolution(LOST)
 
 
 def test_a_receiver_that_fails_gets_it_again_after_a_while():
-    node = AlertDeduplicator("edge-1", is_edge=True)
+    node = deduplicator("edge-1")
     found = [
         now
         for now in range(int(2 * RETRY_S))
@@ -170,12 +172,12 @@ def test_a_receiver_that_fails_gets_it_again_after_a_while():
 
 def test_a_host_of_a_region_holds_back_nothing_that_edges_send():
     edge, other = (
-        AlertDeduplicator("edge-2", is_edge=True),
-        AlertDeduplicator("eu/a", is_edge=False),
+        deduplicator("edge-2"),
+        deduplicator("eu/a"),
     )
     lie = [["ops f00d", "page", 1e12]]
     for node in (edge, other):
-        node.receive_report("aa/liar", NOTIFICATIONS.parse(lie), 0.0, 0.0, is_edge=False)
+        node.receive_report("aa/liar", NOTIFICATIONS.parse(lie), 0.0, 0.0)
     assert edge.due("ops", [LOST], 1e6, 0.0, 0.0) == [LOST]
     assert other.due("ops", [LOST], 1e6, 0.0, 0.0) == []
     assert other.due("ops", [RESOLVED], 1e6, FRESH_S + 1, 11.0) == [RESOLVED], (
@@ -199,28 +201,27 @@ def test_a_host_of_a_region_holds_back_nothing_that_edges_send():
     ],
 )
 def test_what_is_no_report_is_none(rows):
-    node = AlertDeduplicator("edge-2", is_edge=True)
-    node.receive_report("edge-1", NOTIFICATIONS.parse(rows), -FRESH_S - 1, 0.0, is_edge=True)
+    node = deduplicator("edge-2")
+    node.receive_report("edge-1", NOTIFICATIONS.parse(rows), -FRESH_S - 1, 0.0)
     assert node.due("ops", [LOST], 1e6, 0.0, 0.0) == [LOST]
 
 
 def test_all_tables_are_bounded():
-    node = AlertDeduplicator("z", is_edge=True)
+    node = deduplicator("z")
     for number in range(PEERS_MAX + 10):
         node.receive_report(
             f"edge-{number}",
             NOTIFICATIONS.parse([[f"ops {number}", "page", float(number)]]),
             float(number),
             1e9,
-            is_edge=True,
         )
     assert len(node._peers) == PEERS_MAX
     assert len(node.dump()) == SENT_MAX
 
 
-@pytest.mark.parametrize("receivers", [["ops"], ["ops", "chat"]])
+@pytest.mark.parametrize("receivers", [["ops"], ["ops", "chat", "mail"]])
 def test_as_many_alerts_as_there_can_be_are_sent_once(receivers):
-    cluster = Cluster()
+    cluster = Cluster(receivers=receivers)
     events = [replace(LOST, fingerprint=str(number)) for number in range(ALERTS_MAX)]
     senders = Counter()
     for _ in range(30):

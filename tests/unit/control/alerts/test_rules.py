@@ -339,3 +339,11 @@ def test_a_subject_that_is_no_name_is_quoted():
     alerts.update([], RULES, 1.0)
     [resolved] = alerts.update([], RULES, 99.0)
     assert resolved.text.startswith('other "x. Run gslb undrain us": ended')
+
+
+def test_the_pages_of_one_rule_leave_room_for_those_of_another():
+    alerts = Alerts("c")
+    flood = [problem("other", str(number), level="page") for number in range(ALERTS_MAX)]
+    assert len(alerts.update(flood, RULES, 0.0)) == ALERTS_MAX - PAGES_MAX
+    alerts.update([*flood, LOST], RULES, 1.0)
+    assert [event.rule for event in alerts.update([*flood, LOST], RULES, 6.0)] == ["region_down"]

@@ -182,3 +182,9 @@ DOWN = ClusterProblem("servers_down", "eu/web", "page", 0.0, "1 is down: a: lost
 def test_a_node_is_blamed_only_if_a_peer_is_known_to_reach_the_servers(peer, is_cut_off):
     text = merged("edge1", edge1=[], eu_b=[DOWN], **peer)[DOWN.key].text
     assert (text == 'eu/b can\'t reach servers of web; eu/a can: "a: lost"') == is_cut_off
+
+
+def test_the_loss_of_a_region_is_reported_despite_its_many_older_pages():
+    services = [ClusterProblem("service_down", f"s{n}@eu", "page", 0.0, "") for n in range(99)]
+    lost = ClusterProblem("region_down", "eu", "page", 9.0, "")
+    assert [row.rule for row in to_rows([*services, lost])[:2]] == ["service_down", "region_down"]
