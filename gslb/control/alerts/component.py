@@ -156,15 +156,12 @@ class AlertManager(Component):
             )
         firing = self._alerts.firing(now, unix_s)
         self._ended |= {event.fingerprint: event for event in events if event.status == "resolved"}
-        resolved = self._ended.keys() - {event.fingerprint for event in firing}
+        for event in firing:
+            self._ended.pop(event.fingerprint, None)
         self._ended = {
             key: event
             for key, event in [*self._ended.items()][-ENDED_MAX:]
-            if key in resolved
-            and (
-                unix_s - event.ended_unix_s < ENDING_S
-                or self._deduplicator.awaits_resolution(event)
-            )
+            if unix_s - event.ended_unix_s < ENDING_S or self._deduplicator.awaits_resolution(event)
         }
         if now - self._ticked_at > CATCH_UP_S:
             self._notifies_from = now + CATCH_UP_S
@@ -227,17 +224,15 @@ class AlertManager(Component):
     def _notification(self, events: Sequence[AlertEvent]) -> Notification:
         dashboard_url = self._plans.config.admin.url or ""
         impact = self.known_impact()
-        events = [
-            replace(event, clients=impact)
-            if event.status == "firing" and event.level == "page"
-            else event
-            for event in events
-        ]
+        alerts = []
+        for event in events:
+            clients = impact if event.status == "firing" and event.level == "page" else ""
+            alerts.append(replace(event, clients=clients, link=link(dashboard_url, event)))
         return Notification(
             cluster=self._plans.config.cluster,
             node=self._context.node,
             subject=headline(events),
-            alerts=[replace(event, link=link(dashboard_url, event)) for event in events],
+            alerts=alerts,
         )
 
     # Reports between nodes

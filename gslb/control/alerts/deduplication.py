@@ -178,11 +178,7 @@ class AlertDeduplicator:
         self._sent = {key: sent for key, sent in self._sent.items() if sent.at_s >= expired_s}
         self._tried = {key: at for key, at in self._tried.items() if now - at <= RETRY_S}
         is_first = not self._rank(now)
-        rows = [
-            SentNotification(key, sent.state, sent.at_s)
-            for key, sent in self._sent.items()
-            if is_first or sent.own
-        ]
+        rows = [row for row in self.dump() if is_first or self._sent[row.key].own]
         if len(rows) <= NOTIFICATIONS_MAX:
             return rows
         if now >= self._turn_ends_at:

@@ -172,12 +172,12 @@ class Alerts:
             # The name server of an edge that was stopped is silent on purpose.
             is_expected = root[0] == "node_missing" and problem.level != "page"
             if is_due and not problem.stale and not is_expected:
-                urgent[root] = _worst(problem.level, urgent.get(root))
+                urgent[root] = worst_level(problem.level, urgent.get(root, "ticket"))
 
         events = []
         for key, problem in active.items():
             alert = self._alerts[key]
-            level = _worst(problem.level, urgent.get(key))
+            level = worst_level(problem.level, urgent.get(key, "ticket"))
             if alert.state is AlertState.PENDING:
                 is_due = alert.explained_at != now and alert.has_waited(
                     rules[key[0]], now, not_before=alert.explained_at
@@ -187,7 +187,7 @@ class Alerts:
                     continue
                 alert.state = AlertState.FIRING
                 alert.since = now
-            elif _worst(level, alert.level) == alert.level:
+            elif worst_level(level, alert.level) == alert.level:
                 continue
             alert.level = level
             events.append(self._event("firing", key, alert, now, unix_s))
@@ -383,11 +383,6 @@ def _is_unobserved(alert: _Alert, silent: Collection[str], now: float) -> bool:
     if alert.is_own or not alert.observers or now - alert.seen_at > UNOBSERVED_MAX_S:
         return False
     return all(observer in silent for observer in alert.observers)
-
-
-def _worst(level: AlertLevel, other: AlertLevel | None) -> AlertLevel:
-    """Return the more severe of two levels."""
-    return worst_level((level, other or level))
 
 
 def _title(rule: str, subject: str) -> str:

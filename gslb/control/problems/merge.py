@@ -92,7 +92,7 @@ class NodeProblems:
     problems: Sequence[ClusterProblem]
 
 
-def worst_level(levels: Iterable[AlertLevel]) -> AlertLevel:
+def worst_level(*levels: AlertLevel) -> AlertLevel:
     """Return the most severe of one or more levels."""
     return min(levels, key=LEVELS.index)
 
@@ -209,7 +209,7 @@ def merge(
         nodes = sorted(by_node)
         merged[key] = ClusterProblem(
             *key,
-            level=worst_level(problem.level for problem in by_node.values()),
+            level=worst_level(*(problem.level for problem in by_node.values())),
             since_unix_s=_start(by_node),
             text=_cut_off_text(by_node, complete) or _text(own_node, by_node, recent),
             nodes=tuple(nodes),

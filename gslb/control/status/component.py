@@ -185,13 +185,8 @@ class ClusterMonitor(Component):
                 timeout_s = REPORT_TIMEOUT_IF_DOWN_S
             else:
                 timeout_s = REPORT_TIMEOUT_S
-            if self._presence.has_left(node):
-                state = ClusterNodeState.STOPPED
-            elif age_s <= timeout_s:
-                state = ClusterNodeState.UP
-            elif node in may_run:
-                state = ClusterNodeState.UNREACHABLE
-            else:
+            state = ClusterNodeState.UP if age_s <= timeout_s else ClusterNodeState.UNREACHABLE
+            if self._presence.has_left(node) or (age_s > timeout_s and node not in may_run):
                 state = ClusterNodeState.STOPPED
             if age_s < LOST_S:
                 nodes[node] = NodeFacts(region, unix_s - age_s, state, report)

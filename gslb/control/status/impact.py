@@ -22,6 +22,7 @@ from gslb.control.status.cluster_responses import (
 )
 from gslb.control.traffic.models import FailingService, TrafficReport
 from gslb.model import Service, State
+from gslb.model.identifiers import NodeId
 from gslb.steering.restrictions import fenced_groups, follows_leader
 
 _HEALTH_TEXTS = {
@@ -137,7 +138,12 @@ def _of_errors(
     text = f"{worst.service} in {worst.where}: {share} requests {predicate}"
     if worst.country:
         text += f", mostly from {worst.country}"
-    if elsewhere := [row.where for row in others if row.service == worst.service]:
+    # Every region is named, because a compromised one can invent the worst errors.
+    places: dict[str, str] = {}
+    for row in sorted(errors, key=lambda row: row.service != worst.service):
+        service = "" if row.service == worst.service else f" ({row.service})"
+        places.setdefault(NodeId.parse(row.where).name, row.where + service)
+    if elsewhere := list(places.values())[1:]:
         text += f"; also in {some_names(elsewhere)}"
     other_services = {row.service for row in others} - {worst.service}
     return ClientImpact(

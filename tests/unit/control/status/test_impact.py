@@ -140,6 +140,15 @@ def test_a_region_cannot_dilute_the_error_rate_of_another():
     assert impact(nodes=nodes)[0] == ["www in eu-west: 50 % of the requests fail; also in us-east"]
 
 
+def test_the_invented_errors_of_a_region_do_not_hide_those_of_another():
+    invented = [[f"x{number}", 1e9, 1.0, NOW_S, []] for number in range(10)]
+    nodes = facts().nodes | {
+        "eu-west/a": node("eu-west", traffic=failing(*invented)),
+        "us-east/a": node("us-east", traffic=failing(["www", 100.0, 0.5, NOW_S, []])),
+    }
+    assert impact(nodes=nodes)[0] == ["x0 in eu-west: all requests fail; also in us-east (www)"]
+
+
 def test_a_node_without_redis_cannot_tell_dead_regions_from_its_own_isolation():
     regions = {name: region_facts(State.DOWN) for name in ("eu-west", "us-east")}
     alone = {"nodes": {"edge-1": node()}, "regions": regions}
