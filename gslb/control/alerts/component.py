@@ -110,9 +110,8 @@ class AlertManager(Component):
         self._silences.restore(saved.get("silences", ()), *self._context.clock.resume(saved))
         self._deduplicator.restore(saved.get("sent"))
         self._problems.restore(saved.get("problems"), time.monotonic())
-        self._ended = {
-            event.fingerprint: event for event in _SAVED_EVENTS.parse(saved.get("ended"))
-        }
+        ended = _SAVED_EVENTS.parse(saved.get("ended"))
+        self._ended = {event.fingerprint: event for event in ended}
 
     async def run(self) -> None:
         while True:
@@ -215,11 +214,10 @@ class AlertManager(Component):
                 del self._receivers[name]
         for name, settings in configured.items():
             if name not in self._receivers:
-                on_sent = partial(self._on_sent, name)
-                self._receivers[name] = AlertReceiver(
-                    name, settings, self._context.config_directory, on_sent
-                )
-                self._tasks[name] = keep_running(f"receiver {name}", self._receivers[name].run)
+                folder = self._context.config_directory
+                receiver = AlertReceiver(name, settings, folder, partial(self._on_sent, name))
+                self._receivers[name] = receiver
+                self._tasks[name] = keep_running(f"receiver {name}", receiver.run)
 
     def _notification(self, events: Sequence[AlertEvent]) -> Notification:
         dashboard_url = self._plans.config.admin.url or ""

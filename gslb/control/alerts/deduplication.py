@@ -26,6 +26,7 @@ from gslb.control.alerts.models import (
 from gslb.control.problems.merge import LEVELS
 from gslb.model.alerts import RECEIVERS_MAX
 from gslb.model.identifiers import NodeId, is_region_node
+from gslb.store.unreachable_nodes import remember
 
 # Each node waits this much longer than the previous one: a notification and two rounds of reports.
 STEP_S = 3.0
@@ -39,7 +40,6 @@ SENT_RETENTION_S = 3 * 86_400.0  # longer than `alerts.repeat`
 LATE_S = 10.0  # a notification may arrive this long after the end of its problem
 # Notifications that don't fit into one report are listed in turns, each for this time.
 TURN_S = 1.0
-PEERS_MAX = 4096
 SENT_MAX = 2000  # for each receiver; a firing alert that is forgotten here is sent again
 RESOLVED: Final = "resolved"
 
@@ -64,9 +64,9 @@ class AlertDeduplicator:
     """
 
     def __init__(self, node: str, receivers: Callable[[], Collection[str]]) -> None:
-        self._own_key = (is_region_node(node), node)  # sorts edges first
+        self._node = node
         self._receivers = receivers
-        self._peers: dict[tuple[bool, str], float] = {}  # when each reported last
+        self._peers: dict[str, tuple[float, None]] = {}  # when each reported last
         self._sent: dict[str, _Sent] = {}  # by receiver and fingerprint; the last are listed next
         # By receiver: the notifications that it lacks, and since when.
         self._waiting: dict[str, dict[str, float]] = {}
@@ -80,11 +80,8 @@ class AlertDeduplicator:
         self, node: str, rows: Iterable[SentNotification], now: float, unix_s: float
     ) -> None:
         """Record a new report of another node; `rows` are the notifications that it lists."""
-        peer = is_region_node(node), node
-        if peer not in self._peers and len(self._peers) >= PEERS_MAX:
-            del self._peers[min(self._peers, key=lambda key: self._peers[key])]
-        self._peers[peer] = now
-        if not is_region_node(node) or self._own_key[0]:  # an edge trusts only edges
+        remember(self._peers, node, now, None)
+        if not is_region_node(node) or is_region_node(self._node):  # an edge trusts only edges
             for row in rows:
                 self._record(row.key, _Sent(row.state, min(row.at_s, unix_s), own=False))
 
@@ -101,12 +98,13 @@ class AlertDeduplicator:
 
     def _rank(self, now: float, fresh_s: float = FRESH_S) -> int:
         """Return the number of nodes that come before this one. Another region counts as one."""
-        own_site = NodeId.parse(self._own_key[1]).name
+        own_key = is_region_node(self._node), self._node  # sorts edges first
+        own_site = NodeId.parse(self._node).name
         earlier = set()
-        for peer, at in self._peers.items():
-            if peer < self._own_key and now - at <= fresh_s:
-                site = NodeId.parse(peer[1]).name
-                earlier.add(peer if site == own_site else (peer[0], site))
+        for peer, (at, _) in self._peers.items():
+            if now - at <= fresh_s and (is_region_node(peer), peer) < own_key:
+                site = NodeId.parse(peer).name
+                earlier.add((is_region_node(peer), peer if site == own_site else site))
         return len(earlier)
 
     def due(

@@ -390,9 +390,8 @@ def _title(rule: str, subject: str) -> str:
     return f"{rule} {quoted(subject)}"
 
 
-def headline(events: Iterable[AlertEvent]) -> str:
+def headline(events: Collection[AlertEvent]) -> str:
     """Summarize events in one line, such as the subject of an email."""
-    all_events = list(events)
-    status = "firing" if any(event.status == "firing" for event in all_events) else "resolved"
-    names = ", ".join(dict.fromkeys(_title(event.rule, event.subject) for event in all_events))
+    status = "firing" if any(event.status == "firing" for event in events) else "resolved"
+    names = ", ".join(dict.fromkeys(_title(event.rule, event.subject) for event in events))
     return f"{status}: {names}"[:_HEADLINE_MAX]

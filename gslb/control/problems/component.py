@@ -144,8 +144,7 @@ class ProblemList(Component):
         self._updated_at = now
         rules = alert_rules(self._plans.config)
         regions = self._plans.config.regions
-        unix_s = self._context.unix_s()
-        self._own = self._detect(rules, now, unix_s)
+        self._own = self._detect(rules, now, self._context.unix_s())
 
         def may_inhibit(problem: str, symptom: str) -> bool:
             receivers = rules[problem].receivers

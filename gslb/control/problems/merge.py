@@ -80,12 +80,7 @@ class ClusterProblem:
 
 @dataclass(frozen=True, slots=True)
 class NodeProblems:
-    """The problems that one node reports.
-
-    Attributes:
-        region: The node's region; "" for an edge.
-        is_recent: Whether its last report is recent.
-    """
+    """The problems in the last report of a node. `region` is "" for an edge."""
 
     region: str
     is_recent: bool

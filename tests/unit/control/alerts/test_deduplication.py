@@ -11,7 +11,6 @@ from hypothesis import strategies as st
 from gslb.common.json_documents import to_json
 from gslb.control.alerts.deduplication import (
     FRESH_S,
-    PEERS_MAX,
     RETRY_S,
     SENT_MAX,
     STEP_S,
@@ -19,6 +18,7 @@ from gslb.control.alerts.deduplication import (
 )
 from gslb.control.alerts.models import NOTIFICATIONS, AlertEvent
 from gslb.control.alerts.rules import ALERTS_MAX
+from gslb.store.unreachable_nodes import REMEMBERED_MAX
 
 LOST = AlertEvent("firing", "region_down", "eu", "region eu is down", "page", "f00d", 1.0)
 RESOLVED = replace(LOST, status="resolved", ended_unix_s=5.0)
@@ -208,14 +208,14 @@ def test_what_is_no_report_is_none(rows):
 
 def test_all_tables_are_bounded():
     node = deduplicator("z")
-    for number in range(PEERS_MAX + 10):
+    for number in range(REMEMBERED_MAX + 10):
         node.receive_report(
             f"edge-{number}",
             NOTIFICATIONS.parse([[f"ops {number}", "page", float(number)]]),
             float(number),
             1e9,
         )
-    assert len(node._peers) == PEERS_MAX
+    assert len(node._peers) == REMEMBERED_MAX
     assert len(node.dump()) == SENT_MAX
 
 
