@@ -91,7 +91,8 @@ class AlertManager(Component):
         self._problems = problems
         self._alerts = Alerts(plans.config.cluster, context.node)
         self._silences = Silences(context.node)
-        self._deduplicator = AlertDeduplicator(context.node, is_edge=context.role == "edge")
+        self._active_elsewhere: set[str] = set()  # silences received since this node's last report
+        self._deduplicator = AlertDeduplicator(context.node, lambda: plans.config.alerts.receivers)
         # Resolved alerts of which some receivers may not have been notified, by fingerprint.
         self._ended: dict[str, AlertEvent] = {}
         self._receivers: dict[str, AlertReceiver] = {}
@@ -109,9 +110,8 @@ class AlertManager(Component):
         self._silences.restore(saved.get("silences", ()), *self._context.clock.resume(saved))
         self._deduplicator.restore(saved.get("sent"))
         self._problems.restore(saved.get("problems"), time.monotonic())
-        self._ended = {
-            event.fingerprint: event for event in _SAVED_EVENTS.parse(saved.get("ended"))
-        }
+        ended = _SAVED_EVENTS.parse(saved.get("ended"))
+        self._ended = {event.fingerprint: event for event in ended}
 
     async def run(self) -> None:
         while True:
@@ -128,7 +128,10 @@ class AlertManager(Component):
         rules = alert_rules(self._plans.config)
         unix_s = self._context.unix_s()
         problems = self._problems.update(now)
-        events = self._alerts.update(problems, rules, now, unix_s, self._silent_regions(now))
+        is_cut_off = bool(self._plans.config.state.redis) and not self._has_store()
+        reported = {} if is_cut_off else self._problems.digests_by_region(now)
+        silent = {"", *self._plans.config.regions} - reported.keys()
+        events = self._alerts.update(problems, rules, now, unix_s, silent, reported)
         if self._alerts.ignored and not is_repeat("the limit of alerts"):
             log.error(
                 "the limit of alerts is reached: this node sends none for %d problems",
@@ -153,15 +156,12 @@ class AlertManager(Component):
             )
         firing = self._alerts.firing(now, unix_s)
         self._ended |= {event.fingerprint: event for event in events if event.status == "resolved"}
-        resolved = self._ended.keys() - {event.fingerprint for event in firing}
+        for event in firing:
+            self._ended.pop(event.fingerprint, None)
         self._ended = {
             key: event
             for key, event in [*self._ended.items()][-ENDED_MAX:]
-            if key in resolved
-            and (
-                unix_s - event.ended_unix_s < ENDING_S
-                or self._deduplicator.awaits_resolution(event)
-            )
+            if unix_s - event.ended_unix_s < ENDING_S or self._deduplicator.awaits_resolution(event)
         }
         if now - self._ticked_at > CATCH_UP_S:
             self._notifies_from = now + CATCH_UP_S
@@ -171,13 +171,6 @@ class AlertManager(Component):
         self._ticks += 1
         if events or self._ticks % SAVE_EVERY_TICKS == 0:
             self._save()
-
-    def _silent_regions(self, now: float) -> set[str]:
-        """Return the regions whose problems this node can't know now. "" stands for the edges."""
-        config = self._plans.config
-        is_cut_off = bool(config.state.redis) and not self._has_store()
-        reporting = () if is_cut_off else self._problems.reporting_regions(now)
-        return {"", *config.regions}.difference(reporting)
 
     def end_times(self) -> Mapping[Key, float | None]:
         """Return the alerts that have fired, each with the Unix time of its end, or None."""
@@ -198,11 +191,8 @@ class AlertManager(Component):
             for event in self._ended.values()
             if event.rule in rules and (event.rule, event.subject) not in self._alerts
         ]
-        silenced = {
-            rule
-            for rule in {event.rule for event in (*firing, *ended)}
-            if self._silences.covers(rule, now_ms)
-        }
+        present = {event.rule for event in (*firing, *ended)}
+        silenced = {rule for rule in present if self._silences.covers(rule, now_ms)}
         for name, receiver in self._receivers.items():
             level = receiver.settings.level
             matching = [
@@ -225,26 +215,23 @@ class AlertManager(Component):
                 del self._receivers[name]
         for name, settings in configured.items():
             if name not in self._receivers:
-                on_sent = partial(self._on_sent, name)
-                self._receivers[name] = AlertReceiver(
-                    name, settings, self._context.config_directory, on_sent
-                )
-                self._tasks[name] = keep_running(f"receiver {name}", self._receivers[name].run)
+                folder = self._context.config_directory
+                receiver = AlertReceiver(name, settings, folder, partial(self._on_sent, name))
+                self._receivers[name] = receiver
+                self._tasks[name] = keep_running(f"receiver {name}", receiver.run)
 
     def _notification(self, events: Sequence[AlertEvent]) -> Notification:
         dashboard_url = self._plans.config.admin.url or ""
         impact = self.known_impact()
-        events = [
-            replace(event, clients=impact)
-            if event.status == "firing" and event.level == "page"
-            else event
-            for event in events
-        ]
+        alerts = []
+        for event in events:
+            clients = impact if event.status == "firing" and event.level == "page" else ""
+            alerts.append(replace(event, clients=clients, link=link(dashboard_url, event)))
         return Notification(
             cluster=self._plans.config.cluster,
             node=self._context.node,
             subject=headline(events),
-            alerts=[replace(event, link=link(dashboard_url, event)) for event in events],
+            alerts=alerts,
         )
 
     # Reports between nodes
@@ -256,28 +243,29 @@ class AlertManager(Component):
 
     def report(self) -> Mapping[str, object]:
         sent = self._deduplicator.report(time.monotonic(), self._context.unix_s())
-        silences = self._silences.report_rows(SILENCES_MAX_BYTES, self._context.now_ms())
+        now_ms = self._context.now_ms()
+        silences = self._silences.report_rows(SILENCES_MAX_BYTES, now_ms, self._active_elsewhere)
+        self._active_elsewhere.clear()
         parts = {SILENCES.name: silences, NOTIFICATIONS.name: sent}
         return {name: part for name, part in parts.items() if part}
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
         changed = False
+        now_ms = self._context.now_ms()
         unix_s = self._context.unix_s()
         for report in reports:
             if report.node == self._context.node:
                 continue
-            self._deduplicator.receive_report(
-                report.node, report.get(NOTIFICATIONS), now, unix_s, is_edge=kind == "view"
-            )
+            self._deduplicator.receive_report(report.node, report.get(NOTIFICATIONS), now, unix_s)
             if silences := report.get(SILENCES):
                 sent_ms = self._context.sent_ms(report)
-                if self._silences.merge_entries(silences, self._context.now_ms(), sent_ms):
-                    changed = True
+                self._active_elsewhere |= {
+                    silence.key for silence in silences if silence.is_active(sent_ms)
+                }
+                changed |= self._silences.merge_entries(silences, now_ms, sent_ms)
         if changed:
-            log.info(
-                "new silences from other nodes: %d are active",
-                len(self._silences.active(self._context.now_ms())),
-            )
+            active = self._silences.active(now_ms)
+            log.info("new silences from other nodes: %d are active", len(active))
             self._save()
 
     # Silence
@@ -310,10 +298,8 @@ class AlertManager(Component):
             raise ChangeRefused(str(error), 400, "rule") from None
         rules = [name for name in RulesSection.model_fields if matches(name)]
         if not rules:
-            rule_names = ", ".join(RulesSection.model_fields)
-            raise ChangeRefused(
-                f"unknown rule {rule!r}; use * or one of: {rule_names}", 404, "rule"
-            )
+            names = ", ".join(RulesSection.model_fields)
+            raise ChangeRefused(f"unknown rule {rule!r}; use * or one of: {names}", 404, "rule")
         now_ms = self._context.now_ms()
         until_ms = now_ms + int(request.for_s * 1000) if request.for_s else 0
         try:
