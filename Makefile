@@ -11,7 +11,7 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo check test test-all lint format reference lint-ci docs guards image screenshots bench compare-failures sessions clients drill-report simulate soak attack combinations differential failover-load apps testssl fuzz fuzz-codec lock newest clean fresh oldest
+.PHONY: help .venv demo check test test-all lint format reference lint-ci docs guards image screenshots bench compare-failures sessions clients drill-report simulate soak attack combinations differential failover-load apps testssl acme-faults fuzz fuzz-codec lock newest clean fresh oldest
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 18
@@ -159,6 +159,10 @@ apps: .venv/.tools  ## run git, S3, Django, etcd and a browser behind a region a
 testssl: .venv/.tools  ## scan a TLS listener and nginx with testssl.sh: it must find nothing more in gslb; TESTSSL="--protocols" runs some sections
 	.ci/apt testssl:testssl.sh nginx:nginx
 	$(BIN)/python -m tests.testssl $(TESTSSL)
+
+acme-faults: .venv/.tools  ## order certificates from Pebble while an edge is killed, Redis is lost and the clock jumps
+	.ci/apt pebble:pebble redis-server:redis-server unbound:unbound knotd:knot nsd:nsd
+	$(BIN)/pytest -s --require-programs tests/e2e/acme_faults.py
 
 fuzz: .venv/.tools  ## search for inputs that are slow to process, for MINUTES
 	$(BIN)/python -m tests.attack.fuzz --minutes $(MINUTES)

@@ -37,6 +37,7 @@ class Pebble:
             "managementListenAddress": self._management,
             "certificate": str(issued.certificate),
             "privateKey": str(issued.key),
+            "certificateValidityPeriod": 90 * 86_400,
             "httpPort": 1,
             "tlsPort": 1,
         }

@@ -47,16 +47,15 @@ remote-control:
 
 
 def nsd_secondary(
-    folder: Path, port: int, zone: str, edges: Iterable[int], key: str, secret: str
+    folder: Path, port: int, zone: str, edges: Iterable[int], key: str = "", secret: str = ""
 ) -> tuple[str, ...]:
-    """A secondary on 127.0.0.1 that fetches `zone` from the `edges`, which are ports there, by a key of TSIG."""
+    """A secondary on 127.0.0.1 that fetches `zone` from the `edges`, which are ports there; `key` is of TSIG."""
+    keys = f'key:\n  name: {key}\n  algorithm: hmac-sha256\n  secret: "{secret}"' if key else ""
+    key = key or "NOKEY"
     masters = "".join(f"  request-xfr: 127.0.0.1@{edge} {key}\n" for edge in edges)
     more = f"""server:
   database: ""
-key:
-  name: {key}
-  algorithm: hmac-sha256
-  secret: "{secret}"
+{keys}
 zone:
   name: {zone}
   zonefile: {zone}.zone
@@ -68,7 +67,7 @@ zone:
 def knot_secondary(
     folder: Path, port: int, zone: str, edges: Iterable[int], key: str = "", secret: str = ""
 ) -> tuple[str, ...]:
-    """The same by Knot, or without a key. Anybody on 127.0.0.1 may fetch the zone from it."""
+    """The same by Knot. Anybody on 127.0.0.1 may fetch the zone from it."""
     folder.mkdir(exist_ok=True)
     edges = tuple(edges)
     keys = f"key:\n  - id: {key}\n    algorithm: hmac-sha256\n    secret: {secret}" if key else ""

@@ -80,7 +80,9 @@ ANSWER_MAX_S = 2.0
 EDGES_MAX = 64
 # Describes the TXT records with which edges obtain automatic certificates. It can't sign updates.
 CHALLENGE_KEY = UpdateKey("", "", b"", (f"{CHALLENGE_LABEL}.*",), frozenset({TXT}), 600.0)
-CHALLENGE_TTL_S = 1  # a resolver must not answer the next challenge from its cache
+# A test record and the challenge follow each other within milliseconds, and a name shares its record
+# with its wildcard. With any other TTL, a resolver would give the CA the previous text.
+CHALLENGE_TTL_S = 0
 
 log = logging.getLogger("gslb.updates")
 
