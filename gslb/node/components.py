@@ -306,6 +306,7 @@ class Components:
             sync.lost,
             out_of_service=lambda: self.overrides.taken_out() | self.presence.stopped(),
             overrides=lambda: self.overrides.overrides.active(context.now_ms()),
+            being_installed=lambda: {*self.regions.new, *self.automatic_certificates.waiting},
         )
         self._alerts = AlertManager(context, plans, self._problems, lambda: sync.is_shared)
 

@@ -181,9 +181,18 @@ def _serial(chain: str) -> int:
     return x509.load_pem_x509_certificate(chain.encode()).serial_number
 
 
+class _SslProtocol(asyncio.sslproto.SSLProtocol):
+    """Stands in for that of uvloop, which needs its own event loop."""
+
+    def _do_read__buffered(self) -> None:
+        # Without data, gslb offers an empty buffer, and asyncio would take that for the end.
+        if self._incoming.pending:
+            super()._do_read__buffered()
+
+
 def use_automatic_certificates(cluster: Cluster) -> SimulatedCa:
     """Give each region an HTTPS listener for one service. The edges stand in for resolvers."""
-    tls_handshake._SSLProtocol = asyncio.sslproto.SSLProtocol  # uvloop's needs its own event loop
+    tls_handshake._SSLProtocol = _SslProtocol
     topology = cluster.topology
     cluster.file("cluster.key").path.write_text(CLUSTER_KEY)
     file = cluster.file("gslb.yaml")

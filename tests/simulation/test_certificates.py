@@ -18,6 +18,7 @@ from gslb.control.acme.models import (
     SignedChain,
     digest_of,
 )
+from gslb.control.monitors import region_monitor
 from gslb.control.sync.store_sync import LocalNode, StoreSync, open_store
 from gslb.store.signatures import Signer
 from tests.simulation.certificate_authority import (
@@ -71,33 +72,67 @@ def reload_all(cluster):
         cluster.output("reload", "--accept", on=name)
 
 
-def test_a_new_cluster_pages_nobody_while_it_waits_for_certificates(new_cluster):
+def pages(cluster):
+    alerts = cluster.trace.notifications
+    return {(alert.rule, alert.subject) for alert in alerts if alert.level == "page"}
+
+
+def with_https_probes(new_cluster):
+    """Two regions whose probes and service checks fail until they have their certificates."""
     cluster, ca = small(new_cluster, region_count=2)
     ca.be_trusted()
-    ca.unreachable_from = {"edge-1"}
     for region in cluster.topology.regions:
         cluster.file(f"{region}.yaml").set("url", f"https://{region}.example.com")
     cluster.file("gslb.yaml").update(f"services/{NEAREST}", check={"type": "http"})
+    return cluster, ca
+
+
+def test_an_installation_pages_nobody_but_an_outage_after_it_does(new_cluster):
+    cluster, ca = with_https_probes(new_cluster)
+    ca.unreachable_from = {"edge-1"}
+    cluster.start("redis", "webhook", "dublin-web-1", "virginia-web-1", "edge-1")
+    cluster.until(lambda: cluster.notified("isolated"), 20, 1.0)
+
+    cluster.start("dublin")
+    cluster.until(lambda: region_states(cluster)["dublin"] == "draining", 3)
+    assert any("ca.test can't be reached" in one.text for one in certificate_problems(cluster))
+    ca.unreachable_from = set()
+    cluster.until(lambda: region_states(cluster) == {"dublin": "up", "virginia": "down"}, 30, 1.0)
+    assert served_serial(cluster, "dublin", "virginia.example.com")  # for a failover
+    assert txt_records("edge-1", f"_acme-challenge.{NEAREST}.") == []
+
+    # The edge remembers which region has been up.
+    cluster.kill("edge-1")
+    cluster.start("edge-1")
+    cluster.wait(12)
+    assert cluster.notified("region_down")
+    assert pages(cluster) == set()
+    cluster.kill("dublin", "edge-1")
+    cluster.start("edge-1")
+    cluster.until(lambda: ("isolated", "regions") in pages(cluster), 20, 1.0)
+
+
+def test_regions_page_nobody_while_they_wait_for_certificates_or_when_they_get_them(new_cluster):
+    cluster, ca = with_https_probes(new_cluster)
+    region_monitor.INSTALLATION_MAX_S = 0  # the wait may take days
+    ca.unreachable_from = {"edge-1"}
     cluster.start()
-    cluster.wait(19)
+    cluster.wait(14)
     assert region_states(cluster) == {"dublin": "draining", "virginia": "draining"}
     assert cluster.resolve() == ["dublin"]
-    assert {problem.level for problem in cluster.status().problems} == {"ticket"}
-    assert any("ca.test can't be reached" in one.text for one in certificate_problems(cluster))
 
     ca.unreachable_from = set()
-    cluster.until(lambda: len(ca.orders) == 3, 30)
-    # HTTPS probes don't pass in the simulator. The test with Pebble shows that regions come up.
-    wait_for_serial(cluster, 3)
-    cluster.wait(1)
-    assert sorted(order.name for order in ca.orders) == [
-        "dublin.example.com",
-        "virginia.example.com",
-        NEAREST,
-    ]
-    assert served_serial(cluster, "virginia", "dublin.example.com")  # for a failover
-    assert [alert for alert in cluster.trace.notifications if alert.level == "page"] == []
-    assert txt_records("edge-1", f"_acme-challenge.{NEAREST}.") == []
+    cluster.until(lambda: set(region_states(cluster).values()) == {"up"}, 20, 1.0)
+    cluster.until(lambda: not cluster.problems(), 5, 1.0)
+    assert len(ca.orders) == 3
+    assert pages(cluster) == set()
+
+
+def test_a_region_that_never_comes_up_pages_in_the_end(new_cluster):
+    region_monitor.INSTALLATION_MAX_S = 5
+    cluster, _ = small(new_cluster)
+    cluster.start("redis", "webhook", "edge-1")
+    cluster.until(lambda: ("isolated", "regions") in pages(cluster), 20, 1.0)
 
 
 def test_a_service_avoids_the_region_that_lacks_its_certificate(new_cluster):
@@ -315,6 +350,11 @@ def test_a_trusted_certificate_isnt_replaced_by_one_that_clients_would_reject(ne
     [problem] = cluster.until(lambda: certificate_problems(cluster), 8)
     assert f"the new certificate for {NEAREST} isn't used at dublin/a" in problem.text
     assert served_serial(cluster, "dublin") == 1
+
+    add_service(cluster, OTHER)
+    cluster.file("gslb.yaml").remove(f"services/{NEAREST}")
+    reload_all(cluster)
+    cluster.until(lambda: not certificate_problems(cluster), 5)
 
 
 class Intruder(Program):

@@ -383,6 +383,11 @@ class AutomaticCertificates(Component):
             self._is_waiting = is_seen_down and now - self._was_incomplete_at < RECOVERY_MAX_S
 
     @property
+    def waiting(self) -> list[str]:
+        """This node's region while the node waits for its first certificates; otherwise empty."""
+        return [self._context.region] if self._is_waiting else []
+
+    @property
     def draining(self) -> str:
         """Why this node takes no clients yet; "" if it does."""
         return "it is waiting for its first certificates" if self._is_waiting else ""
@@ -408,8 +413,9 @@ class AutomaticCertificates(Component):
             text = f"{node} takes no clients until it has a certificate for {some_names(missing)}"
             yield Problem("certificate_order", f"{node} certificates", text)
         for name, reason in self._distrusted.items():
-            text = f"the new certificate for {name} isn't used at {{nodes}}: {reason}"
-            yield Problem("certificate_order", name, text)
+            if name in self._served_names:  # that of a removed name is only kept for a rollback
+                text = f"the new certificate for {name} isn't used at {{nodes}}: {reason}"
+                yield Problem("certificate_order", name, text)
 
     def describe(self) -> AutomaticCertificatesStatus:
         return AutomaticCertificatesStatus([self._describe(name) for name in self._held_names])

@@ -14,6 +14,7 @@ from dataclasses import replace
 from typing import TypeVar
 
 from gslb.common.events import emit
+from gslb.config.compile.certificate_names import automatic_regions
 from gslb.config.compile.region_names import direct_addresses
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import TARGETS_MAX
@@ -51,6 +52,10 @@ from gslb.runtime.publisher import Publisher
 from gslb.steering.restrictions import follows_leader, groups_by_key
 from gslb.store.store import Report
 
+# How long a region counts as new at most. The limit is for a node that has lost its disk, and can't
+# tell an outage from an installation.
+INSTALLATION_MAX_S = 3600.0
+
 T = TypeVar("T")
 
 log = logging.getLogger("gslb.control")
@@ -69,6 +74,10 @@ class RegionMonitor(Component):
         view_changed: Called when an observer's view of the regions has changed. The argument is
             True if the observer is this node.
         probe: Sends one probe; by default, from this process.
+
+    Attributes:
+        new: The regions with `certificates: auto` that this node has never seen up, and since when
+            it observes them. They can't be up before the edges run, so their problems don't page.
     """
 
     def __init__(
@@ -87,6 +96,7 @@ class RegionMonitor(Component):
         self.probes = Probes(self.record_probe, self._is_changing, probe=probe)
         self._outages = LostRegions()
         self._losses = RegionLosses()
+        self.new: dict[str, float] = {}
         self._state_changes = StateChanges()
         self._fences: Fences = {}
         # The addresses of each region whose addresses are probed one by one.
@@ -107,6 +117,9 @@ class RegionMonitor(Component):
             name: section.check for name, section in sections.items() if section.check is not None
         }
         region_options = {name: options_of(rule, probe) for name, rule in rules.items()}
+        added = regions.keys() - self.health.observations.keys()
+        automatic = added.intersection(automatic_regions(self._plans.config))
+        self.new |= dict.fromkeys(automatic, time.monotonic())
         self.health.configure(tuple(regions), probe, capacities, region_options)
         probed_by_address = {
             name
@@ -129,6 +142,7 @@ class RegionMonitor(Component):
         """
         health = self.health
         health.vantage = self._context.region
+        _rename_keys(self.new, former)
         _rename_keys(health.observations, former)
         _rename_keys(health.self_reports, former)
         _rename_keys(health.last_good, former)
@@ -268,6 +282,13 @@ class RegionMonitor(Component):
         """
         held_before = self.health.mass_failure.held
         statuses = self.health.evaluate(now, overrides)
+        self.new = {
+            name: since
+            for name, since in self.new.items()
+            if name in statuses
+            and self.health.last_good.get(name) is not State.UP
+            and now - since < INSTALLATION_MAX_S
+        }
         held = self.health.mass_failure.held
         for name in held.keys() - held_before.keys():
             text = f"region {name} keeps its state: too many regions are failing at once"
@@ -354,14 +375,18 @@ class RegionMonitor(Component):
         former = self._plans.plan.former
         last_good = {former.get(name, name): state for name, state in saved.regions.items()}
         self.health.restore(last_good)
+        self.new = {name: since for name, since in self.new.items() if name not in last_good}
         self._outages.names = {name for name, state in last_good.items() if state is State.DOWN}
         if saved.uptimes is not None:
             self.health.uptimes.restore(saved.uptimes, time.monotonic(), time.time())
 
     def saved_state(self) -> SavedRegions:
-        """Return the state that must survive a restart."""
+        """Return the state that must survive a restart. Regions that it omits are new then."""
+        known = {
+            name: state for name, state in self.health.last_good.items() if name not in self.new
+        }
         uptimes = self.health.uptimes.saved_state(time.monotonic(), time.time())
-        return SavedRegions(dict(self.health.last_good), uptimes)
+        return SavedRegions(known, uptimes)
 
     # Problems
 
@@ -369,7 +394,7 @@ class RegionMonitor(Component):
         status = snapshot.status
         is_edge = self._context.role == "edge"
         yield from missing_evidence(
-            self.health, status, is_edge=is_edge, is_starting=snapshot.is_starting
+            self.health, status, self.new, is_edge=is_edge, is_starting=snapshot.is_starting
         )
         states = {name: region.state for name, region in status.regions.items()}
         forced = {name for name, region in status.regions.items() if region.forced}
@@ -389,7 +414,10 @@ class RegionMonitor(Component):
         for name, views in self.health.split.items():
             yield observers_differ(name, views, self.health.reasons(name))
         threshold = snapshot.rules.capacity_short.below
-        yield from cluster_capacity_short(snapshot.plan.regions, status, threshold)
+        installed = {
+            name: region for name, region in snapshot.plan.regions.items() if name not in self.new
+        }
+        yield from cluster_capacity_short(installed, status, threshold)
         yield from addresses_down(self.targets)
         if not snapshot.is_starting:
             yield from fences_down(services, status)

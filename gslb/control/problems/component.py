@@ -95,6 +95,7 @@ class ProblemList(Component):
         lost: UnreachableNodes,
         out_of_service: Callable[[], Collection[str]],
         overrides: Callable[[], Sequence[Override]] = tuple,
+        being_installed: Callable[[], Collection[str]] = tuple,
     ) -> None:
         """Create an empty list.
 
@@ -107,6 +108,8 @@ class ProblemList(Component):
             out_of_service: Returns the regions that an operator has drained, forced down or
                 stopped. Their problems never page.
             overrides: Returns the active overrides, for the commands that end them.
+            being_installed: Returns the regions that have never served, as far as this node knows.
+                It reports their problems as tickets; another node may know better, and page.
         """
         self._context = context
         self._plans = plans
@@ -116,6 +119,7 @@ class ProblemList(Component):
         self._lost = lost
         self._out_of_service = out_of_service
         self._overrides = overrides
+        self._being_installed = being_installed
         self._own: list[ClusterProblem] = []
         self._seen: dict[Key, _Seen] = {}
         self._received: dict[str, _Received] = {}  # by node
@@ -203,6 +207,7 @@ class ProblemList(Component):
     ) -> list[ClusterProblem]:
         """Return the problems that this node sees."""
         detected: dict[Key, ClusterProblem] = {}
+        being_installed = self._being_installed()
         for problem in self._query_components(now):
             if problem.rule not in rules:
                 continue
@@ -214,9 +219,12 @@ class ProblemList(Component):
             else:
                 since_unix_s = unix_s
             self._seen[key] = _Seen(since_unix_s, now)
+            level = problem.level or rules[problem.rule].level
+            if being_installed and site_of(problem.component) in being_installed:
+                level = "ticket"
             detected[key] = ClusterProblem(
                 *key,
-                level=problem.level or rules[problem.rule].level,
+                level=level,
                 since_unix_s=since_unix_s,
                 text=one_line(problem.text)[:OWN_TEXT_MAX],
             )

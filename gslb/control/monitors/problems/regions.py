@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from gslb.health.region_view import RegionHealth
 from gslb.health.targets import Targets
 from gslb.model import Region, State, Status
-from gslb.model.problems import Problem
+from gslb.model.problems import Level, Problem
 
 
 class RegionLosses:
@@ -94,13 +94,22 @@ def addresses_down(targets_by_region: Mapping[str, Targets]) -> Iterator[Problem
 
 
 def missing_evidence(
-    health: RegionHealth, status: Status, *, is_edge: bool, is_starting: bool
+    health: RegionHealth,
+    status: Status,
+    new: Collection[str] = (),
+    *,
+    is_edge: bool,
+    is_starting: bool,
 ) -> Iterator[Problem]:
-    """Report that this node reaches no region, or uses the last known state of one."""
+    """Report that this node reaches no region, or uses the last known state of one.
+
+    It is only a ticket if all regions are `new`, that is, still being installed.
+    """
     # If a region node observes only one other region, that region is lost, and the edges report it.
     if health.isolated and (is_edge or len(health.observations) > 1):
         text = f"no region can be reached from {{nodes}}; {health.failures()}"
-        yield Problem("isolated", "regions", text)
+        level: Level = "ticket" if health.observations.keys() <= set(new) else ""
+        yield Problem("isolated", "regions", text, level)
     elif status.stale and not is_starting:
         text = "the last known state of a region is in use at {nodes}: there is no fresh evidence"
         yield Problem("stale_state", "regions", text)
