@@ -115,6 +115,7 @@ def test_an_installation_pages_nobody_but_an_outage_after_it_does(new_cluster):
 def test_regions_page_nobody_while_they_wait_for_certificates_or_when_they_get_them(new_cluster):
     cluster, ca = with_https_probes(new_cluster)
     region_monitor.INSTALLATION_MAX_S = 0  # the wait may take days
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}/check", interval="30s")
     ca.unreachable_from = {"edge-1"}
     cluster.start()
     cluster.wait(14)
@@ -123,7 +124,8 @@ def test_regions_page_nobody_while_they_wait_for_certificates_or_when_they_get_t
 
     ca.unreachable_from = set()
     cluster.until(lambda: set(region_states(cluster).values()) == {"up"}, 20, 1.0)
-    cluster.until(lambda: not cluster.problems(), 5, 1.0)
+    cluster.wait(7)  # the service's check hasn't run again yet
+    assert cluster.problems() == set()
     assert len(ca.orders) == 3
     assert pages(cluster) == set()
 

@@ -14,6 +14,7 @@ import math
 import random
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -63,7 +64,7 @@ PEER_TIMEOUT_S = 10.0  # a node without a new report for this time counts as sto
 DELIVERIES_MAX_BYTES = 16_000  # in one report; the first delivery may exceed it
 # Certificates of names that were removed are kept until they expire, for a rollback.
 REMOVED_MAX = NAMES_MAX
-# After its first certificates, a node drains at most this long while others still see it down.
+# After its first certificates, a node or a service drains at most this long while its checks fail.
 RECOVERY_MAX_S = 30.0
 TRUST_RECHECK_S = 60.0
 
@@ -117,6 +118,8 @@ class AutomaticCertificates(Component):
         self._versions: dict[str, int] = {}  # for this node's Inventory
         self._deliveries: list[JsonObject] = []
         self._missing_in_regions: Mapping[str, set[str]] = {}
+        # When each service last lacked its certificate in a region, by its key in the Status.
+        self._uncertified_at: dict[str, float] = {}
 
         self._is_waiting = False  # for its first certificates
         self._was_incomplete_at = -math.inf
@@ -395,10 +398,24 @@ class AutomaticCertificates(Component):
     def with_missing_certificates(
         self, regions: Mapping[str, RegionStatus], services: Mapping[str, RegionStatus]
     ) -> dict[str, RegionStatus]:
-        """Return `Status.services`, with each service drained where it has no certificate."""
-        return peers.drain_services(
+        """Return `Status.services`, with each service drained where it has no certificate.
+
+        After the certificate has arrived, it drains until its check has had time to pass.
+        """
+        now = time.monotonic()
+        result = peers.drain_services(
             self._plans.plan.services.values(), self._missing_in_regions, regions, services
         )
+        for key, at in list(self._uncertified_at.items()):
+            if now - at >= RECOVERY_MAX_S:
+                del self._uncertified_at[key]
+        drained = [key for key, status in result.items() if status is not services.get(key)]
+        self._uncertified_at |= dict.fromkeys(drained, now)
+        for key in self._uncertified_at.keys() & result.keys():
+            if result[key].state is State.DOWN:
+                reason = "its check hasn't passed since it got its certificate"
+                result[key] = replace(result[key], state=State.DRAINING, reason=reason)
+        return result
 
     # Status and metrics
 
