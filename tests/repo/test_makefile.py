@@ -38,6 +38,7 @@ TARGETS = {
     "failover-load",
     "apps",
     "testssl",
+    "acme-faults",
     "test-all",
     "fresh",
     "oldest",
