@@ -99,6 +99,7 @@ class ProblemList(Component):
         lost: UnreachableNodes,
         out_of_service: Callable[[], Collection[str]],
         overrides: Callable[[], Sequence[Override]] = tuple,
+        being_installed: Callable[[], Collection[str]] = tuple,
     ) -> None:
         """Create an empty list.
 
@@ -111,6 +112,8 @@ class ProblemList(Component):
             out_of_service: Returns the regions that an operator has drained, forced down or
                 stopped. Their problems never page.
             overrides: Returns the active overrides, for the commands that end them.
+            being_installed: Returns the regions that have never served, as far as this node knows.
+                It reports their problems as tickets; another node may know better, and page.
         """
         self._context = context
         self._plans = plans
@@ -120,6 +123,7 @@ class ProblemList(Component):
         self._lost = lost
         self._out_of_service = out_of_service
         self._overrides = overrides
+        self._being_installed = being_installed
         self._own: list[ClusterProblem] = []
         self._seen: dict[Key, _Seen] = {}
         self._received: dict[str, _Received] = {}  # by node
@@ -210,6 +214,7 @@ class ProblemList(Component):
     ) -> list[ClusterProblem]:
         """Return the problems that this node sees. The limit keeps those that it knows already."""
         found = self._query_components(now)
+        being_installed = self._being_installed()
         counts = Counter[object]()
         detected = []
         for key in sorted(found, key=lambda key: key not in self._seen):
@@ -217,6 +222,8 @@ class ProblemList(Component):
             if problem.rule not in rules:
                 continue
             level = problem.level or rules[problem.rule].level
+            if being_installed and site_of(problem.component) in being_installed:
+                level = "ticket"
             counts[problem.rule, level] += 1
             if counts[problem.rule, level] > RULE_PROBLEMS_MAX and key not in self._seen:
                 _log_omission("too many problems of the rule %s: ignoring the newest", problem.rule)
