@@ -33,6 +33,7 @@ from gslb.control.bundles.models import BundleOverview, BundlePreview
 from gslb.control.bundles.progress import (
     NodeProgress,
     cluster_progress,
+    heard_within,
     newest_manifest,
     node_states,
 )
@@ -43,6 +44,9 @@ T = TypeVar("T")
 POLL_S = 0.5
 UPLOAD_MAX_S = 180.0  # a node compiles a large zone for the plan
 START_MAX_S = 10.0  # for a node that has just started to hear from the others
+ROLL_CALL_MAX_S = 3.0  # a node that sends no report in this time was down before the apply
+SURVIVAL_S = 1.0  # after the rollout, each node must still report this much later
+RECONNECT_MAX_S = 30.0  # if no node responds, this host may have lost its network
 CONFLICT = 409
 NO_IMPACT = "no client moves, and every name keeps its answers"
 # These concern one node, so a change is still sent to the others.
@@ -87,6 +91,8 @@ class _Session:
         self._as_json = as_json
         self._access = Access({})
         self._names: dict[str, str] = {}  # of the nodes, by URL
+        self._began = time.monotonic()
+        self._reached: set[str] = set()  # the nodes that have been alive since then
         self.result = ApplyResult()
         self.overviews: dict[str, BundleOverview] = {}  # by URL, of the nodes that respond
 
@@ -132,6 +138,16 @@ class _Session:
             lines = [f"{self._names[url]}: {error}", *problems_of(error)]
             raise client.NodeRefused("\n  ".join(lines), error.status, error.body) from None
 
+    def preview(self, url: str, path: str, response_type: type[T], **options: Any) -> T:
+        """Send a dry run. Its failure ends the command, and says how to get past this node."""
+        try:
+            return self.post(url, path, response_type, dry_run="yes", **options)
+        except NODE_ERRORS as error:
+            lines = [str(error), "Nothing was changed."]
+            if len(self.overviews) > 1:
+                lines.append(f"If {self._names[url]} itself is broken, add `--without {url}`.")
+            raise GslbError("\n".join(lines)) from None
+
     def connect(self, access: Access) -> None:
         """Find the nodes that respond. Raises `GslbError` if none does."""
         self._access = access
@@ -151,6 +167,7 @@ class _Session:
         """Replace `overviews` with the current ones of these nodes, and return the errors."""
         errors: dict[str, GslbError] = {}
         self.overviews = {}
+        elapsed_s = time.monotonic() - self._began
         for url in urls:
             try:
                 self.overviews[url] = self.request(url, "/bundle", BundleOverview)
@@ -158,7 +175,19 @@ class _Session:
                 errors[url] = GslbError(f"{url}: {error}")
             except (client.NodeUnreachable, client.InvalidResponse) as error:
                 errors[url] = error
+        self._reached |= heard_within(self.views, elapsed_s)
         return errors
+
+    def roll_call(self) -> None:
+        """Find out which nodes are alive now. If one of them disappears later, the command fails."""
+        self._began = time.monotonic()
+        self._reached = set()
+        overviews = self.overviews
+        listed = node_states(self.views).keys()
+        while listed - self._reached and time.monotonic() < self._began + ROLL_CALL_MAX_S:
+            time.sleep(POLL_S)
+            self.poll(list(self.overviews))
+        self.overviews = overviews  # a node that has missed one request still gets the bundle
 
     @property
     def views(self) -> list[BundleOverview]:
@@ -178,27 +207,51 @@ class _Session:
         """
         deadline = time.monotonic() + timeout_s
         urls = list(self.overviews)
+        finished_at = None
+        responded_at = time.monotonic()
         while True:
+            polled_at = time.monotonic()
             self.poll(urls)
             if self.overviews:
-                urls = list(self.overviews)  # a node that is down would delay each round
-                self._show(cluster_progress(self.views, bundle, is_rollback=is_rollback))
-                self.check_still_newest(bundle, is_rollback=is_rollback)
-                if not self._nodes("waiting") and not self._is_starting:
-                    break
+                responded_at = polled_at
+            is_reconnecting = not self.overviews and polled_at < responded_at + RECONNECT_MAX_S
+            self._show(
+                cluster_progress(self.views, bundle, is_rollback=is_rollback, reached=self._reached)
+            )
+            self.check_still_newest(bundle, is_rollback=is_rollback)
+            if self._nodes("waiting") or self._is_starting or is_reconnecting:
+                finished_at = None
+            elif finished_at is None:
+                finished_at = time.monotonic()
+            # The configuration may kill a node just after that has reported success.
+            elif self._have_all_reported(polled_at - finished_at - SURVIVAL_S):
+                break
             if time.monotonic() >= deadline:
-                waiting = self._nodes("waiting") if self.overviews else "a response from any node"
+                waiting = self._nodes("waiting") or "the next report of each node"
                 raise _Ended(
                     EXIT_FAILURE,
                     f"Still waiting for {waiting} after {timeout_s:g} s. The nodes continue "
                     "without this command.",
                 )
             time.sleep(POLL_S)
-        if failed := self._nodes("failed"):
-            remedy = "" if is_rollback else " Correct this and apply again, or run `gslb rollback`."
-            raise _Ended(EXIT_FAILURE, f"Failed on {failed}, where nothing has changed.{remedy}")
+        self._check_outcome(is_rollback=is_rollback)
         unreachable = self._nodes("unreachable")
         return unreachable and f" Unreachable, and will catch up on return: {unreachable}."
+
+    def _have_all_reported(self, within_s: float) -> bool:
+        return within_s > 0 and node_states(self.views).keys() <= heard_within(self.views, within_s)
+
+    def _check_outcome(self, *, is_rollback: bool) -> None:
+        """End the command if a node has refused the change, or has disappeared during it."""
+        sentences = []
+        if lost := self._nodes("lost"):
+            sentences.append(f"Lost contact with {lost}; this change may be the cause.")
+        if failed := self._nodes("failed"):
+            sentences.append(f"Failed on {failed}, where nothing has changed.")
+        if sentences and not is_rollback:
+            sentences.append("Correct this and apply again, or run `gslb rollback`.")
+        if sentences:
+            raise _Ended(EXIT_FAILURE, " ".join(sentences))
 
     def check_still_newest(self, bundle: Manifest, *, is_rollback: bool) -> None:
         """End the command if another operator has replaced the bundle, or rolled it back."""
@@ -259,6 +312,12 @@ _cluster_options = together(
         metavar="URL",
         help="The admin URL of an edge, in place of that file; repeatable.",
     ),
+    click.option(
+        "--without",
+        multiple=True,
+        metavar="URL",
+        help="Don't talk to this edge, because it is broken or compromised; repeatable.",
+    ),
     json_option,
 )
 
@@ -270,6 +329,14 @@ def _find_access(nodes: Sequence[str], file: Path | None, folder: Path) -> Acces
     if file is None and (folder / ACCESS_FILE).exists():
         file = folder / ACCESS_FILE
     return None if file is None else Access.read(file)
+
+
+def _without(access: Access, urls: Sequence[str]) -> Access:
+    """Return the access to the other nodes. Raises `GslbError`."""
+    others = {url: fingerprint for url, fingerprint in access.nodes.items() if url not in urls}
+    if not others or not access.nodes.keys() >= set(urls):
+        raise GslbError(f"--without must name some, but not all, of {', '.join(access.nodes)}")
+    return replace(access, nodes=others)
 
 
 def _version_name(version: str) -> str:
@@ -310,7 +377,8 @@ def apply(directory: Path, key_file: Path | None, as_json: bool, **options: Any)
     DIR; see docs/apply.md.
 
     Exits with 0 if all reachable nodes use the configuration. Exits with 1 if one of them doesn't,
-    or another apply has won, and with 2 after an error that has kept it from being sent.
+    a node disappears during the rollout, or another apply has won. Exits with 2 after an error that
+    has kept it from being sent.
     """
     return _run(lambda session: _apply(session, directory, key_file, **options), as_json=as_json)
 
@@ -328,20 +396,22 @@ def _apply(  # noqa: PLR0913 - the options of the command
     author: str | None,
     access_file: Path | None,
     nodes: Sequence[str],
+    without: Sequence[str],
 ) -> str:
     """Carry out ``gslb apply``, and return the summary of a success."""
     config, packed = _load(directory)
     folder = directory.resolve().parent
     key = DeployKey.read(key_file or folder / PRIVATE_FILE)
     access = _find_access(nodes, access_file, folder)
-    session.connect(access or Access(dict.fromkeys(client.admin_urls(config).values(), "")))
+    access = access or Access(dict.fromkeys(client.admin_urls(config).values(), ""))
+    session.connect(_without(access, without))
 
     if (active := _already_in_use(session.views, packed, key)) is not None:
         session.result.version = active.version
         others = session.follow(active, timeout_s, is_rollback=False)
         return f"Nothing to change: all reachable nodes use version {active.version}.{others}"
 
-    highest = max(view.highest for view in session.views)
+    highest = _highest_version(session)
     manifest = Manifest(
         cluster=config.cluster,
         version=_next_version(highest),
@@ -357,6 +427,7 @@ def _apply(  # noqa: PLR0913 - the options of the command
         return "Nothing was changed: this is a dry run."
     session.confirm(f"Apply this to the cluster {config.cluster}?", yes=yes)
 
+    session.roll_call()
     bundle = sign(replace(manifest, version=_next_version(highest)), packed, key)
     session.result.version = bundle.version
     _send(session, serialized(bundle), bundle.version, highest)
@@ -373,6 +444,20 @@ def _load(directory: Path) -> tuple[Config, str]:
     for region in (None, *config.balancers):
         compile_plan(config, generation=1, region=region, geo=None)
     return config, packed_for_bundle(texts)
+
+
+def _highest_version(session: _Session) -> str:
+    """Return the highest version that a node reports. Raises `GslbError` if it is implausible."""
+    url, view = max(session.overviews.items(), key=lambda item: item[1].highest)
+    try:
+        _next_version(view.highest)
+    except GslbError as error:
+        if all(other.highest == view.highest for other in session.views):
+            raise
+        raise GslbError(
+            f"{error}\nNot all edges report it. If {view.node} is broken, add `--without {url}`."
+        ) from None
+    return view.highest
 
 
 def _next_version(highest: str) -> str:
@@ -393,7 +478,7 @@ def _already_in_use(
 def _show_plan(session: _Session, manifest: Manifest, preview_bundle: bytes) -> None:
     """Let each node that responds check a bundle, and print what it would change."""
     previews = [
-        session.post(url, "/bundle", BundlePreview, body=preview_bundle, dry_run="yes")
+        session.preview(url, "/bundle", BundlePreview, body=preview_bundle)
         for url in session.overviews
     ]
     result = session.result
@@ -460,10 +545,12 @@ def _roll_back(
     author: str | None,
     access_file: Path | None,
     nodes: Sequence[str],
+    without: Sequence[str],
 ) -> str:
     """Carry out ``gslb rollback``, and return the summary of a success."""
     access = _find_access(nodes, access_file, Path())
-    session.connect(access or Access(dict.fromkeys(node_urls(directory, None).values(), "")))
+    access = access or Access(dict.fromkeys(node_urls(directory, None).values(), ""))
+    session.connect(_without(access, without))
     newest = newest_manifest(session.views)
     if newest is None:
         raise GslbError(
@@ -475,7 +562,7 @@ def _roll_back(
     urls = [url for url, view in session.overviews.items() if view.newest == newest]
 
     session.say(f"From version {newest.version} of {newest.author} back to {target}:")
-    preview = session.post(urls[0], "/reload/rollback", ReloadPreview, dry_run="yes")
+    preview = session.preview(urls[0], "/reload/rollback", ReloadPreview)
     session.result.changes = preview.changes
     lines = [*preview.problems, *preview.changes]
     for line in lines or [NO_IMPACT]:

@@ -5,9 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 from gslb.config.files.deploy_keys import PRIVATE_FILE, PUBLIC_FILE, DeployKey
+from gslb.config.files.texts import PackedTexts
 from tests.simulation.cluster import Cluster
+from tests.simulation.topology import STORE
 
 DEPLOY_KEY = DeployKey(bytes(range(32)))
+OTHER_KEY = DeployKey(bytes(32))
+FUTURE = "99990101000000-000000"
 
 
 def config_directory(cluster: Cluster) -> Path:
@@ -25,3 +29,19 @@ def use_bundles(cluster: Cluster) -> None:
 def apply_command(cluster: Cluster, *options: str) -> list[str]:
     """Return the arguments that apply the operator's configuration."""
     return ["apply", str(config_directory(cluster)), "--yes", "--author", "ada", *options]
+
+
+def packed_configuration(cluster: Cluster) -> str:
+    """Return the operator's configuration as the texts of a bundle."""
+    texts = {path.name: path.read_bytes() for path in config_directory(cluster).glob("*.yaml")}
+    return PackedTexts.of(texts).packed
+
+
+def store(cluster: Cluster, version: str, data: bytes) -> None:
+    """Write a bundle to Redis, as anyone with its password can."""
+    cluster.programs[STORE].client().set(f"gslb:simulated:bundle:{version}", data)
+
+
+def upload(cluster: Cluster, data: bytes, on: str = "edge-1") -> object:
+    """Send a bundle to a node, as anyone with a token can."""
+    return cluster.api("/bundle", on=on, method="POST", body=data, after=FUTURE)

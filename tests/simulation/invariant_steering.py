@@ -303,6 +303,9 @@ def _active_time(step: Step, trace: Trace) -> tuple[float, float]:
         and ("weight" in command.arguments) == (step.action is Action.WEIGHT)
     )
     expiry_s = step.until_s - (first.until_s - first.at_s)
+    if "--for" in first.arguments:  # another command may have delayed the end of the step
+        duration = first.arguments[first.arguments.index("--for") + 1]
+        expiry_s = first.at_s + float(duration.removesuffix("s"))
     return first.until_s, min((command.at_s for command in later), default=expiry_s)
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 
-from tests.simulation import invariant_alerts, invariant_problems
+from tests.simulation import invariant_alerts, invariant_bundles, invariant_problems
 from tests.simulation.invariant_limits import limits_spare_legitimate_clients
-from tests.simulation.invariant_steering import STEERING_INVARIANTS
+from tests.simulation.invariant_steering import RESTARTS, STEERING_INVARIANTS, Faults
 from tests.simulation.invariant_verdict import verdicts_are_true
-from tests.simulation.scenario import PLANNED, WARM_UP_S, Scenario
+from tests.simulation.scenario import PLANNED, WARM_UP_S, WITH_BUNDLES, Scenario
 from tests.simulation.trace import Trace
 
 Invariant = Callable[[Scenario, Trace], Iterator[str]]
@@ -25,7 +25,14 @@ def cluster_converges(_: Scenario, trace: Trace) -> Iterator[str]:
 
 def planned_work_is_unnoticed(scenario: Scenario, trace: Trace) -> Iterator[str]:
     """Until the first fault, no alert is sent and no request fails."""
-    faults = (step for step in scenario.steps if step.action not in PLANNED)
+    faults = [step for step in scenario.steps if step.action not in PLANNED]
+    # Other nodes can't tell whether the canary was restarted, or the bundle has made it crash.
+    faults += [
+        step
+        for step in scenario.steps
+        if step.action in WITH_BUNDLES
+        and Faults(scenario).during(RESTARTS, step.at_s, trace.duration_s)
+    ]
     first_fault_s = min((step.at_s for step in faults), default=trace.duration_s)
     for notification in trace.notifications:
         if notification.at_s < first_fault_s:
@@ -49,6 +56,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     verdicts_are_true,
     *invariant_alerts.INVARIANTS,
     *invariant_problems.INVARIANTS,
+    *invariant_bundles.INVARIANTS,
     planned_work_is_unnoticed,
 )
 

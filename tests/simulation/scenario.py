@@ -15,8 +15,11 @@ LARGE = Topology(edge_count=6, region_count=12)
 LARGE_EVERY = 50  # seeds that are multiples of this get LARGE, and take about a quarter of the time
 FEATURE_SHARE = 0.3  # of random scenarios have each feature
 OPERATION_SHARE = 0.4  # of random steps are operations
+BUNDLE_SHARE = 0.3  # of random scenarios use `gslb apply` instead of `gslb reload`
 EXPIRES = "expires"  # the variant of an override that ends by `--for`, not by a command
 BAD_CONFIGURATIONS = ("invalid", "check", "moves")  # see operations.py
+SKIP_CANARY = "skip_canary"  # a variant of an apply
+FORGERIES = ("replayed", "other_key", "other_cluster", "preview", "altered")
 
 
 class Action(StrEnum):
@@ -48,6 +51,11 @@ class Action(StrEnum):
     ROLLBACK = "rollback"  # the same, but it is rolled back at the end
     BAD_RELOAD = "bad_reload"  # a change that nodes must refuse; the files are restored at the end
 
+    # Bundles. They have no host, and a scenario with them has none of the three steps above.
+    APPLY = "apply"  # a harmless change; it ends with its command, and others may run at once
+    UNDO_APPLY = "undo_apply"  # the same, but at the end the operator runs `gslb rollback`
+    FORGE = "forge"  # a false bundle is uploaded, written to Redis, and announced by the peer
+
     # Maintenance. It takes as long as it needs.
     RESTART = "restart"  # SIGTERM; the node is started again as soon as it has stopped
     DEPLOY_NODES = "deploy_nodes"  # the region is drained, and all its nodes are restarted
@@ -57,10 +65,11 @@ class Action(StrEnum):
 
 OVERRIDES = frozenset({Action.DRAIN, Action.FORCE_DOWN, Action.FORCE_UP, Action.WEIGHT})
 RELOADS = frozenset({Action.RELOAD, Action.ROLLBACK, Action.BAD_RELOAD})
+WITH_BUNDLES = frozenset({Action.APPLY, Action.UNDO_APPLY, Action.FORGE})
 MAINTENANCE = frozenset(
     {Action.RESTART, Action.DEPLOY_NODES, Action.DEPLOY_SERVERS, Action.SWITCHOVER}
 )
-OPERATIONS = OVERRIDES | RELOADS | MAINTENANCE
+OPERATIONS = OVERRIDES | RELOADS | WITH_BUNDLES | MAINTENANCE
 FAULTS = frozenset(Action) - OPERATIONS
 # After a rollback, `config_refused` reminds the operator that the files are not the ones in use.
 PLANNED = OPERATIONS - {Action.BAD_RELOAD, Action.ROLLBACK}
@@ -86,7 +95,8 @@ class Step:
 
     Attributes:
         host: A node, a server, the store or a whole region.
-        variant: EXPIRES or "" for an override; one of BAD_CONFIGURATIONS for a bad reload.
+        variant: EXPIRES or "" for an override; one of BAD_CONFIGURATIONS for a bad reload;
+            SKIP_CANARY or "" for an apply; one of FORGERIES for a forged bundle.
         on: The node on whose host the operator runs the commands, when it is running.
         accepted: False for a played operation whose first command has failed.
     """
@@ -119,7 +129,7 @@ class Step:
             f"and {self.peer}" if self.peer else "",
             f"by {self.amount:g}" if self.amount else "",
             f"({self.variant})" if self.variant else "",
-            f"on {self.on}" if self.action in OVERRIDES else "",
+            f"on {self.on}" if self.action in OVERRIDES | WITH_BUNDLES else "",
             "" if self.accepted else "(refused)",
         ]
         return " ".join(filter(None, parts))
@@ -141,6 +151,10 @@ class Scenario:
     @property
     def last_step_ends_s(self) -> float:
         return max((step.until_s for step in self.steps), default=WARM_UP_S)
+
+    @property
+    def has_bundles(self) -> bool:
+        return any(step.action in WITH_BUNDLES for step in self.steps)
 
     def to_json(self) -> str:
         fields = asdict(self)
@@ -210,7 +224,34 @@ def generate(seed: int) -> Scenario:
         step = choose(chance, topology, at_s, for_s)
         if scenario.allows(step):
             steps.append(step)
+    if chance.random() < BUNDLE_SHARE:
+        steps = [step for step in steps if step.action not in RELOADS]
+        for _ in range(chance.randint(1, 3)):
+            steps += _random_bundle_steps(chance, topology)
     return replace(scenario, steps=tuple(sorted(steps, key=lambda step: step.at_s)))
+
+
+def _random_bundle_steps(chance: random.Random, topology: Topology) -> list[Step]:
+    """Return one step with a bundle, or two applies at about the same time."""
+    at_s = round(WARM_UP_S + chance.uniform(0, 60), 1)
+    for_s = round(chance.choice((2, 10, 40)) * chance.uniform(0.5, 1.5), 1)
+
+    def apply(delay_s: float = 0.0) -> Step:
+        variant = chance.choice(("", "", SKIP_CANARY))
+        on = chance.choice(topology.edges)
+        return Step(Action.APPLY, "", at_s + delay_s, 0.0, variant=variant, on=on)
+
+    match chance.choice(("one", "two", "undone", "forged")):
+        case "one":
+            return [apply()]
+        case "two":
+            return [apply(), apply(chance.choice((0.0, 0.0, 0.5, 2.0)))]
+        case "undone":
+            return [replace(apply(), action=Action.UNDO_APPLY, for_s=for_s)]
+        case _:
+            variant = chance.choice(("replayed", "replayed", *FORGERIES))
+            peer = chance.choice(topology.nodes)
+            return [replace(apply(), action=Action.FORGE, for_s=for_s, peer=peer, variant=variant)]
 
 
 def _random_fault(chance: random.Random, topology: Topology, at_s: float, for_s: float) -> Step:
@@ -247,7 +288,7 @@ def _random_fault(chance: random.Random, topology: Topology, at_s: float, for_s:
 
 
 def _random_operation(chance: random.Random, topology: Topology, at_s: float, for_s: float) -> Step:
-    action = chance.choice([*sorted(OPERATIONS), Action.DRAIN, Action.SWITCHOVER])
+    action = chance.choice([*sorted(OPERATIONS - WITH_BUNDLES), Action.DRAIN, Action.SWITCHOVER])
     region = chance.choice(topology.regions)
     step = Step(action, region, at_s, for_s)
     if action in OVERRIDES:

@@ -1,7 +1,8 @@
 """Plays one scenario, and returns what was observed.
 
 Faults and clients are tasks in the event loop. Commands block, so the operator and the observers
-are activities: generators that the driver runs in turn, outside the event loop.
+are activities: generators that the driver runs in turn, outside the event loop. `gslb apply`
+takes long, so the driver continues with the other activities whenever that command sleeps.
 """
 
 from __future__ import annotations
@@ -9,21 +10,24 @@ from __future__ import annotations
 import asyncio
 import heapq
 import itertools
+import math
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 from pathlib import Path
 
 from gslb.admin.client import NodeRefused, NodeUnreachable
 from gslb.control.monitors.problems import state_changes
+from tests.simulation.bundle_operations import BundleOperator
 from tests.simulation.clients import start_clients
 from tests.simulation.cluster import Cluster, address
 from tests.simulation.compromised_host import compromise, use_node_keys
 from tests.simulation.faults import PRIMARY_PATH, database_of, injected, set_primary
 from tests.simulation.invariant_limits import leaks, measure_usage
 from tests.simulation.invariant_problems import observe_first_fault
+from tests.simulation.invariant_steering import RESTARTS
 from tests.simulation.invariant_verdict import observe_verdicts
 from tests.simulation.operations import Activity, Operator
-from tests.simulation.processes import clock
+from tests.simulation.processes import clock, current_process
 from tests.simulation.programs import HTTP_PORT
 from tests.simulation.scenario import (
     FAULTS,
@@ -72,7 +76,14 @@ class Simulation:
         self._scenario = scenario
         self._cluster = cluster
         self._trace = cluster.trace
-        self._operator = Operator(cluster)
+        self._process = current_process.get()
+        self._operator = (
+            BundleOperator(cluster, self._play_others)
+            if scenario.has_bundles
+            else Operator(cluster)
+        )
+        self._order = itertools.count()
+        self._sleeping: list[tuple[float, int, Iterator[float]]] = []  # a heap of the activities
         self._tasks: list[asyncio.Task[None]] = []
         self._in_use: set[tuple[str, str]] = set()  # see `_needs`
 
@@ -88,23 +99,32 @@ class Simulation:
                 self._tasks.append(asyncio.create_task(self._inject(step)))
             else:
                 activities.append(self._operate(step))
-        self._drive(self._finish(), activities)
+        main = self._finish()
+        self._sleeping = [(0.0, next(self._order), activity) for activity in (main, *activities)]
+        self._drive(main=main)
         self._trace.duration_s = clock.elapsed_s
         return self._trace
 
-    def _drive(self, main: Iterator[float], others: list[Iterator[float]]) -> None:
-        """Run each activity when its sleep is over, until the main one ends."""
-        order = itertools.count()
-        sleeping = [(0.0, next(order), activity) for activity in (main, *others)]
-        while True:
+    def _drive(self, until_s: float = math.inf, main: Iterator[float] | None = None) -> None:
+        """Run each activity when its sleep is over, until a time or the end of the main one."""
+        sleeping = self._sleeping
+        while sleeping and sleeping[0][0] <= until_s:
             due_s, _, activity = heapq.heappop(sleeping)
             self._cluster.wait(max(0.0, due_s - clock.elapsed_s))
             self._raise_crashes()
             sleep_s = next(activity, None)
             if sleep_s is not None:
-                heapq.heappush(sleeping, (clock.elapsed_s + sleep_s, next(order), activity))
+                heapq.heappush(sleeping, (clock.elapsed_s + sleep_s, next(self._order), activity))
             elif activity is main:
                 return
+
+    def _play_others(self, duration_s: float) -> None:
+        """Run the other activities while a command sleeps."""
+        until_s = clock.elapsed_s + duration_s
+        token = current_process.set(self._process)
+        self._drive(until_s)
+        self._cluster.wait(max(0.0, until_s - clock.elapsed_s))
+        current_process.reset(token)
 
     def _raise_crashes(self) -> None:
         self._cluster.raise_crashes()
@@ -169,6 +189,8 @@ class Simulation:
             case Action.DEPLOY_SERVERS:
                 kinds = ("process", "state", "weight")
                 return set(itertools.product(kinds, topology.servers_of(step.host)))
+            case Action.FORGE:
+                return {("forger", "")}
             case Action.COMPROMISE:  # the invariants allow for one compromised region
                 return {("attacker", "")}
             case Action.ISOLATE | Action.PARTITION | Action.BLOCK:
@@ -204,12 +226,18 @@ class Simulation:
     def _has_fault_during_reload(self) -> bool:
         """Whether a node may rightly have refused a configuration, because its canary has failed."""
         actions = {step.action for step in self._scenario.steps}
+        if self._scenario.has_bundles:
+            return bool(actions & (FAULTS | RESTARTS))
         return bool(actions & RELOADS) and bool(actions & FAULTS)
 
     def _reload_again(self) -> Activity[None]:
         """Follow the advice of the problem `config_refused`."""
-        step = Step(Action.RELOAD, "", clock.elapsed_s, 0.0)
-        accepted = yield from self._operator.reload_everywhere()
+        if isinstance(self._operator, BundleOperator):
+            step = Step(Action.APPLY, "", clock.elapsed_s, 0.0)
+            accepted = yield from self._operator.apply(step)
+        else:
+            step = Step(Action.RELOAD, "", clock.elapsed_s, 0.0)
+            accepted = yield from self._operator.reload_everywhere()
         self._end(step, step.at_s, accepted=accepted)
 
     def _find_leftovers(self) -> list[str]:
@@ -236,6 +264,8 @@ class Simulation:
             states = self._operator.configurations()
             if len(set(map(repr, states.values()))) > 1:
                 leftovers.append(f"the configurations differ: {states}")
+        if not leftovers and isinstance(self._operator, BundleOperator):
+            leftovers += self._operator.disagreements()
         return leftovers
 
 

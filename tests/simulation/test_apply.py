@@ -3,27 +3,37 @@
 import asyncio
 import json
 import shutil
+from dataclasses import replace
+from functools import partial
 
 import pytest
 
 from gslb.admin import client
-from gslb.admin.access_file import Access
-from gslb.cli.apply import _Session
 from gslb.config.files.bundle import Manifest, manifest_of, serialized, sign
-from gslb.config.files.deploy_keys import PUBLIC_FILE, DeployKey
-from gslb.config.files.texts import PackedTexts
+from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.control.bundles.component import BundleSync
 from gslb.control.bundles.models import BUNDLE, MANIFEST
-from tests.simulation.bundles import DEPLOY_KEY, apply_command, config_directory, use_bundles
+from gslb.control.plans.component import Plans
+from tests.simulation.bundles import (
+    DEPLOY_KEY,
+    FUTURE,
+    OTHER_KEY,
+    apply_command,
+    config_directory,
+    packed_configuration,
+    store,
+    upload,
+    use_bundles,
+)
 from tests.simulation.config_edits import remove_redis, send_all_clients_to
 from tests.simulation.helpers import configure, start
-from tests.simulation.processes import clock
+from tests.simulation.processes import clock, current_process
 from tests.simulation.topology import STORE
 
+EDGE_URL = "http://127.0.0.1:9470"
+BROKEN = "http://broken.example"
 CANARY_S = 3
 CATCH_UP_S = 15  # to start, hear from the others, and get the texts from one of them
-FUTURE = "99990101000000-000000"
-OTHER_KEY = DeployKey(bytes(32))
 
 
 def started(new_cluster, *, edge_count=2, region_count=1, canary_s=0, has_redis=True):
@@ -67,21 +77,12 @@ def versions(cluster):
 
 def signed(cluster, version, key=DEPLOY_KEY, **options):
     """Return the operator's configuration as a bundle."""
-    texts = {path.name: path.read_bytes() for path in config_directory(cluster).glob("*.yaml")}
     manifest = Manifest(cluster="simulated", version=version, author="bob")
-    return sign(manifest, PackedTexts.of(texts).packed, key, **options)
+    return sign(manifest, packed_configuration(cluster), key, **options)
 
 
 def stored(cluster, version):
     return cluster.programs[STORE].client().get(f"gslb:simulated:bundle:{version}")
-
-
-def store(cluster, version, data):
-    cluster.programs[STORE].client().set(f"gslb:simulated:bundle:{version}", data)
-
-
-def upload(cluster, data, on="edge-1"):
-    return cluster.api("/bundle", on=on, method="POST", body=data, after=FUTURE)
 
 
 def announce(monkeypatch, node, data):
@@ -305,6 +306,46 @@ def test_a_missing_secret_is_an_error_that_names_the_node(new_cluster):
     assert versions(cluster) == {version}
 
 
+def kill_nodes_that_apply(cluster, monkeypatch, after_s=0):
+    """Make each new configuration fatal for the nodes of regions."""
+    apply_config = Plans.apply
+
+    async def apply_and_die(self, *arguments):
+        host = current_process.get().host.name
+        if host not in cluster.topology.edges:
+            asyncio.get_running_loop().call_later(after_s, cluster.kill, host)
+            await asyncio.sleep(0)
+        return await apply_config(self, *arguments)
+
+    monkeypatch.setattr(Plans, "apply", apply_and_die)
+
+
+@pytest.mark.slow
+def test_a_bundle_that_kills_its_canary_at_once_kills_no_other_node(new_cluster, monkeypatch):
+    cluster = new_cluster(region_count=2, nodes_per_region=2, servers_per_region=1)
+    configure(cluster)
+    use_bundles(cluster)
+    cluster.file("gslb.yaml").add("reload", {"canary": "12s"})
+    start(cluster)
+    kill_nodes_that_apply(cluster, monkeypatch)
+    result = run(cluster, *apply_command(cluster, "--timeout", "30s"), exit_code=1)
+    assert result["summary"].startswith(
+        "Lost contact with dublin/a; this change may be the cause. "
+        "Failed on dublin/b, virginia/a, virginia/b, where nothing has changed."
+    )
+    assert [node for node in cluster.nodes if not cluster.is_running(node)] == ["dublin-a"]
+
+
+def test_a_node_that_dies_fails_the_apply_unless_it_was_dead_before(new_cluster, monkeypatch):
+    cluster = started(new_cluster, edge_count=1, region_count=2)
+    cluster.kill("virginia")
+    cluster.wait(1)  # its last report is still valid
+    kill_nodes_that_apply(cluster, monkeypatch, after_s=0.9)  # after it has reported success
+    result = run(cluster, *apply_command(cluster), exit_code=1)
+    states = {node: progress["state"] for node, progress in result["nodes"].items()}
+    assert states == {"edge-1": "done", "dublin/a": "lost", "virginia/a": "unreachable"}
+
+
 def test_a_leaked_key_is_replaced(new_cluster):
     cluster = started(new_cluster, edge_count=1)
     first = apply(cluster, 1)
@@ -323,26 +364,54 @@ def test_a_leaked_key_is_replaced(new_cluster):
     assert first < version < FUTURE
 
 
+def with_broken_edge(monkeypatch, respond):
+    """Return the options for edge-1 and for the edge BROKEN, whose responses `respond` makes."""
+    request = client.request
+
+    def request_through_proxy(url, path, response_type, **options):
+        forward = partial(request, EDGE_URL, path, response_type, **options)
+        return respond(forward, options) if url == BROKEN else forward()
+
+    monkeypatch.setattr(client, "request", request_through_proxy)
+    return "--node", BROKEN, "--node", EDGE_URL
+
+
 def test_an_invalid_response_of_one_edge_ends_neither_apply_nor_rollback(new_cluster, monkeypatch):
+    def respond(forward, options):
+        if options.get("method") == "POST" and "dry_run" not in options:
+            raise client.InvalidResponse("it did not respond with JSON")
+        return forward()
+
     cluster = started(new_cluster)
     [files] = versions(cluster)
-    request = client.request
-    connect = _Session.connect
-    broken = "http://broken.example"
-    aliases = {}
-
-    def connect_with_broken_edge(self, access):
-        aliases[broken] = next(iter(access.nodes))
-        connect(self, Access({**access.nodes, broken: ""}, access.token))
-
-    def request_through_broken_proxy(url, path, response_type, **options):
-        if url == broken and options.get("method") == "POST" and "dry_run" not in options:
-            raise client.InvalidResponse("it did not respond with JSON")
-        return request(aliases.get(url, url), path, response_type, **options)
-
-    monkeypatch.setattr(_Session, "connect", connect_with_broken_edge)
-    monkeypatch.setattr(client, "request", request_through_broken_proxy)
-    version = apply(cluster, 1)
+    nodes = with_broken_edge(monkeypatch, respond)
+    version = apply(cluster, 1, *nodes)
     assert versions(cluster) == {version}
-    run(cluster, "rollback", "--yes")
+    run(cluster, "rollback", "--yes", *nodes)
+    assert versions(cluster) == {files}
+
+
+def test_an_edge_that_blocks_all_changes_can_be_left_out(new_cluster, monkeypatch):
+    lies = {}
+
+    def respond(forward, options):
+        if options.get("method") == "POST":
+            raise client.NodeRefused("no", 400, {})
+        return replace(forward(), **lies)
+
+    cluster = started(new_cluster, edge_count=1)
+    [files] = versions(cluster)
+    nodes = with_broken_edge(monkeypatch, respond)
+    advice = f"add `--without {BROKEN}`"
+    assert advice in cluster.output(*apply_command(cluster, *nodes), exit_code=2)
+    lies["highest"] = FUTURE
+    assert advice in cluster.output(*apply_command(cluster, *nodes), exit_code=2)
+    mistyped = apply_command(cluster, *nodes, "--without", "edge-2")
+    assert f"not all, of {BROKEN}, {EDGE_URL}" in cluster.output(*mistyped, exit_code=2)
+    assert versions(cluster) == {files}
+
+    version = apply(cluster, 1, *nodes, "--without", BROKEN)
+    assert versions(cluster) == {version}
+    assert advice in cluster.output("rollback", "--yes", *nodes, exit_code=2)
+    run(cluster, "rollback", "--yes", *nodes, "--without", BROKEN)
     assert versions(cluster) == {files}

@@ -24,6 +24,7 @@ from tests.simulation.trace import (
     ScopeSample,
     ShownProblem,
     Trace,
+    UsedBundle,
     Verdict,
     Visit,
 )
@@ -54,7 +55,17 @@ def diagnosed(*problems):
 
 REGION_DOWN = ShownProblem("region_down", "dublin", "region dublin is down", "", failure="")
 
+APPLY = Step(Action.APPLY, "", at_s=20, for_s=30)
+APPLY_COMMAND = Command(20.0, 50.0, "edge-1", ("apply",), 0, output='{\n"version": "2"}')
+USED = UsedBundle(21.0, "edge-1", "2")
+
 WRONG = {
+    "only_signed_bundles_are_used": (APPLY, Trace(used_bundles=[replace(USED, is_signed=False)])),
+    "versions_only_rise": (
+        APPLY,
+        Trace(signed_bundles={"1": "", "2": "1"}, used_bundles=[USED, replace(USED, version="1")]),
+    ),
+    "exit_codes_are_true": (APPLY, Trace(commands=[APPLY_COMMAND], used_bundles=[USED])),
     "a_problem_names_the_fault": (KILL_REGION, diagnosed()),
     "no_problem_blames_others": (
         KILL_REGION,

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.simulation.invariants import violations
-from tests.simulation.scenario import EXPIRES, Action, Feature, Scenario, Step
+from tests.simulation.scenario import EXPIRES, SKIP_CANARY, Action, Feature, Scenario, Step
 from tests.simulation.simulation import Simulation
 from tests.simulation.topology import Topology
 from tests.simulation.trace import LEADER, NEAREST
@@ -106,3 +106,17 @@ def test_a_full_disk_is_reported_and_an_override_works_despite_it(new_cluster):
     assert regions_of_berlin(trace) == ["dublin", "virginia", "dublin"]
     assert any("No space left on device" in line for line in trace.log)
     assert "resource_shortage" in {alert.rule for alert in trace.notifications}
+
+
+@pytest.mark.slow
+def test_two_applies_at_once_a_replay_and_a_rollback_end_with_one_version(new_cluster):
+    trace = play(
+        new_cluster,
+        Step(Action.APPLY, "", 20, 0, variant=SKIP_CANARY),
+        Step(Action.APPLY, "", 20, 0, variant=SKIP_CANARY),
+        Step(Action.FORGE, "", 25, 3, peer="dublin-a", variant="replayed"),
+        Step(Action.UNDO_APPLY, "", 30, 2),
+    )
+    assert sorted(command.exit_code for command in trace.commands[:2]) == [0, 1]
+    edge = [use.version for use in trace.used_bundles if use.node == "edge-1"]
+    assert edge[-1] == edge[-3] < edge[-2]

@@ -106,6 +106,16 @@ class Command:
 
 
 @dataclass(frozen=True, slots=True)
+class UsedBundle:
+    """A node has applied a bundle, or its files if `version` is ""."""
+
+    at_s: float
+    node: str
+    version: str
+    is_signed: bool = True
+
+
+@dataclass(frozen=True, slots=True)
 class Notification:
     """An alert that a webhook has received. `status` is "firing" or "resolved"."""
 
@@ -166,6 +176,7 @@ class Trace:
 
     Attributes:
         steps: The steps of the scenario as they were really played, in the order of their ends.
+        signed_bundles: The version of each bundle of the operator, and the one that it replaces.
         log: The log lines of all nodes, and the steps of the scenario.
         exceptions: The tracebacks that nodes have logged.
         unsettled: What was still wrong when the run ended.
@@ -180,6 +191,8 @@ class Trace:
     verdicts: list[Verdict] = field(default_factory=list)
     notifications: list[Notification] = field(default_factory=list)
     diagnoses: list[Diagnosis] = field(default_factory=list)
+    signed_bundles: dict[str, str] = field(default_factory=dict)
+    used_bundles: list[UsedBundle] = field(default_factory=list)
     log: list[str] = field(default_factory=list)
     exceptions: list[str] = field(default_factory=list)
     unsettled: list[str] = field(default_factory=list)

@@ -69,6 +69,7 @@ class BundleApi(Component):
             newest=self._source.manifest,
             nodes=nodes,
             unreachable=sorted(known | ({*config.edges, *config.balancers} - sites)),
+            report_age_s=self._bundles.report_ages_s(),
             is_starting=self._bundles.is_starting,
         )
 

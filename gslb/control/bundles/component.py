@@ -171,6 +171,11 @@ class BundleSync(Component):
                 del self._others[node]
         return {node: state for node, (state, _) in self._others.items()}
 
+    def report_ages_s(self) -> dict[str, float]:
+        """Return how long ago the last report of each other node has arrived."""
+        now = time.monotonic()
+        return {node: now - received_at for node, (_, received_at) in self._others.items()}
+
     def report(self) -> Mapping[str, object]:
         if not self._source.keys:
             return {}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Annotated
 
 from annotated_types import MaxLen
@@ -74,6 +74,9 @@ class BundleOverview:
     newest: Annotated[Manifest | None, doc("the newest bundle")] = None
     nodes: Annotated[dict[str, BundleState], doc("the nodes that report, including this one")]
     unreachable: Annotated[Sequence[str], doc("the nodes, edges and regions that don't")] = ()
+    report_age_s: Annotated[
+        dict[str, float], doc("the time since the last report of each other node arrived")
+    ] = field(default_factory=dict)
     is_starting: Annotated[bool, doc("whether reports of other nodes may yet arrive")] = False
 
 

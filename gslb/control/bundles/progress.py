@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
@@ -18,11 +18,12 @@ class NodeProgress:
     """The state of one node.
 
     Attributes:
+        state: A node is "lost" if it has become unreachable during the command.
         detail: What the node waits for, or why it has failed.
         needs_restart: The settings that it applies only after a restart.
     """
 
-    state: Literal["done", "waiting", "failed", "unreachable"]
+    state: Literal["done", "waiting", "failed", "lost", "unreachable"]
     detail: str = ""
     needs_restart: Sequence[str] = ()
 
@@ -36,6 +37,19 @@ def node_states(overviews: Sequence[BundleOverview]) -> dict[str, BundleState]:
     return states
 
 
+def heard_within(overviews: Sequence[BundleOverview], age_max_s: float) -> set[str]:
+    """Return the nodes that have responded, or whose last report is younger than this.
+
+    The state of a dead node is still listed for some seconds, so that alone proves nothing.
+    """
+    return {overview.node for overview in overviews} | {
+        node
+        for overview in overviews
+        for node, age_s in overview.report_age_s.items()
+        if age_s < age_max_s
+    }
+
+
 def newest_manifest(overviews: Sequence[BundleOverview]) -> Manifest | None:
     """Return the newest bundle that one of the nodes knows."""
     manifests = [overview.newest for overview in overviews if overview.newest is not None]
@@ -43,19 +57,27 @@ def newest_manifest(overviews: Sequence[BundleOverview]) -> Manifest | None:
 
 
 def cluster_progress(
-    overviews: Sequence[BundleOverview], bundle: Manifest, *, is_rollback: bool
+    overviews: Sequence[BundleOverview],
+    bundle: Manifest,
+    *,
+    is_rollback: bool,
+    reached: Collection[str] = (),
 ) -> dict[str, NodeProgress]:
-    """Return the progress of each node with a bundle, or with its rollback; edges come first."""
+    """Return the progress of each node with a bundle, or with its rollback; edges come first.
+
+    `reached` has the nodes that were alive at some time during the command.
+    """
     states = node_states(overviews)
     progress = {
         node: _node_progress(_with_quoted_texts(node, state), bundle, is_rollback=is_rollback)
         for node, state in states.items()
     }
-    unreachable = {node for overview in overviews for node in overview.unreachable}
+    lost = {*reached} - states.keys()
+    unreachable = lost | {node for overview in overviews for node in overview.unreachable}
     # One node may miss a whole region, of which another knows the nodes.
     regions = {NodeId.parse(node).name for node in (*states, *unreachable) if "/" in node}
     for node in unreachable - states.keys() - regions:
-        progress[node] = NodeProgress("unreachable")
+        progress[node] = NodeProgress("lost" if node in lost else "unreachable")
     return dict(sorted(progress.items(), key=lambda item: ("/" in item[0], item[0])))
 
 

@@ -58,6 +58,7 @@ CHECK_INTERVAL_S = 1.0
 # How long to wait for the canary's report: `gslb reload` reloads that node just before this one.
 REPORT_WAIT_MAX_S = 2.0
 REPORT_POLL_S = 0.05
+ANNOUNCE_S = 1.0  # a node publishes two reports in this time
 SKIP_CANARY_HINT = "`gslb reload --skip-canary` applies it anyway"
 
 log = logging.getLogger("gslb.control")
@@ -121,6 +122,7 @@ class Reloads(Component):
         self._pending: _PendingConfig | None = None
         # The refused version that other nodes must not wait for: see ConfigurationReport.
         self._refused_version = ""
+        self._announced_version = ""  # see `_apply_as_canary`
         # Whether this process has yet to finish a reload that was due when it started.
         self._is_reload_due = self._needs_reload()
         # Whether this node reached no region when the active configuration was applied.
@@ -339,11 +341,28 @@ class Reloads(Component):
 
         followers = self._versions.followers(decisions.canary_order(config, self._context.role))
         until = self._format_time(self._context.now_ms() + canary.duration_ms)
-        result = await self._apply(config, texts, confirmed=confirmed)
+        result = await self._apply_as_canary(config, texts, confirmed=confirmed)
         if not followers:
             return result
         names = ", ".join(followers)
         return replace(result, canary=f"it is the canary until {until}, then {names} can follow")
+
+    async def _apply_as_canary(
+        self, config: Config, texts: PackedTexts, *, confirmed: bool
+    ) -> ReloadResult:
+        """Apply a configuration when it is this node's turn. Raises ConfigError.
+
+        A bundle is reported as in use shortly before it is. If it killed this node at once, the
+        others would otherwise choose the next canary, and so die one after another.
+        """
+        order = decisions.canary_order(config, self._context.role)
+        try:
+            if texts.manifest and self._versions.shared and self._versions.followers(order):
+                self._announced_version = texts.version
+                await asyncio.sleep(ANNOUNCE_S)
+            return await self._apply(config, texts, confirmed=confirmed)
+        finally:
+            self._announced_version = ""
 
     async def _await_canary_report(self, config: Config, canary: Canary) -> CanaryDecision:
         """Evaluate a canary, and wait up to REPORT_WAIT_MAX_S for it to begin.
@@ -389,16 +408,24 @@ class Reloads(Component):
             )
             await self._keep_pending(replace(pending, decision=decision, canary=canary))
         elif decision.step is CanaryStep.REFUSE:
-            self._pending = None
+            self._drop_pending(pending)
             self._record_refusal(f"{decision.reason} ({SKIP_CANARY_HINT})", decision.reason)
         else:
             try:
                 if not pending.confirmed:
                     await self._check_servers(pending.config, pending.texts)
-                await self._apply(pending.config, pending.texts, confirmed=pending.confirmed)
+                await self._apply_as_canary(
+                    pending.config, pending.texts, confirmed=pending.confirmed
+                )
             except ConfigError as error:
-                self._pending = None
+                self._drop_pending(pending)
                 self._record_refusal(error.summary, str(error))
+
+    def _drop_pending(self, pending: _PendingConfig) -> None:
+        """Give up a pending configuration. With a bundle, the nodes that follow this one do, too."""
+        self._pending = None
+        if pending.texts.manifest:
+            self._refused_version = pending.texts.version
 
     # Rollbacks
 
@@ -551,6 +578,8 @@ class Reloads(Component):
             problem=next(self._canary_problems(), ""),
             refused=self._refused_version,
         )
+        if self._announced_version not in {"", accepted.current.version}:
+            configuration = ConfigurationReport(self._context.now_ms(), self._announced_version)
         return {
             CONFIGURATION.name: json_fields(configuration),
             ROLLBACK.name: accepted.rollback.to_json(),
