@@ -236,6 +236,8 @@ class _Session:
             time.sleep(POLL_S)
         self._check_outcome(is_rollback=is_rollback)
         unreachable = self._nodes("unreachable")
+        if unreachable and not any(view.has_redis for view in self.views):
+            return f" Unreachable, and can't catch up without Redis: {unreachable}."
         return unreachable and f" Unreachable, and will catch up on return: {unreachable}."
 
     def _have_all_reported(self, within_s: float) -> bool:
@@ -247,7 +249,8 @@ class _Session:
         if lost := self._nodes("lost"):
             sentences.append(f"Lost contact with {lost}; this change may be the cause.")
         if failed := self._nodes("failed"):
-            sentences.append(f"Failed on {failed}, where nothing has changed.")
+            unchanged = "" if is_rollback else ", where nothing has changed"
+            sentences.append(f"Failed on {failed}{unchanged}.")
         if sentences and not is_rollback:
             sentences.append("Correct this and apply again, or run `gslb rollback`.")
         if sentences:

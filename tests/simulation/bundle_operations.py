@@ -83,13 +83,21 @@ class BundleOperator(Operator):
         options = ["--yes", "--json", "--timeout", f"{TIMEOUT_S:g}s"]
         return (yield from self._run(step.on, "rollback", *options))
 
-    def disagreements(self) -> Iterator[str]:
-        """Describe each node that doesn't use the newest bundle, or the one before its rollback."""
+    def sees_refusal(self) -> bool:
+        views = self._overviews().values()
+        return super().sees_refusal() or any(view.nodes[view.node].refused for view in views)
+
+    def _overviews(self) -> dict[str, BundleOverview]:
         views = {}
         for node in self._topology.nodes:
             with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
                 document = self._cluster.api("/bundle", on=node)
                 views[node] = client.parse(BundleOverview, document, node)
+        return views
+
+    def disagreements(self) -> Iterator[str]:
+        """Describe each node that doesn't use the newest bundle, or the one before its rollback."""
+        views = self._overviews()
         states = {node: view.nodes[view.node] for node, view in views.items()}
         newest = newest_manifest(list(views.values()))
         if newest is None:

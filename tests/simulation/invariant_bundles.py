@@ -16,10 +16,8 @@ def only_signed_bundles_are_used(scenario: Scenario, trace: Trace) -> Iterator[s
     for use in trace.used_bundles:
         if not use.is_signed:
             yield f"not signed: {use}"
-    # An edge that has lost its state may take an old bundle: see docs/apply.md.
-    forgetful = {step.host for step in scenario.steps if step.action is Action.FILL_DISK}
     for step in scenario.steps:
-        is_excused = step.variant == "replayed" and step.on in forgetful
+        is_excused = step.variant == "replayed" and _may_forget(scenario, step.on)
         if step.action is Action.FORGE and step.accepted and not is_excused:
             yield f"accepted: {step}"
 
@@ -43,9 +41,14 @@ def versions_only_rise(scenario: Scenario, trace: Trace) -> Iterator[str]:
             is_allowed = use.version in versions or any(new >= last for new in replaced_by)
         else:  # of two applies at once, it has used the loser and refused the winner
             is_allowed = any(new > last for new in replaced_by)
-        if use.version < last and not is_allowed:
+        if use.version < last and not is_allowed and not _may_forget(scenario, use.node):
             yield f"after {last}: {use}"
         versions.append(use.version)
+
+
+def _may_forget(scenario: Scenario, node: str) -> bool:
+    """A node that couldn't save its state may take an old bundle: see docs/apply.md."""
+    return any(step.action is Action.FILL_DISK and step.host == node for step in scenario.steps)
 
 
 def exit_codes_are_true(scenario: Scenario, trace: Trace) -> Iterator[str]:

@@ -25,8 +25,8 @@ TIMEOUT_MAX_S = 60.0  # the longest default timeout that a visitor's request can
 # first use. So this finds what leaks with each probe, request or retry, but not a single loss.
 GROWTH_MAX = 10
 # A node gets one such key for each log of the history when it first writes to it, which may take
-# an hour. They are not counted.
-HISTORY_POSITION = re.compile(rb":(events|minutes|hours):")
+# an hour. They are not counted, and neither are bundles, which stay for ten minutes.
+UNCOUNTED_KEY = re.compile(rb":(events|minutes|hours|bundle):")
 
 Usage = Counter[tuple[str, str]]  # by host and resource
 
@@ -55,7 +55,7 @@ def measure_usage(cluster: Cluster) -> Usage:
     tasks = Counter(owners.get(task) for task in asyncio.all_tasks())
     sockets = Counter(sock.process for sock in network.sockets.values())
     keys = cluster.programs[STORE].client().keys()
-    usage = Usage({(STORE, "keys"): sum(not HISTORY_POSITION.search(key) for key in keys)})
+    usage = Usage({(STORE, "keys"): sum(not UNCOUNTED_KEY.search(key) for key in keys)})
     for name, node in cluster.nodes.items():
         usage[name, "tasks"] = tasks[node.process]
         usage[name, "sockets"] = sockets[node.process]

@@ -157,6 +157,10 @@ class Operator:
             yield 0.0
         return all(results)
 
+    def sees_refusal(self) -> bool:
+        """Return whether a node says that it has refused the last change."""
+        return any(state.refused for state in self.configurations().values())
+
     def configurations(self) -> dict[str, ConfigurationState]:
         """Return the state of the configuration at each node that responds."""
         states = {}

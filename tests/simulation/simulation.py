@@ -195,6 +195,8 @@ class Simulation:
                 return {("attacker", "")}
             case Action.ISOLATE | Action.PARTITION | Action.BLOCK:
                 return set()
+            case Action.APPLY | Action.UNDO_APPLY:  # several operators may work at once
+                return set()
             case _:
                 return {(step.action, host) for host in hosts}
 
@@ -210,12 +212,10 @@ class Simulation:
             yield 1.0
         deadline_s = clock.elapsed_s + SETTLE_MAX_S
         calm_since_s = clock.elapsed_s
-        may_reload = self._has_fault_during_reload()
+        may_reload = self._may_be_refused()
         while clock.elapsed_s < calm_since_s + CALM_S and clock.elapsed_s < deadline_s:
             yield POLL_S
-            if may_reload and any(
-                state.refused for state in self._operator.configurations().values()
-            ):
+            if may_reload and self._operator.sees_refusal():
                 may_reload = False
                 yield from self._reload_again()
             self._trace.unsettled = self._find_leftovers()
@@ -223,11 +223,14 @@ class Simulation:
             if self._trace.unsettled:
                 calm_since_s = clock.elapsed_s
 
-    def _has_fault_during_reload(self) -> bool:
-        """Whether a node may rightly have refused a configuration, because its canary has failed."""
+    def _may_be_refused(self) -> bool:
+        """Whether a node may rightly have refused a change.
+
+        Its canary may have failed, or a rollback may lead further back than the node can go.
+        """
         actions = {step.action for step in self._scenario.steps}
         if self._scenario.has_bundles:
-            return bool(actions & (FAULTS | RESTARTS))
+            return bool(actions & {*FAULTS, *RESTARTS, Action.UNDO_APPLY})
         return bool(actions & RELOADS) and bool(actions & FAULTS)
 
     def _reload_again(self) -> Activity[None]:

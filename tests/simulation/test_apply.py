@@ -75,9 +75,9 @@ def versions(cluster):
     return {configuration(cluster, node)["version"] for node in nodes}
 
 
-def signed(cluster, version, key=DEPLOY_KEY, **options):
+def signed(cluster, version, key=DEPLOY_KEY, replaces="", **options):
     """Return the operator's configuration as a bundle."""
-    manifest = Manifest(cluster="simulated", version=version, author="bob")
+    manifest = Manifest(cluster="simulated", version=version, replaces=replaces, author="bob")
     return sign(manifest, packed_configuration(cluster), key, **options)
 
 
@@ -216,6 +216,7 @@ def test_without_redis_each_named_node_gets_the_bundle(new_cluster):
     result = run(cluster, *apply_command(cluster))
     states = {node: progress["state"] for node, progress in result["nodes"].items()}
     assert states == {"edge-1": "done", "dublin": "unreachable"}
+    assert result["summary"].endswith("can't catch up without Redis: dublin.")
 
 
 def test_a_token_can_not_introduce_a_bundle(new_cluster):
@@ -415,3 +416,27 @@ def test_an_edge_that_blocks_all_changes_can_be_left_out(new_cluster, monkeypatc
     assert advice in cluster.output("rollback", "--yes", *nodes, exit_code=2)
     run(cluster, "rollback", "--yes", *nodes, "--without", BROKEN)
     assert versions(cluster) == {files}
+
+
+def test_a_later_rollback_of_an_older_bundle_hides_no_rollback_of_the_newest(new_cluster):
+    cluster = started(new_cluster)
+    first = apply(cluster, 1)
+    with cluster.partition("edge-2", STORE):
+        cluster.wait(1)
+        upload(cluster, serialized(signed(cluster, FUTURE, replaces=first)))
+        cluster.output("reload", "--rollback")
+        cluster.wait(1)
+        cluster.output("reload", "--rollback", on="edge-2")
+    cluster.until(lambda: versions(cluster) == {first}, CATCH_UP_S, poll_s=1)
+    assert cluster.api("/bundle", on="edge-2")["nodes"]["edge-2"]["rolled_back"]
+
+
+def test_a_rollback_fails_on_a_node_that_can_not_go_back_so_far(new_cluster):
+    cluster = started(new_cluster, edge_count=1)
+    apply(cluster, 1)
+    second = apply(cluster, 2)
+    upload(cluster, serialized(signed(cluster, FUTURE)))  # its author has seen neither
+    cluster.until(lambda: versions(cluster) == {FUTURE}, within_s=3)
+    result = run(cluster, "rollback", "--yes", "--timeout", "10s", exit_code=1)
+    assert "apply the older files" in result["nodes"]["edge-1"]["detail"]
+    assert versions(cluster) == {second}

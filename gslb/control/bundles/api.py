@@ -70,6 +70,7 @@ class BundleApi(Component):
             nodes=nodes,
             unreachable=sorted(known | ({*config.edges, *config.balancers} - sites)),
             report_age_s=self._bundles.report_ages_s(),
+            has_redis=bool(self._context.config.state.redis),
             is_starting=self._bundles.is_starting,
         )
 

@@ -19,7 +19,7 @@ from gslb.config.files.bundle import (
     verified_manifest,
 )
 from gslb.config.files.texts import PackedTexts
-from gslb.control.bundles.decisions import BundleStep, next_step
+from gslb.control.bundles.decisions import BundleStep, is_out_of_reach, next_step
 from gslb.control.bundles.models import (
     BUNDLE,
     KEY_PREFIX,
@@ -40,6 +40,7 @@ from gslb.store.store import KINDS, NODES_MAX, Report
 
 CHECK_INTERVAL_S = 0.5
 FETCH_PAUSE_S = 0.5
+OUT_OF_REACH = "it goes back at most to its own previous version: apply the older files"
 
 
 class BundleSync(Component):
@@ -152,13 +153,17 @@ class BundleSync(Component):
         rollout = self._reloads.describe().configuration
         is_decided = self._tried == source.newest.version or source.is_rolled_back
         is_pending = self._reloads.pending_version == source.newest.version
+        refused = rollout.refused[:TEXT_MAX] if is_decided else ""
+        newest = source.manifest
+        if newest and source.is_rolled_back and is_out_of_reach(newest, self._plans.accepted):
+            refused = OUT_OF_REACH
         return BundleState(
             uses=bundle_version(self._plans.accepted.current),
             newest=source.newest.version,
             rolled_back=source.is_rolled_back,
             wants=self._wants,
             pending=rollout.pending[:TEXT_MAX] if is_pending else "",
-            refused=rollout.refused[:TEXT_MAX] if is_decided else "",
+            refused=refused,
             needs_restart=tuple(rollout.needs_restart[:RESTART_KEYS_MAX]),
             keys=tuple(key[:KEY_PREFIX] for key in source.keys),
         )

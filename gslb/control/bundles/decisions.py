@@ -50,6 +50,12 @@ def next_step(newest: Manifest, accepted: Accepted, *, is_given_up: bool) -> Bun
     return BundleStep.NOTHING
 
 
+def is_out_of_reach(newest: Manifest, accepted: Accepted) -> bool:
+    """Return whether a node that doesn't use the newest bundle can't use the replaced one, either."""
+    is_other = bundle_version(accepted.current) not in {newest.version, newest.replaces}
+    return is_other and next_step(newest, accepted, is_given_up=True) is BundleStep.NOTHING
+
+
 # For `gslb apply`
 
 

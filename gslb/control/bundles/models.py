@@ -77,6 +77,7 @@ class BundleOverview:
     report_age_s: Annotated[
         dict[str, float], doc("the time since the last report of each other node arrived")
     ] = field(default_factory=dict)
+    has_redis: Annotated[bool, doc("whether nodes can pass bundles to each other")] = True
     is_starting: Annotated[bool, doc("whether reports of other nodes may yet arrive")] = False
 
 

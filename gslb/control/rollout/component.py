@@ -219,6 +219,9 @@ class Reloads(Component):
     async def _reload(self, requests: Sequence[ReloadRequest]) -> ReloadResult:
         """Reload the files, or else the newest bundle."""
         self.source.read_keys()
+        # A node that was cut off learns of a bundle and of its rollback at the same time.
+        if self.source.is_bundles and self._received_rollback is not None:
+            await self._follow_rollback(self._received_rollback)
         bundle = self.source.texts()
         if bundle is None:
             return await self._roll_out(*await self.plans.read(), requests)
@@ -590,12 +593,12 @@ class Reloads(Component):
         self._versions.receive(kind, reports, now)
         latest = self._received_rollback or self.plans.accepted.rollback
         for report in reports:
-            rollback = report.get(ROLLBACK)
-            if rollback is None:
+            reported = report.get(ROLLBACK)
+            if reported is None or reported.at_ms >= self._context.now_ms() + AHEAD_MAX_MS:
                 continue
-            if latest.at_ms < rollback.at_ms < self._context.now_ms() + AHEAD_MAX_MS:
-                latest = Rollback(rollback.version, rollback.at_ms, rollback.author)
-                self._received_rollback = latest
+            rollback = Rollback(reported.version, reported.at_ms, reported.author)
+            if decisions.supersedes(rollback, latest, self.source.newest.version):
+                latest = self._received_rollback = rollback
 
     # Status and metrics
 

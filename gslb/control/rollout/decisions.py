@@ -130,6 +130,17 @@ def requested_rollback(
     return accepted.rollback
 
 
+def supersedes(rollback: Rollback, other: Rollback, newest_bundle: str) -> bool:
+    """Return whether a node keeps and reports `rollback` instead of `other`.
+
+    The later one wins, unless only one is about the newest bundle: an edge that was cut off may
+    have rolled back an older bundle since.
+    """
+    if newest_bundle and (rollback.version == newest_bundle) != (other.version == newest_bundle):
+        return rollback.version == newest_bundle
+    return rollback.at_ms > other.at_ms
+
+
 def must_roll_back(accepted: Accepted, pending: str, rollback: Rollback) -> bool:
     """Return whether a rollback from another node is about the active or the pending version."""
     if pending and pending == rollback.version:
