@@ -47,6 +47,7 @@ START_MAX_S = 10.0  # for a node that has just started to hear from the others
 ROLL_CALL_MAX_S = 3.0  # a node that sends no report in this time was down before the apply
 SURVIVAL_S = 1.0  # after the rollout, each node must still report this much later
 RECONNECT_MAX_S = 30.0  # if no node responds, this host may have lost its network
+ARRIVAL_MAX_S = 10.0  # a bundle that no node knows after this time was lost on its way
 CONFLICT = 409
 NO_IMPACT = "no client moves, and every name keeps its answers"
 # These concern one node, so a change is still sent to the others.
@@ -205,10 +206,9 @@ class _Session:
         Returns:
             A sentence about the unreachable nodes, or "".
         """
-        deadline = time.monotonic() + timeout_s
+        began = responded_at = time.monotonic()
         urls = list(self.overviews)
         finished_at = None
-        responded_at = time.monotonic()
         while True:
             polled_at = time.monotonic()
             self.poll(urls)
@@ -219,6 +219,8 @@ class _Session:
                 cluster_progress(self.views, bundle, is_rollback=is_rollback, reached=self._reached)
             )
             self.check_still_newest(bundle, is_rollback=is_rollback)
+            if polled_at > began + ARRIVAL_MAX_S:
+                self._check_arrived(bundle)
             if self._nodes("waiting") or self._is_starting or is_reconnecting:
                 finished_at = None
             elif finished_at is None:
@@ -226,7 +228,7 @@ class _Session:
             # The configuration may kill a node just after that has reported success.
             elif self._have_all_reported(polled_at - finished_at - SURVIVAL_S):
                 break
-            if time.monotonic() >= deadline:
+            if time.monotonic() >= began + timeout_s:
                 waiting = self._nodes("waiting") or "the next report of each node"
                 raise _Ended(
                     EXIT_FAILURE,
@@ -239,6 +241,14 @@ class _Session:
         if unreachable and not any(view.has_redis for view in self.views):
             return f" Unreachable, and can't catch up without Redis: {unreachable}."
         return unreachable and f" Unreachable, and will catch up on return: {unreachable}."
+
+    def _check_arrived(self, bundle: Manifest) -> None:
+        """End the command if no node has the bundle, as after an upload without a response."""
+        if self.views and all(view.highest < bundle.version for view in self.views):
+            raise _Ended(
+                EXIT_FAILURE,
+                f"No node that responds has received the version {bundle.version}. Try again.",
+            )
 
     def _have_all_reported(self, within_s: float) -> bool:
         return within_s > 0 and node_states(self.views).keys() <= heard_within(self.views, within_s)

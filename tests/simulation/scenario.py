@@ -72,7 +72,8 @@ MAINTENANCE = frozenset(
 OPERATIONS = OVERRIDES | RELOADS | WITH_BUNDLES | MAINTENANCE
 FAULTS = frozenset(Action) - OPERATIONS
 # After a rollback, `config_refused` reminds the operator that the files are not the ones in use.
-PLANNED = OPERATIONS - {Action.BAD_RELOAD, Action.ROLLBACK}
+# A node that announces a false bundle hides the real one, which can make a canary fail.
+PLANNED = OPERATIONS - {Action.BAD_RELOAD, Action.ROLLBACK, Action.FORGE}
 FATAL = frozenset({Action.KILL, Action.FREEZE, Action.ISOLATE})
 OF_DATABASE = frozenset({Action.SWITCHOVER, Action.SPLIT_BRAIN})
 

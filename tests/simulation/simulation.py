@@ -230,7 +230,7 @@ class Simulation:
         """
         actions = {step.action for step in self._scenario.steps}
         if self._scenario.has_bundles:
-            return bool(actions & {*FAULTS, *RESTARTS, Action.UNDO_APPLY})
+            return bool(actions & {*FAULTS, *RESTARTS, Action.UNDO_APPLY, Action.FORGE})
         return bool(actions & RELOADS) and bool(actions & FAULTS)
 
     def _reload_again(self) -> Activity[None]:

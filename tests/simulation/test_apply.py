@@ -440,3 +440,15 @@ def test_a_rollback_fails_on_a_node_that_can_not_go_back_so_far(new_cluster):
     result = run(cluster, "rollback", "--yes", "--timeout", "10s", exit_code=1)
     assert "apply the older files" in result["nodes"]["edge-1"]["detail"]
     assert versions(cluster) == {second}
+
+
+def test_apply_does_not_wait_for_a_bundle_that_never_arrived(new_cluster, monkeypatch):
+    def respond(forward, options):
+        if options.get("method") == "POST" and "dry_run" not in options:
+            raise client.NodeUnreachable("timed out", was_connected=True)
+        return forward()
+
+    cluster = started(new_cluster, edge_count=1, has_redis=False)
+    with_broken_edge(monkeypatch, respond)
+    result = run(cluster, *apply_command(cluster, "--node", BROKEN), exit_code=1)
+    assert result["summary"].startswith("No node that responds has received")
