@@ -58,6 +58,7 @@ CHECK_INTERVAL_S = 1.0
 # How long to wait for the canary's report: `gslb reload` reloads that node just before this one.
 REPORT_WAIT_MAX_S = 2.0
 REPORT_POLL_S = 0.05
+ANNOUNCE_S = 1.0  # a node publishes two reports in this time
 SKIP_CANARY_HINT = "`gslb reload --skip-canary` applies it anyway"
 
 log = logging.getLogger("gslb.control")
@@ -121,6 +122,7 @@ class Reloads(Component):
         self._pending: _PendingConfig | None = None
         # The refused version that other nodes must not wait for: see ConfigurationReport.
         self._refused_version = ""
+        self._announced_version = ""  # see `_apply_as_canary`
         # Whether this process has yet to finish a reload that was due when it started.
         self._is_reload_due = self._needs_reload()
         # Whether this node reached no region when the active configuration was applied.
@@ -217,6 +219,9 @@ class Reloads(Component):
     async def _reload(self, requests: Sequence[ReloadRequest]) -> ReloadResult:
         """Reload the files, or else the newest bundle."""
         self.source.read_keys()
+        # A node that was cut off learns of a bundle and of its rollback at the same time.
+        if self.source.is_bundles and self._received_rollback is not None:
+            await self._follow_rollback(self._received_rollback)
         bundle = self.source.texts()
         if bundle is None:
             return await self._roll_out(*await self.plans.read(), requests)
@@ -339,11 +344,28 @@ class Reloads(Component):
 
         followers = self._versions.followers(decisions.canary_order(config, self._context.role))
         until = self._format_time(self._context.now_ms() + canary.duration_ms)
-        result = await self._apply(config, texts, confirmed=confirmed)
+        result = await self._apply_as_canary(config, texts, confirmed=confirmed)
         if not followers:
             return result
         names = ", ".join(followers)
         return replace(result, canary=f"it is the canary until {until}, then {names} can follow")
+
+    async def _apply_as_canary(
+        self, config: Config, texts: PackedTexts, *, confirmed: bool
+    ) -> ReloadResult:
+        """Apply a configuration when it is this node's turn. Raises ConfigError.
+
+        A bundle is reported as in use shortly before it is. If it killed this node at once, the
+        others would otherwise choose the next canary, and so die one after another.
+        """
+        order = decisions.canary_order(config, self._context.role)
+        try:
+            if texts.manifest and self._versions.shared and self._versions.followers(order):
+                self._announced_version = texts.version
+                await asyncio.sleep(ANNOUNCE_S)
+            return await self._apply(config, texts, confirmed=confirmed)
+        finally:
+            self._announced_version = ""
 
     async def _await_canary_report(self, config: Config, canary: Canary) -> CanaryDecision:
         """Evaluate a canary, and wait up to REPORT_WAIT_MAX_S for it to begin.
@@ -389,16 +411,24 @@ class Reloads(Component):
             )
             await self._keep_pending(replace(pending, decision=decision, canary=canary))
         elif decision.step is CanaryStep.REFUSE:
-            self._pending = None
+            self._drop_pending(pending)
             self._record_refusal(f"{decision.reason} ({SKIP_CANARY_HINT})", decision.reason)
         else:
             try:
                 if not pending.confirmed:
                     await self._check_servers(pending.config, pending.texts)
-                await self._apply(pending.config, pending.texts, confirmed=pending.confirmed)
+                await self._apply_as_canary(
+                    pending.config, pending.texts, confirmed=pending.confirmed
+                )
             except ConfigError as error:
-                self._pending = None
+                self._drop_pending(pending)
                 self._record_refusal(error.summary, str(error))
+
+    def _drop_pending(self, pending: _PendingConfig) -> None:
+        """Give up a pending configuration. With a bundle, the nodes that follow this one do, too."""
+        self._pending = None
+        if pending.texts.manifest:
+            self._refused_version = pending.texts.version
 
     # Rollbacks
 
@@ -551,6 +581,8 @@ class Reloads(Component):
             problem=next(self._canary_problems(), ""),
             refused=self._refused_version,
         )
+        if self._announced_version not in {"", accepted.current.version}:
+            configuration = ConfigurationReport(self._context.now_ms(), self._announced_version)
         return {
             CONFIGURATION.name: json_fields(configuration),
             ROLLBACK.name: accepted.rollback.to_json(),
@@ -561,12 +593,12 @@ class Reloads(Component):
         self._versions.receive(kind, reports, now)
         latest = self._received_rollback or self.plans.accepted.rollback
         for report in reports:
-            rollback = report.get(ROLLBACK)
-            if rollback is None:
+            reported = report.get(ROLLBACK)
+            if reported is None or reported.at_ms >= self._context.now_ms() + AHEAD_MAX_MS:
                 continue
-            if latest.at_ms < rollback.at_ms < self._context.now_ms() + AHEAD_MAX_MS:
-                latest = Rollback(rollback.version, rollback.at_ms, rollback.author)
-                self._received_rollback = latest
+            rollback = Rollback(reported.version, reported.at_ms, reported.author)
+            if decisions.supersedes(rollback, latest, self.source.newest.version):
+                latest = self._received_rollback = rollback
 
     # Status and metrics
 
