@@ -9,6 +9,7 @@ from functools import partial
 import pytest
 
 from gslb.admin import client
+from gslb.cli.apply import _Session
 from gslb.config.files.bundle import Manifest, manifest_of, serialized, sign
 from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.control.bundles.component import BundleSync
