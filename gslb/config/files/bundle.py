@@ -90,7 +90,10 @@ def verified_manifest(
         InvalidBundle: None of `keys` has signed it, or it is for another cluster.
     """
     if not _is_signed(signed, keys, _CONTEXTS[preview]):
-        raise InvalidBundle(f"the bundle isn't signed with a key in this node's {PUBLIC_FILE}")
+        raise InvalidBundle(
+            f"the bundle isn't signed with a key in this node's {PUBLIC_FILE}: "
+            "use another --key, or add its public key to that file"
+        )
     try:
         manifest = manifest_of(signed)
     except ValueError:
