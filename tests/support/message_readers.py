@@ -173,6 +173,7 @@ def read_response(data: bytes) -> None:
     if head.status == 101:
         switch_head(data, head, b"websocket")
     sent = EDITS.apply_to_message(response_head(data, head, CHUNKED, close=False, date=b"today"))
+    EDITS.apply_constants(sent, len(sent))
     COMPRESSION.applies(sent, head, 10_000)
     coded_head(sent, "gzip")
     not_modified_head(sent, "gzip", b'"a"')

@@ -72,8 +72,9 @@ def _lines_named(names: Collection[str]) -> re.Pattern[bytes]:
 
 
 def _spellings(name: str) -> bytes:
+    """Return a pattern for the spellings of one name."""
     separator = b"[-%b]" % re.escape(_PUNCTUATION)
-    return separator.join(canonical(name.encode()).split(b"-"))
+    return separator.join(map(re.escape, canonical(name.encode()).split(b"-")))
 
 
 class HeaderEdits:

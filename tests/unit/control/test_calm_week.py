@@ -192,8 +192,10 @@ class RegionNode:
             context, self.plans, self.publisher, [self], UnreachableNodes(15.0), set
         )
 
-    def summary(self):
-        return summary(self.samples[0], self.samples[-1], {})
+    def summary(self, within_s):
+        last = self.samples[-1]
+        first = next(sample for sample in self.samples if last.at - sample.at <= within_s)
+        return summary(first, last, {})
 
     def find_problems(self, snapshot):
         enough = snapshot.rules.capacity_short.below
