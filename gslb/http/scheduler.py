@@ -73,6 +73,13 @@ class RunQueue:
         if not self._is_scheduled:
             self._schedule(now)
 
+    def run_all(self) -> None:
+        """Run the waiting tasks now, without the limits of a turn."""
+        with Contained("a task of a run queue"):
+            for _ in range(len(self._tasks)):
+                _, task = self._tasks.popleft()
+                task()
+
     def _schedule(self, now: float) -> None:
         self._is_scheduled = True
         self._scheduled_at = now

@@ -398,6 +398,11 @@ class Proxy:
 
         self.limiter.tick(now, max(late_s, scheduler.requests.delay_s))
 
+        # New requests no longer queue, and make the turns long. The queued ones would fall behind
+        # them, and their delay would start the congestion again.
+        if not runtime.is_congested and scheduler.requests:
+            scheduler.requests.run_all()
+
     def _queue_transfers(self) -> None:
         """Shorten an iteration of the event loop that is taking too long.
 

@@ -191,6 +191,7 @@ class ServerConnections:
     """
 
     __slots__ = (
+        "_handovers",
         "addresses",
         "alternative",
         "handshakes",
@@ -250,6 +251,7 @@ class ServerConnections:
         self.shared: list[asyncio.Protocol] = []
         self.open = 0
         self.waiting: OrderedDict[ConnectionWaiter, int] = OrderedDict()
+        self._handovers = 0  # the calls of `_serve_waiting` that are in the run queue
         self.retired = False
 
         # Protocol selection: the other pool for this server, and its support for HTTP/2.
@@ -303,8 +305,10 @@ class ServerConnections:
             self.idle.append(upstream)
 
             # Defer the handover, because the previous request is still finishing, and this turn of
-            # the event loop may already be long.
-            if self.waiting:
+            # the event loop may already be long. Without the count, one waiting request would make
+            # each response add a task, and the worker would seem congested.
+            if self.waiting and self._handovers < len(self.waiting):
+                self._handovers += 1
                 get_scheduler().transfers.submit(self._serve_waiting)
 
     def _serve_waiting(self) -> None:
@@ -312,6 +316,7 @@ class ServerConnections:
 
         This saves many handshakes during a burst of requests.
         """
+        self._handovers -= 1
         while self.waiting and self.idle:
             request, attempt = self.waiting.popitem(last=False)
 

@@ -461,6 +461,53 @@ async def test_congestion_ends_unless_requests_wait_for_long(
     assert proxy.runtime.is_congested == stays
 
 
+async def test_queued_requests_start_at_once_when_congestion_ends(start, backend, monkeypatch):
+    running = await start(plan_of(pool_of([await backend()])))
+    requests = get_scheduler().requests
+    monkeypatch.setattr(RunQueue, "delay_s", 0.0)
+    congest(running)
+    with stopped(requests):
+        reply = asyncio.create_task(talk(running.port, GET))
+        await until(lambda: bool(requests))
+        running.proxy._congested_until = 0.0
+        running.proxy._measure_load(0.0, 1.0)
+        assert not requests
+        assert parsed(await reply).status == 200
+
+
+async def test_one_connecting_request_causes_one_handover_however_many_responses_end(
+    start, backend
+):
+    """With a task for each response, the run queue grew until the worker seemed congested."""
+    may_answer = asyncio.Event()
+
+    async def answer(origin, reader, writer):
+        while head := await read_head(reader):
+            origin.heads.append(head)
+            await may_answer.wait()
+            writer.write(OK)
+
+    server = await backend(answer)
+    running = await start(plan_of(pool_of([server])))
+    running.proxy._timer.cancel()  # no sweep may find congestion on a busy machine
+    scheduler = get_scheduler()
+    request = GET.replace(b"Connection: close\r\n", b"")
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    writer.write(request)
+    await until(lambda: bool(server.heads) and not scheduler.connects)
+
+    with stopped(scheduler.connects, scheduler.transfers):
+        waiting = asyncio.create_task(talk(running.port, GET))
+        await until(lambda: bool(scheduler.connects))
+        may_answer.set()
+        for _ in range(10):
+            assert (await one_response(reader))[0] == 200
+            writer.write(request)
+        assert len(scheduler.transfers) == 1
+    assert parsed(await waiting).status == 200
+    writer.close()
+
+
 @pytest.mark.quick_clock
 async def test_a_client_that_stops_sending_while_its_request_waits_gets_the_response(
     start, backend
