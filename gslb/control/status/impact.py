@@ -223,6 +223,15 @@ def _gaps(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
     for name in (*unreachable, *_silent_edges(facts)):
         yield name, "The error rate at {} is unknown: no recent report"
 
+    # Clients may have cached such an address, and its node counts only the responses that it sends.
+    with_failed_address = {
+        problem.component.partition(" ")[0]
+        for problem in facts.problems
+        if problem.rule == "address_down"
+    }
+    for name in sorted(with_failed_address.intersection(counted)):
+        yield name, "Health checks fail for an address of {}; unanswered requests aren't counted"
+
 
 def percent(share: float) -> str:
     """Format a share as a percentage, such as `4 %` or `0.03 %`."""
