@@ -92,6 +92,18 @@ def stopped(*queues: RunQueue):
         queue._schedule(0.0)
 
 
+def answering_after(event: asyncio.Event):
+    """Return the handler of a server that holds back its responses until `event` is set."""
+
+    async def answer(backend, reader, writer):
+        while head := await read_head(reader):
+            backend.heads.append(head)
+            await event.wait()
+            writer.write(OK)
+
+    return answer
+
+
 def congest(running):
     running.proxy._congested_until = float("inf")
     running.proxy.runtime.is_congested = True
@@ -480,14 +492,7 @@ async def test_one_connecting_request_causes_one_handover_however_many_responses
 ):
     """With a task for each response, the run queue grew until the worker seemed congested."""
     may_answer = asyncio.Event()
-
-    async def answer(origin, reader, writer):
-        while head := await read_head(reader):
-            origin.heads.append(head)
-            await may_answer.wait()
-            writer.write(OK)
-
-    server = await backend(answer)
+    server = await backend(answering_after(may_answer))
     running = await start(plan_of(pool_of([server])))
     running.proxy._timer.cancel()  # no sweep may find congestion on a busy machine
     scheduler = get_scheduler()
@@ -570,14 +575,7 @@ async def test_handshakes_that_a_burst_no_longer_needs_are_given_up(
     count = 20
     handshakes = get_scheduler().server_handshakes
     release = asyncio.Event()
-
-    async def answers_when_released(backend, reader, writer):
-        while head := await read_head(reader):
-            backend.heads.append(head)
-            await release.wait()
-            writer.write(OK)
-
-    server = await backend(answers_when_released, tls=context)
+    server = await backend(answering_after(release), tls=context)
     pool = replace(pool_of([server]), tls=UNVERIFIED, connections=Connections(slow_s=60.0))
     running = await start(plan_of(pool))
     connections = running.proxy.pools["web"].connections["web-1"]
