@@ -22,6 +22,7 @@ MEMORY_S = 60.0 + 20.0 + 60.0
 ERRORS_KNOWN_S = 36.0
 SILENCE_KNOWN_S = 15.0
 PARTS = 3  # the requests must have failed in each part of that time
+NEXT_VISIT_S = 1.5  # a visitor pauses for a second between two requests
 NEARBY_S = 15.0  # a verdict on health is compared with the requests this long before and after it
 
 _NO_IMPACT = re.compile(r"|No client impact|No impact on clients was measured")
@@ -79,7 +80,7 @@ def _hidden(verdict: Verdict, visits: Sequence[Visit]) -> Iterator[str]:
         if verdict.ok or verdict.text == "No client impact":
             yield "the parts of the verdict differ"
         return
-    recent = _between(visits, verdict.at_s - ERRORS_KNOWN_S, verdict.at_s)
+    recent = _between(visits, verdict.at_s - ERRORS_KNOWN_S, verdict.at_s + NEXT_VISIT_S)
     for node in sorted({visit.node for visit in recent}):
         at_node = [visit for visit in recent if visit.node == node]
         if {node, at_node[0].region} & set(verdict.unknown):
@@ -93,10 +94,12 @@ def _hidden(verdict: Verdict, visits: Sequence[Visit]) -> Iterator[str]:
 def _mostly(visits: Sequence[Visit], statuses: range, until_s: float, for_s: float) -> bool:
     """Return whether most requests in each part of a time had one of these statuses.
 
-    The last one must have had it, too: the status needn't mention what has ended.
+    The status needn't mention what has ended, so the last request must have had one, too, and so
+    must the next: a request that began during a fault may time out after its end.
     """
-    recent = _between(visits, until_s - for_s, until_s)
-    if not recent or recent[-1].status not in statuses:
+    last = _between(visits, until_s - for_s, until_s)[-1:]
+    following = _between(visits, until_s, until_s + NEXT_VISIT_S)[:1]
+    if not last or any(visit.status not in statuses for visit in last + following):
         return False
     part_s = for_s / PARTS
     for number in range(PARTS):

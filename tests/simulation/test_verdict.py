@@ -167,3 +167,13 @@ def test_a_reload_is_listed_with_its_author_and_what_has_changed(new_cluster):
     cluster.until(lambda: "is applied" in history(cluster), within_s=10, poll_s=1)
     [line] = [line for line in history(cluster).splitlines() if "is applied" in line]
     assert line.endswith(f" ada: changed services.{NEAREST}.regions")
+
+
+@pytest.mark.parametrize(("next_status", "is_true"), [(200, True), (0, False)])
+def test_a_verdict_may_ignore_timeouts_only_if_the_fault_has_ended(next_status, is_true):
+    timeouts = [Visit(at_s, "berlin", "dublin", 0, node="dublin-a") for at_s in range(1, 50, 3)]
+    trace = Trace(
+        visits=[*timeouts, Visit(50.1, "berlin", "dublin", next_status, node="dublin-a")],
+        verdicts=[Verdict(50.0, "edge-1", True, "ok", "No client impact", ())],
+    )
+    assert (not list(verdicts_are_true(Scenario(1, Topology()), trace))) is is_true

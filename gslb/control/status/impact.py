@@ -22,7 +22,7 @@ from gslb.control.status.cluster_responses import (
 )
 from gslb.control.traffic.models import FailingService, TrafficReport
 from gslb.model import Service, State
-from gslb.model.identifiers import NodeId
+from gslb.model.identifiers import NodeId, region_of_node
 from gslb.steering.restrictions import fenced_groups, follows_leader
 
 _HEALTH_TEXTS = {
@@ -222,6 +222,12 @@ def _gaps(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
     ]
     for name in (*unreachable, *_silent_edges(facts)):
         yield name, "The error rate at {} is unknown: no recent report"
+
+    # The configuration doesn't list a region's nodes, and this node may never have heard of them.
+    own_region = region_of_node(facts.node)
+    if facts.isolation_reason and own_region in counted:
+        template = "The error rate at any other node of {} is unknown: "
+        yield own_region, template + facts.isolation_reason
 
     # Clients may have cached such an address, and its node counts only the responses that it sends.
     with_failed_address = {

@@ -106,6 +106,14 @@ def test_an_isolated_node_reports_only_its_own_view():
     assert found["impact"]["unknown"] == [unknown]
 
 
+def test_a_region_node_without_redis_does_not_speak_for_the_other_nodes_of_its_region():
+    """Found by seed 7090, in which such a node named no gap while its peer didn't respond."""
+    alone = {"node": "eu-west/a", "nodes": {"eu-west/a": node("eu-west")}}
+    sentences, _, _ = impact(**alone, isolation_reason="Redis is unreachable")
+    gap = "The error rate at any other node of eu-west is unknown: Redis is unreachable"
+    assert gap in sentences
+
+
 def test_no_region_is_left_only_if_all_are_down_and_none_counts_requests():
     def text(nodes, **states):
         status = Status(
