@@ -137,6 +137,7 @@ class Zone:
         updates: The keys that may change the zone.
         file_serial: The serial in its master file, or 0 if that has no SOA record.
         aliases: The owner and the target of each ALIAS record, as lower-case wire names.
+        dnssec: Whether the zone is signed.
     """
 
     origin: str
@@ -153,6 +154,7 @@ class Zone:
     updates: tuple[UpdateKey, ...] = ()
     file_serial: int = 0
     aliases: tuple[tuple[bytes, bytes], ...] = ()
+    dnssec: bool = False
 
     def soa_serial(self, updates: ZoneUpdates) -> int:
         """Return the serial of the SOA record while these updates are served."""

@@ -1,0 +1,1 @@
+"""Signs zones (DNSSEC). `control/dnssec/` decides with which keys."""
