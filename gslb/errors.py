@@ -180,5 +180,9 @@ class HttpError(GslbError):
         super().__init__(message)
 
 
+class SigningError(GslbError):
+    """A zone can't be signed, because of its key or because the signer has failed."""
+
+
 class NodeError(GslbError):
     """A node can't start, or one of its processes has failed permanently."""

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
+
+from gslb.model.regions import RegionAddresses
+from gslb.model.zones import SharedBytes, ZoneUpdates
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,3 +43,65 @@ class ZoneKeys:
     ttl_s: int
     cds: tuple[bytes, ...] = ()
     cdnskeys: tuple[bytes, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Signatures:
+    """The result of one run of the signer.
+
+    Attributes:
+        table: See edge/dns/dnssec/signatures.py.
+        dnskey: The `ZoneKeys.zone_key` that has made them.
+        expires_s: When the first of them expires, in Unix time.
+        max_ttl_s: The longest TTL among the record sets.
+    """
+
+    table: SharedBytes
+    dnskey: bytes
+    expires_s: int
+    max_ttl_s: int
+
+
+@dataclass(frozen=True, slots=True)
+class StaticSignatures:
+    """What is signed for one version of a zone's configuration. It may be large.
+
+    Attributes:
+        chain: The NSEC records of the configured names; see edge/dns/dnssec/nsec.py.
+        signatures: Of these, of the configured records, and of the addresses of each region.
+        combinations: Of other sets of addresses, once they are signed.
+    """
+
+    chain: SharedBytes
+    signatures: Signatures
+    combinations: Signatures | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class DynamicContent:
+    """Everything in a signed zone that changes without a reload, except health.
+
+    Attributes:
+        updates: The serial, the dynamic records, and what secondaries get.
+        aliases: The TTL and the addresses of ALIAS records, by owner and type. Those that lead to a
+            service, or whose target was never resolved, are missing.
+        addresses: All addresses of the regions that have host names as targets, healthy or not.
+    """
+
+    keys: ZoneKeys
+    updates: ZoneUpdates
+    aliases: Mapping[bytes, Mapping[int, tuple[int, tuple[bytes, ...]]]]
+    addresses: Mapping[str, RegionAddresses]
+
+
+@dataclass(frozen=True, slots=True)
+class DynamicSignatures:
+    """A zone's dynamic content with its signatures. Workers never get one without the other.
+
+    Attributes:
+        chain: The NSEC records that this content adds to the static chain, or replaces in it.
+    """
+
+    content: DynamicContent
+    chain: SharedBytes
+    signatures: Signatures

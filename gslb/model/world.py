@@ -8,6 +8,7 @@ from operator import itemgetter
 
 from gslb.model.balancing import Balancer, SessionCookie
 from gslb.model.breakers import BreakerState
+from gslb.model.dnssec import DynamicSignatures, StaticSignatures
 from gslb.model.forwarding import Forwarding
 from gslb.model.listeners import Listener
 from gslb.model.regions import Location, Region, RegionAddresses
@@ -214,6 +215,7 @@ class Status:
             resolved is missing.
         leaders: The leaders by service. Only edges know them.
         geo_missing: Whether the configured GeoIP database is unreadable, with no older copy.
+        signatures: The dynamic content of signed zones, by their `Zones.signed_versions`.
     """
 
     generation: int = 0
@@ -231,6 +233,7 @@ class Status:
     aliases: Mapping[str, RegionAddresses] = field(default_factory=dict)
     leaders: Mapping[str, Leadership] = field(default_factory=dict)
     geo_missing: bool = False
+    signatures: Mapping[str, DynamicSignatures] = field(default_factory=dict)
 
     def of(self, service: str, region: str) -> RegionStatus | None:
         """Return the status of a region for a service, or None if it is unknown."""
@@ -254,8 +257,12 @@ class Status:
 class World:
     """The configuration and the current state: everything that a worker reads.
 
-    A World is immutable. When either part changes, the worker gets a new one.
+    A World is immutable. When a part changes, the worker gets a new one.
+
+    Attributes:
+        signatures: Like `Status.signatures`, for the configured content. Only DNS workers use them.
     """
 
     plan: Plan
     status: Status
+    signatures: Mapping[str, StaticSignatures] = field(default_factory=dict)

@@ -97,6 +97,7 @@ class SecondaryView:
         addresses: The addresses of each region for which they differ from the Plan's.
         alias_records: The TTL and the addresses of each ALIAS record, by owner and type.
         alias_services: The service that each ALIAS record points to, by owner.
+        signed_version: For a signed zone, the key of its signatures in the World.
     """
 
     plan_generation: int
@@ -107,6 +108,7 @@ class SecondaryView:
         default_factory=dict
     )
     alias_services: Mapping[bytes, str] = field(default_factory=dict)
+    signed_version: str = ""
 
 
 @dataclass(frozen=True, slots=True)

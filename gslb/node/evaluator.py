@@ -54,6 +54,7 @@ class StatusEvaluator:
         """Publish the first Status, and then evaluate at every tick."""
         if self._context.role == "edge":
             await self._wait_for_first_round()
+            await self._components.signing.wait_for_start()
         self.update_status(force=True)
         self._control_row.header[READY] = 1
         while True:
@@ -151,6 +152,7 @@ class StatusEvaluator:
             status, components.regions.names.known, now, is_isolated=is_isolated
         )
         status = replace(status, updates=components.updates.zones())
+        status = components.signing.with_signatures(status)
 
         is_region = self._context.role == "region"
         components.drain.update(drain_reason if is_region else "", now, sessions_end_in_s)

@@ -29,6 +29,7 @@ from gslb.model import (
     Status,
     ZoneUpdates,
 )
+from gslb.model.dnssec import DynamicSignatures, StaticSignatures
 
 
 class Message:
@@ -53,6 +54,13 @@ class NewKeys(Message):
     """Certificates and keys that control has loaded and tested, for the next handshakes."""
 
     keys: TlsSecrets
+
+
+@dataclass(frozen=True, slots=True)
+class NewSignatures(Message):
+    """`World.signatures`: those for the current Plan, and during a reload for the next one."""
+
+    signatures: Mapping[str, StaticSignatures]
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +103,7 @@ class StatusChange(Message):
     aliases: Mapping[str, RegionAddresses | None] = field(default_factory=dict)
     leaders: Mapping[str, Leadership | None] = field(default_factory=dict)
     geo_missing: bool = False
+    signatures: Mapping[str, DynamicSignatures | None] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +127,7 @@ class ProbeCommand(Message):
 # StatusChange has the same fields in the same order, after `number`.
 _FIELDS = tuple(status_field.name for status_field in fields(Status))
 # The messages that may have any size, in the order in which a worker must receive them.
-BULK = (NewKeys, NewPlan, NewTables)
+BULK = (NewKeys, NewSignatures, NewPlan, NewTables)
 
 
 # Worker to control

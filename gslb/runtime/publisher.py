@@ -26,6 +26,7 @@ from gslb.runtime.messages import (
     Message,
     NewKeys,
     NewPlan,
+    NewSignatures,
     NewTables,
     WantFull,
     diff,
@@ -155,8 +156,8 @@ class Publisher:
         """Send new certificates. Call it before `renew` with a Plan that needs them."""
         self.renew(NewKeys(keys))
 
-    def renew(self, message: NewKeys | NewPlan | NewTables) -> None:
-        """Send new keys, a new Plan or new tables."""
+    def renew(self, message: NewKeys | NewSignatures | NewPlan | NewTables) -> None:
+        """Send new keys, new signatures, a new Plan or new tables."""
         self._unencoded[type(message)] = message
         self.settle()
 

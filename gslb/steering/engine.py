@@ -182,7 +182,7 @@ def decide(
         and service.when_all_down is WhenAllDown.FALLBACK
         and restricted is None
     ):
-        fallback = _addresses_of_family(service.fallback, family)
+        fallback = addresses_of_family(service.fallback, family)
         if fallback:
             reason = "all are down: the fallback answers"
             notes.extend(
@@ -659,7 +659,7 @@ def _ttl_and_expiry(
 
 
 @lru_cache(maxsize=FALLBACKS_CACHED)
-def _addresses_of_family(addresses: tuple[str, ...], family: int | None) -> tuple[str, ...]:
+def addresses_of_family(addresses: tuple[str, ...], family: int | None) -> tuple[str, ...]:
     """Return the addresses of `family`. The front door gets none: it can't redirect to them."""
     return tuple(
         address

@@ -307,6 +307,13 @@ class RulesSection(Section):
             "the target of an ALIAS record can't be resolved. It pages if no address of it is known"
         ),
     )
+    signing_failed: AlertRule = Field(
+        AlertRule(for_s=60.0),
+        description=(
+            "an edge can't sign a zone. It pages if changes are not served, or if signatures are "
+            "missing or expire within 14 days"
+        ),
+    )
     store_unreachable: AlertRule = Field(
         AlertRule(for_s=30.0), description="a Redis server of the shared store can't be reached"
     )

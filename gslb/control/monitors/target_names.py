@@ -187,9 +187,7 @@ class TargetNames(Component):
 
     def addresses(self, region: Region) -> RegionAddresses:
         """Return a region's static addresses, and the usable addresses of its host names."""
-        return self._addresses_of(
-            region, (self.known[name] for name in region.names if name in self.known)
-        )
+        return self._addresses_of(region, map(self._last_result, region.names))
 
     def _addresses_of(self, region: Region, names: Iterable[ResolvedName]) -> RegionAddresses:
         now = time.time()
@@ -210,12 +208,19 @@ class TargetNames(Component):
 
         They are used however old they are, because there is no other source for them.
         """
-        targets = {name: self.known[name] for name in self._aliases}
+        return self.alias_addresses(self._aliases)
+
+    def alias_addresses(self, names: Iterable[str]) -> dict[str, RegionAddresses]:
+        """Like `aliases`, for any targets of the current Plan or the next one."""
+        targets = {name: self._last_result(name) for name in names}
         return {
             name: RegionAddresses(resolved.ipv4, resolved.ipv6, resolved.ttl_s)
             for name, resolved in targets.items()
             if resolved.at
         }
+
+    def _last_result(self, name: str) -> ResolvedName:
+        return self.known.get(name) or self._unused_names.get(name) or ResolvedName()
 
     def _is_usable(self, address: str, region: Region) -> bool:
         """Return whether clients can use an address.

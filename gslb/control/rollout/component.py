@@ -11,7 +11,7 @@ import asyncio
 import logging
 import re
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
@@ -103,7 +103,9 @@ class Reloads(Component):
         workers: WorkerMonitor,
         regions: RegionMonitor,
         versions: ConfigVersions,
+        sign_config: Callable[[Config], Awaitable[None]],
     ) -> None:
+        self._sign_config = sign_config
         self._context = context
         self.plans = plans
         self._precheck = precheck
@@ -276,9 +278,10 @@ class Reloads(Component):
             await self._check_servers(config, texts)
 
     async def _apply(self, config: Config, texts: PackedTexts, *, confirmed: bool) -> ReloadResult:
-        """Make `config` the active configuration. Raises ConfigError for unresolvable names."""
+        """Make `config` the active configuration. Raises ConfigError if it can't be served."""
         if problems := await self._regions.names.resolve_new(config):
             raise ConfigError(problems)
+        await self._sign_config(config)
         self._pending = None
         now_ms = self._context.now_ms()
         accepted = decisions.after_reload(self.plans.accepted, texts, now_ms, confirmed=confirmed)
@@ -499,6 +502,7 @@ class Reloads(Component):
         config, texts = await self.plans.read(accepted.previous)
         # A name that can't be resolved doesn't stop a rollback: its last addresses are still known.
         await self._regions.names.resolve_new(config)
+        await self._sign_config(config)
         # With the same paths, the open databases stay, since those on disk may have been refused.
         if config.geo != self.plans.config.geo:
             await self.plans.open_databases(config)

@@ -27,6 +27,7 @@ from gslb.common.resolver.names import ResolvedName
 from gslb.common.tasks import run_once
 from gslb.config.compile.certificate_names import CHALLENGE_LABEL
 from gslb.control.plans.component import Plans
+from gslb.control.signing.component import ZoneSigning
 from gslb.control.zones.models import SERIALS, TRANSFERS, UPDATE_RECEIPTS, UPDATES, SavedZones
 from gslb.control.zones.notifier import Notifier
 from gslb.control.zones.update_queue import Outcome, UpdateQueue
@@ -77,6 +78,8 @@ FORWARD_S = 250.0
 FORWARD_INTERVAL_S = 5.0
 # An edge that takes longer to answer a forwarded update counts as unreachable.
 ANSWER_MAX_S = 2.0
+# While records can't be signed, the report is rebuilt at this interval.
+UNSIGNED_RETRY_S = 1.0
 EDGES_MAX = 64
 # Describes the TXT records with which edges obtain automatic certificates. It can't sign updates.
 CHALLENGE_KEY = UpdateKey("", "", b"", (f"{CHALLENGE_LABEL}.*",), frozenset({TXT}), 600.0)
@@ -120,6 +123,7 @@ class UpdateControl(Component):
         evaluate: Callable[[], None],
         report_soon: Callable[[], None],
         has_store: Callable[[], bool],
+        signing: ZoneSigning,
     ) -> None:
         """Start without records. `prepare` restores the saved ones.
 
@@ -130,6 +134,7 @@ class UpdateControl(Component):
             evaluate: Computes a new Status at once.
             report_soon: Requests an early report to the other nodes.
             has_store: Returns whether a shared store is up.
+            signing: Signs the records of signed zones, before the workers get them.
         """
         self._context = context
         self._plans = plans
@@ -137,6 +142,8 @@ class UpdateControl(Component):
         self._evaluate = evaluate
         self._report_soon = report_soon
         self._has_store = has_store
+        self._signing = signing
+        self._signing_digests: Mapping[str, int] = {}
 
         # The components that this feature adds to an edge's control.
         self.components: tuple[Component, ...] = self, Notifier(context, publisher)
@@ -258,7 +265,11 @@ class UpdateControl(Component):
         before = self._resolved_names
         self._resolved_names = {name for name, resolved in names.items() if resolved.was_looked_up}
 
-        if is_new or has_lost_edge or self._resolved_names != before:
+        signing_digests = self._signing.transfer_digests()
+        is_signed_anew = signing_digests != self._signing_digests
+        self._signing_digests = signing_digests
+
+        if is_new or has_lost_edge or is_signed_anew or self._resolved_names != before:
             self._rebuild_zones(save=is_new)
             self._report_soon()
 
@@ -281,7 +292,7 @@ class UpdateControl(Component):
         zones, self._zones_expire_ms = self._records.zones(now_ms)
 
         if self._views.zones:
-            zones = self._views.add_to(zones, self._agreement.agreed(), self._resolved_names)
+            zones = self._views.add_to(zones, self._agreement.agreed(), self._resolved_names, self._signing_digests)
 
         if self._numbered_zones:
             numbered, is_new = self._serials.number(
@@ -372,6 +383,7 @@ class UpdateControl(Component):
             # The first copy is applied here, but may be waiting for the edge that has forwarded
             # this one. Waiting for its result could therefore block both edges.
             if update.is_forwarded and not result.done():
+                await self._wait_for_signatures(update.zone)
                 await self._wait_for_workers()
                 return NOERROR
 
@@ -413,6 +425,7 @@ class UpdateControl(Component):
         """Wait until all workers and all live edges serve these records. Raises WireError."""
         try:
             async with asyncio.timeout(PATIENCE_S):
+                await self._wait_for_signatures(changed[0].zone)
                 await self._wait_for_workers()
                 await self._wait_for_edges(changed)
         except TimeoutError:
@@ -490,6 +503,11 @@ class UpdateControl(Component):
         """Publish the records to the workers, and then to the other edges."""
         self._evaluate()
         self._report_outdated.set()
+
+    async def _wait_for_signatures(self, zone: str) -> None:
+        """Wait until the current records of a zone are signed, if they must be. Raises WireError."""
+        if await self._signing.catch_up({zone}):
+            raise WireError("it can't be signed; see `gslb status`", SERVFAIL)
 
     async def _wait_for_workers(self) -> None:
         """Wait until all DNS workers have the current Status."""
@@ -610,10 +628,16 @@ class UpdateControl(Component):
             # Take the snapshot before waiting, so that the report contains nothing that the workers
             # don't serve yet.
             records = [*self._records.entries.values()]
+            unsigned = await self._signing.catch_up({record.zone for record in records})
+            if unsigned:
+                records = [record for record in records if record.zone not in unsigned]
+                self._report_outdated.set()
             await self._wait_for_workers()
             with self._queue.counted():
                 self._report = self._edges.report(records, self._context.now_ms(), time.monotonic())
             self._report_soon()
+            if unsigned:
+                await asyncio.sleep(UNSIGNED_RETRY_S)
 
     def report(self) -> Mapping[str, object]:
         report: dict[str, object] = {}

@@ -2,8 +2,8 @@
 
 `resolve` follows RFC 1034 §4.3.2, with wildcards (RFC 4592), negative answers (RFC 2308) and
 minimal answers to ANY (RFC 8482). For a steered name it sets `Response.steered`, and the responder
-gets the addresses from the steering engine. Zones are unsigned, so DNSSEC types get NODATA like any
-other type that doesn't exist.
+gets the addresses from the steering engine. If the query has the DO bit, answers from a signed zone
+include their signatures and NSEC records (RFC 4035 §3.1).
 """
 
 from __future__ import annotations
@@ -12,7 +12,9 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
+from typing import NamedTuple
 
+from gslb.edge.dns.dnssec.signed_zone import MissingSignature, NameMatch, SignedZone
 from gslb.edge.dns.wire import (
     AA,
     AAAA,
@@ -32,10 +34,12 @@ from gslb.edge.dns.wire import (
     NAME_BYTES_MAX,
     NOERROR,
     NS,
+    NSEC,
     NXDOMAIN,
     QR,
     RD,
     REFUSED,
+    RRSIG,
     SERVFAIL,
     SOA,
     SRV,
@@ -49,13 +53,14 @@ from gslb.edge.dns.wire import (
     name_text,
     skip_name,
 )
-from gslb.edge.dns.zones import CHAIN_MAX, EMPTY, CompiledZone, Zones
+from gslb.edge.dns.zones import CHAIN_MAX, EMPTY, CompiledZone, Node, Zones
 from gslb.model import Service
 
 # The additional section has the addresses of at most this many hosts of one record set.
 ADDITIONAL_MAX = 16
 HEADS_CACHED = 1024  # the size of the cache of encoded headers
 # Extended DNS errors (RFC 8914)
+EDE_NOT_READY = 14
 EDE_PROHIBITED = 18
 EDE_NOT_AUTHORITATIVE = 20
 RFC8482_TTL_S = 3600
@@ -65,6 +70,13 @@ _HOST_OFFSETS = {NS: 0, MX: 2, SRV: 6, SVCB: 2, HTTPS: 2}
 # The data of the HINFO record that answers a query of the type ANY (RFC 8482 §4.2).
 _HINFO = b"\x07RFC8482\0"
 _VERSION = b"gslb"
+
+
+class SignedOwner(NamedTuple):
+    """The name under which the addresses of a steered answer are signed, and its zone."""
+
+    zone: CompiledZone
+    name: bytes
 
 
 @dataclass(slots=True)
@@ -82,6 +94,9 @@ class Response:
         exists: Whether the name itself is configured, as opposed to matching a wildcard.
         ede: An extended DNS error code (RFC 8914).
         valid_until: When the answer expires, on the clock of `Responder.respond`.
+        signed_owner: Set if the addresses of a steered name need a signature.
+        proofs: NSEC sets that have to follow the addresses of a steered name, by owner. They depend
+            on the name that a wildcard has matched, so they aren't cached with the addresses.
     """
 
     rcode: int = NOERROR
@@ -95,9 +110,13 @@ class Response:
     exists: bool = False
     ede: int | None = None
     valid_until: float = math.inf
+    signed_owner: SignedOwner | None = None
+    proofs: dict[bytes, RRset] = field(default_factory=dict)
 
 
-def resolve(zones: Zones, name: bytes, kind: int, cls: int, node_id: bytes = b"") -> Response:
+def resolve(
+    zones: Zones, name: bytes, kind: int, cls: int, node_id: bytes = b"", *, dnssec: bool = False
+) -> Response:
     """Look up the answer to one question.
 
     Args:
@@ -106,6 +125,7 @@ def resolve(zones: Zones, name: bytes, kind: int, cls: int, node_id: bytes = b""
         kind: The QTYPE.
         cls: The QCLASS.
         node_id: The answer to id.server. If it is empty, that query is refused.
+        dnssec: The DO bit of the query.
     """
     if cls == CLASS_CH:
         return _answer_chaos_query(name, kind, node_id)
@@ -125,7 +145,11 @@ def resolve(zones: Zones, name: bytes, kind: int, cls: int, node_id: bytes = b""
     seen = set()
     for _ in range(CHAIN_MAX + 1):
         seen.add(name)
-        target = _look_up_name(zones, zone, name, kind, response)
+        look_up = _look_up_signed_name if dnssec and zone.dnssec else _look_up_name
+        try:
+            target = look_up(zones, zone, name, kind, response)
+        except MissingSignature:
+            return Response(SERVFAIL, authoritative=False, ede=EDE_NOT_READY)
         if target is None or target in seen:
             break
         next_zone = zones.find(target)
@@ -133,6 +157,10 @@ def resolve(zones: Zones, name: bytes, kind: int, cls: int, node_id: bytes = b""
             break
         zone = next_zone
         name = target
+
+    if response.proofs and response.steered is None:
+        response.authority += response.proofs.values()
+        response.proofs.clear()
     return response
 
 
@@ -168,6 +196,10 @@ def _look_up_name(
         response.answer.append(RRset(name, HINFO, RFC8482_TTL_S, (_HINFO,)))
         return None
 
+    if zone.signed is not None and kind in (NSEC, RRSIG):
+        _answer_from_chain(zone, zone.signed, name, kind, response)
+        return None
+
     # The addresses of a service depend on the client, so the responder adds them later.
     family = _FAMILIES.get(kind)
     if node.service is not None and family is not None:
@@ -200,6 +232,101 @@ def _look_up_name(
     if rrset.type in _HOST_OFFSETS:
         response.additional += _additional_addresses(zones, rrset)
     return None
+
+
+def _look_up_signed_name(
+    zones: Zones, zone: CompiledZone, name: bytes, kind: int, response: Response
+) -> bytes | None:
+    """Like `_look_up_name`, with signatures and proofs. Raises MissingSignature."""
+    signed = zone.signed
+    if signed is None:
+        raise MissingSignature(name_text(zone.origin))
+
+    cut = zone.cut(name) if zone.has_cuts else None
+    if cut is not None and cut.type == DNAME:
+        # A validator derives the CNAME from the DNAME, so it has no signature (RFC 6672 §5.3.1).
+        return _synthesize_cname(signed.signed(cut), name, kind, response)
+    if cut is not None and not (kind == DS and name == cut.owner):
+        _look_up_name(zones, zone, name, kind, response)
+        ds = (zone.get(cut.owner) or EMPTY).rrsets.get(DS)
+        if ds is not None:
+            response.authority.append(signed.signed(ds))
+        else:
+            response.proofs[cut.owner] = signed.denial(cut.owner, DS)
+        return None
+
+    source, proofs = NameMatch(name) if zone.get(name) is not None else signed.match(name)
+    for nsec in proofs:
+        response.proofs[nsec.owner] = signed.signed_nsec(nsec)
+    if source is None:
+        response.rcode = NXDOMAIN
+        response.authority.append(signed.signed(zone.negative))
+        return None
+
+    # Look up the name under which the records are signed, and then give them the queried one.
+    first = len(response.answer)
+    target = _look_up_source(zones, zone, signed, source, kind, response)
+    response.answer[first:] = [
+        (rrset if rrset.type == RRSIG else signed.signed(rrset)).with_owner(name)
+        for rrset in response.answer[first:]
+    ]
+    response.additional = [signed.find_signed(rrset) or rrset for rrset in response.additional]
+
+    if response.steered is not None:
+        service, family, _ = response.steered
+        response.steered = (service, family, name)
+        response.signed_owner = SignedOwner(zone, source)
+    elif response.authority:
+        response.authority = [signed.signed(zone.negative)]
+        denial = signed.denial(source, kind)
+        response.proofs[denial.owner] = denial
+    return target
+
+
+def _look_up_source(
+    zones: Zones, zone: CompiledZone, signed: SignedZone, name: bytes, kind: int, response: Response
+) -> bytes | None:
+    """Like `_look_up_name` for a name that exists, but add only records that have signatures."""
+    node = zone.node(name) or EMPTY
+    if kind == ANY:
+        return _look_up_name(zones, zone, name, _type_for_any(node), response)
+
+    alias = node.rrsets.get(ALIAS)
+    if alias is not None and kind == ALIAS:
+        response.authority.append(zone.negative)
+        return None
+
+    # The target of an ALIAS may already have newer addresses than the signed ones.
+    if alias is not None and kind in _FAMILIES and kind not in node.rrsets:
+        addresses = signed.dynamic.content.aliases.get(alias.owner)
+        if addresses is not None:
+            if kind in addresses:
+                response.answer.append(RRset(name, kind, *addresses[kind]))
+            else:
+                response.authority.append(zone.negative)
+            return None
+    return _look_up_name(zones, zone, name, kind, response)
+
+
+def _type_for_any(node: Node) -> int:
+    """Choose the one record set with which a signed zone answers ANY (RFC 8482 §4.1)."""
+    rrsets = [rrset for rrset in node.rrsets.values() if rrset.type != ALIAS]
+    if not rrsets:
+        return NSEC
+    return min(rrsets, key=lambda rrset: sum(map(len, rrset.rdatas))).type
+
+
+def _answer_from_chain(
+    zone: CompiledZone, signed: SignedZone, name: bytes, kind: int, response: Response
+) -> None:
+    """Answer a query for NSEC or RRSIG. Of all signatures, only one is sent (RFC 8482 §7)."""
+    nsec = signed.nsec(name)
+    if nsec.owner != name:
+        response.authority.append(zone.negative)
+    elif kind == NSEC:
+        response.answer.append(RRset(name, NSEC, zone.negative.ttl_s, (nsec.rdata,)))
+    else:
+        response.answer.append(signed.signed_nsec(nsec).rrsig_set())
 
 
 def _synthesize_cname(dname: RRset, name: bytes, kind: int, response: Response) -> bytes | None:
@@ -346,7 +473,7 @@ def pieces(
         addresses: For a steered response, the TTL in seconds and the rdatas. None omits them.
     """
     # The usual negative answer has a fast path, because of floods of queries for random names.
-    if response.authority and not response.answer and response.authority[0].type == SOA:
+    if len(response.authority) == 1 and not response.answer and response.authority[0].type == SOA:
         # AUTHORITY_SECTION is written as a literal here, which saves a lookup.
         return [(1, 1, _encode_negative(response.authority[0], question_name))]
 
@@ -359,7 +486,7 @@ def pieces(
         answer = [*answer, RRset(owner, A if family == 4 else AAAA, ttl_s, tuple(rdatas))]
 
     return [
-        (section, len(rrset.rdatas), composer.rrset(rrset))
+        (section, len(rrset.rdatas) + len(rrset.rrsigs), composer.rrset(rrset))
         for section, rrsets in enumerate((answer, response.authority, response.additional))
         for rrset in rrsets
     ]

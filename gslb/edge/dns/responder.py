@@ -48,7 +48,9 @@ from gslb.edge.dns.wire import (
     NOERROR,
     NOTIMP,
     NS,
+    NSEC,
     OPCODE_MASK,
+    RRSIG,
     SOA,
     SRV,
     SVCB,
@@ -84,7 +86,7 @@ _KEEPALIVE = encode_option(edns.KEEPALIVE, int(10 * edns.IDLE_TIMEOUT_S).to_byte
 _NO_BLOCK = (None, b"")
 # If its first record has one of these types, an answer may depend on other names.
 _DEPENDENT_TYPES = {
-    kind.to_bytes(2, "big") for kind in (CNAME, SOA, DNAME, NS, MX, SRV, SVCB, HTTPS)
+    kind.to_bytes(2, "big") for kind in (CNAME, SOA, DNAME, NS, MX, SRV, SVCB, HTTPS, NSEC, RRSIG)
 }
 # These are RD, AD and CD. A query with any other flag takes the slow path.
 _CACHEABLE_FLAGS = 0x0130
@@ -197,6 +199,7 @@ class Responder:
 
         self._steered_answers = SteeredAnswers(world, locator, counters)
         self._load_plan(world.plan)
+        self._zones.use_signatures(world)
         self._zones.update(world.status.updates)
         self._zones.set_external_addresses(world.status.aliases)
 
@@ -244,12 +247,23 @@ class Responder:
         else:
             self._reset_caches(world, locator)
 
-        if world.status.updates is not previous.status.updates or not same_plan:
+        has_new_signatures = self._use_signatures(world)
+        if world.status.updates is not previous.status.updates or has_new_signatures or not same_plan:
             self._forget(self._zones.update(world.status.updates))
         if world.status.aliases is not previous.status.aliases or not same_plan:
             self._forget(self._zones.set_external_addresses(world.status.aliases))
 
         self._world = world
+
+    def _use_signatures(self, world: World) -> bool:
+        """Serve the signatures of `world`, and return whether any are new."""
+        changes = self._zones.use_signatures(world)
+        if changes.is_renewed:
+            self._reset_caches(world, self._steered_answers.locator)
+        elif changes.names:
+            self._steered_answers.clear_all_answers()
+            self._forget(changes.names)
+        return bool(changes.names)
 
     def _reset_caches(self, world: World, locator: Locator) -> None:
         """Empty all caches together, since a shape refers to its steered name."""
@@ -467,11 +481,11 @@ class Responder:
             return _refuse(wire, query, error.rcode)
 
         # Look the name up in the zones. If it is steered, choose the addresses for this client.
-        response = resolve(self._zones, query.name, query.type, query.cls, self._node_id)
+        dnssec = parsed is not None and bool(parsed.flags & edns.DO)
+        response = resolve(self._zones, query.name, query.type, query.cls, self._node_id, dnssec=dnssec)
         counters.answered(response.rcode)
         if self._steered_answers.is_full:
             self._reset_caches(self._world, self._steered_answers.locator)
-        dnssec = parsed is not None and bool(parsed.flags & edns.DO)
         steered = self._steered_answers.find(response, query.name, dnssec=dnssec)
         scope = 0
         if steered is None:
@@ -480,6 +494,8 @@ class Responder:
             subnet = parsed.subnet if parsed is not None else None
             answer, scope = self._steered_answers.by_client(steered, subnet, source, now)
             self._cells[answer.cell] += 1
+            if response.proofs:
+                answer = answer.with_proofs(response)
 
         # Without EDNS, a response over UDP is limited to 512 bytes.
         opt = b""
@@ -495,6 +511,7 @@ class Responder:
         if (
             response.exists
             and response.rcode == NOERROR
+            and not response.proofs
             and used_bytes + longest + edns.OPT_BYTES_MAX <= udp_max
         ):
             self._cache_shape(

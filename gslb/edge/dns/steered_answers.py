@@ -21,7 +21,6 @@ import math
 from collections import deque
 from collections.abc import Collection, Hashable, Iterable, Iterator
 from dataclasses import replace
-from functools import lru_cache
 from ipaddress import ip_address
 from itertools import islice
 from typing import TypeVar
@@ -38,7 +37,8 @@ from gslb.edge.dns.answers import (
 )
 from gslb.edge.dns.counters import SCRATCH_CELL
 from gslb.edge.dns.edns import Subnet
-from gslb.edge.dns.wire import CNAME, SERVFAIL, RRset
+from gslb.edge.dns.steered_signatures import dnssec_bytes_max, with_signatures
+from gslb.edge.dns.wire import CNAME, SERVFAIL, RRset, pack_address
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.model import Client, Decision, Region, World
 from gslb.steering.engine import ADDRESSES_MAX, decide, shared_addresses
@@ -51,8 +51,6 @@ CLIENTS_MAX = 100_000
 # The limit on SteeredName objects. There is one for each combination of a service, an address
 # family, a CNAME chain that leads to the service, and the DO bit.
 STEERED_MAX = 16_384
-# The size of the cache of addresses in wire form.
-PACKED_ADDRESSES_MAX = 16_384
 
 # A sample of recent clients takes this many from each kind of cache, and from this many names, so
 # that it needs less than a millisecond.
@@ -77,11 +75,6 @@ _from_bytes = int.from_bytes
 T = TypeVar("T")
 
 
-@lru_cache(maxsize=PACKED_ADDRESSES_MAX)
-def _pack_address(address: str) -> bytes:
-    return ip_address(address).packed
-
-
 def _sample(items: Collection[T], position: float, size: int) -> Iterator[T]:
     """Return up to `size` consecutive items. `position`, from 0 to 1, selects which ones."""
     first = int(position * max(0, len(items) - size + 1))
@@ -101,6 +94,8 @@ def _encode_uncompressed(authority: Iterable[RRset]) -> list[Piece]:
         for rdata in rrset.rdatas:
             record = head + len(rdata).to_bytes(2, "big") + rdata
             parts.append((AUTHORITY_SECTION, 1, record))
+        if rrset.rrsigs:
+            parts += _encode_uncompressed([rrset.rrsig_set()])
     return parts
 
 
@@ -144,6 +139,17 @@ class CachedAnswer:
         self.cell = cell
         self.hashed = hashed
         self.valid_until = response.valid_until
+
+    def with_proofs(self, response: Response) -> CachedAnswer:
+        """Return this answer for a steered name, followed by `response.proofs`."""
+        if not self.parts:  # SERVFAIL
+            return self
+        proofs = dict(response.proofs)
+        section, _, _ = self.parts[-1]
+        # A negative answer already has an NSEC record of its name, with fewer types.
+        if section == AUTHORITY_SECTION and response.signed_owner is not None:
+            proofs.pop(response.signed_owner.name, None)
+        return CachedAnswer(response, [*self.parts, *_encode_uncompressed(proofs.values())])
 
 
 class SteeredName:
@@ -216,7 +222,9 @@ class SteeredName:
         alias_sizes = (len(region.alias) + 2 for region in self.service.regions)
         single_record_bytes = _RECORD_HEADER_BYTES + max(soa_bytes, *alias_sizes)
 
-        return cname_chain_bytes + max(addresses_bytes, single_record_bytes)
+        signed_owner = self.response.signed_owner
+        dnssec_bytes = dnssec_bytes_max(signed_owner) if signed_owner is not None else 0
+        return cname_chain_bytes + max(addresses_bytes, single_record_bytes) + dnssec_bytes
 
     def answer(self, key: Hashable) -> CachedAnswer | None:
         """Return the cached answer for a key, or the next one if they rotate."""
@@ -325,7 +333,7 @@ class SteeredAnswers:
 
         # The key contains everything that determines the bytes after the question.
         cname_chain = b"".join(wire for _, _, wire in pieces(response, name))
-        key = service.name, family, len(name), cname_chain, dnssec
+        key = service.name, family, len(name), cname_chain, dnssec, response.signed_owner
         steered = self._steered.get(key)
         if steered is None:
             steered = self._steered[key] = SteeredName(response, name)
@@ -473,7 +481,11 @@ class SteeredAnswers:
             address_texts = decision.addresses or shared_addresses(
                 regions, steered.family, decision.address_limit
             )
-            addresses = decision.ttl_s, [_pack_address(text) for text in address_texts]
+            addresses = decision.ttl_s, [pack_address(text) for text in address_texts]
+
+        if steered.response.signed_owner is not None and response.rcode != SERVFAIL:
+            response = with_signatures(steered.response, response, regions, decision)
+            addresses = None
 
         region_label = region.name if region is not None else "other"
         cell = self._counters.index(

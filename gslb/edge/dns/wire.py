@@ -10,8 +10,10 @@ compressed).
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from functools import lru_cache
+from ipaddress import ip_address
 from typing import NamedTuple
 
 from gslb.errors import WireError
@@ -22,6 +24,8 @@ LABEL_BYTES_MAX = 63
 NAME_CHARACTERS_MAX = 1024  # of a name in presentation format: up to four characters for a byte
 POINTER_OFFSET_MAX = 0x3FFF
 RECORDS_MAX = 32  # records in a query, besides its question
+PACKED_ADDRESSES_MAX = 16_384  # the size of the cache of addresses in wire form
+WILDCARD = b"\1*"  # the first label of a wildcard
 
 # Response codes. YXDOMAIN to NOTZONE are results of dynamic updates (RFC 2136 §2.2).
 NOERROR = 0
@@ -374,7 +378,8 @@ def skip_name(wire: bytes, offset: int) -> int:
 class RRset:
     """The records of one owner and type.
 
-    `owner` is in wire form and lower case, and `rdatas` are uncompressed.
+    `owner` is in wire form and lower case, and `rdatas` are uncompressed. `rrsigs` has the data of
+    the RRSIG records that are sent with the set.
     """
 
     owner: bytes
@@ -382,6 +387,25 @@ class RRset:
     ttl_s: int
     rdatas: tuple[bytes, ...]
     cls: int = CLASS_IN
+    rrsigs: tuple[bytes, ...] = ()
+
+    def with_owner(self, owner: bytes) -> RRset:
+        return RRset(owner, self.type, self.ttl_s, self.rdatas, self.cls, self.rrsigs)
+
+    def rrsig_set(self) -> RRset:
+        """Return the signatures as records."""
+        return RRset(self.owner, RRSIG, self.ttl_s, self.rrsigs)
+
+
+@lru_cache(maxsize=PACKED_ADDRESSES_MAX)
+def pack_address(address: str) -> bytes:
+    """Convert an IP address to the data of its record."""
+    return ip_address(address).packed
+
+
+def address_set(owner: bytes, family: int, ttl_s: int, addresses: Iterable[str]) -> RRset:
+    """Build the A or AAAA records for addresses of a family, 4 or 6."""
+    return RRset(owner, A if family == 4 else AAAA, ttl_s, tuple(map(pack_address, addresses)))
 
 
 class Composer:
@@ -427,7 +451,7 @@ class Composer:
             name_offset += 1 + suffix[0]
 
     def rrset(self, rrset: RRset) -> bytes:
-        """Encode all records of a set, as the next bytes of the message."""
+        """Encode all records of a set and its signatures, as the next bytes of the message."""
         fixed = (
             rrset.type.to_bytes(2, "big")
             + rrset.cls.to_bytes(2, "big")
@@ -444,4 +468,6 @@ class Composer:
                 data = rdata
                 self.position += len(data)
             parts.append(owner + fixed + len(data).to_bytes(2, "big") + data)
+        if rrset.rrsigs:
+            parts.append(self.rrset(rrset.rrsig_set()))
         return b"".join(parts)

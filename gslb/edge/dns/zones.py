@@ -5,18 +5,23 @@ Sources: RFC 1034 §4.3.2 (the algorithm), RFC 4592 (wildcards and empty non-ter
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
+from hashlib import blake2b
 from typing import NamedTuple
 
+from gslb.edge.dns.dnssec.signed_zone import KEY_TYPES, SignedZone
 from gslb.edge.dns.wire import (
     AAAA,
     ALIAS,
     CNAME,
     DNAME,
+    DS,
     NAME_BYTES_MAX,
     NS,
+    NSEC,
     SOA,
+    WILDCARD,
     A,
     RRset,
     encode_name,
@@ -25,9 +30,8 @@ from gslb.edge.dns.wire import (
 )
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zone_image import ZoneImage, count_labels
-from gslb.model import RegionAddresses, Service, Zone, ZoneUpdates
+from gslb.model import RegionAddresses, Service, World, Zone, ZoneUpdates
 
-WILDCARD = b"\1*"
 # At most this many CNAME and ALIAS records are followed inside our zones.
 CHAIN_MAX = 8
 
@@ -40,6 +44,18 @@ class Node(NamedTuple):
 
     rrsets: Mapping[int, RRset]
     service: Service | None = None
+
+
+class SignatureChanges(NamedTuple):
+    """Which cached answers are outdated by new signatures.
+
+    Attributes:
+        is_renewed: Whether any answer may be.
+        names: Otherwise, those for these names, and all steered answers unless it is empty.
+    """
+
+    is_renewed: bool
+    names: set[bytes]
 
 
 EMPTY = Node({})
@@ -61,6 +77,9 @@ class CompiledZone:
         updates: The dynamic records that are being served.
         negative: The SOA record for negative answers, which may have a lower TTL (RFC 2308 §3).
         has_cuts: Whether the zone has delegations or DNAME records.
+        dnssec: Whether the zone is configured to be signed.
+        signed: Its signatures, or None if it has none.
+        key_sets: The DNSKEY, CDS and CDNSKEY sets of a signed zone, by type.
     """
 
     def __init__(self, zone: Zone, services: Mapping[bytes, Service]) -> None:
@@ -80,6 +99,9 @@ class CompiledZone:
         self.update(NO_UPDATES)
         self.has_cuts = self._image.has_cuts
         self.aliases = dict(zone.aliases)
+        self.dnssec = zone.dnssec
+        self.signed: SignedZone | None = None
+        self.key_sets: Mapping[int, RRset] = {}
 
         # Steered names and their ancestors exist even if the image has no records for them.
         names = {suffix for name in services for suffix in suffixes(name)}
@@ -102,6 +124,23 @@ class CompiledZone:
         self._find = self._find_with_updates if updates.names else self._image.get
         # The names of dynamic records and their ancestors exist, too.
         self._dynamic_names = {suffix for name in updates.names for suffix in suffixes(name)}
+
+    def use_signatures(self, world: World, version: str) -> None:
+        """Serve the signatures and keys that `world` has for this version of the zone.
+
+        If it has none, the current ones stay. `signed` is replaced only if something has changed.
+        """
+        static = world.signatures.get(version)
+        dynamic = world.status.signatures.get(version)
+        if static is None or dynamic is None:
+            return
+        signed = self.signed
+        if signed is None or signed.static is not static or signed.dynamic is not dynamic:
+            self.signed = SignedZone(self.origin, self.negative.ttl_s, static, dynamic)
+            self.key_sets = self.signed.key_sets
+
+    def has_configured_records(self, name: bytes) -> bool:
+        return bool(self._image.get(name))
 
     def configured_rdatas(self, name: bytes, kind: int) -> tuple[bytes, ...]:
         """Return the rdatas of a record set in the image."""
@@ -128,6 +167,9 @@ class CompiledZone:
         rrsets = self._find(name)
         if name == self.origin:
             rrsets = {**(rrsets or {}), SOA: self._soa}
+            if self.dnssec:
+                rrsets = {kind: rrset for kind, rrset in rrsets.items() if kind not in KEY_TYPES}
+                rrsets.update(self.key_sets)
         elif rrsets is None:
             if name not in self._service_names:
                 return None
@@ -180,11 +222,12 @@ class CompiledZone:
         return name in self._image or name in self._service_names
 
     def hidden_wildcard_names(self) -> list[bytes]:
-        """Return the names at which a zone transfer must include a copy of the wildcard.
+        """Return the names at which a transfer or a signed zone must have a copy of the wildcard.
 
-        Secondaries follow RFC 4592 strictly. For them, a dynamic record at `_acme-challenge.www`
-        creates `www`, so `*` no longer matches `www` or any name below it. Copying the wildcard's
-        records to names such as `www` and `*.www` makes them give the same answers as `node`.
+        Secondaries and validators follow RFC 4592 strictly. For them, a dynamic record at
+        `_acme-challenge.www` creates `www`, so `*` no longer matches `www` or any name below it.
+        Copying the wildcard's records to names such as `www` and `*.www` gives them the same
+        answers as `node`.
 
         The caller skips the names that no wildcard covers.
         """
@@ -198,6 +241,19 @@ class CompiledZone:
             for name in dict.fromkeys(names)
             if len(name) <= NAME_BYTES_MAX and self.get(name) is None
         ]
+
+    def wildcard_copies(self) -> Iterator[tuple[bytes, Node]]:
+        """Yield the `hidden_wildcard_names` that exist, each with the node that answers for it."""
+        for name in self.hidden_wildcard_names():
+            if self.cut(name) is None and (wildcard := self.node(name)) is not None:
+                # A copy must not create a zone cut.
+                kinds = (kind for kind in wildcard.rrsets if kind not in {NS, DNAME})
+                yield name, Node({kind: wildcard.rrsets[kind] for kind in kinds}, wildcard.service)
+
+    def is_authoritative(self, name: bytes, kind: int) -> bool:
+        """Whether a record set is the zone's own data, which DNSSEC signs (RFC 4035 §2.2)."""
+        cut = self.cut(name) if self.has_cuts else None
+        return cut is None or (cut.owner == name and kind in {DS, NSEC})
 
     def cut(self, name: bytes) -> RRset | None:
         """Find the delegation or the DNAME record that takes precedence over records at `name`.
@@ -239,6 +295,9 @@ class Zones:
         external_targets: For each ALIAS record that leads out of our zones, the host name that has
             to be resolved, by the record's owner.
         external_addresses: The resolved addresses of these host names.
+        alias_services: For each ALIAS record that leads to a service, that service, by owner.
+        signed_versions: For each signed zone, by name, a digest of all configuration that its
+            signatures depend on.
     """
 
     def __init__(self, zones: Iterable[Zone], services: Iterable[Service]) -> None:
@@ -270,13 +329,23 @@ class Zones:
             for owner, target in zone.aliases.items()
         }
         self.external_targets: dict[bytes, str] = {}
+        self.alias_services: dict[bytes, Service] = {}
         for owner, target in self.aliases.items():
-            host = self._external_target(target)
-            if host:
-                self.external_targets[owner] = host
+            final_target = self._final_target(target)
+            if isinstance(final_target, Service):
+                self.alias_services[owner] = final_target
+            elif final_target:
+                self.external_targets[owner] = final_target
 
-    def _external_target(self, target: bytes) -> str:
-        """Return the name at which the chain from `target` leaves our zones; "" if it doesn't."""
+        self._signed_zones = {
+            zone.origin: self.by_origin[origin] for origin, zone in origins.items() if zone.dnssec
+        }
+        self.signed_versions = {
+            zone.origin: self._signed_version(zone) for zone in origins.values() if zone.dnssec
+        }
+
+    def _final_target(self, target: bytes) -> Service | str | None:
+        """Follow the chain from `target` to a service, or to a host name outside our zones."""
         for _ in range(CHAIN_MAX):
             zone = self.find(target)
             if zone is None or (zone.has_cuts and zone.cut(target) is not None):
@@ -285,9 +354,41 @@ class Zones:
             node = zone.node(target) or EMPTY
             next_alias = node.rrsets.get(CNAME) or node.rrsets.get(ALIAS)
             if next_alias is None or node.service is not None:
-                break
+                return node.service
             target = next_alias.rdatas[0].lower()
-        return ""
+        return None
+
+    def aliased_services(self, zone: Zone) -> dict[bytes, Service]:
+        """Return the `alias_services` of the ALIAS records in one zone."""
+        owners = (owner for owner, _ in zone.aliases if owner in self.alias_services)
+        return {owner: self.alias_services[owner] for owner in owners}
+
+    def _signed_version(self, zone: Zone) -> str:
+        # The service of an ALIAS may be in another zone, so `Zone.serial` doesn't cover it.
+        aliased = self.aliased_services(zone)
+        targets = {owner: service.name for owner, service in aliased.items()}
+        services = {service.name: service for service in aliased.values()}
+        content = repr((zone.origin, zone.serial, zone.image.digest, targets, services))
+        return blake2b(content.encode(), digest_size=16).hexdigest()
+
+    def use_signatures(self, world: World) -> SignatureChanges:
+        """Serve the signatures of `world`. Call `update` next, for the records that they cover."""
+        is_renewed = False
+        names: set[bytes] = set()
+        for name, zone in self._signed_zones.items():
+            old = zone.signed
+            zone.use_signatures(world, self.signed_versions[name])
+            new = zone.signed
+            if new is None or new is old:
+                continue
+            names.update((zone.origin, *zone.aliases))
+            if (
+                old is None
+                or old.static.signatures != new.static.signatures
+                or old.dynamic.content.keys != new.dynamic.content.keys
+            ):
+                is_renewed = True
+        return SignatureChanges(is_renewed, names)
 
     def set_external_addresses(
         self, external_addresses: Mapping[str, RegionAddresses]
@@ -304,6 +405,14 @@ class Zones:
     def update(self, updates: Mapping[str, ZoneUpdates]) -> set[bytes]:
         """Set the dynamic records by zone, and return the names whose answers may have changed."""
         changed = set()
+
+        # A signed zone serves exactly the records for which it has signatures.
+        signed_updates = {
+            name: zone.signed.dynamic.content.updates
+            for name, zone in self._signed_zones.items()
+            if zone.signed is not None
+        }
+        updates = {**updates, **signed_updates}
 
         # Include the zones of the previous call: one that is missing now loses its dynamic records.
         for zone_name in {**self._updates, **updates}:

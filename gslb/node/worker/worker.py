@@ -16,7 +16,9 @@ import signal
 import socket
 import time
 from collections.abc import Callable, MutableMapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from collections.abc import Mapping
+from gslb.model.dnssec import StaticSignatures
 
 import uvloop
 
@@ -34,6 +36,7 @@ from gslb.runtime.messages import (
     Hello,
     Message,
     NewPlan,
+    NewSignatures,
     StatusChange,
     WantFull,
     apply,
@@ -73,12 +76,14 @@ class WorkerState:
         cookie_secret: The secret for DNS cookies, which arrives with the Plan.
         status: The Status; None until the first one arrives.
         number: The sequence number of the Status, which reveals a missed change.
+        signatures: See `World.signatures`.
     """
 
     plan: Plan | None = None
     cookie_secret: bytes = b""
     status: Status | None = None
     number: int = -1
+    signatures: Mapping[str, StaticSignatures] = field(default_factory=dict)
 
 
 class Worker:
@@ -241,6 +246,8 @@ class Worker:
             if state.plan is not None and message.plan.generation <= state.plan.generation:
                 return
             new_state = replace(state, plan=message.plan, cookie_secret=message.cookie_secret)
+        elif isinstance(message, NewSignatures):
+            new_state = replace(state, signatures=message.signatures)
         elif isinstance(message, FullStatus):
             new_state = replace(state, status=message.status, number=message.number)
         elif isinstance(message, StatusChange):
@@ -262,7 +269,8 @@ class Worker:
         # otherwise every later Status would fail on it, too.
         if new_state.plan is state.plan:
             self._state = new_state
-        await self.plane.swap(World(new_state.plan, new_state.status), new_state.cookie_secret)
+        world = World(new_state.plan, new_state.status, new_state.signatures)
+        await self.plane.swap(world, new_state.cookie_secret)
         self._state = new_state
 
         # Tell control and the supervisor what this worker serves now.

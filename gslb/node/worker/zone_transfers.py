@@ -72,6 +72,8 @@ class ZoneTransfers:
             previous_world is not None
             and world.plan is previous_world.plan
             and world.status.updates is previous_world.status.updates
+            and world.status.signatures is previous_world.status.signatures
+            and world.signatures is previous_world.signatures
         ):
             return
         self._worlds = {
@@ -80,7 +82,10 @@ class ZoneTransfers:
         for name in self._caches.keys() - self._worlds.keys():
             del self._caches[name]
         for name, updates in world.status.updates.items():
-            if updates.view is not None and updates.view.plan_generation == world.plan.generation:
+            view = updates.view
+            if view is None or view.plan_generation != world.plan.generation:
+                continue
+            if not view.signed_version or view.signed_version in world.signatures:
                 self._worlds[name] = world
 
     def answer(self, request: SignedRequest, transport: str, source: str, reply: SendAnswer) -> int:

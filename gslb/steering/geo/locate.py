@@ -13,6 +13,7 @@ from typing import TypeVar
 
 from gslb.model import ClientNetwork, Location, Service
 from gslb.steering.engine import views
+from gslb.steering.geo import prefix_image
 from gslb.steering.geo.database import AsnDatabase, Database, GeoFile
 from gslb.steering.geo.ipv4_in_ipv6 import (
     WHOLE_ADDRESS,
@@ -51,13 +52,14 @@ class _ChainClasses:
     table from -1 downwards. So the views of a class id never change.
     """
 
-    __slots__ = ("_ids_by_network", "_ids_by_views", "_service", "_views_without_table", "table")
+    __slots__ = ("_all_views", "_ids_by_network", "_ids_by_views", "_service", "_views_without_table", "table")
 
     def __init__(self, service: Service) -> None:
         self._service = service
         self._ids_by_views: dict[Views, int] = {}
         self._ids_by_network: dict[ClientNetwork, int] = {}
         self._views_without_table: list[Views] = []
+        self._all_views: tuple[Views, ...] = ()
         self.table: ClassTable | None = None
 
     def views_of(self, network: ClientNetwork) -> Views:
@@ -70,6 +72,16 @@ class _ChainClasses:
         assert self.table is not None
         class_views: Views = self.table.views[class_id]
         return class_views
+
+    def all_views(self) -> tuple[Views, ...]:
+        if self.table is None:
+            return (self.views_of(ClientNetwork()),)
+        if not self._all_views:
+            table_views = self.table.views
+            if isinstance(table_views, prefix_image.Views):
+                table_views = table_views.decode_all()
+            self._all_views = tuple(view for view in table_views if isinstance(view, tuple))
+        return self._all_views
 
     def class_of(self, network: ClientNetwork) -> int:
         """Return the class of a network, for a client that is looked up in the database."""
@@ -142,6 +154,10 @@ class Locator:
     def views(self, service_name: str, class_id: int) -> Views:
         """Return the views of the clients in a class."""
         return self._chains[service_name].views(class_id)
+
+    def all_views(self, service_name: str) -> tuple[Views, ...]:
+        """Return the views of all classes. Without a table, only unlocated clients are known."""
+        return self._chains[service_name].all_views()
 
     def find(
         self, service_name: str, address: int, family: int, source_length: int

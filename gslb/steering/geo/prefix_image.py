@@ -47,6 +47,9 @@ class Views(dict[int, Any]):
         self._ends = ends
         self._texts = texts
 
+    def decode_all(self) -> tuple[Any, ...]:
+        return tuple(self[index] for index in range(len(self._ends)))
+
     def __missing__(self, index: int) -> Any:
         start = self._ends[index - 1] if index else 0
         view = decode_view(bytes(self._texts[start : self._ends[index]]))

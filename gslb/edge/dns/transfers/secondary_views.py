@@ -53,6 +53,7 @@ class SecondaryViews:
         updates: Mapping[str, ZoneUpdates],
         inputs: TransferInputs,
         looked_up: AbstractSet[str],
+        signing_digests: Mapping[str, int] | None = None,
     ) -> dict[str, ZoneUpdates]:
         """Return `updates` with the view of each zone that has secondaries.
 
@@ -61,6 +62,8 @@ class SecondaryViews:
             inputs: The health and addresses that the edges have agreed on.
             looked_up: The host names whose first lookup has ended, with or without success. Until
                 then, the view of a zone that needs the name is None.
+            signing_digests: For each signed zone, a number that changes when secondaries should
+                fetch its keys and signatures again.
         """
         self._all_zones.update(updates)
         self._all_zones.set_external_addresses(
@@ -69,6 +72,10 @@ class SecondaryViews:
         with_views = dict(updates)
         for name, zone in self.zones.items():
             view = self._build_view(zone, inputs, looked_up)
+            if view is not None and zone.dnssec:
+                digest = view.digest ^ (signing_digests or {}).get(name, 0)
+                version = self._all_zones.signed_versions[name]
+                view = replace(view, digest=digest, signed_version=version)
             with_views[name] = replace(updates.get(name) or ZoneUpdates(), view=view)
         return with_views
 

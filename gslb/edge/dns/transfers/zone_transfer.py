@@ -11,7 +11,8 @@ from typing import NamedTuple
 
 from gslb.edge.dns.edns import opt_record
 from gslb.edge.dns.transfers.serials import is_newer
-from gslb.edge.dns.transfers.static_view import static_sets, status_of
+from gslb.edge.dns.dnssec.signed_zone import MissingSignature
+from gslb.edge.dns.transfers.variable_records import VariableRecords, transferred_nsec, variable_names
 from gslb.edge.dns.wire import (
     AA,
     ALIAS,
@@ -24,6 +25,7 @@ from gslb.edge.dns.wire import (
     SOA,
     Query,
     RRset,
+    name_text,
     skip_name,
 )
 from gslb.edge.dns.zone_builder import wire_name
@@ -59,17 +61,18 @@ class StaticRecords:
         self._key: Hashable = None
         self._blocks: list[_Block] = []
 
-    def blocks(self, zone: Zone, excluded: frozenset[bytes]) -> Iterator[_Block]:
+    def blocks(self, zone: Zone, compiled: CompiledZone, excluded: frozenset[bytes]) -> Iterator[_Block]:
         """Yield the records of the zone's image, except those of the `excluded` names.
 
         The first caller that reads them to the end fills the cache.
         """
-        key = zone.image.digest, excluded
+        signatures = compiled.signed.static.signatures.table.digest if compiled.signed else b""
+        key = zone.image.digest, signatures, excluded
         if key == self._key:
             yield from self._blocks
             return
         blocks = []
-        for block in _join_blocks(_static_records(zone, excluded)):
+        for block in _join_blocks(_static_records(ZoneImage(zone.image.data), compiled, excluded)):
             blocks.append(block)
             yield block
         self._key = key
@@ -105,7 +108,7 @@ class ZoneTransfer:
         self._view = self._updates.view
         self.serial = self._zone.soa_serial(self._updates)
         soa = soa_record(self._zone, query.name, self.serial)
-        self._soa = _record(query.name, query.name, soa)[0]
+        self._soa = _record(query.name, soa)[0]
 
     @property
     def is_needed(self) -> bool:
@@ -141,42 +144,23 @@ class ZoneTransfer:
         """Yield all records, with the SOA first and last."""
         zone = CompiledZone(self._zone, services)
         zone.update(self._updates)
-        image = ZoneImage(self._zone.image.data)
-        # The names whose records can change while the image stays the same. The apex is first: an
-        # IXFR client may take a first message with only the SOA to mean that it is up to date.
-        variable = dict.fromkeys((zone.origin, *services, *zone.aliases, *self._updates.names))
-        configured = frozenset(name for name in variable if image.get(name))
-        names = (name for name in variable if name in configured or zone.cut(name) is None)
-        yield self._soa
-        yield from self._variable_records(_nodes_with_wildcard_copies(zone, names))
-        yield from cache.blocks(self._zone, configured)
-        yield self._soa
+        zone.use_signatures(self._world, self._view.signed_version)
+        configured = frozenset(filter(zone.has_configured_records, variable_names(zone)))
 
-    def _variable_records(self, nodes: Iterable[tuple[bytes, Node]]) -> Iterator[_Block]:
-        """Yield the records of names with a service, an ALIAS or dynamic records, and the apex."""
-        status = status_of(self._view)
-        # Cached, because a wildcard may have thousands of copies, and steering is slow.
-        steered: dict[Hashable, dict[int, RRset]] = {}
-        for name, node in nodes:
-            rrsets, service = self._resolve_alias(node) if ALIAS in node.rrsets else node
-            key = service and (service.name, *rrsets.values())
-            sets = steered.get(key) or static_sets(name, rrsets, service, status)
-            for kind, rrset in sets.items():
-                if kind != SOA:
-                    yield from _record(self._query.name, name, rrset)
-            if service is not None:
-                steered[key] = sets
-                yield _PAUSE
-
-    def _resolve_alias(self, node: Node) -> Node:
-        """Return the node of an ALIAS record with its target's addresses, or its target service."""
-        owner = node.rrsets[ALIAS].owner
-        addresses = {
-            kind: RRset(owner, kind, ttl_s, rdatas)
-            for kind, (ttl_s, rdatas) in self._view.alias_records[owner].items()
-        }
-        service = self._world.plan.services.get(self._view.alias_services.get(owner, ""))
-        return Node({**node.rrsets, **addresses}, service)
+        yield self._soa
+        types = {}
+        for name, rrsets in VariableRecords(self._view, self._world.plan.services).of(zone):
+            types[name] = rrsets.keys()
+            for kind, rrset in rrsets.items():
+                signed = _with_signatures(zone, rrset)
+                yield from _record(zone.origin, signed.rrsig_set() if kind == SOA else signed)
+            yield _PAUSE
+        yield from cache.blocks(self._zone, zone, configured)
+        if zone.signed is not None:
+            for nsec in zone.signed.chain():
+                exact = transferred_nsec(zone, nsec, types.get(nsec.owner))
+                yield from _record(zone.origin, zone.signed.signed_nsec(exact))
+        yield self._soa
 
     def _encode_message(self, block: _Block, *, first: bool) -> bytes:
         opt = opt_record() if first and self._query.opt is not None else b""
@@ -189,29 +173,23 @@ class ZoneTransfer:
         return b"".join((self._wire[:2], flags, counts, self._query.question, block.data, opt))
 
 
-def _nodes_with_wildcard_copies(
-    zone: CompiledZone, names: Iterable[bytes]
-) -> Iterator[tuple[bytes, Node]]:
-    """Yield the nodes of `names`, then the copies of wildcards that dynamic records would hide."""
-    for name in names:
-        yield name, zone.get(name) or EMPTY
-    for name in zone.hidden_wildcard_names():
-        if zone.cut(name) is None and (wildcard := zone.node(name)) is not None:
-            # A copy must not create a zone cut.
-            rrsets = {
-                kind: rrset for kind, rrset in wildcard.rrsets.items() if kind not in {NS, DNAME}
-            }
-            yield name, Node(rrsets, wildcard.service)
-
-
-def _static_records(zone: Zone, excluded: frozenset[bytes]) -> Iterator[_Block]:
-    origin = wire_name(zone.origin)
-    image = ZoneImage(zone.image.data)
+def _static_records(
+    image: ZoneImage, zone: CompiledZone, excluded: frozenset[bytes]
+) -> Iterator[_Block]:
     for name, _ in image.types():
         if name in excluded:
             continue
         for rrset in (image.get(name) or {}).values():
-            yield from _record(origin, name, rrset)
+            yield from _record(zone.origin, _with_signatures(zone, rrset))
+
+
+def _with_signatures(zone: CompiledZone, rrset: RRset) -> RRset:
+    """Add the signatures that a record set needs. Raises MissingSignature."""
+    if not zone.dnssec or not zone.is_authoritative(rrset.owner, rrset.type):
+        return rrset
+    if zone.signed is None:
+        raise MissingSignature(name_text(zone.origin))
+    return zone.signed.signed(rrset)
 
 
 def _join_blocks(blocks: Iterable[_Block]) -> Iterator[_Block]:
@@ -235,15 +213,18 @@ def _join_blocks(blocks: Iterable[_Block]) -> Iterator[_Block]:
         yield _Block(bytes(data), record_count)
 
 
-def _record(origin: bytes, owner: bytes, rrset: RRset) -> list[_Block]:
-    """Encode the records of a set. `owner` is written as labels and a pointer to the question."""
-    head = owner[: len(owner) - len(origin)] + _ORIGIN_POINTER + rrset.type.to_bytes(2, "big")
+def _record(origin: bytes, rrset: RRset) -> list[_Block]:
+    """Encode a set and its signatures. The owner ends with a pointer to the question."""
+    head = rrset.owner[: -len(origin)] + _ORIGIN_POINTER + rrset.type.to_bytes(2, "big")
     head += CLASS_IN.to_bytes(2, "big") + rrset.ttl_s.to_bytes(4, "big")
-    return [
+    blocks = [
         _Block(head + len(rdata).to_bytes(2, "big") + rdata, 1)
         for rdata in rrset.rdatas
         if len(rdata) < RECORD_BYTES_MAX
     ]
+    if rrset.rrsigs:
+        blocks += _record(origin, rrset.rrsig_set())
+    return blocks
 
 
 def _client_serial(wire: bytes, query: Query) -> int | None:

@@ -70,7 +70,7 @@ def second(monkeypatch, tmp_path):
     others = config_versions.ConfigVersions(
         context, lambda: [StoreEndpointStatus(kind="single", up=True)]
     )
-    return Reloads(context, Plans(), Servers(), None, None, others)
+    return Reloads(context, Plans(), Servers(), None, None, others, None)
 
 
 def first_reports(second, texts, sequence, problem=""):

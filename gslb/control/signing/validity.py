@@ -1,0 +1,37 @@
+"""Decides how long a signature is valid, and when it is renewed. All times are Unix time.
+
+An edge can't always know that its clock is wrong, so the margins alone keep its signatures valid:
+with a clock that is ahead by any amount, or behind by a month.
+"""
+
+from __future__ import annotations
+
+from gslb.edge.dns.dnssec.signatures import Signature
+from gslb.model.dnssec import Signatures, SigningKey
+
+DAY_S = 86_400
+# A signature is replaced when it has less time left. It is also the margin before its inception.
+MARGIN_S = 35 * DAY_S
+# A new signature is kept for this time, plus a part of SPREAD_S that differs between record sets.
+KEPT_S = 5 * DAY_S
+SPREAD_S = 7 * DAY_S
+# The signatures that become due within this time are renewed together.
+BATCH_S = DAY_S
+
+
+def new_signature(identifier: bytes, ttl_s: int, key: SigningKey, now_s: int) -> Signature:
+    """Return the fields of the signature with this `signature_id`, without its value."""
+    spread_s = int.from_bytes(identifier[:4], "big") % SPREAD_S
+    # Nothing was signed before the key existed, so an early inception lets nobody replay anything.
+    inception_s = max(0, min(now_s, key.created_s) - MARGIN_S)
+    return Signature(ttl_s, now_s + MARGIN_S + KEPT_S + spread_s, inception_s)
+
+
+def is_reusable(signature: Signature, ttl_s: int, now_s: int) -> bool:
+    """Whether a signature can stay in service for records with this TTL."""
+    return signature.original_ttl_s == ttl_s and signature.expiration_s - now_s >= MARGIN_S
+
+
+def is_due(signatures: Signatures, key: SigningKey, now_s: int) -> bool:
+    """Whether the signer must run, although no record has changed."""
+    return signatures.dnskey != key.dnskey or signatures.expires_s - now_s < MARGIN_S - BATCH_S
