@@ -31,6 +31,7 @@ MODULES = {  # the module of each command
     "completion": "completion",
     "delegation": "delegation",
     "demo": "demo",
+    "dnssec": "dnssec",
     "drain": "overrides",
     "drill": "drill",
     "explain": "node",

@@ -20,6 +20,7 @@ from gslb.control.autoscaling.pool_views import PoolViews
 from gslb.control.bundles.api import BundleApi
 from gslb.control.bundles.component import BundleSync
 from gslb.control.certificates.component import CertificateWatcher
+from gslb.control.dnssec.component import DnssecKeys
 from gslb.control.history.component import History
 from gslb.control.history.event_history import EventHistory
 from gslb.control.monitors.agents import AgentMonitor
@@ -108,6 +109,7 @@ class Components:
 
         self.plans = Plans(context, publisher, self.plan_changed.send)
         self.store = ReportSync(context, self.plans, self.all)
+        self.dnssec_keys = DnssecKeys(context, self.plans)
         self._build_node_monitors()
         self._build_monitors(restarts)
         self._build_operations()
@@ -184,6 +186,7 @@ class Components:
         if self._registry is None or self._scaler is None:
             return [
                 self.plans.recent,
+                self.dnssec_keys,
                 *self.updates.components,
                 CertificateIssuer(
                     self._context,

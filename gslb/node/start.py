@@ -20,6 +20,7 @@ from gslb.common.text import counted
 from gslb.config.compile.plan import compile_plan, edge_settings, geo_source, region_settings
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.config.load import load
+from gslb.control.dnssec.rings import keep_signed
 from gslb.control.plans.start_config import StartConfig, Starter
 from gslb.errors import NodeError
 from gslb.model import Listener
@@ -183,6 +184,8 @@ def open_node(options: NodeOptions, start: StartConfig, inherited: Inherited) ->
     Raises:
         NodeError: A socket can't be opened, or the number of workers is invalid.
     """
+    if options.role == "edge":
+        start = keep_signed(start)
     options.log.configure(start.config.log.format, start.config.log.level, options.name)
     settings_of = edge_settings if options.role == "edge" else region_settings
     settings = settings_of(start.config, options.name, cpu_count=len(os.sched_getaffinity(0)))

@@ -1,4 +1,4 @@
-"""Encodes queries to a resolver, and parses the addresses, SRV targets and texts in its replies.
+"""Encodes queries to a resolver, and parses the records in its replies.
 
 This is for names that gslb itself looks up (control/servers/discovery.py). The authoritative server
 is in edge/dns/.
@@ -10,7 +10,7 @@ import ipaddress
 import re
 import struct
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 import dnslib
@@ -28,21 +28,29 @@ NXDOMAIN = 3
 
 # Header flags.
 QR = 0x8000
+AA = 0x0400
 TC = 0x0200
 
 # Record types.
 A = 1
+NS = 2
 CNAME = 5
 SOA = 6
 TXT = 16
 AAAA = 28
 SRV = 33
-TYPES = {"A": A, "AAAA": AAAA, "SRV": SRV, "TXT": TXT}
+DS = 43
+RRSIG = 46
+DNSKEY = 48
+# Queries for these types ask for signatures, too.
+SIGNED_TYPES = {"DNSKEY": DNSKEY, "SOA": SOA}
+TYPES = {"A": A, "AAAA": AAAA, "DS": DS, "NS": NS, "SRV": SRV, "TXT": TXT, **SIGNED_TYPES}
 
 _RECORD_HEADER = struct.Struct(
     "!HHIH"
 )  # fixed part of a record: type, class, TTL, length of the data
 _SRV_FIELDS = struct.Struct("!HHH")
+_RRSIG_FIELDS = struct.Struct("!H14xH")  # the type that is signed, and the key tag
 _INVALID_HOST_BYTE = re.compile(
     rb"[^!-~]|[.\\]"
 )  # bytes that no host name has; each becomes a backslash
@@ -66,6 +74,9 @@ class DnsReply:
         glue: The addresses of the targets, if the reply included them.
         aliases: The names that CNAMEs pointed to, in order.
         texts: The first string of each TXT record.
+        records: The data of the DS or DNSKEY records.
+        signers: The key tags of the signatures of the records. They aren't verified.
+        nameservers: The targets of the NS records, in an answer or a referral.
     """
 
     addresses: tuple[str, ...] = ()
@@ -75,6 +86,10 @@ class DnsReply:
     truncated: bool = False
     aliases: tuple[str, ...] = ()
     texts: tuple[str, ...] = ()
+    records: frozenset[bytes] = frozenset()
+    signers: frozenset[int] = frozenset()
+    nameservers: frozenset[str] = frozenset()
+    is_authoritative: bool = field(default=False, compare=False)
 
 
 class UnusableReply(ValueError):
@@ -85,7 +100,7 @@ def encode_query(name: str, kind: str, number: int) -> bytes:
     """Encode a query for ``name`` with the ID ``number``."""
     query = dnslib.DNSRecord.question(name, kind)
     query.header.id = number
-    query.add_ar(dnslib.EDNS0(udp_len=PAYLOAD_BYTES))
+    query.add_ar(dnslib.EDNS0(flags="do" if kind in SIGNED_TYPES else "", udp_len=PAYLOAD_BYTES))
     return bytes(query.pack())
 
 
@@ -107,7 +122,8 @@ def parse_reply(wire: bytes, name: str, kind: str, number: int) -> DnsReply:
             raise UnusableReply(f"the resolver answers {dnslib.RCODE.get(rcode, rcode)}")
         if flags & TC:
             return DnsReply(truncated=True)
-        return _build_reply(reader, offset + 4, counts, _canonical(name), TYPES[kind])
+        reply = _build_reply(reader, offset + 4, counts, _canonical(name), TYPES[kind])
+        return replace(reply, is_authoritative=bool(flags & AA))
     except (IndexError, struct.error, ipaddress.AddressValueError) as error:
         raise UnusableReply(f"it is malformed: {error}") from error
 
@@ -166,12 +182,15 @@ class _Reader:
             raise UnusableReply("it is malformed: it ends within a record")
         return records, offset
 
+    def data(self, record: _Record) -> bytes:
+        return self.wire[record.at : record.at + record.size]
+
     def address(self, record: _Record) -> str:
-        data = self.wire[record.at : record.at + record.size]
+        data = self.data(record)
         return str(ipaddress.IPv4Address(data) if record.type == A else ipaddress.IPv6Address(data))
 
     def text(self, record: _Record) -> str:
-        data = self.wire[record.at : record.at + record.size]
+        data = self.data(record)
         return data[1 : 1 + data[0]].decode("latin-1")
 
     def target(self, record: _Record) -> DnsTarget:
@@ -208,7 +227,25 @@ def _build_reply(reader: _Reader, offset: int, counts: list[int], name: str, kin
         ttl_s=min(ttls) if matching else _negative_ttl(reader.wire, authority),
         aliases=tuple(owners[1:]),
         texts=tuple(map(reader.text, matching)) if kind == TXT else (),
+        records=frozenset(map(reader.data, matching if kind in {DS, DNSKEY} else ())),
+        signers=_signers(reader, answer, name, kind),
+        nameservers=_nameservers(reader, [*answer, *authority] if kind == NS else (), name),
     )
+
+
+def _signers(reader: _Reader, answer: Iterable[_Record], name: str, kind: int) -> frozenset[int]:
+    signatures = (
+        _RRSIG_FIELDS.unpack_from(reader.data(record))
+        for record in answer
+        if record.owner == name and record.type == RRSIG
+    )
+    return frozenset(tag for signed_type, tag in signatures if signed_type == kind)
+
+
+def _nameservers(reader: _Reader, records: Iterable[_Record], name: str) -> frozenset[str]:
+    matching = [record for record in records if record.owner == name and record.type == NS]
+    hosts = (reader.name(record.at)[0] for record in matching[:RECORDS_MAX])
+    return frozenset(host for host in hosts if host and "\\" not in host)
 
 
 def _glue(reader: _Reader, additional: Iterable[_Record]) -> dict[str, tuple[str, ...]]:

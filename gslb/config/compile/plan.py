@@ -397,6 +397,7 @@ def compile_zone(
         aliases=aliases,
         updates=tuple(_compile_update_key(key, origin) for key in zone.updates),
         secondaries=tuple(map(_compile_secondary, zone.secondaries)),
+        dnssec=zone.dnssec,
     )
 
 

@@ -341,6 +341,14 @@ class RulesSection(Section):
             "a server fails more requests than the others of its pool, also if retries hide it"
         ),
     )
+    dnssec_ds: AlertRule = Field(
+        AlertRule(level="page"),
+        description="the parent zone has DS records for a zone, but none matches a key of an edge",
+    )
+    dnssec_keys: AlertRule = Field(
+        AlertRule(for_s=60.0),
+        description="an edge can't use the key files of a zone. It pages if it has no earlier keys",
+    )
     certificate_expiry: ExpiryRule = Field(
         ExpiryRule(for_s=60.0),
         description=(

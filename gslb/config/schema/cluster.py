@@ -237,6 +237,11 @@ class ZoneSection(Section):
     ] = Field(
         (), description="other providers' servers that fetch this zone and answer for it, too"
     )
+    dnssec: bool = Field(
+        default=False,
+        description="whether the zone is signed, with the key from `gslb dnssec init`: see "
+        "docs/dnssec.md",
+    )
     contact: Contact = Field(
         "hostmaster",
         description="the mail address of the zone's administrator; without @ it is in the zone",
@@ -366,6 +371,11 @@ class SecretsSection(Section):
     dns_cookie: Secret = Field(
         None, repr=False, description="key of DNS cookies (RFC 7873); the same on every edge"
     )
+    dnssec: FilePath = Field(
+        "dnssec",
+        validate_default=True,
+        description="the directory with the DNSSEC keys; it has the same files on every edge",
+    )
     admin_token: Secret = Field(
         None,
         repr=False,
@@ -448,7 +458,7 @@ class ClusterFile(Section):
         AlertsSection(), description="alert rules and receivers: see docs/alerts.md"
     )
     secrets: SecretsSection = Field(
-        SecretsSection(), description="keys of the cluster, and the admin token"
+        {}, validate_default=True, description="keys of the cluster, and the admin token"
     )
     node_keys: Annotated[dict[Name, PublicKeys], MaxLen(2 * REGIONS_MAX)] = Field(
         {},

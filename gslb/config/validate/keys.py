@@ -11,6 +11,7 @@ from types import MappingProxyType
 from urllib.parse import urlsplit
 
 from gslb.config.compile.plan import compile_plan
+from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.source import KeyChecks, Source
 from gslb.config.files.yaml_reader import Document
 from gslb.config.schema.cluster import ClusterFile
@@ -19,7 +20,7 @@ from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.region import RegionFile
 from gslb.config.validate.zones import key_as_written
-from gslb.errors import TlsError
+from gslb.errors import ConfigError, TlsError
 from gslb.http.tls.contexts import set_ciphers
 from gslb.http.tls.material import CertificateInfo
 from gslb.model import KeyPair, Listener, ListenTls
@@ -83,6 +84,19 @@ def check_keys(
         hosts = [host for name, service in services.items() for host in (name, *service.aliases)]
         for path, listen in _frontdoors(main.model, checks.node):
             _check_listeners(main.document, path, listen, checks, hosts)
+        # An edge starts despite bad key files, because it may still have valid signatures.
+        if checks.now is not None:
+            _check_dnssec(main.document, main.model)
+
+
+def _check_dnssec(document: Document, cluster: ClusterFile) -> None:
+    directory = KeyDirectory(cluster.secrets.dnssec)
+    for zone, section in cluster.zones.items():
+        if section.dnssec:
+            try:
+                directory.check_private_keys(directory.read(zone))
+            except ConfigError as error:
+                document.problems.extend(error.problems)
 
 
 def _check_cluster(document: Document, cluster: ClusterFile, checks: KeyChecks) -> None:
