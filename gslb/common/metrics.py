@@ -670,6 +670,11 @@ _ALL = (
     ),
     _control("gslb_dns_update_records", "gauge", "Names that have records from dynamic updates."),
     _control(
+        "gslb_dnssec_signature_expiry_seconds",
+        "gauge",
+        "Earliest expiry of any DNSSEC signature, in Unix time; 0 if a signed zone has none.",
+    ),
+    _control(
         "gslb_overrides",
         "gauge",
         "Active overrides.",

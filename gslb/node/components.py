@@ -5,7 +5,7 @@ To add a feature, add its component to the list at the end of `Components.__init
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 
 from gslb.balancer.server_stats import NOTHING, ServerStats
@@ -55,6 +55,7 @@ from gslb.control.servers.api import ServersApi
 from gslb.control.servers.component import ServerRegistry
 from gslb.control.servers.discovery import ServerDiscovery
 from gslb.control.sessions.component import SessionSync
+from gslb.control.signing.component import ZoneSigning
 from gslb.control.state_files import StateFiles
 from gslb.control.status.api import TOTALS, AdminView
 from gslb.control.status.client_map_api import ClientMap
@@ -65,7 +66,7 @@ from gslb.control.status.server_table_api import ServerTables
 from gslb.control.sync.component import ReportSync
 from gslb.control.zones.component import UpdateControl
 from gslb.health.probing.prober import Prober
-from gslb.model import ServerKey
+from gslb.model import ServerKey, ZoneUpdates
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.link import unpack
@@ -188,6 +189,7 @@ class Components:
                 self.plans.recent,
                 self.dnssec_keys,
                 *self.updates.components,
+                self.signing,
                 CertificateIssuer(
                     self._context,
                     self.plans,
@@ -265,8 +267,24 @@ class Components:
         self.drain = DrainProgress(context, plans, publisher)
         self._config_versions = ConfigVersions(context, sync.endpoints)
         self._precheck = ServerPreCheck(context, plans, publisher, self.prober)
+        self.signing = ZoneSigning(
+            context,
+            plans,
+            publisher,
+            self.dnssec_keys,
+            self.regions.names,
+            self._zone_updates,
+            evaluate,
+        )
+        self.dnssec_keys.signing = self.signing
         self.reloads = Reloads(
-            context, plans, self._precheck, self.workers, self.regions, self._config_versions
+            context,
+            plans,
+            self._precheck,
+            self.workers,
+            self.regions,
+            self._config_versions,
+            self.signing.sign_config,
         )
         self.certificates = CertificateWatcher(
             context.node, plans, (publisher.keys, self.prober.certify), self._probes
@@ -275,7 +293,7 @@ class Components:
             context, plans, self.store, self.certificates, self.regions
         )
         self.updates = UpdateControl(
-            context, plans, publisher, evaluate, sync.hurry, lambda: sync.is_shared
+            context, plans, publisher, evaluate, sync.hurry, lambda: sync.is_shared, self.signing
         )
 
         self._registry: ServerRegistry | None = None
@@ -284,6 +302,9 @@ class Components:
             self._registry = ServerRegistry(context, plans, publisher, self.servers)
             views = PoolViews(plans, publisher, self._registry, self.overrides.servers)
             self._scaler = Autoscaler(context, self._registry, views, sync.endpoints)
+
+    def _zone_updates(self) -> Mapping[str, ZoneUpdates]:
+        return self.updates.zones()
 
     def _build_cluster_views(self) -> None:
         """Build the components that show problems, alerts, status and history to operators."""

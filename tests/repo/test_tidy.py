@@ -27,8 +27,8 @@ PARTICIPLES = {  # terms of the field; other modules have a noun for their name
     "hashing",
     "load_shedding",
     "probing",
-    "routing",
     "signing",
+    "routing",
     "steering",
 }
 OLD_NAMES = {  # names that modules once had, and that nobody could guess -> today's

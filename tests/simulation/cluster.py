@@ -25,6 +25,7 @@ from gslb.cli.main import cli
 from gslb.common.tasks import watch
 from gslb.control.nodes import host_resources
 from gslb.control.plans import prefix_table_builder
+from gslb.control.signing import component as signing
 from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.model.identifiers import NodeId
 from gslb.runtime import sockets
@@ -42,6 +43,7 @@ from tests.simulation.programs import (
     Server,
     Store,
 )
+from tests.simulation.signer import InlineSigner
 from tests.simulation.topology import LOCATIONS, STORE, Topology
 from tests.simulation.trace import (
     CLIENT_SUBNETS,
@@ -70,6 +72,7 @@ def prepare() -> None:
     host_resources.measure = lambda *_: [disks.measure()]
     # A child process builds these tables. Until it has finished, an edge uses the GeoIP database.
     prefix_table_builder.build = lambda _: asyncio.get_running_loop().create_future()
+    signing.SignerProcess = InlineSigner
     sockets.local_addresses = lambda _: [current_process.get().host.address]
     answers.Thread = InlineThread
     reload.PROGRESS_S = None  # a real thread would print the progress, at real times

@@ -20,12 +20,18 @@ import zlib
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
+from gslb.common.tasks import keep_running
 from gslb.common.text import some_names
 from gslb.config.schema.config import Config
 from gslb.control.monitors.target_names import TargetNames
 from gslb.control.plans.component import Plans
 from gslb.control.signing.cache import SignatureCache
-from gslb.control.signing.combinations import COMBINATIONS_MAX, ClientClasses, has_limit, health_for_combinations
+from gslb.control.signing.combinations import (
+    COMBINATIONS_MAX,
+    ClientClasses,
+    has_limit,
+    health_for_combinations,
+)
 from gslb.control.signing.content import ContentInputs, SignedPlan
 from gslb.control.signing.jobs import (
     OpenZone,
@@ -182,7 +188,7 @@ class ZoneSigning(Component):
         self._dynamic_signer = SignerProcess(DYNAMIC_TIMEOUT_S)
         self._combination_signer = SignerProcess(BULK_TIMEOUT_S, BULK_NICENESS)
         self._open_versions: set[str] = set()  # those that the dynamic signer was given
-        self._has_zones = asyncio.Event()
+        self._tasks: list[asyncio.Task[None]] = []
         self._content_changed = asyncio.Event()
         self._round: asyncio.Future[set[str]] | None = None  # see `_next_round`
         self._has_started = asyncio.Event()
@@ -232,17 +238,16 @@ class ZoneSigning(Component):
         self._next_zones = {}
         self._inputs = None
         self._publish_static()
-        if self._zones:
-            self._has_zones.set()
-
-    async def run(self) -> None:
-        await self._has_zones.wait()
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._keep_static_signed())
-            group.create_task(self._keep_dynamic_signed())
-            group.create_task(self._keep_combinations_signed())
+        if self._zones and not self._tasks:
+            self._tasks = [
+                keep_running("static signatures", self._keep_static_signed),
+                keep_running("dynamic signatures", self._keep_dynamic_signed),
+                keep_running("signatures of combinations", self._keep_combinations_signed),
+            ]
 
     async def stop(self) -> None:
+        for task in self._tasks:
+            task.cancel()
         for signer in (self._static_signer, self._dynamic_signer, self._combination_signer):
             await signer.close()
 
@@ -542,7 +547,9 @@ class ZoneSigning(Component):
         work = zone.combination_work
         steered_names = zone.source.steered_names
         classes = self._client_classes(zone)
-        status = health_for_combinations(self._publisher.status, zone.wanted, with_states=bool(classes))
+        status = health_for_combinations(
+            self._publisher.status, zone.wanted, with_states=bool(classes)
+        )
 
         inputs = (status, classes)
         is_outdated = work.previous and is_due(work.previous, keys.zone_key, self._now_s())
@@ -583,13 +590,15 @@ class ZoneSigning(Component):
             if left_s is None and snapshot.is_starting:
                 continue
             has_changes = not zone.is_current
-            if problem := signing_problem(name, zone.error, left_s, has_unsigned_changes=has_changes):
+            if problem := signing_problem(
+                name, zone.error, left_s, has_unsigned_changes=has_changes
+            ):
                 yield problem
 
     def gauge(self, put: Callable[..., None]) -> None:
         if self._zones:
             expires_s = min(self.expires_s(name) or 0 for name in self._zones)
-            put("gslb_dnssec_signature_expiry_timestamp_seconds", expires_s)
+            put("gslb_dnssec_signature_expiry_seconds", expires_s)
 
 
 def _with_last_keys(

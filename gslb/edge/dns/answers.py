@@ -136,15 +136,14 @@ def resolve(
     if kind in (AXFR, IXFR):
         return Response(REFUSED, authoritative=False, ede=EDE_PROHIBITED)
 
-    # A DS record belongs to the parent's side of a zone cut (RFC 4035 §3.1.4.1).
-    if kind == DS and name == zone.origin:
-        zone = _parent_zone(zones, name) or zone
-
     # Follow the chain of CNAME records until it ends, loops, or leaves the zones that we serve.
     response = Response(exists=zone.get(name) is not None)
     seen = set()
     for _ in range(CHAIN_MAX + 1):
         seen.add(name)
+        # A DS record belongs to the parent's side of a zone cut (RFC 4035 §3.1.4.1).
+        if kind == DS and name == zone.origin:
+            zone = _parent_zone(zones, name) or zone
         look_up = _look_up_signed_name if dnssec and zone.dnssec else _look_up_name
         try:
             target = look_up(zones, zone, name, kind, response)

@@ -142,7 +142,7 @@ class CachedAnswer:
 
     def with_proofs(self, response: Response) -> CachedAnswer:
         """Return this answer for a steered name, followed by `response.proofs`."""
-        if not self.parts:  # SERVFAIL
+        if not response.proofs or not self.parts:  # without parts, it is SERVFAIL
             return self
         proofs = dict(response.proofs)
         section, _, _ = self.parts[-1]

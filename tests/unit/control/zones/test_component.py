@@ -18,6 +18,7 @@ import pytest
 from gslb.common.json_documents import to_json
 from gslb.common.resolver.names import ResolvedName
 from gslb.config.schema.acme import AcmeSection
+from gslb.control.signing.component import ZoneSigning
 from gslb.control.zones import component as update_control
 from gslb.control.zones.component import UpdateControl
 from gslb.edge.dns.responder import Responder
@@ -75,7 +76,10 @@ def control(folder, publisher=None, redis=(), node="edge-1"):
     edges = dict.fromkeys(("edge-1", "edge-2") if redis else ())
     config = SimpleNamespace(state=SimpleNamespace(redis=redis), edges=edges, acme=AcmeSection())
     plans = SimpleNamespace(config=config)
-    return UpdateControl(context, plans, publisher, lambda: None, lambda: None, lambda: True)
+    signing = ZoneSigning(context, plans, publisher, None, None, dict, lambda: None)
+    return UpdateControl(
+        context, plans, publisher, lambda: None, lambda: None, lambda: True, signing
+    )
 
 
 @pytest.mark.parametrize(
