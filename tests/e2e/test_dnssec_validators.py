@@ -159,7 +159,7 @@ def sign_root(folder, ds):
     """Returns the signed zone, and writes its key as a trust anchor."""
     key = run(folder, "ldns-keygen", "-k", "-a", "ECDSAP256SHA256", ".").strip()
     (folder / "root").write_text(ROOT + ds)
-    run(folder, "ldns-signzone", "-o", ".", "root", key)
+    run(folder, "ldns-signzone", "-i", "20200101", "-o", ".", "root", key)
     anchor = (folder / f"{key}.key").read_text().partition(";")[0]
     (folder / "anchor").write_text(anchor + "\n")
     return (folder / "root.signed").read_text()

@@ -9,6 +9,7 @@ include their signatures and NSEC records (RFC 4035 §3.1).
 from __future__ import annotations
 
 import math
+import struct
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -70,6 +71,7 @@ _HOST_OFFSETS = {NS: 0, MX: 2, SRV: 6, SVCB: 2, HTTPS: 2}
 # The data of the HINFO record that answers a query of the type ANY (RFC 8482 §4.2).
 _HINFO = b"\x07RFC8482\0"
 _VERSION = b"gslb"
+_RECORD_FIELDS = struct.Struct("!HHIH")  # type, class, TTL, length of the data
 
 
 class SignedOwner(NamedTuple):
@@ -472,7 +474,9 @@ def pieces(
         addresses: For a steered response, the TTL in seconds and the rdatas. None omits them.
     """
     # The usual negative answer has a fast path, because of floods of queries for random names.
-    if len(response.authority) == 1 and not response.answer and response.authority[0].type == SOA:
+    if response.authority and not response.answer and response.authority[0].type == SOA:
+        if response.authority[0].rrsigs:
+            return _encode_signed_negative(response.authority, question_name)
         # AUTHORITY_SECTION is written as a literal here, which saves a lookup.
         return [(1, 1, _encode_negative(response.authority[0], question_name))]
 
@@ -505,6 +509,21 @@ def _encode_negative(soa: RRset, question_name: bytes) -> bytes:
             rdata,
         )
     )
+
+
+def _encode_signed_negative(authority: Sequence[RRset], question_name: bytes) -> list[Piece]:
+    """Encode an SOA and the NSEC records of its zone, each with its one signature."""
+    origin_bytes = len(authority[0].owner)
+    pointer = (0xC000 | HEADER_BYTES + len(question_name) - origin_bytes).to_bytes(2, "big")
+    parts = []
+    for rrset in authority:
+        owner = rrset.owner[:-origin_bytes] + pointer
+        (rdata,) = rrset.rdatas
+        (rrsig,) = rrset.rrsigs
+        record = owner + _RECORD_FIELDS.pack(rrset.type, CLASS_IN, rrset.ttl_s, len(rdata)) + rdata
+        signature = owner + _RECORD_FIELDS.pack(RRSIG, CLASS_IN, rrset.ttl_s, len(rrsig)) + rrsig
+        parts.append((AUTHORITY_SECTION, 2, record + signature))
+    return parts
 
 
 def fit(parts: Sequence[Piece], room: int) -> tuple[list[Piece], bool]:

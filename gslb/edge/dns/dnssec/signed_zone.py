@@ -14,6 +14,8 @@ from gslb.edge.dns.wire import CDNSKEY, CDS, DNSKEY, NSEC, WILDCARD, RRset, name
 from gslb.model.dnssec import DynamicSignatures, StaticSignatures, ZoneKeys
 
 KEY_TYPES = frozenset({DNSKEY, CDS, CDNSKEY})
+# Queries for random names need the same few proofs again and again. The limit is for each zone.
+PROOFS_CACHED = 256
 
 
 class MissingSignature(LookupError):
@@ -77,6 +79,10 @@ class SignedZone:
         dynamic_table = SignatureTable(dynamic.signatures.table.data)
         self._key_set_tables = [(dynamic_table, key.dnskey) for key in keys.key_set_keys]
 
+        self._signed_nsecs: dict[Nsec, RRset] = {}
+        # By closest encloser, the NSEC record that denies its wildcard, or None if that exists.
+        self._wildcard_denials: dict[bytes, Nsec | None] = {}
+
     def find_signed(self, rrset: RRset) -> RRset | None:
         """Return a record set with its signatures, or None if it has none."""
         is_key_set = rrset.type in KEY_TYPES and rrset.owner == self._origin
@@ -103,7 +109,12 @@ class SignedZone:
 
     def signed_nsec(self, nsec: Nsec) -> RRset:
         """Return an NSEC record with its signature. Raises MissingSignature."""
-        return self.signed(RRset(nsec.owner, NSEC, self._negative_ttl_s, (nsec.rdata,)))
+        if nsec not in self._signed_nsecs:
+            if len(self._signed_nsecs) >= PROOFS_CACHED:
+                self._signed_nsecs.clear()
+            rrset = RRset(nsec.owner, NSEC, self._negative_ttl_s, (nsec.rdata,))
+            self._signed_nsecs[nsec] = self.signed(rrset)
+        return self._signed_nsecs[nsec]
 
     def nsec(self, name: bytes) -> Nsec:
         """Return the NSEC record of a name in the zone, or else the one that covers the name."""
@@ -140,10 +151,16 @@ class SignedZone:
             return NameMatch(name)
 
         wildcard = WILDCARD + encloser
-        covering_wildcard = self.nsec(wildcard)
-        if _closest_encloser(wildcard, covering_wildcard) == wildcard:
+        if encloser not in self._wildcard_denials:
+            if len(self._wildcard_denials) >= PROOFS_CACHED:
+                self._wildcard_denials.clear()
+            nsec = self.nsec(wildcard)
+            exists = _closest_encloser(wildcard, nsec) == wildcard
+            self._wildcard_denials[encloser] = None if exists else nsec
+        wildcard_denial = self._wildcard_denials[encloser]
+        if wildcard_denial is None:
             return NameMatch(wildcard, (covering,))
-        return NameMatch(None, (covering, covering_wildcard))
+        return NameMatch(None, (covering, wildcard_denial))
 
 
 def _closest_encloser(name: bytes, nsec: Nsec) -> bytes:

@@ -29,7 +29,7 @@ from gslb.edge.dns.wire import (
     name_text,
     skip_name,
 )
-from gslb.edge.dns.zone_builder import wire_name
+from gslb.edge.dns.zone_builder import STEERED_TYPES, wire_name
 from gslb.edge.dns.zone_image import ZoneImage
 from gslb.edge.dns.zones import CompiledZone, soa_record
 from gslb.errors import WireError
@@ -156,8 +156,12 @@ class ZoneTransfer:
             types[name] = rrsets.keys()
             for kind, rrset in rrsets.items():
                 signed = _with_signatures(zone, rrset)
-                yield from _record(zone.origin, signed.rrsig_set() if kind == SOA else signed)
-            yield _PAUSE
+                if kind != SOA:
+                    yield from _record(zone.origin, signed)
+                elif signed.rrsigs:
+                    yield from _record(zone.origin, signed.rrsig_set())
+            if rrsets.keys() & STEERED_TYPES:  # steering is slow
+                yield _PAUSE
         yield from cache.blocks(self._zone, zone, configured)
         if zone.signed is not None:
             for nsec in zone.signed.chain():

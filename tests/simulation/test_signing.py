@@ -1,0 +1,152 @@
+"""Signed answers stay valid through failovers, reloads, restarts, wrong clocks and failing signers."""
+
+import shutil
+import time
+from functools import partial
+
+import dns.message
+import dns.rcode
+import pytest
+
+from gslb.config.files.key_directory import KeyDirectory
+from gslb.control.signing.validity import DAY_S
+from gslb.errors import SigningError
+from gslb.tools.dnssec_keys import create_ring
+from tests.simulation.dynamic_updates import CHALLENGE, ZONE, allow_updates, exchange, new_update
+from tests.simulation.signer import InlineSigner
+from tests.simulation.trace import FENCED, NEAREST
+from tests.support.signed_zones import texts, validate
+
+MAIL = {"name": "mail", "type": "A", "data": "192.0.2.25"}
+
+
+def start_signed(new_cluster, edge_count=1, **zone):
+    cluster = new_cluster(edge_count=edge_count, region_count=2)
+    settings = cluster.file("gslb.yaml")
+    settings.update(f"zones/{ZONE}", dnssec=True, **zone)
+    settings.remove(f"services/{FENCED}")  # secondaries can't enforce a fence
+    allow_updates(cluster)
+    keys = KeyDirectory(settings.path.with_name("dnssec"))
+    keys.path.mkdir()
+    create_ring(keys, ZONE)
+    cluster.start()
+    cluster.wait_ready()
+    return cluster
+
+
+def validated(name, kind="A", edge="edge-1", days_later=0):
+    keys, response = (
+        exchange(edge, dns.message.make_query(*question, want_dnssec=True).to_wire())
+        for question in ((ZONE, "DNSKEY"), (name, kind))
+    )
+    for message in (keys, response):
+        validate(message, keys.answer[0], time.time() + days_later * DAY_S)
+    return texts(response.answer, kind)
+
+
+def add_challenge(text):
+    update = new_update()
+    update.add(CHALLENGE, 60, "TXT", text)
+    return exchange("edge-1", update.to_wire()).rcode()
+
+
+def break_signers(monkeypatch):
+    """Returns the list of the jobs that are attempted."""
+    jobs = []
+
+    async def crash(_, job):
+        jobs.append(job)
+        raise SigningError("the signer has crashed")
+
+    monkeypatch.setattr(InlineSigner, "run", crash)
+    return jobs
+
+
+def restart(cluster, clock_error_s=0):
+    cluster.stop("edge-1")
+    cluster.nodes["edge-1"].host.clock_error_s = clock_error_s
+    cluster.start("edge-1")
+    cluster.until(cluster.resolve, within_s=10)
+
+
+def test_an_update_is_confirmed_when_all_edges_serve_it_signed(new_cluster):
+    start_signed(new_cluster, edge_count=2)
+    assert add_challenge("token") == dns.rcode.NOERROR
+    for edge in ("edge-2", "edge-1"):
+        assert validated(CHALLENGE, "TXT", edge) == ['"token"']
+
+
+def test_neither_queries_nor_a_failover_need_the_signer(new_cluster, monkeypatch):
+    cluster = start_signed(new_cluster)
+    cluster.wait(3)
+    jobs = break_signers(monkeypatch)
+    for number in range(20):
+        assert validated(f"random{number}.{ZONE}") == []
+
+    before = validated(NEAREST)
+    cluster.kill(cluster.region_at(before[0]))
+    cluster.until(lambda: validated(NEAREST) != before, within_s=3)
+    assert jobs == []
+
+
+def test_every_answer_during_a_reload_is_valid(new_cluster):
+    cluster = start_signed(new_cluster)
+    assert add_challenge("token") == dns.rcode.NOERROR
+    cluster.file("gslb.yaml").update(f"zones/{ZONE}", records=[MAIL])
+    cluster.deploy()
+    edge = cluster.nodes["edge-1"]
+    edge.call(edge._control.on_sighup)
+
+    def has_mail():
+        assert validated(CHALLENGE, "TXT") and validated(NEAREST)
+        return validated(f"mail.{ZONE}")
+
+    cluster.until(has_mail, within_s=5, poll_s=0)
+    cluster.output("reload", "--rollback")
+    assert not has_mail()
+
+
+@pytest.mark.slow
+def test_while_the_signer_crashes_the_last_signed_zone_stays_in_service(new_cluster, monkeypatch):
+    cluster = start_signed(new_cluster)
+    assert add_challenge("old") == dns.rcode.NOERROR
+    break_signers(monkeypatch)
+    assert add_challenge("new") == dns.rcode.SERVFAIL
+
+    restart(cluster)
+    assert validated(CHALLENGE, "TXT") == ['"old"']
+    assert validated(NEAREST)
+    cluster.until(lambda: ("signing_failed", ZONE) in cluster.problems(), within_s=10)
+
+    cluster.file("gslb.yaml").update(f"zones/{ZONE}", records=[MAIL])
+    cluster.deploy()
+    assert "can't be signed: the signer has crashed" in cluster.gslb("reload").output
+    assert validated(f"mail.{ZONE}") == []
+
+    monkeypatch.undo()
+    cluster.until(lambda: ("signing_failed", ZONE) not in cluster.problems(), within_s=15)
+    assert validated(CHALLENGE, "TXT") == ['"new"', '"old"']
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("wrong_days", [-31, 31])
+def test_an_edge_that_cannot_know_that_its_clock_is_wrong_signs_validly(new_cluster, wrong_days):
+    cluster = start_signed(new_cluster)
+    cluster.kill("redis")
+    shutil.rmtree(next(cluster.nodes["edge-1"].state_directory.rglob("signatures")))
+    restart(cluster, wrong_days * DAY_S)
+    assert validated(NEAREST)
+    assert validated(f"nowhere.{ZONE}") == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("off_days", [7, 60])
+def test_an_edge_that_was_off_renews_and_tells_its_secondaries(new_cluster, off_days):
+    cluster = start_signed(new_cluster, secondaries=[{"addresses": ["192.0.2.53"]}])
+    cluster.kill("redis")
+    cluster.wait(2)
+    soa = validated(ZONE, "SOA")
+    restart(cluster, off_days * DAY_S)
+    a_month_later = partial(validated, days_later=off_days + 30)
+    assert a_month_later(NEAREST)
+    cluster.until(lambda: a_month_later(ZONE, "SOA") != soa, within_s=2)

@@ -1,0 +1,84 @@
+"""Steered answers are valid whatever the signer has finished."""
+
+from dataclasses import replace
+
+import pytest
+
+from gslb.edge.dns.answers import SignedOwner
+from gslb.edge.dns.steered_signatures import dnssec_bytes_max
+from gslb.edge.dns.zone_builder import wire_name
+from gslb.model import RegionAddresses, RegionStatus, State, WhenAllDown
+from gslb.steering.policies.limit import Limit
+from gslb.steering.policies.weighted import Weighted
+from tests.support.signed_zones import EU, US, WWW, SignedEdge, region, texts
+
+DOWN = RegionStatus(State.DOWN)
+NAMED = replace(WWW, regions=(region("lb", names=("lb.test",)),))
+
+
+def test_a_failover_needs_no_signer(tmp_path):
+    service = replace(
+        WWW, when_all_down=WhenAllDown.FALLBACK, fallback=("192.0.2.98", "192.0.2.99")
+    )
+    edge = SignedEdge(tmp_path, services=[service])
+    assert edge.addresses() == list(EU.ipv4)
+
+    edge.set_status(regions={"eu": replace(DOWN, changes_in_s=6)})
+    assert edge.addresses() == list(US.ipv4)
+    assert edge.validated("www").answer[0].ttl == 6
+
+    edge.set_status(regions={"eu": DOWN, "us": DOWN})
+    assert edge.addresses() == list(service.fallback)
+
+
+def test_an_unhealthy_address_leaves_at_once(tmp_path):
+    edge = SignedEdge(tmp_path)
+    edge.set_status(addresses={"eu": RegionAddresses(EU.ipv4[1:])})
+    assert edge.addresses() == [EU.ipv4[1]]
+    edge.sign_combinations()
+    assert edge.addresses() == list(EU.ipv4[1:])
+
+
+def test_the_best_region_answers_until_its_combination_is_signed(tmp_path):
+    edge = SignedEdge(tmp_path, services=[replace(WWW, chain=(*WWW.chain, Limit(2)))])
+    assert edge.addresses() == list(EU.ipv4)
+    edge.sign_combinations()
+    assert edge.addresses() == sorted(EU.ipv4 + US.ipv4)
+
+
+@pytest.mark.parametrize("by", ["client", "answer"])
+def test_all_clients_of_a_weighted_service_get_whole_combinations(tmp_path, by):
+    regions = tuple(region(f"r{number}", f"192.0.2.{number}") for number in range(6))
+    chain = (Weighted({region.name: 1 for region in regions}, by), Limit(3))
+    edge = SignedEdge(tmp_path, services=[replace(WWW, regions=regions, chain=chain)])
+    edge.sign_combinations()
+    answers = {tuple(edge.addresses(source=f"10.0.{number}.1")) for number in range(30)}
+    assert len(answers) > 1
+    assert set(map(len, answers)) == {3}
+
+
+def test_a_host_name_keeps_a_signed_address_until_its_new_ones_are_signed(tmp_path):
+    edge = SignedEdge(tmp_path, services=[NAMED])
+    edge.sign_dynamic(addresses={"lb": RegionAddresses(("192.0.2.7",))})
+    moved = {"lb": RegionAddresses(("192.0.2.8", "192.0.2.9"))}
+    edge.set_status(addresses=moved)
+    assert edge.addresses() == ["192.0.2.7"]
+    edge.sign_dynamic(addresses=moved)
+    assert edge.addresses() == ["192.0.2.8", "192.0.2.9"]
+
+
+def test_aliases_of_one_service_do_not_share_signatures(tmp_path):
+    edge = SignedEdge(tmp_path, ["aaa ALIAS www", "bbb ALIAS www", "* ALIAS www"])
+    for name in ("www", "aaa", "bbb", "ccc", "d.d"):
+        assert edge.addresses(name) == list(EU.ipv4)
+
+
+def test_the_denial_of_one_family_does_not_deny_the_other(tmp_path):
+    edge = SignedEdge(tmp_path, services=[NAMED])
+    edge.set_status(addresses={"lb": RegionAddresses(("192.0.2.7",))})
+    denial = edge.validated("www", "AAAA")
+    assert texts(denial.authority, "NSEC") == ["example.com. A RRSIG NSEC"]
+
+    name = wire_name(NAMED.name)
+    added_bytes = len(denial.wire) - len(edge.query("www", "AAAA", want_dnssec=False).wire)
+    assert added_bytes <= dnssec_bytes_max(SignedOwner(edge.responder._zones.find(name), name))
