@@ -23,7 +23,7 @@ from pydantic import Strict
 
 from gslb.common.report_fields import OrDefault, ReportField, UnixMilliseconds, declare_field
 from gslb.model.identifiers import NodeId
-from gslb.store.store import NODES_MAX, Report
+from gslb.store.store import NODES_MAX, WATCHER, Report
 
 CHALLENGE_MAX_S = 10.0  # an answer to an older challenge proves nothing
 ANSWER_S = 5.0  # how long a challenge is answered
@@ -166,8 +166,8 @@ class ReplayGuard:
         """Return the other nodes that have recently sent a new report."""
         return {
             node
-            for (_, node), sender in self._senders.items()
-            if now - sender.received_at <= SENDER_S
+            for (kind, node), sender in self._senders.items()
+            if kind != WATCHER and now - sender.received_at <= SENDER_S
         }
 
     def clock_ahead_s(self, now: float, clock_s: float) -> tuple[float, float]:
@@ -181,7 +181,7 @@ class ReplayGuard:
         """
         votes: dict[tuple[str, str], list[float]] = {}
         for (kind, node), sender in self._senders.items():
-            if now - sender.received_at <= SENDER_S:
+            if kind != WATCHER and now - sender.received_at <= SENDER_S:
                 voter = kind, NodeId.parse(node).name
                 votes.setdefault(voter, []).append(sender.epoch_s - (clock_s - now))
         clocks = [0.0, *map(statistics.median, votes.values())]

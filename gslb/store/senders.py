@@ -26,6 +26,7 @@ class Senders:
         keys: The public keys of each edge and region.
         home: The region of this node.
         former: The current name of each renamed region, by the old name that nodes may still use.
+        watched: The regions that may have a Kubernetes watcher.
     """
 
     edges: frozenset[str] | None = None
@@ -33,9 +34,12 @@ class Senders:
     keys: Mapping[str, frozenset[bytes]] = field(default_factory=dict)
     home: str = ""
     former: Mapping[str, str] = field(default_factory=dict)
+    watched: frozenset[str] = frozenset()
 
     def lists(self, kind: str, node: str) -> bool:
         """Whether the configuration has the edge or the region of a node that writes this kind."""
+        if kind == "watcher":
+            return is_region_node(node) and self._region_of(node) in self.watched
         names = self.regions if kind == "region" else self.edges
         if names is None:
             # With keys, a region's key could otherwise sign for an edge of the same name.

@@ -29,6 +29,8 @@ NODE_MAX = 255  # characters of a node's name
 # The greatest incarnation or sequence number: JSON and Lua have exact integers up to this.
 NUMBER_MAX = 2**53 - 1
 KINDS = ("region", "view")
+# The kind of a Kubernetes watcher's report. A watcher is not a node: it has no vote on anything.
+WATCHER = "watcher"
 # The key of the events of all nodes, after the prefix (history/redis_messages.py).
 EVENTS = "events"
 FIELDS = ("schema", "kind", "node", "incarnation", "sequence", "payload")
@@ -44,7 +46,7 @@ class Report:
     """The report of one node.
 
     Attributes:
-        kind: "region" from a region node, or "view" from an edge.
+        kind: "region" from a region node, "view" from an edge, or WATCHER.
         payload: JSON as it is stored. It has at least `region` and `state` in a region report, and
             `regions` in a view. Components don't read it directly, but call `get`.
         signed: Whether the report was read with all the signatures that it needs.
@@ -197,5 +199,7 @@ def _reject_constant(constant: str) -> None:
 def _has_required_fields(kind: str, payload: object) -> bool:
     match kind, payload:
         case ("region", {"region": str(), "state": str()}) | ("view", {"regions": dict()}):
+            return True
+        case ("watcher", {"claims": dict()}):
             return True
     return False

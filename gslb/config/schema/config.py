@@ -37,6 +37,13 @@ class Config(ClusterFile):
             if region.balancer is not None
         }
 
+    @property
+    def watched_regions(self) -> frozenset[str]:
+        """The regions whose Kubernetes watchers may claim names."""
+        return frozenset(
+            region for service in self.services.values() for region in service.watched_regions
+        )
+
     def region_of(self, name: str) -> RegionFile:
         """Return the region with this current or former name, or raise `UnknownName`."""
         if name in self.regions:

@@ -17,7 +17,7 @@ from gslb.config.schema.region import ADDRESSES_MAX, Check
 from gslb.edge.dns.records import TYPES, type_name, type_number
 from gslb.health.checks.http import HttpCheck
 from gslb.model import FrontDoorMode, Policy, WhenAllDown
-from gslb.model.keys import IN_FILES, Hint, Internal, Section, refusal
+from gslb.model.keys import IN_FILES, Hint, Internal, Section, fitting, refusal
 from gslb.model.regions import REGIONS_MAX
 from gslb.model.types import (
     Address,
@@ -45,6 +45,18 @@ CONTACT_MAX = 62
 UPDATE_NAMES_MAX = 64
 NOTIFY_MAX = 16
 SECONDARY_NETWORKS_MAX = 64
+NAMESPACES_MAX = 256
+STATIC_CLAIMS_MAX = 10_000
+
+NamespacePattern = Annotated[
+    str,
+    fitting(
+        re.compile(r"[a-z0-9*-]{1,63}").fullmatch,
+        "is not the name of a namespace",
+        "write shop, or a pattern such as team-*",
+    ),
+    Hint("namespace"),
+]
 
 
 class DrillRequestSection(Section):
@@ -160,6 +172,26 @@ class ServiceSection(Section):
             "belong to this service. `gslb delegation ZONE --verify` finds missing ones"
         ),
     )
+    source: Literal["kubernetes"] | None = Field(
+        None,
+        alias="from",
+        description=(
+            "each of its names is answered with the regions whose clusters claim it: see "
+            "docs/kubernetes.md"
+        ),
+    )
+    namespaces: Annotated[
+        tuple[NamespacePattern, ...], Strict(False), MinLen(1), MaxLen(NAMESPACES_MAX)
+    ] = Field(("*",), description="the namespaces that may claim its names; `*` is anything")
+    static_claims: dict[
+        Name, Annotated[tuple[HostPattern, ...], Strict(False), MaxLen(STATIC_CLAIMS_MAX)]
+    ] = Field(
+        {},
+        description=(
+            "for each region that is not Kubernetes, the names that it serves; the service's own "
+            "name stands for all"
+        ),
+    )
     steering: Chain = Field(
         ("nearest",),
         validate_default=True,
@@ -226,6 +258,13 @@ class ServiceSection(Section):
     drill: DrillRequestSection = Field(
         DrillRequestSection(), description="what clients in drills request"
     )
+
+    @property
+    def watched_regions(self) -> tuple[str, ...]:
+        """The regions whose Kubernetes watchers may claim its names."""
+        if self.source is None:
+            return ()
+        return tuple(region for region in self.regions if region not in self.static_claims)
 
 
 # Records of zones

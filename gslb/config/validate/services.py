@@ -14,6 +14,7 @@ from gslb.config.validate.zones import key_as_written
 from gslb.health.check import CheckRule
 from gslb.health.services.probes import HOST_OPTIONS
 from gslb.model import host_of
+from gslb.steering.restrictions import follows_leader
 
 
 def check_services(
@@ -38,6 +39,28 @@ def check_services(
             )
         if name.startswith("*.") and service.check is not None:
             _check_host(document, path, name, service, service.check)
+        _check_claims(document, path, name, service)
+
+
+def _check_claims(document: Document, path: KeyPath, name: str, service: ServiceSection) -> None:
+    """Check `from: kubernetes`, and the keys that belong to it."""
+    if service.source is None:
+        for key in sorted(service.model_fields_set & {"namespaces", "static_claims"}):
+            document.add_at((*path, key), "nobody can claim this name", "add `from: kubernetes`")
+        return
+    if follows_leader(service.steering):
+        message = "the policy `leader` follows its check, and not claims"
+        document.add_at((*path, "from"), message, "leave `from` out")
+    for region, hosts in service.static_claims.items():
+        key_path = (*path, "static_claims", region)
+        if region not in service.regions:
+            message = f"{region} is not a region of this service"
+            document.add_at(key_path, message, "add it to `regions`")
+        for host in hosts:
+            is_below = name.startswith("*.") and host.endswith(name[1:]) and "*" not in host
+            if host != name and not is_below:
+                message = f"{host} is not a name of this service"
+                document.add_at(key_path, message, f"write {name}, or a host name that it matches")
 
 
 def _check_families(

@@ -13,6 +13,7 @@ from typing import Any
 from gslb.common.logs import is_repeat
 from gslb.common.metrics import IGNORED
 from gslb.common.report_fields import DECLARED_FIELDS
+from gslb.common.signals import Signal
 from gslb.common.tasks import Contained
 from gslb.control.plans.component import Plans
 from gslb.control.sync.models import StoreStatus
@@ -33,7 +34,7 @@ from gslb.runtime.context import NodeContext
 from gslb.runtime.shared_memory import CLOCK_WRONG_MS
 from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
-from gslb.store.store import REPORT_MAX_BYTES, Report
+from gslb.store.store import REPORT_MAX_BYTES, WATCHER, Report
 
 STANDALONE_INTERVAL_S = 1.0  # without Redis, only the node itself reads its reports
 CLOCK_MAX_S = 10.0  # a clock that differs more from those of the other nodes is wrong
@@ -59,6 +60,7 @@ class ReportSync(Component):
         self._risk = ""  # the risk that was logged last
         self.own_key_problem = ""  # why other nodes ignore this one
         self._problems = StoreProblems(context.node)
+        self.watcher_reported: Signal[[Report, float]] = Signal()
         self.farewell = True  # whether `stop` removes this node's report
         self._was_too_large = False  # the last report
         # Until then, the previous control process's estimate of the clock error is kept.
@@ -84,6 +86,11 @@ class ReportSync(Component):
         self._validator = ReportValidator(DECLARED_FIELDS)
 
     def _receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
+        if kind == WATCHER:  # components would take a watcher for an edge
+            for report in reports:
+                with Contained(f"the report of the watcher {report.node}"):
+                    self.watcher_reported.send(report, now)
+            return
         validated = []
         for report in reports:
             with Contained(f"the report of {report.node}"):
@@ -204,6 +211,7 @@ class ReportSync(Component):
             keys=keys,
             home=self._context.region,
             former=former,
+            watched=config.watched_regions,
         )
 
     async def run(self) -> None:

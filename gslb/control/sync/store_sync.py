@@ -35,7 +35,7 @@ from gslb.model.identifiers import NodeId
 from gslb.store.memory import MemoryStore
 from gslb.store.replay import FRESHNESS, ReplayGuard
 from gslb.store.signatures import Signer
-from gslb.store.store import KINDS, NUMBER_MAX, Order, Report, Store
+from gslb.store.store import KINDS, NUMBER_MAX, WATCHER, Order, Report, Store
 from gslb.store.unreachable_nodes import UnreachableNodes
 
 # The default time between two rounds. In a round, a node publishes its report and reads all others.
@@ -127,7 +127,7 @@ class LocalNode:
 
     Attributes:
         name: The name under which the node's report is published.
-        report_kind: "view" for an edge, or "region" for a region node.
+        report_kind: "view" for an edge, "region" for a region node, or WATCHER.
         incarnation: The number with which the reports start. It increases with every restart, so
             that the reports of a new process rank above those of the previous one.
         build_payload: Returns the content of the node's next report.
@@ -212,10 +212,13 @@ class StoreSync:
 
         It keeps running while the store is unreachable.
         """
+        loops = {"reports to": self._poll}
+        if self._node.report_kind != WATCHER:  # nothing that a watcher reads is urgent
+            loops["hints from"] = self._listen_for_hints
         tasks = [
             keep_running(f"{name} {endpoint.store.endpoint}", partial(work, endpoint))
             for endpoint in self._endpoints
-            for name, work in (("reports to", self._poll), ("hints from", self._listen_for_hints))
+            for name, work in loops.items()
         ]
         try:
             await asyncio.wait(tasks)
@@ -284,6 +287,8 @@ class StoreSync:
             await self._supersede_stored_report(store, stored_incarnation)
         for kind in KINDS:
             await self._read_reports(endpoint, kind)
+        if self._signer.senders.watched:
+            await self._read_reports(endpoint, WATCHER)
         if self.replays.hurry:
             endpoint.wakeup.set()
 
@@ -347,14 +352,14 @@ class StoreSync:
         for report in reports:
             if (
                 senders.keys
-                and report.kind == "region"
+                and report.kind != "view"
                 and not self._admit_region_node(report.node, now)
             ):
                 store.ignored["unlisted"] += 1
                 continue
-            is_own = report.node == self._node.name
+            is_own = (report.kind, report.node) == (self._node.report_kind, self._node.name)
             is_new = is_own or self.replays.accept(report, now)
-            if is_new and not is_own:
+            if is_new and not is_own and report.kind != WATCHER:
                 self.lost.record(report.kind, report.node, now)
             if is_new is False and self._signer.required:
                 store.ignored["unproven"] += 1

@@ -1,0 +1,121 @@
+"""The watcher's side of the shared store."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from collections.abc import Iterable
+from dataclasses import replace
+
+from gslb.common.json_documents import JsonObject, json_fields
+from gslb.common.logs import is_repeat
+from gslb.common.text import some_names
+from gslb.config.schema.config import Config
+from gslb.control.claims.encoding import CLAIMS_MAX, digest_of, encode_claims, summarize
+from gslb.control.claims.models import ERROR_MAX, WATCHER_REPORT, Claim, WatcherReport
+from gslb.control.sync.store_sync import LocalNode, StoreSync, open_store
+from gslb.errors import StoreUnavailable
+from gslb.model.identifiers import NodeId
+from gslb.store.bundles import ClaimStore
+from gslb.store.signatures import Signer
+from gslb.store.store import WATCHER
+
+INTERVAL_S = 1.0  # between two reports while nothing changes
+
+log = logging.getLogger("gslb.state")
+
+
+class ClaimPublisher:
+    """Sends the claims of one cluster to all nodes. Failures of Redis are logged and retried.
+
+    Start `run` as a task, and call `publish` or `report_error` whenever something has changed.
+
+    Args:
+        config: Provides the cluster's name, its Redis servers and the keys.
+        region: The region that the cluster is.
+        instance: Distinguishes the replicas of the watcher, like the name of a pod.
+
+    Raises:
+        StateError: A Redis URL is invalid.
+    """
+
+    def __init__(self, config: Config, region: str, instance: str) -> None:
+        self._report = WatcherReport()
+        self._encoded = b""
+        self._signer = Signer(config.cluster)
+        self.configure(config)
+        self._wakeups = {
+            ClaimStore(url, config.cluster): asyncio.Event() for url in config.state.redis
+        }
+        node = LocalNode(
+            name=str(NodeId(region, instance)),
+            report_kind=WATCHER,
+            incarnation=int(time.time()),  # a watcher has no disk to count its starts
+            build_payload=self._payload,
+            on_reports=lambda *_: None,  # they are read only to answer their challenges
+        )
+        stores = open_store(config.state.redis, self._signer)
+        self.sync = StoreSync(
+            stores, self._signer, node, clock=time.monotonic, interval_s=INTERVAL_S
+        )
+
+    def configure(self, config: Config) -> None:
+        """Apply the keys of a new configuration."""
+        self._signer.configure(
+            config.secrets.cluster,
+            required=config.state.require_signatures,
+            node_key=config.secrets.node,
+        )
+
+    def publish(self, claims: Iterable[Claim]) -> None:
+        """Replace all claims, and clear the error. Pass the oldest first: they keep their place."""
+        summary = summarize(claims)
+        if summary.omitted and not is_repeat("too many claims"):
+            log.warning(
+                "the cluster has reached the limit of %d claims: omitting the newest of %s",
+                CLAIMS_MAX,
+                some_names(list(summary.omitted)),
+            )
+        encoded = encode_claims(summary)
+        if encoded == self._encoded:
+            self._report = replace(self._report, error="")
+            return
+        self._encoded = encoded
+        self._report = WatcherReport(digest_of(encoded), time.monotonic())
+        for wakeup in self._wakeups.values():
+            wakeup.set()
+
+    def report_error(self, error: str) -> None:
+        """Tell the nodes why the cluster can't be read. They keep the claims that they have."""
+        self._report = replace(self._report, error=error[:ERROR_MAX])
+
+    def _payload(self) -> JsonObject:
+        return {WATCHER_REPORT.name: json_fields(self._report)}
+
+    async def run(self) -> None:
+        """Publish until this coroutine is cancelled. Then call `close`."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self.sync.run())
+            for store, wakeup in self._wakeups.items():
+                tasks.create_task(self._keep_stored(store, wakeup))
+
+    async def _keep_stored(self, store: ClaimStore, wakeup: asyncio.Event) -> None:
+        """Store the claims when they change, and again when Redis has lost them."""
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(INTERVAL_S):
+                    await wakeup.wait()
+            has_changed = wakeup.is_set()
+            wakeup.clear()
+            if self._encoded:
+                with contextlib.suppress(StoreUnavailable):  # StoreSync logs an outage
+                    await store.put(self._report.digest, self._encoded)
+            if has_changed:
+                self.sync.hurry()
+
+    async def close(self) -> None:
+        """Close the connections. The claims stay in effect."""
+        await self.sync.close()
+        await asyncio.gather(*(store.close() for store in self._wakeups))
