@@ -11,18 +11,21 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo check test test-all lint format reference lint-ci docs guards image screenshots bench compare-failures sessions clients drill-report simulate soak attack combinations differential failover-load apps testssl acme-faults fuzz fuzz-codec lock newest clean fresh oldest
+.PHONY: help .venv demo check test test-all lint format reference lint-ci docs guards image screenshots bench compare-failures sessions clients drill-report simulate soak attack combinations differential failover-load apps testssl acme-faults fuzz fuzz-codec fuzz-udp lock newest clean fresh oldest
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 18
 
 .venv: .venv/.tools  ## install gslb, the test tools and the linters in .venv
 
-.venv/.runtime: pyproject.toml requirements-demo.txt .ci/venv
+# The installation compiles the optional C module, if there is a compiler.
+SPEEDUPS := hatch_build.py gslb/edge/dns/_speedups.c
+
+.venv/.runtime: pyproject.toml requirements-demo.txt .ci/venv $(SPEEDUPS)
 	@PYTHON="$(PYTHON)" .ci/venv .venv requirements-demo.txt
 	@touch $@
 
-.venv/.tools: pyproject.toml requirements-dev.txt .ci/venv
+.venv/.tools: pyproject.toml requirements-dev.txt .ci/venv $(SPEEDUPS)
 	@PYTHON="$(PYTHON)" .ci/venv .venv requirements-dev.txt
 	@touch .venv/.runtime $@
 
@@ -106,9 +109,9 @@ screenshots: .venv/.tools  ## take screenshots of the dashboard in light, dark a
 	.ci/apt redis-server:redis-server chromium:chromium img2webp:webp
 	$(BIN)/python -m tests.support.screenshots $(or $(TO),screenshots)
 
-bench: .venv/.tools  ## compare CPU time with gdnsd, nginx and HAProxy; BENCH="--only dns" runs a part
+bench: .venv/.tools  ## compare CPU time with gdnsd, Knot, nginx and HAProxy; BENCH="--only dns" runs a part
 	.ci/apt gdnsd:gdnsd nginx:nginx haproxy:haproxy dnsperf:dnsperf wrk:wrk taskset:util-linux \
-		h2load:nghttp2-client openssl:openssl
+		h2load:nghttp2-client openssl:openssl knotd:knot /usr/share/doc/knot-module-geoip:knot-module-geoip
 	$(BIN)/python tests/bench/run.py $(BENCH)
 
 compare-failures: .venv/.tools  ## count client errors when servers fail behind gslb, nginx and HAProxy; PAIRWISE=1 tries more gslb settings
@@ -171,6 +174,10 @@ fuzz-codec: .venv/.tools  ## fuzz the codec of HTTP/2 under AddressSanitizer, fo
 	.ci/apt clang:clang llvm-cov:llvm cmake:cmake /usr/share/doc/libclang-rt-dev:libclang-rt-dev
 	$(BIN)/python -m tests.codec --minutes $(MINUTES) $(FUZZ)
 
+fuzz-udp: .venv/.tools  ## fuzz the compiled UDP loop under AddressSanitizer, and compare it with the Python loop, for MINUTES
+	.ci/apt gcc:gcc /usr/share/doc/python3-dev:python3-dev
+	$(BIN)/python -m tests.attack.fuzz_udp --minutes $(MINUTES) $(if $(SEED),--seed $(SEED)) $(FUZZ)
+
 MINUTES ?= 30
 soak: .venv/.tools  ## run a cluster under load for MINUTES, with a random fault every 20 s; SEED=7 repeats one
 	.ci/apt redis-server:redis-server ip:iproute2
@@ -203,5 +210,5 @@ oldest:  ## run the tests with the lowest release of each package that pyproject
 	$(MAKE) --assume-old=.venv/.tools BIN=.cache/oldest/bin test-all
 
 clean:  ## remove .venv and all generated files
-	rm -rf .venv .gslb build dist *.egg-info .coverage .cache
+	rm -rf .venv .gslb build dist *.egg-info .coverage .cache gslb/edge/dns/*.so
 	find . -name __pycache__ -prune -exec rm -rf {} + -o -name '.*_cache' -prune -exec rm -rf {} +

@@ -2,15 +2,18 @@
 #   docker build -f deploy/Dockerfile -t gslb .
 ARG PYTHON=python:3.11.15-slim-bookworm
 FROM ${PYTHON} AS build
+# The compiler is for the DNS server's C module, and stays in this stage.
+RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev
 WORKDIR /src
 COPY requirements.txt ./
 RUN python -m venv /opt/gslb \
     && /opt/gslb/bin/pip install --no-cache-dir --disable-pip-version-check --require-hashes -r requirements.txt
-COPY pyproject.toml README.md LICENSE ./
+COPY pyproject.toml hatch_build.py README.md LICENSE ./
 COPY gslb gslb
 COPY regions regions
 COPY data data
 RUN /opt/gslb/bin/pip install --no-cache-dir --disable-pip-version-check --no-deps --no-build-isolation . \
+    && /opt/gslb/bin/python -P -c 'import gslb.edge.dns._speedups' \
     && ln -s "$(/opt/gslb/bin/python -P -c 'from gslb.common.packaged_data import geo_database; print(geo_database())')" /opt/gslb/gslb-geo.mmdb
 
 FROM ${PYTHON}

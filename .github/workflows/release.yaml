@@ -1,4 +1,4 @@
-# For a tag such as v0.3.0: builds the wheel, the container image and the documentation, and attaches them to a draft
+# For a tag such as v0.3.0: builds the wheels, the container image and the documentation, and attaches them to a draft
 # release. A maintainer publishes the draft.
 name: Release
 
@@ -32,10 +32,12 @@ jobs:
             exit 1
           fi
           echo "VERSION=$version" >> "$GITHUB_ENV"
-      - name: Build the wheel
+      - name: Build the wheels, with and without the C module
         run: |
           make check
           .venv/bin/python -m pip wheel --no-deps --no-build-isolation --wheel-dir dist .
+          ls dist/*-abi3-linux_x86_64.whl
+          CC=false .venv/bin/python -m pip wheel --no-deps --no-build-isolation --wheel-dir dist .
       - name: Build the container image
         shell: bash  # with pipefail
         run: |

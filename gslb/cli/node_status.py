@@ -228,6 +228,8 @@ def _process_rows(node: NodeStatus) -> _Rows:
     for process in node.processes:
         markup = "[green]ready[/]" if process.ready else "starting"
         yield process.title, markup, f"pid {process.pid}"
+    if node.dns_loop is not None:
+        yield "DNS loop", node.dns_loop, node.dns_loop_reason
     for worker in node.old_workers:
         count = "" if worker.connections is None else f"{worker.connections} "
         reason = (

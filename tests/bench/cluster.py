@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import http.client
 import json
+import shutil
 import subprocess
 import sys
 import time
@@ -164,6 +166,19 @@ class Cluster:
         process, _ = self.edge_start()
         first, *others = self._workers(process, self.admin)
         return Node("edge-1", process, first, self.frontdoor, self.dns, others=tuple(others))
+
+    def other_edge(self, name: str, **zone: Any) -> Node:
+        """An edge for the same regions, with a configuration of its own that differs in these keys of its zone."""
+        other = copy.copy(self)
+        other._folder = self._folder.with_name(name)
+        other._folder.mkdir()
+        other.dns, other.frontdoor, other.admin = free_port(), free_port(), free_port()
+        for region in REGIONS:
+            shutil.copy(self._folder / f"{region}.yaml", other._folder)
+        shared = other._shared()
+        shared["zones"]["example.com"] |= zone
+        other._write("gslb", shared)
+        return other.edge()
 
     def edge_start(self) -> tuple[subprocess.Popen[bytes], float]:
         """Starts the edge; returns it with the seconds from the command to its first right answer."""

@@ -71,7 +71,9 @@ def _sample(spent: float, seconds: float, answered: int) -> Sample:
     return Sample(spent / answered * 1e6, answered / seconds, spent / seconds)
 
 
-def dnsperf(pids: Sequence[int], port: int, queries: Path, seconds: int) -> Sample:
+def dnsperf(
+    pids: Sequence[int], port: int, queries: Path, seconds: int, *options: str, in_flight: int = 500
+) -> Sample:
     """dnsperf with a file of queries; every answer must be NOERROR."""
     command = [
         "dnsperf",
@@ -86,7 +88,7 @@ def dnsperf(pids: Sequence[int], port: int, queries: Path, seconds: int) -> Samp
         "-c",
         "10",
     ]
-    output, spent, _ = _measured(pids, [*command, "-q", "500"], seconds)
+    output, spent, _ = _measured(pids, [*command, *options, "-q", str(in_flight)], seconds)
     completed = re.search(r"Queries completed:\s+(\d+)", output)
     codes = re.search(r"Response codes:\s+(.*)", output)
     if (

@@ -1,4 +1,4 @@
-"""The servers that gslb is compared with (gdnsd, nginx, HAProxy), and the backends behind the proxies.
+"""The servers that gslb is compared with (gdnsd, Knot, nginx, HAProxy), and the backends behind the proxies.
 
 The peers run on the server's core, the backends on the core of the load. Each peer is configured for one core as an
 operator would do it: no access log, keep-alive on both sides, and the same answers as gslb.
@@ -6,11 +6,13 @@ operator would do it: no access log, keep-alive on both sides, and the same answ
 
 from __future__ import annotations
 
+import os
 import subprocess
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from cluster import resolve
 from machine import (
     LOAD_CORE,
     SERVER_CORE,
@@ -75,6 +77,55 @@ plugins => {{ geoip => {{
     process = processes.start("gdnsd", ["gdnsd", "-c", str(folder), "start"])
     wait_for(f"gdnsd ({processes.log_tail('gdnsd')})", lambda: accepts(port))
     return Peer("gdnsd", port, tuple(tree(process.pid)))
+
+
+def knot(processes: Processes, database: Path, *, signs: bool) -> Peer:
+    """www.example.com by the module geoip, located by our own database; one UDP thread.
+
+    With `signs`, the module onlinesign signs each answer with ECDSA P-256.
+    """
+    name = "knot-signed" if signs else "knot"
+    folder, port = processes.folder / name, free_port()
+    views = "".join(
+        f'  - geo: "{country}"\n    A: 192.0.2.{number}\n    AAAA: 2001:db8::{number}\n'
+        for number, country in enumerate(("*", "US", "IN"), 1)
+    )
+    _write(folder / "views", f"www.example.com:\n{views}")
+    _write(
+        folder / "example.com.zone",
+        "@ SOA ns1 hostmaster 1 7200 1800 259200 900\n@ NS ns1\nns1 A 127.0.0.1\n"
+        "www 30 A 192.0.2.1\nwww 30 AAAA 2001:db8::1\n",  # for clients without a location
+    )
+    config = _write(
+        folder / "knot.conf",
+        f"""server:
+  rundir: "{folder}"
+  listen: 127.0.0.1@{port}
+  udp-workers: 1
+  tcp-workers: 1
+  background-workers: 1
+  edns-client-subnet: on
+database:
+  storage: "{folder}"
+mod-geoip:
+  - id: steered
+    config-file: "{folder}/views"
+    mode: geodb
+    geodb-file: "{database}"
+    geodb-key: country/iso_code
+    ttl: 30
+zone:
+  - domain: example.com
+    storage: "{folder}"
+    module: [mod-geoip/steered{", mod-onlinesign" if signs else ""}]
+""",
+    )
+    process = processes.start(name, ["knotd", "-c", str(config)])
+    wait_for(f"Knot ({processes.log_tail(name)})", lambda: resolve(port))
+    # Knot chooses the cores of its threads itself.
+    for thread in Path(f"/proc/{process.pid}/task").iterdir():
+        os.sched_setaffinity(int(thread.name), {SERVER_CORE})
+    return Peer("Knot, online signing" if signs else "Knot", port, (process.pid,))
 
 
 def _nginx(processes: Processes, name: str, http: str, core: int | str) -> tuple[int, ...]:

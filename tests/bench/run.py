@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
-"""Compares the CPU time of gslb with that of gdnsd, nginx and HAProxy: `make bench`, or this file with its options.
+"""Compares the CPU time of gslb with that of gdnsd, Knot, nginx and HAProxy: `make bench`.
 
 The measured server runs on core 0, the load and the backends on core 1. A result is the CPU time per query or request
 of the processes that do the work (the workers of gslb and nginx, all of gdnsd and HAProxy). The servers of a row are
-measured alternately, three times each; the median counts. Every answer is checked: wrong answers make the row "not
-measured". The exit code is 0 if everything could be measured; with `--strict` it is 1 if a limit is missed.
+measured alternately, three times each (DNS: nine times); the median counts. Every answer is checked: wrong answers make
+the row "not measured". The exit code is 0 if everything could be measured; with `--strict` it is 1 if a limit is
+missed.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from pathlib import Path
 
 import against
 import cores
-import dns_load
+import dns_answers
 import health_checks
 import load
 import peers
@@ -46,10 +47,8 @@ from machine import (
 from peers import Peer
 from table import Row
 
-from gslb.common.packaged_data import geo_database
-
 MANY_SERVERS = 10_000
-PROGRAMS = ("taskset", "gdnsd", "nginx", "haproxy", "dnsperf", "wrk", "h2load", "openssl")
+PROGRAMS = ("taskset", "gdnsd", "knotd", "nginx", "haproxy", "dnsperf", "wrk", "h2load", "openssl")
 GROUPS = (
     "dns",
     "http",
@@ -82,37 +81,6 @@ def small(options: Options, pids: Sequence[int], port: int, *head: str) -> Run:
 
 
 # The groups
-
-
-def dns_rows(options: Options, processes: Processes, edge: Node) -> Iterator[Row]:
-    """Steered answers beside gdnsd, and beside PowerDNS's Lua if asked for."""
-    gdnsd, folder, seconds = peers.gdnsd(processes), processes.folder, options.seconds
-    queries = folder / "queries"
-    queries.write_text(f"{SERVICE} A\n")
-
-    def warm(pids: tuple[int, ...], port: int) -> Run:
-        return lambda: load.dnsperf(pids, port, queries, seconds)
-
-    def varied(pids: tuple[int, ...], port: int, kind: str) -> Run:
-        return lambda: load.resolvers(pids, port, folder / kind, seconds)
-
-    yield from beside(
-        "DNS steered A, warm",
-        warm(edge.pids, edge.dns),
-        {"gdnsd": warm(gdnsd.pids, gdnsd.port)},
-        2.0,
-    )
-    for kind, what in (
-        ("subnets", "DNS random ECS subnets"),
-        ("resolvers", "DNS a mix as resolvers send it"),
-    ):
-        dns_load.save(folder / kind, dns_load.packets(SERVICE, kind))
-        theirs = {"gdnsd": varied(gdnsd.pids, gdnsd.port, kind)}
-        yield from beside(what, varied(edge.pids, edge.dns, kind), theirs, 2.5)
-    if options.with_powerdns:
-        pdns = peers.powerdns(processes, geo_database())
-        theirs = {pdns.name: warm(pdns.pids, pdns.port)}
-        yield from beside("DNS steered A, warm", warm(edge.pids, edge.dns), theirs, 1 / 20)
 
 
 def http_rows(
@@ -394,7 +362,9 @@ def cluster_rows(options: Options, processes: Processes) -> Iterator[Row]:
     if {"dns", "http"} & set(options.groups):
         edge = cluster.edge()
     if "dns" in options.groups:
-        yield from guarded("dns", dns_rows(options, processes, edge))
+        yield from guarded(
+            "dns", dns_answers.rows(processes, cluster, edge, with_powerdns=options.with_powerdns)
+        )
     if {"http", "log", "many", "tcp"} & set(options.groups):
         proxy, redirect, logging_proxy = peers.nginx(processes, servers)
         proxies = proxy, peers.haproxy(processes, servers)

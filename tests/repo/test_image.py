@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.image, pytest.mark.timeout(1200)]
 ROOT = Path(__file__).resolve().parents[2]
 # of this machine, which may know authorities of its own
 CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
-PACKAGES = "python3,python3-venv,python-is-python3,ca-certificates"
+PACKAGES = "python3,libpython3-dev,python3-venv,python-is-python3,ca-certificates"
 SOURCES = ("/etc/apt/sources.list.d/debian.sources", "/etc/apt/sources.list")
 
 

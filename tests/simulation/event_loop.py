@@ -185,6 +185,7 @@ def install() -> None:
     time.sleep = _sleep
     time.thread_time = lambda: 0.0
     socket.socket = SimulatedSocket
+    os.environ["GSLB_DNS_LOOP"] = "python"  # the compiled loop needs real sockets
     select.poll = SimulatedPoll
     _seed_everything_from_random()
     hash_by_creation(asyncio.BaseProtocol)

@@ -93,6 +93,11 @@ class NodeStatus:
     old_workers: Sequence[OldWorker] = ()
     failed_tasks: Annotated[Sequence[FailedTask], doc("those of the last hour")] = ()
     restarts_refused: Annotated[int, doc("the number of restarts in place that were refused")] = 0
+    dns_loop: Annotated[
+        Literal["compiled", "python"] | None,
+        doc("the loop that answers DNS over UDP; null for a region node"),
+    ] = None
+    dns_loop_reason: Annotated[str, doc("why the compiled loop is not used")] = ""
 
 
 @dataclass(frozen=True, slots=True)

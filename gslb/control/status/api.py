@@ -9,7 +9,7 @@ import signal
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import is_dataclass, replace
-from typing import get_type_hints
+from typing import Literal, get_type_hints
 
 from gslb import __version__
 from gslb.admin.explanation import Explanation
@@ -27,6 +27,7 @@ from gslb.control.rollout.component import Reloads
 from gslb.control.rollout.decisions import ReloadRequest
 from gslb.control.rollout.previews import ReloadPreviews
 from gslb.control.status.explain import CompiledZones, ExplainInput, explain
+from gslb.edge.dns import speedups
 from gslb.errors import NodeError
 from gslb.model import RegionStatus, State, World
 from gslb.model.answer_sample import AnswersResponse
@@ -111,6 +112,8 @@ class AdminView:
         context = self._context
         status = self._publisher.status
         now = time.monotonic()
+        is_edge = context.role == "edge"
+        dns_loop: Literal["compiled", "python"] = "compiled" if speedups.MODULE else "python"
         return NodeStatus(
             node=context.node,
             role=context.role,
@@ -130,6 +133,8 @@ class AdminView:
             old_workers=context.scoreboard.old_workers.describe(now),
             failed_tasks=self._workers.failed_tasks(),
             restarts_refused=context.scoreboard.rows[0].header[REFUSED],
+            dns_loop=dns_loop if is_edge else None,
+            dns_loop_reason=speedups.WHY_NOT_COMPILED if is_edge else "",
         )
 
     def _processes(self) -> list[ProcessStatus]:

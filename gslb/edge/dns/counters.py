@@ -78,9 +78,9 @@ class QueryCounters:
         self._cells[self._rcode_cells[rcode]] += 1
         self._cells[self._update_cells[result]] += 1
 
-    def unsent(self) -> None:
-        """Count an answer that the socket refused to send."""
-        self._cells[self._drop_cells["send_failed"]] += 1
+    def unsent(self, count: int = 1) -> None:
+        """Count answers that the socket refused to send."""
+        self._cells[self._drop_cells["send_failed"]] += count
 
     def truncated(self) -> None:
         """Count an answer with the TC flag, which makes the client retry over TCP."""

@@ -3,19 +3,14 @@
 gslb.edge.dns.server calls `Responder.respond` for every packet. A query takes one of three paths,
 listed from the fastest to the slowest:
 
-1. Cached. The flags, counts and name of the query (in lower case) and the fixed bytes after the
-   name (type, class, OPT) select its `QueryShape`. The client's address or subnet selects its
-   class. Together they give the answer, which is joined with the question as received. Nothing is
-   parsed. Queries with client subnets and cookies take this path, too.
+1. Cached (gslb.edge.dns.query_cache). The bytes of the query select an entry, and the client's
+   address or subnet selects its class. Together they give the answer, which is joined with the
+   question as received. Nothing is parsed. Queries with client subnets and cookies take this path,
+   too. `_speedups.c` does the same in C, and must be changed together with it.
 2. Steered (gslb.edge.dns.steered_answers). The client's class has no answer for this Status yet.
    The steering engine decides once for all clients of the class.
-3. Slow. The query is parsed and looked up in the zones. Its shape is cached if the name is
+3. Slow. The query is parsed and looked up in the zones. Its answer is cached if the name is
    configured.
-
-The cache key is safe because lower-casing changes only the bytes 0x41 to 0x5A. Label lengths end at
-0x3F, and the flags and counts of a cached key have no byte from 0x61 to 0x7A, so packets with the
-same key differ only in the case of letters. Type and class are not lower-cased (type 65 would
-become 97). Every cache has a size limit.
 
 The key of every cached answer includes the question and the DO bit (RFC 3225), and for a steered
 name the client's class. No answer is sent from its `valid_until` on: `respond` checks the earliest
@@ -25,33 +20,30 @@ expiry of all cached answers.
 from __future__ import annotations
 
 import contextlib
-import math
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Mapping
 from collections.abc import Set as AbstractSet
 
-from gslb.common.telemetry import Counters
+from gslb.common.telemetry import Cells, Counters
 from gslb.edge.dns import edns
 from gslb.edge.dns.answers import Response, fit, header, header_flags, pieces, resolve, variant_of
 from gslb.edge.dns.counters import QueryCounters
 from gslb.edge.dns.edns import Cookies, Edns, encode_option, opt_record, parse_opt, parse_options
-from gslb.edge.dns.steered_answers import CachedAnswer, SteeredAnswers, SteeredName
+from gslb.edge.dns.query_cache import NET_24, Entry, QueryCache, QueryShape, StaticAnswer
+from gslb.edge.dns.steered_answers import (
+    CachedAnswer,
+    CacheMissLimitError,
+    SteeredAnswers,
+    SteeredName,
+)
 from gslb.edge.dns.wire import (
     AXFR,
     CLASS_IN,
-    CNAME,
-    DNAME,
     FORMERR,
     HEADER_BYTES,
-    HTTPS,
     IXFR,
-    MX,
     NOERROR,
     NOTIMP,
-    NS,
     OPCODE_MASK,
-    SOA,
-    SRV,
-    SVCB,
     Query,
     error_response,
     is_update,
@@ -65,8 +57,6 @@ from gslb.errors import WireError
 from gslb.model import Plan, World
 from gslb.steering.geo.locate import Locator
 
-# The limit on cached query shapes. There is one for each name, type and variant of EDNS.
-SHAPES_MAX = 8192
 NODE_ID_BYTES_MAX = 64
 TCP_BYTES_MAX = 65_535
 # A longer query gets FORMERR without being parsed.
@@ -74,76 +64,23 @@ QUERY_BYTES_MAX = {"udp": 512, "tcp": 4096}
 # Returned for packets that have to be relayed: dynamic updates, signed queries and zone transfers.
 FOR_CONTROL = b""
 
-# A client subnet option up to its address, for an IPv4 /24, which nearly all resolvers send.
-_NET_24 = b"\0\x08\0\7\0\1\x18\0"
 # The code and length of a cookie option, without and with a server cookie.
 _COOKIE_8 = b"\0\x0a\0\x08"
 _COOKIE_24 = b"\0\x0a\0\x18"
 _BYTE = tuple(bytes((number,)) for number in range(256))
 _KEEPALIVE = encode_option(edns.KEEPALIVE, int(10 * edns.IDLE_TIMEOUT_S).to_bytes(2, "big"))
 _NO_BLOCK = (None, b"")
-# If its first record has one of these types, an answer may depend on other names.
-_DEPENDENT_TYPES = {
-    kind.to_bytes(2, "big") for kind in (CNAME, SOA, DNAME, NS, MX, SRV, SVCB, HTTPS)
-}
-# These are RD, AD and CD. A query with any other flag takes the slow path.
-_CACHEABLE_FLAGS = 0x0130
 
 
-class QueryShape:
-    """A cache entry for queries that are equal except for their ID, letter case and EDNS options.
-
-    It holds everything that the fast path needs to answer them. A shape is cached only if every
-    answer to it fits into a UDP packet.
-
-    Attributes:
-        answer: The answer for all clients, or None if the name is steered.
-        steered: The steered name, or None if there is one `answer` for all clients.
-        ready: The dictionary of this name in `steered`. This reference saves a lookup, as do `keys`
-            and `blocks`.
-        variant: The index into `CachedAnswer.heads`.
-        options_bytes: The total length of the query's EDNS options.
-        opt: The response's OPT record without options, or b"" if the query has no EDNS.
-    """
-
-    __slots__ = (
-        "answer",
-        "blocks",
-        "keys",
-        "opt",
-        "opt_both",
-        "opt_cookie",
-        "opt_head",
-        "opt_net",
-        "options_bytes",
-        "ready",
-        "steered",
-        "variant",
-    )
-
-    def __init__(
-        self,
-        query: Query,
-        parsed: Edns | None,
-        answer: CachedAnswer | None,
-        steered: SteeredName | None,
-    ) -> None:
-        """Exactly one of `answer` and `steered` is given."""
-        self.answer = answer
-        self.steered = steered
-        self.ready: dict[Hashable, CachedAnswer] = steered.ready if steered else {}
-        self.keys: dict[str, Hashable] = steered.keys if steered else {}
-        self.blocks: dict[bytes, tuple[int, bytes]] = steered.blocks if steered else {}
-        self.variant = variant_of(query.flags, edns=parsed is not None)
-        self.options_bytes = len(query.opt[2]) if query.opt is not None else 0
-        self.opt = opt_record(flags=parsed.flags) if parsed is not None else b""
-
-        # The constant beginnings of the OPT record for the common options. They include the length
-        # of the options and, with an IPv4 /24, the client subnet option up to its scope.
-        self.opt_head = self.opt[:-1]
-        self.opt_cookie = self.opt_head + b"\x1c"
-        self.opt_net = self.opt_head + b"\x0b" + _NET_24[:-1]
-        self.opt_both = self.opt_head + b"\x27" + _NET_24[:-1]
+# What `_speedups.c` needs to answer cached queries: the shapes, the type of steered entries, the
+# functions for an uncached IPv4 /24 and for a cookie, and the counters.
+FastPath = tuple[
+    dict[bytes, QueryShape],
+    type[SteeredName],
+    Callable[[SteeredName, bytes], tuple[CachedAnswer, bytes] | None],
+    Callable[[bytes, str], bytes],
+    Cells,
+]
 
 
 class Responder:
@@ -186,10 +123,8 @@ class Responder:
         self._cookies = Cookies(cookie_secret)
         self._unix_s = unix_s
 
-        # The cached shapes. The outer key is the query's flags, counts and name in lower case. The
-        # inner key is the fixed bytes after the name.
-        self._shapes: dict[bytes, dict[bytes, QueryShape]] = {}
-        self._shape_count = 0
+        self._cache = QueryCache(self.counters)
+        self._shapes = self._cache.shapes
 
         self._world = world
         self._counters = counters
@@ -252,14 +187,14 @@ class Responder:
         self._world = world
 
     def _reset_caches(self, world: World, locator: Locator) -> None:
-        """Empty all caches together, since a shape refers to its steered name."""
+        """Empty all caches together, since the query cache refers to steered names."""
         self._steered_answers = SteeredAnswers(world, locator, self._counters)
-        self._shapes.clear()
-        self._shape_count = 0
+        self._cache.clear()
 
     def settle(self, transport: str, received: int) -> None:
         """Count a batch of `received` packets after they are answered."""
-        self.counters.settle(transport, received, self._shape_count + self._steered_answers.clients)
+        entries = self._cache.entries + self._steered_answers.clients
+        self.counters.settle(transport, received, entries)
         self._cookies.refresh(self._unix_s())
 
     def allow_cache_misses(self, count: float) -> None:
@@ -290,6 +225,23 @@ class Responder:
 
     # The fast path
 
+    def fast_path(self, now: float, *, uses_cache: bool) -> FastPath:
+        """Return what the compiled loop needs for one batch.
+
+        Without `uses_cache`, the loop finds no answer, and passes all packets on.
+        """
+        if now >= self._steered_answers.valid_until:
+            self._expire(now)
+
+        def by_ipv4_subnet(steered: SteeredName, net: bytes) -> tuple[CachedAnswer, bytes] | None:
+            try:
+                return self._steered_answers.by_ipv4_subnet(steered, net, now)
+            except CacheMissLimitError:
+                return None  # the packet goes to `respond`, which raises it again
+
+        shapes = self._shapes if uses_cache else {}
+        return shapes, SteeredName, by_ipv4_subnet, self._cookies.option, self._cells
+
     # `respond` and `_with_options` run for nearly every query. They are dense on purpose: offsets
     # are literals and look-ups are inlined, since each call, global name or allocation costs
     # throughput. Measure any change with `make bench`.
@@ -315,20 +267,25 @@ class Responder:
         # from there cover its type and class, and an OPT record up to its first byte of options.
         end = wire.find(0, 12)
         try:
-            shape = self._shapes[wire[2:end].lower()][wire[end : end + 17]]
+            shape = self._shapes[wire[2:12] + wire[end : end + 17]]
+            entry = shape.names[wire[12:end].lower()]
         except KeyError:
             return self._respond_slowly(wire, source, transport, now)
 
         if shape.options_bytes:
-            return self._with_options(shape, wire, end, source, now) or self._respond_slowly(
+            return self._with_options(shape, entry, wire, end, source, now) or self._respond_slowly(
                 wire, source, transport, now
             )
 
         # The query has no EDNS options, so only its source address can select the answer.
-        try:
-            answer = shape.answer or shape.ready[shape.keys[source]]
-        except KeyError:
-            answer = self._by_source(shape, source, now)
+        answer: StaticAnswer | CachedAnswer
+        if isinstance(entry, SteeredName):
+            try:
+                answer = entry.ready[entry.keys[source]]
+            except KeyError:
+                answer = self._steered_answers.by_source(entry, source, now)
+        else:
+            answer = entry
 
         # Join the query's ID, the cached header, the question as received, and the cached records.
         self._cells[answer.cell] += 1
@@ -337,7 +294,7 @@ class Responder:
         )
 
     def _with_options(
-        self, shape: QueryShape, wire: bytes, end: int, source: str, now: float
+        self, shape: QueryShape, entry: Entry, wire: bytes, end: int, source: str, now: float
     ) -> bytes | None:
         """Answer a query with EDNS options, or return None if it needs the slow path.
 
@@ -352,7 +309,7 @@ class Responder:
         net = cookie = b""
 
         # A /24 subnet option has 11 bytes, of which the last three are the address.
-        if wire[offset : offset + 8] == _NET_24:
+        if wire[offset : offset + 8] == NET_24:
             net = wire[offset + 8 : offset + 11]
             offset += 11
             remaining -= 11
@@ -367,23 +324,26 @@ class Responder:
             remaining == 23
             and not net
             and wire[offset : offset + 4] == _COOKIE_8
-            and wire[offset + 12 : offset + 20] == _NET_24
+            and wire[offset + 12 : offset + 20] == NET_24
         ):
             cookie, net = wire[offset + 4 : offset + 12], wire[offset + 20 :]
         elif remaining:
-            return self._with_uncommon_options(shape, wire, end, source, now)
+            return self._with_uncommon_options(shape, entry, wire, end, source, now)
 
         # Select the answer. The subnet matters only for a steered name; otherwise its scope is 0.
         scope = b"\0"
-        if not net or shape.steered is None:
-            answer = shape.answer or shape.ready.get(shape.keys.get(source))
+        answer: StaticAnswer | CachedAnswer | None
+        if not isinstance(entry, SteeredName):
+            answer = entry
+        elif not net:
+            answer = entry.ready.get(entry.keys.get(source))
             if answer is None:
-                answer = self._by_source(shape, source, now)
+                answer = self._steered_answers.by_source(entry, source, now)
         else:
-            class_id, scope = shape.blocks.get(net[:2], _NO_BLOCK)
-            answer = shape.ready.get(class_id)
+            class_id, scope = entry.blocks.get(net[:2], _NO_BLOCK)
+            answer = entry.ready.get(class_id)
             if answer is None:
-                answer, scope = self._steered_answers.by_ipv4_subnet(shape.steered, net, now)
+                answer, scope = self._steered_answers.by_ipv4_subnet(entry, net, now)
         self._cells[answer.cell] += 1
 
         # Build the response, with an OPT record that echoes the options of the query.
@@ -396,7 +356,7 @@ class Responder:
         return b"".join((wire[:2], head, question, answer.tail, shape.opt_both, scope, net, option))
 
     def _with_uncommon_options(
-        self, shape: QueryShape, wire: bytes, end: int, source: str, now: float
+        self, shape: QueryShape, entry: Entry, wire: bytes, end: int, source: str, now: float
     ) -> bytes | None:
         """Answer a query with any other client subnet or cookie, or with ignored options."""
         try:
@@ -409,10 +369,11 @@ class Responder:
             return None
 
         scope = 0
-        if shape.steered is None or subnet is None:
-            answer = self._by_source(shape, source, now)
+        answer: StaticAnswer | CachedAnswer
+        if isinstance(entry, SteeredName):
+            answer, scope = self._steered_answers.by_client(entry, subnet, source, now)
         else:
-            answer, scope = self._steered_answers.by_client(shape.steered, subnet, source, now)
+            answer = entry
 
         options = subnet.option(scope) if subnet is not None else b""
         if cookie:
@@ -423,13 +384,6 @@ class Responder:
         return b"".join(
             (wire[:2], answer.heads[shape.variant], wire[12 : end + 5], answer.tail, opt)
         )
-
-    def _by_source(self, shape: QueryShape, source: str, now: float) -> CachedAnswer:
-        """Return the answer for a client without a client subnet."""
-        if shape.steered is None:
-            assert shape.answer is not None  # a shape has one or the other
-            return shape.answer
-        return self._steered_answers.by_source(shape.steered, source, now)
 
     # The slow path
 
@@ -488,7 +442,7 @@ class Responder:
             opt = self._encode_opt(parsed, response, scope, source, transport)
             udp_max = min(parsed.payload_bytes, edns.PAYLOAD_BYTES)
 
-        # The fast path never truncates, so cache the shape only if every possible answer fits.
+        # The fast path never truncates, so cache the name only if every possible answer fits.
         # Names that aren't configured are never cached, or random ones could fill the cache.
         used_bytes = HEADER_BYTES + len(query.question)
         longest = steered.longest if steered is not None else len(answer.tail)
@@ -497,9 +451,8 @@ class Responder:
             and response.rcode == NOERROR
             and used_bytes + longest + edns.OPT_BYTES_MAX <= udp_max
         ):
-            self._cache_shape(
-                wire, QueryShape(query, parsed, None if steered else answer, steered), query
-            )
+            self._cache.add(wire, query, parsed, steered or answer)
+            self._track_expiry()
 
         room = (TCP_BYTES_MAX if transport == "tcp" else udp_max) - used_bytes - len(opt)
         variant = variant_of(query.flags, edns=parsed is not None)
@@ -563,64 +516,18 @@ class Responder:
     def _expire(self, now: float) -> None:
         """Drop the expired answers, and all steered ones, which the engine decides again."""
         self._steered_answers.clear_all_answers()
-        self._steered_answers.valid_until = math.inf
-        self._drop_answers(lambda _, answer: answer.valid_until <= now)
+        self._cache.expire(now)
+        self._steered_answers.valid_until = self._cache.valid_until
 
     def _forget(self, names: set[bytes]) -> None:
         """Drop cached answers that may depend on these names, or show the serial of their zone."""
         if names:
-            self._drop_answers(
-                lambda name, answer: name in names or answer.tail[2:4] in _DEPENDENT_TYPES
-            )
+            self._cache.forget(names)
 
-    def _drop_answers(self, outdated: Callable[[bytes, CachedAnswer], bool]) -> None:
-        """Drop the answers of unsteered names for which `outdated(name, answer)` is true."""
-        for key, shapes in tuple(self._shapes.items()):
-            for fixed_bytes, shape in tuple(shapes.items()):
-                if shape.answer is None:
-                    continue
-
-                # The key starts with 10 bytes of flags and counts, and lacks the name's final zero.
-                if outdated(key[10:] + b"\0", shape.answer):
-                    del shapes[fixed_bytes]
-                    self._shape_count -= 1
-                else:
-                    self._track_expiry(shape.answer)
-
-    def _track_expiry(self, answer: CachedAnswer) -> None:
+    def _track_expiry(self) -> None:
         self._steered_answers.valid_until = min(
-            self._steered_answers.valid_until, answer.valid_until
+            self._steered_answers.valid_until, self._cache.valid_until
         )
-
-    def _cache_shape(self, wire: bytes, shape: QueryShape, query: Query) -> None:
-        """Cache the shape of a query, unless the query is unusual."""
-        end = wire.index(0, 12)
-        additionals = 0 if query.opt is None else 1
-        is_usual = (
-            wire[4:12] == b"\0\1\0\0\0\0\0" + _BYTE[additionals]
-            and not query.flags & ~_CACHEABLE_FLAGS
-        )
-
-        # The fast path takes the first zero byte for the end of the name. That is wrong for a name
-        # with a zero inside a label, so such a name can't be cached.
-        if not is_usual or end != 11 + len(query.name):
-            return
-
-        if self._shape_count >= SHAPES_MAX:
-            self.counters.evicted(self._shape_count)
-            self._shapes.clear()
-            self._shape_count = 0
-
-        shapes = self._shapes.setdefault(wire[2:end].lower(), {})
-        fixed_bytes = wire[end : end + 17]
-
-        # The shape may be cached already, because a query with NSID always takes the slow path.
-        if fixed_bytes not in shapes:
-            self._shape_count += 1
-        shapes[fixed_bytes] = shape
-
-        if shape.answer is not None:
-            self._track_expiry(shape.answer)
 
 
 def _refuse(wire: bytes, query: Query, rcode: int) -> bytes:

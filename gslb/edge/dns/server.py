@@ -2,7 +2,8 @@
 
 UDP: each wake-up of the event loop reads a limited batch of packets, and nothing is logged for
 single packets. A burst is answered in full. In a sustained flood, clients without a cached answer
-get a truncated one, so that they retry over TCP.
+get a truncated one, so that they retry over TCP. There are two loops with the same behaviour: one
+in Python, which is the reference, and an optional compiled one (`_speedups.c`).
 
 TCP (RFC 7766): queries are answered in order, including pipelined ones, and clients are served
 round-robin. A client may have any number of connections until descriptors or memory run out: see
@@ -19,6 +20,7 @@ import errno
 import itertools
 import logging
 import math
+import mmap
 import random
 import socket
 import struct
@@ -31,6 +33,7 @@ from typing import Protocol, cast
 from gslb.common.limit_log import LimitLog
 from gslb.common.request_logs.request_log import RequestLog
 from gslb.common.tasks import keep_running
+from gslb.edge.dns import speedups
 from gslb.edge.dns.connection_set import ConnectionSet
 from gslb.edge.dns.edns import IDLE_TIMEOUT_S
 from gslb.edge.dns.query_lines import QueryLines
@@ -180,6 +183,13 @@ class UdpServer:
         self._backlog_at = -math.inf
         self._burst = 0
 
+        # For the compiled loop. Only those pages of the buffer take memory that packets have used.
+        self._speedups = speedups.MODULE
+        self._buffer = mmap.mmap(-1, BATCH_MAX * FULL_READ_BYTES, mmap.MAP_PRIVATE)
+        self._has_query_log = False
+        # The long packets of its last batch, each of which is relayed in a turn of its own.
+        self._long_packets: deque[tuple[bytes, tuple[str, int]]] = deque()
+
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def start(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -189,6 +199,7 @@ class UdpServer:
     def log_to(self, query_log: RequestLog[QueryLines] | None) -> None:
         """Start, change or stop the query log."""
         self.respond = logged(self._responder.respond, query_log)
+        self._has_query_log = query_log is not None
 
     def close(self) -> None:
         """Answer a last batch of queued packets, and close the socket."""
@@ -204,9 +215,8 @@ class UdpServer:
 
     def _drain(self) -> None:
         """Answer up to BATCH_MAX packets. The event loop calls this again if there are more."""
-        # This loop runs for every UDP query. It is dense on purpose: methods are bound to locals
-        # and no helper is called for a normal query, since each call costs throughput.
-        receive, send, respond = self._sock.recvfrom, self._sock.sendto, self.respond
+        if self._long_packets:
+            return
         now = self._now()
 
         # Only an update needs a full read. A worker with a backlog saves time with short reads,
@@ -214,11 +224,34 @@ class UdpServer:
         reads_in_full = self._responder.takes_updates and (
             self._has_truncated_update or not self._has_backlog
         )
-        received, packet_bytes = 0, FULL_READ_BYTES if reads_in_full else SHORT_READ_BYTES
+        packet_bytes = FULL_READ_BYTES if reads_in_full else SHORT_READ_BYTES
 
         # During a flood, only a few uncached queries of each batch get a full answer.
         if self._flooded:
             self._responder.allow_cache_misses(CACHE_MISSES_MAX)
+
+        if self._speedups is None:
+            received, source = self._answer_one_by_one(packet_bytes, now)
+        else:
+            received, source = self._answer_batch(packet_bytes, now)
+
+        if received:
+            self._responder.settle("udp", received)
+        if self._flooded:
+            self._responder.allow_cache_misses(math.inf)
+
+        # A full batch suggests that more packets are waiting. Only then is the queue measured.
+        self._has_backlog = received == BATCH_MAX
+        self._flooded = received == BATCH_MAX and self._is_flood(now)
+        if self._flooded:
+            self._limit_log.reached(BuiltinLimit.DNS_UDP_QUEUE, client=source)
+
+    def _answer_one_by_one(self, packet_bytes: int, now: float) -> tuple[int, str]:
+        """Run the Python loop. Return the number of packets, and the source of the last one."""
+        # This loop runs for every UDP query. It is dense on purpose: methods are bound to locals
+        # and no helper is called for a normal query, since each call costs throughput.
+        receive, send, respond = self._sock.recvfrom, self._sock.sendto, self.respond
+        received, peer = 0, ("", 0)
 
         for _ in range(BATCH_MAX):
             try:
@@ -226,11 +259,8 @@ class UdpServer:
             except BlockingIOError:
                 break
             except OSError as error:
-                # An error such as an ICMP message about an earlier answer leaves the socket usable.
-                if error.errno in _TEMPORARY_ERRORS:
+                if self._survives(error):
                     continue
-                log.error("stopped reading from a DNS socket: %s", error)
-                self._stop()
                 break
 
             received += 1
@@ -252,16 +282,63 @@ class UdpServer:
                 if len(wire) > QUERY_BYTES_PER_TURN:
                     break
 
-        if received:
-            self._responder.settle("udp", received)
-        if self._flooded:
-            self._responder.allow_cache_misses(math.inf)
+        return received, peer[0]
 
-        # A full batch suggests that more packets are waiting. Only then is the queue measured.
-        self._has_backlog = received == BATCH_MAX
-        self._flooded = received == BATCH_MAX and self._is_flood(now)
-        if self._flooded:
-            self._limit_log.reached(BuiltinLimit.DNS_UDP_QUEUE, client=peer[0])
+    def _answer_batch(self, packet_bytes: int, now: float) -> tuple[int, str]:
+        """Run the compiled loop. Return the number of packets, and the source of the last one."""
+        assert self._speedups is not None
+        # The query log is written by `respond`, which must then see cached queries, too.
+        fast_path = self._responder.fast_path(now, uses_cache=not self._has_query_log)
+        respond = partial(self._answer_uncached, packet_bytes, now)
+        try:
+            received, unsent, source = self._speedups.answer_batch(
+                self._sock.fileno(), self._buffer, packet_bytes, fast_path, respond
+            )
+        except BlockingIOError:
+            return 0, ""
+        except OSError as error:
+            self._survives(error)
+            return 0, ""
+
+        if unsent:
+            self._responder.counters.unsent(unsent)
+        return received - len(self._long_packets), source
+
+    def _answer_uncached(
+        self, packet_bytes: int, now: float, wire: bytes, peer: tuple[str, int]
+    ) -> bytes | None:
+        """Return the answer, if any, to a packet that the compiled loop passes on."""
+        try:
+            answer = self.respond(wire, peer[0], "udp", now)
+        except CacheMissLimitError:
+            answer = self._responder.over_tcp(wire)
+        if answer or answer is None:
+            return answer
+
+        if len(wire) <= QUERY_BYTES_PER_TURN:
+            self._relay_packet(wire, peer, is_truncated=len(wire) == packet_bytes)
+        else:
+            if not self._long_packets:
+                asyncio.get_running_loop().call_soon(self._relay_long_packet)
+            self._long_packets.append((wire, peer))
+        return None
+
+    def _relay_long_packet(self) -> None:
+        """Relay one long packet, which may take as much time as a whole batch."""
+        wire, peer = self._long_packets.popleft()
+        if self._long_packets:
+            asyncio.get_running_loop().call_soon(self._relay_long_packet)
+        self._relay_packet(wire, peer, is_truncated=False)
+        self._responder.settle("udp", 1)
+
+    def _survives(self, error: OSError) -> bool:
+        """Whether the socket is usable after a failed read. If it isn't, reading stops."""
+        # An example is an ICMP message about an earlier answer.
+        if error.errno in _TEMPORARY_ERRORS:
+            return True
+        log.error("stopped reading from a DNS socket: %s", error)
+        self._stop()
+        return False
 
     def _relay_packet(self, wire: bytes, peer: tuple[str, int], *, is_truncated: bool) -> None:
         """Relay a packet that `respond` can't answer."""

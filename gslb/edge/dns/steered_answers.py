@@ -153,8 +153,7 @@ class SteeredName:
     of the answer, so each chain has its own instance.
 
     This class only holds the caches. `SteeredAnswers` fills them, and the responder's fast path
-    reads `keys`, `blocks` and `ready` directly. It keeps references to these dictionaries, so they
-    are cleared but never replaced.
+    reads `keys`, `blocks` and `ready` directly.
 
     Args:
         response: The result of `resolve`, which has the records that precede the addresses.

@@ -3,13 +3,10 @@
 import pytest
 
 from gslb.edge.dns.answers import pieces, resolve
-from gslb.edge.dns.responder import QueryShape
 from gslb.edge.dns.steered_answers import CachedAnswer, SteeredName
-from gslb.edge.dns.wire import parse_query
 from gslb.edge.dns.zones import Zones
 
 NAME = b"\3www\7example\3com\0"
-QUERY = b"\x12\x34\1\0\0\1\0\0\0\0\0\0" + NAME + b"\0\1\0\1"
 
 
 @pytest.fixture
@@ -57,11 +54,3 @@ def test_no_answer_is_longer_than_the_longest(reply, small):
     steered = SteeredName(reply, NAME)
     configured = [address for region in small.plan.regions.values() for address in region.ipv4]
     assert len(answer(reply, *(bytes(4) for _ in configured)).tail) <= steered.longest
-
-
-def test_a_shape_without_edns_has_no_opt(reply):
-    steered = SteeredName(reply, NAME)
-    shape = QueryShape(parse_query(QUERY), None, None, steered)
-    assert (shape.opt, shape.options_bytes) == (b"", 0)
-    assert shape.ready is steered.ready
-    assert shape.keys is steered.keys

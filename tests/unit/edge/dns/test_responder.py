@@ -25,8 +25,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from gslb.edge.dns import query_cache, steered_answers
 from gslb.edge.dns import responder as responder_module
-from gslb.edge.dns import steered_answers
 from gslb.edge.dns.answers import resolve
 from gslb.edge.dns.responder import Responder
 from gslb.model import (
@@ -763,7 +763,7 @@ def test_a_new_status_reaches_all_names_also_beyond_the_limit(small, tools, monk
 
 def test_what_is_remembered_is_bounded(small, tools, monkeypatch):
     monkeypatch.setattr(steered_answers, "CLIENTS_MAX", 50)
-    monkeypatch.setattr(responder_module, "SHAPES_MAX", 20)
+    monkeypatch.setattr(query_cache, "SHAPES_MAX", 20)
     respond = small.responder.respond
     for number in range(200):
         source = f"4.1.0.{number}"
@@ -779,14 +779,14 @@ def test_what_is_remembered_is_bounded(small, tools, monkeypatch):
         )
         < 60
     )
-    assert sum(map(len, small.responder._shapes.values())) <= 20
+    assert len(small.responder._shapes) <= 20
     small.responder.settle("udp", 400)
     assert small.counters.read("gslb_dns_cache_evictions_total") > 300
 
 
 def test_queries_that_always_take_the_slow_path_do_not_evict_the_cache(small, monkeypatch):
     """Each query with NSID stores its shape again, which must not count as another entry."""
-    monkeypatch.setattr(responder_module, "SHAPES_MAX", 20)
+    monkeypatch.setattr(query_cache, "SHAPES_MAX", 20)
     respond = small.responder.respond
     respond(raw(), "127.0.0.1", "udp", 1.0)
     with_nsid = raw(opt=opt(option(3, b"")))

@@ -1,0 +1,221 @@
+"""The cache from which the responder's fast path answers queries without parsing them.
+
+A query is looked up in two steps. Its flags, its counts and the fixed bytes after its name (type,
+class, OPT) select a `QueryShape`. Its name, in lower case, then selects an entry in that shape's
+table. Shapes that get the same answers share a table, so a name is cached once, however many kinds
+of resolvers ask for it. Entries are small, so that all names of a large zone stay cached.
+
+Lower-casing is safe because it changes only the bytes 0x41 to 0x5A, and label lengths end at 0x3F.
+
+`_speedups.c` reads these objects, too, by the names of their attributes.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Set as AbstractSet
+
+from gslb.edge.dns import edns
+from gslb.edge.dns.answers import variant_of
+from gslb.edge.dns.counters import SCRATCH_CELL, QueryCounters
+from gslb.edge.dns.edns import Edns, opt_record
+from gslb.edge.dns.steered_answers import CachedAnswer, SteeredName
+from gslb.edge.dns.wire import CNAME, DNAME, HEADER_BYTES, HTTPS, MX, NS, SOA, SRV, SVCB, Query
+
+# The limit on cached shapes. There is one for each type, set of flags and variant of EDNS.
+SHAPES_MAX = 8192
+# The limit on the memory of all tables. It is enough for 120,000 answers with one address.
+CACHE_BYTES_MAX = 32 << 20
+# The memory of an entry besides its name and its records, and that of an empty table.
+_ENTRY_BYTES = 240
+_TABLE_BYTES = 1024
+
+# A client subnet option up to its address, for an IPv4 /24, which nearly all resolvers send.
+NET_24 = b"\0\x08\0\7\0\1\x18\0"
+# These are RD, AD and CD. A query with any other flag takes the slow path.
+_CACHEABLE_FLAGS = 0x0130
+# If its first record has one of these types, an answer may depend on other names.
+_DEPENDENT_TYPES = {
+    kind.to_bytes(2, "big") for kind in (CNAME, SOA, DNAME, NS, MX, SRV, SVCB, HTTPS)
+}
+
+
+class StaticAnswer:
+    """The parts of a `CachedAnswer` that the fast path needs, for a name that is not steered."""
+
+    __slots__ = ("heads", "tail")
+    cell = SCRATCH_CELL
+
+    def __init__(self, answer: CachedAnswer) -> None:
+        self.heads = answer.heads
+        self.tail = answer.tail
+
+
+Entry = StaticAnswer | SteeredName
+
+
+class QueryShape:
+    """What queries have in common that differ only in their ID, their name and their EDNS options.
+
+    Attributes:
+        names: The entries by name, in wire form and lower case, without the final zero.
+        variant: The index into `CachedAnswer.heads`.
+        options_bytes: The total length of the query's EDNS options.
+        opt: The response's OPT record without options, or b"" if the query has no EDNS.
+    """
+
+    __slots__ = (
+        "names",
+        "opt",
+        "opt_both",
+        "opt_cookie",
+        "opt_head",
+        "opt_net",
+        "options_bytes",
+        "variant",
+    )
+
+    def __init__(self, query: Query, parsed: Edns | None, names: dict[bytes, Entry]) -> None:
+        self.names = names
+        self.variant = variant_of(query.flags, edns=parsed is not None)
+        self.options_bytes = len(query.opt[2]) if query.opt is not None else 0
+        self.opt = opt_record(flags=parsed.flags) if parsed is not None else b""
+
+        # The constant beginnings of the OPT record for the common options. They include the length
+        # of the options and, with an IPv4 /24, the client subnet option up to its scope.
+        self.opt_head = self.opt[:-1]
+        self.opt_cookie = self.opt_head + b"\x1c"
+        self.opt_net = self.opt_head + b"\x0b" + NET_24[:-1]
+        self.opt_both = self.opt_head + b"\x27" + NET_24[:-1]
+
+
+class _Table:
+    """The entries for one type, class, DO bit and size of UDP packets.
+
+    The names that depend on others or expire are listed, so that they are found without a scan.
+    """
+
+    __slots__ = ("dependent", "expiring", "names")
+
+    def __init__(self) -> None:
+        self.names: dict[bytes, Entry] = {}
+        self.dependent: set[bytes] = set()
+        self.expiring: set[bytes] = set()
+
+
+class QueryCache:
+    """Holds the shapes and their tables. At a limit, it starts again with none.
+
+    Attributes:
+        shapes: The shapes, by bytes 2 to 12 of a query and the 17 bytes from its name's final zero.
+            The fast path keeps a reference to this dictionary, so it is never replaced.
+        entries: The number of entries in all tables.
+        valid_until: The earliest time at which a static answer expires.
+    """
+
+    def __init__(self, counters: QueryCounters) -> None:
+        self.shapes: dict[bytes, QueryShape] = {}
+        self.entries = 0
+        self.valid_until = math.inf
+        self._tables: dict[tuple[int, int, int, int], _Table] = {}
+        self._size_bytes = 0
+        self._counters = counters
+
+    def add(
+        self, wire: bytes, query: Query, parsed: Edns | None, answer: CachedAnswer | SteeredName
+    ) -> None:
+        """Cache the answer to a query, unless the query is unusual.
+
+        The fast path never truncates, so every possible answer must fit into a UDP packet.
+        """
+        if not _is_usual(wire, query):
+            return
+        if self._size_bytes >= CACHE_BYTES_MAX:
+            self._counters.evicted(self.entries)
+            self.clear()
+
+        table = self._table_for(query, parsed)
+        name = query.name[:-1]
+        end = HEADER_BYTES + len(name)
+        key = wire[2:HEADER_BYTES] + wire[end : end + 17]
+        if key not in self.shapes:
+            # The tables stay, so a client that varies its EDNS fields doesn't evict any answer.
+            if len(self.shapes) >= SHAPES_MAX:
+                self._counters.evicted(len(self.shapes))
+                self.shapes.clear()
+            self.shapes[key] = QueryShape(query, parsed, table.names)
+
+        # The name may be cached already: the shape is new, or the query has NSID.
+        if name not in table.names:
+            self._add_entry(table, name, answer)
+
+    def forget(self, names: AbstractSet[bytes]) -> None:
+        """Drop the answers that may depend on these names, or show the serial of their zone."""
+        keys = {name[:-1] for name in names}
+        for table in self._tables.values():
+            self._drop(table, table.dependent)
+            self._drop(table, table.names.keys() & keys)
+
+    def expire(self, now: float) -> None:
+        """If a static answer has expired, drop all that have an expiry."""
+        if now >= self.valid_until:
+            self.valid_until = math.inf
+            for table in self._tables.values():
+                self._drop(table, table.expiring)
+
+    def clear(self) -> None:
+        """Drop everything."""
+        self.shapes.clear()
+        self._tables.clear()
+        self.entries = 0
+        self._size_bytes = 0
+        self.valid_until = math.inf
+
+    def _table_for(self, query: Query, parsed: Edns | None) -> _Table:
+        if parsed is None:
+            key = query.type, query.cls, 0, edns.PAYLOAD_BYTES_MIN
+        else:
+            key = query.type, query.cls, parsed.flags, min(parsed.payload_bytes, edns.PAYLOAD_BYTES)
+        if key not in self._tables:
+            self._tables[key] = _Table()
+            self._size_bytes += _TABLE_BYTES
+        return self._tables[key]
+
+    def _add_entry(self, table: _Table, name: bytes, answer: CachedAnswer | SteeredName) -> None:
+        self.entries += 1
+        self._size_bytes += _ENTRY_BYTES + len(name)
+        if isinstance(answer, SteeredName):
+            table.names[name] = answer
+            return
+
+        table.names[name] = StaticAnswer(answer)
+        self._size_bytes += len(answer.tail)
+        if answer.tail[2:4] in _DEPENDENT_TYPES:
+            table.dependent.add(name)
+        if answer.valid_until < math.inf:
+            table.expiring.add(name)
+            self.valid_until = min(self.valid_until, answer.valid_until)
+
+    def _drop(self, table: _Table, names: set[bytes]) -> None:
+        """Drop the static answers of these names, and empty the set."""
+        for name in names:
+            entry = table.names.get(name)
+            if isinstance(entry, StaticAnswer):
+                del table.names[name]
+                self.entries -= 1
+                self._size_bytes -= _ENTRY_BYTES + len(name) + len(entry.tail)
+        names.clear()
+
+
+def _is_usual(wire: bytes, query: Query) -> bool:
+    """Whether a query has no record but OPT and no rare flag, and the fast path finds its name.
+
+    The fast path takes the first zero byte for the end of the name. That is wrong for a name with a
+    zero inside a label.
+    """
+    return (
+        wire[4:11] == b"\0\1\0\0\0\0\0"
+        and wire[11] == query.opts
+        and not query.flags & ~_CACHEABLE_FLAGS
+        and 0 not in query.name[:-1]
+    )
