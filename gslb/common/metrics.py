@@ -215,7 +215,7 @@ RCODES = (
     "BADCOOKIE",
 )
 UPDATE_RESULTS = (*RCODES[:11], "BADSIG", "BADKEY", "BADTIME")
-DROPS = ("response", "short", "malformed", "send_failed", "overload", "error")
+DROPS = ("response", "short", "malformed", "send_failed", "overload", "overload_known", "error")
 CODES = (
     "200", "301", "302", "307", "308", "400", "403", "404", "405", "408", "413", "414", "417",
     "421", "429", "431", "500", "501", "503", "505",

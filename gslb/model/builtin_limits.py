@@ -143,6 +143,14 @@ class BuiltinLimit(Enum):
         "",
         "edge.workers",
     )
+    DNS_RESPONSE_RATE = (
+        (
+            "a network gets too many large DNS responses over UDP: further ones are truncated, and "
+            "its resolvers retry over TCP"
+        ),
+        "",
+        "edge.dns.rate_limit",
+    )
     DNS_TCP_MEMORY = (
         (
             "DNS connections take too much memory: the client with the most idle or stalled ones "

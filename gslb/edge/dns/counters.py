@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gslb.common.metrics import UPDATE_RESULTS
+from gslb.common.metrics import DROPS, UPDATE_RESULTS
 from gslb.common.telemetry import Counters
 from gslb.edge.dns.wire import NOERROR, RCODES
 
@@ -45,8 +45,7 @@ class QueryCounters:
             name: index("gslb_dns_updates_total", result=name) for name in UPDATE_RESULTS
         }
         self._drop_cells = {
-            reason: index("gslb_dns_dropped_total", reason=reason)
-            for reason in ("response", "short", "send_failed", "error")
+            reason: index("gslb_dns_dropped_total", reason=reason) for reason in DROPS
         }
         self._slow_path_cell = index("gslb_dns_slow_path_total")
         self._truncated_cell = index("gslb_dns_truncated_total")
@@ -81,6 +80,10 @@ class QueryCounters:
     def unsent(self) -> None:
         """Count an answer that the socket refused to send."""
         self._cells[self._drop_cells["send_failed"]] += 1
+
+    def overflowed(self, packets: int, *, is_known: bool) -> None:
+        """Count packets that were never read, because the queue of their socket was full."""
+        self._cells[self._drop_cells["overload_known" if is_known else "overload"]] += packets
 
     def truncated(self) -> None:
         """Count an answer with the TC flag, which makes the client retry over TCP."""

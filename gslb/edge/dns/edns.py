@@ -7,6 +7,7 @@ RFC 8914 (extended errors), RFC 7828 (TCP keepalive). Unknown options are ignore
 from __future__ import annotations
 
 import hashlib
+import hmac
 import math
 from typing import NamedTuple
 
@@ -29,6 +30,9 @@ CLIENT_COOKIE_BYTES = 8
 SERVER_COOKIE_BYTES_MIN = 8
 SERVER_COOKIE_BYTES_MAX = 32
 STAMP_INTERVAL_S = 10.0  # time between two timestamps of server cookies
+# How old a server cookie may be, and how far ahead the clock that made it (RFC 9018 §4.3).
+COOKIE_AGE_MAX_S = 3600
+COOKIE_AHEAD_MAX_S = 300
 ADDRESS_BITS = {1: 32, 2: 128}  # address length by the address families of RFC 7871
 # The longest OPT record that the fast path sends: 11 fixed bytes, 24 for a client subnet, and 28
 # for a cookie.
@@ -194,8 +198,8 @@ class Cookies:
     """Generates server cookies in the layout of RFC 9018 §4: version, reserved, timestamp, hash.
 
     The hash is a keyed BLAKE2b of 8 bytes instead of SipHash-2-4: it is in Python's standard
-    library, and only the nodes of one cluster, which share a secret, need to agree. Cookies are not
-    verified, since none is ever refused: each answer has a new one.
+    library, and only the nodes of one cluster, which share a secret, need to agree. A valid cookie
+    proves the client's address. An invalid one is never refused: each answer has a new one.
     """
 
     __slots__ = ("_keyed_hasher", "_refresh_at", "_stamped_hasher", "_version_and_timestamp")
@@ -219,6 +223,24 @@ class Cookies:
         self._version_and_timestamp = b"\1\0\0\0" + (int(now) & 0xFFFFFFFF).to_bytes(4, "big")
         self._stamped_hasher = self._keyed_hasher.copy()
         self._stamped_hasher.update(self._version_and_timestamp)
+
+    def is_valid_in(self, wire: bytes, source: str) -> bool:
+        """Whether a query has a server cookie that was recently sent to this address.
+
+        The query isn't parsed, since the hash is a proof wherever in the packet it is.
+        """
+        start = wire.find(b"\0\x0a\0\x18", 12)
+        if start < 0:
+            return False
+        cookie = wire[start + 4 : start + 28]
+        client, version_and_timestamp, digest = cookie[:8], cookie[8:16], cookie[16:]
+
+        age_s = int.from_bytes(self._version_and_timestamp) - int.from_bytes(version_and_timestamp)
+        if not -COOKIE_AHEAD_MAX_S <= age_s <= COOKIE_AGE_MAX_S:
+            return False
+        hasher = self._keyed_hasher.copy()
+        hasher.update(version_and_timestamp + client + source.encode())
+        return hmac.compare_digest(hasher.digest(), digest)
 
     def option(self, client: bytes, source: str) -> bytes:
         """Encode the COOKIE option for a client's cookie and address."""

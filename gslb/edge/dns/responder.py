@@ -183,7 +183,8 @@ class Responder:
         """
         self.counters = QueryCounters(counters)
         self._node_id = node_id[:NODE_ID_BYTES_MAX]
-        self._cookies = Cookies(cookie_secret)
+        self.cookies = self._cookies = Cookies(cookie_secret)
+        self._cookies.refresh(unix_s())
         self._unix_s = unix_s
 
         # The cached shapes. The outer key is the query's flags, counts and name in lower case. The
@@ -270,7 +271,8 @@ class Responder:
         """Build an empty answer with TC, which makes the client retry over TCP."""
         try:
             question = wire[HEADER_BYTES : question_end(wire)]
-            opt = opt_record() if wire[11] else b""
+            # The response is never larger than the query, which may only claim to have an OPT.
+            opt = opt_record() if wire[11] and len(wire) >= len(question) + 23 else b""
         except WireError as error:
             self.counters.answered(error.rcode)
             return error_response(wire, error.rcode)

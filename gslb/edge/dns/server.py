@@ -2,7 +2,8 @@
 
 UDP: each wake-up of the event loop reads a limited batch of packets, and nothing is logged for
 single packets. A burst is answered in full. In a sustained flood, clients without a cached answer
-get a truncated one, so that they retry over TCP.
+get a truncated one, so that they retry over TCP. Known resolvers have sockets of their own, and
+large responses are rate limited: see floods/.
 
 TCP (RFC 7766): queries are answered in order, including pipelined ones, and clients are served
 round-robin. A client may have any number of connections until descriptors or memory run out: see
@@ -33,6 +34,7 @@ from gslb.common.request_logs.request_log import RequestLog
 from gslb.common.tasks import keep_running
 from gslb.edge.dns.connection_set import ConnectionSet
 from gslb.edge.dns.edns import IDLE_TIMEOUT_S
+from gslb.edge.dns.floods.guard import FloodGuard
 from gslb.edge.dns.query_lines import QueryLines
 from gslb.edge.dns.responder import Responder
 from gslb.edge.dns.steered_answers import CacheMissLimitError
@@ -85,6 +87,7 @@ SWEEP_INTERVAL_S = 1.0
 BACKLOG = 4096
 _SO_MEMINFO = 55
 # The result of SO_MEMINFO (linux/sock_diag.h) starts with the queued bytes and the buffer's size.
+# It ends with the number of dropped packets.
 _MEMINFO = struct.Struct("=9I")
 
 # Errors that concern a single client, or full buffers. The socket still works after them.
@@ -164,8 +167,10 @@ class UdpServer:
         limit_log: LimitLog,
         *,
         relay: Relay = lambda *_: None,
+        guard: FloodGuard | None = None,
+        is_for_known: bool = False,
     ) -> None:
-        """`now` is the clock of the Status."""
+        """`now` is the clock of the Status. `is_for_known` marks the socket of known resolvers."""
         self._sock = sock
         self._responder = responder
         self._now = now
@@ -179,6 +184,11 @@ class UdpServer:
         # When the queue last exceeded QUEUE_BYTES_MAX, and the packets since that burst began.
         self._backlog_at = -math.inf
         self._burst = 0
+
+        self._guard = guard or FloodGuard(responder, limit_log)
+        self._is_for_known = is_for_known
+        # The kernel's count of dropped packets, which includes those of earlier workers.
+        self._drops = self._queue_state()[2]
 
         self._loop: asyncio.AbstractEventLoop | None = None
 
@@ -240,6 +250,9 @@ class UdpServer:
                 answer = self._responder.over_tcp(wire)
 
             if answer:
+                # Smaller answers are never limited: see FREE_FACTOR in floods/rate_limit.py.
+                if len(answer) > 3 * len(wire) + 56:
+                    answer = self._guard.limit(wire, answer, peer[0], now)
                 try:
                     send(answer, peer)
                 except OSError:
@@ -260,8 +273,26 @@ class UdpServer:
         # A full batch suggests that more packets are waiting. Only then is the queue measured.
         self._has_backlog = received == BATCH_MAX
         self._flooded = received == BATCH_MAX and self._is_flood(now)
+        if received and (self._guard.samples_left or self._flooded):
+            self._sample(wire, answer, peer[0])
+
+    def _sample(self, wire: bytes, answer: bytes | None, source: str) -> None:
+        """Show the guard one packet of a batch."""
+        if self._guard.samples_left:
+            self._guard.sample(wire, answer, source)
         if self._flooded:
-            self._limit_log.reached(BuiltinLimit.DNS_UDP_QUEUE, client=peer[0])
+            self._guard.flooded(source, is_known=self._is_for_known)
+            self._limit_log.reached(BuiltinLimit.DNS_UDP_QUEUE, client=source)
+
+    def _queue_state(self) -> tuple[int, int, int]:
+        """Return the queued bytes, the size of the buffer, and the packets dropped so far."""
+        try:
+            memory = self._sock.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO.size)
+        except OSError:
+            # The socket has been closed, or a sandbox lacks this option.
+            return 0, 0, 0
+        waiting_bytes, buffer_bytes, *_, drops = _MEMINFO.unpack(memory)
+        return waiting_bytes, buffer_bytes, drops
 
     def _relay_packet(self, wire: bytes, peer: tuple[str, int], *, is_truncated: bool) -> None:
         """Relay a packet that `respond` can't answer."""
@@ -278,13 +309,11 @@ class UdpServer:
         Called after each full batch. A query over TCP costs both sides much more than the answer
         that is saved, so the clients of a mere burst are not sent to TCP.
         """
-        try:
-            memory = self._sock.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO.size)
-        except OSError:
-            # The socket has been closed.
-            return False
+        waiting_bytes, buffer_bytes, drops = self._queue_state()
+        if drops > self._drops:
+            self._guard.dropped(drops - self._drops, is_known=self._is_for_known)
+        self._drops = drops
 
-        waiting_bytes, buffer_bytes, *_ = _MEMINFO.unpack(memory)
         if waiting_bytes <= QUEUE_BYTES_MAX:
             return False
 
@@ -438,8 +467,13 @@ class TcpServer:
         connections: TcpConnections,
         *,
         relay: Relay = lambda *_: None,
+        on_query: Callable[[str], None] = lambda _: None,
     ) -> None:
-        """`now` is the clock of the Status. All servers of a worker share `connections`."""
+        """`now` is the clock of the Status. All servers of a worker share `connections`.
+
+        `on_query` gets the address of a client after some of its queries were answered.
+        """
+        self.on_query = on_query
         self.responder = responder
         self.now = now
         self.connections = connections
@@ -661,6 +695,7 @@ class _Connection(asyncio.Protocol):
             server.responder.settle("tcp", queries)
             server.connections.used(self)
         if output:
+            server.on_query(self.source)
             self._transport.write(b"".join(output))  # may call pause_writing
         self._finish_turn(more=more)
 

@@ -1,0 +1,1 @@
+"""Protection against floods of UDP queries: see docs/floods.md."""
