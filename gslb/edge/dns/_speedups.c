@@ -55,6 +55,16 @@ typedef struct {
     Py_buffer cells;
 } FastPath;
 
+/* See `answer_batch`. */
+typedef struct {
+    FastPath fast;
+    PyObject *respond, *limit;
+} Server;
+
+typedef struct {
+    PyObject *wire, *source, *answer;
+} Exchange;
+
 /* Pointers into a query, or NULL for an option that it lacks. */
 typedef struct {
     const char *subnet; /* the whole option */
@@ -273,24 +283,28 @@ static PyObject *address_text(const Peer *peer)
     return PyUnicode_FromStringAndSize(text, size - 1);
 }
 
-/* Return the answer to a packet, or None. */
-static PyObject *answer_packet(
-    const FastPath *fast, PyObject *respond, Span packet, const Peer *peer)
+/* Call `respond` with the peer in the form that `socket.recvfrom` returns. */
+static PyObject *respond_in_python(PyObject *respond, const Exchange *exchange, const Peer *peer)
 {
-    OWNED wire = PyBytes_FromStringAndSize(packet.data, packet.size);
-    OWNED source = wire ? address_text(peer) : NULL;
-    if (!source)
-        return NULL;
-
-    PyObject *answer = respond_from_cache(fast, wire, source);
-    if (answer || PyErr_Occurred())
-        return answer;
-
-    /* The peer has the form that `socket.recvfrom` returns. */
+    PyObject *wire = exchange->wire, *source = exchange->source;
     if (peer->v6.sin6_family != AF_INET6)
         return PyObject_CallFunction(respond, "O(Oi)", wire, source, ntohs(peer->v4.sin_port));
     return PyObject_CallFunction(respond, "O(OiII)", wire, source, ntohs(peer->v6.sin6_port),
                                  ntohl(peer->v6.sin6_flowinfo), peer->v6.sin6_scope_id);
+}
+
+/* Return the answer to a packet, or None. */
+static PyObject *answer_packet(const Server *server, const Exchange *exchange, const Peer *peer)
+{
+    PyObject *wire = exchange->wire, *source = exchange->source;
+    OWNED answer = respond_from_cache(&server->fast, wire, source);
+    if (!answer && !PyErr_Occurred())
+        answer = respond_in_python(server->respond, exchange, peer);
+
+    /* Smaller answers are never limited: see FREE_FACTOR in floods/rate_limit.py. */
+    if (answer && PyBytes_Check(answer) && PyBytes_Size(answer) > 3 * PyBytes_Size(wire) + 56)
+        return PyObject_CallFunctionObjArgs(server->limit, wire, answer, source, NULL);
+    return Py_XNewRef(answer);
 }
 
 /* Return the number of messages that the socket refused. sendmmsg stops at each of them. */
@@ -305,8 +319,7 @@ static int send_all(int fd, struct mmsghdr *messages, int count)
     return unsent;
 }
 
-static PyObject *exchange(
-    int fd, char *buffer, Py_ssize_t packet_bytes, const FastPath *fast, PyObject *respond)
+static PyObject *serve(const Server *server, int fd, char *buffer, Py_ssize_t packet_bytes)
 {
     Peer peers[BATCH_MAX];
     struct iovec packets[BATCH_MAX];
@@ -321,15 +334,19 @@ static PyObject *exchange(
     if (received <= 0)
         return PyErr_SetFromErrno(PyExc_OSError);
 
-    PyObject *answers[BATCH_MAX];
+    Exchange exchanges[BATCH_MAX];
     PyObject *error_type = NULL, *error = NULL, *traceback = NULL;
     int answered = 0;
     for (int i = 0; i < received; i++) {
-        Span answer, packet = {packets[i].iov_base, messages[i].msg_len};
-        answers[i] = answer_packet(fast, respond, packet, &peers[i]);
-        if (answers[i] == Py_None)
+        Exchange *exchange = &exchanges[i];
+        exchange->wire = PyBytes_FromStringAndSize(packets[i].iov_base, messages[i].msg_len);
+        exchange->source = exchange->wire ? address_text(&peers[i]) : NULL;
+        exchange->answer = exchange->source ? answer_packet(server, exchange, &peers[i]) : NULL;
+        if (exchange->answer == Py_None)
             continue;
-        if (as_span(answers[i], &answer)) {
+
+        Span answer;
+        if (as_span(exchange->answer, &answer)) {
             packets[i] = (struct iovec){(void *)answer.data, answer.size};
             messages[answered++] = messages[i];
         } else if (!error_type) {
@@ -341,38 +358,47 @@ static PyObject *exchange(
     }
 
     int unsent = send_all(fd, messages, answered);
-    for (int i = 0; i < received; i++)
-        Py_XDECREF(answers[i]);
-    if (error_type) {
+    Exchange last = exchanges[received - 1];
+    PyObject *result = NULL;
+    if (error_type)
         PyErr_Restore(error_type, error, traceback);
-        return NULL;
+    else
+        result = Py_BuildValue("ii(OOO)", received, unsent, last.wire, last.answer, last.source);
+
+    for (int i = 0; i < received; i++) {
+        Py_XDECREF(exchanges[i].wire);
+        Py_XDECREF(exchanges[i].source);
+        Py_XDECREF(exchanges[i].answer);
     }
-    return Py_BuildValue("iiN", received, unsent, address_text(&peers[received - 1]));
+    return result;
 }
 
 PyDoc_STRVAR(answer_batch_doc,
-    "answer_batch(fd, buffer, packet_bytes, fast_path, respond) -> (received, unsent, source)\n\n"
+    "answer_batch(fd, buffer, packet_bytes, fast_path, respond, limit)\n\n"
     "Read up to `packet_bytes` of up to 64 packets into `buffer`, and answer them.\n"
     "`respond(wire, peer)` returns the answer to a packet that isn't cached, or None.\n"
-    "`source` is that of the last packet. Raises OSError if no packet can be read.");
+    "`limit(wire, answer, source)` returns what to send in place of a large answer.\n"
+    "Return the numbers of packets and of unsent answers, and the last (wire, answer, source).\n"
+    "Raises OSError if no packet can be read.");
 
 static PyObject *answer_batch(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     int fd;
     Py_buffer buffer;
     Py_ssize_t packet_bytes;
-    FastPath fast;
-    PyObject *respond, *result = NULL;
-    if (!PyArg_ParseTuple(arguments, "iw*n(OOOOw*)O", &fd, &buffer, &packet_bytes, &fast.shapes,
-                          &fast.steered_type, &fast.by_ipv4_subnet, &fast.cookie_option,
-                          &fast.cells, &respond))
+    Server server;
+    FastPath *fast = &server.fast;
+    PyObject *result = NULL;
+    if (!PyArg_ParseTuple(arguments, "iw*n(OOOOw*)OO", &fd, &buffer, &packet_bytes, &fast->shapes,
+                          &fast->steered_type, &fast->by_ipv4_subnet, &fast->cookie_option,
+                          &fast->cells, &server.respond, &server.limit))
         return NULL;
 
     if (packet_bytes < 1 || packet_bytes > buffer.len / BATCH_MAX)
         PyErr_SetString(PyExc_ValueError, "the buffer is too small for a batch");
     else
-        result = exchange(fd, buffer.buf, packet_bytes, &fast, respond);
-    PyBuffer_Release(&fast.cells);
+        result = serve(&server, fd, buffer.buf, packet_bytes);
+    PyBuffer_Release(&fast->cells);
     PyBuffer_Release(&buffer);
     return result;
 }

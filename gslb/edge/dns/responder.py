@@ -120,7 +120,8 @@ class Responder:
         """
         self.counters = QueryCounters(counters)
         self._node_id = node_id[:NODE_ID_BYTES_MAX]
-        self._cookies = Cookies(cookie_secret)
+        self.cookies = Cookies(cookie_secret)
+        self.cookies.refresh(unix_s())
         self._unix_s = unix_s
 
         self._cache = QueryCache(self.counters)
@@ -195,7 +196,7 @@ class Responder:
         """Count a batch of `received` packets after they are answered."""
         entries = self._cache.entries + self._steered_answers.clients
         self.counters.settle(transport, received, entries)
-        self._cookies.refresh(self._unix_s())
+        self.cookies.refresh(self._unix_s())
 
     def allow_cache_misses(self, count: float) -> None:
         """Allow this many uncached answers. After them, `respond` raises CacheMissLimitError."""
@@ -205,7 +206,8 @@ class Responder:
         """Build an empty answer with TC, which makes the client retry over TCP."""
         try:
             question = wire[HEADER_BYTES : question_end(wire)]
-            opt = opt_record() if wire[11] else b""
+            # The response is never larger than the query, which may only claim to have an OPT.
+            opt = opt_record() if wire[11] and len(wire) >= len(question) + 23 else b""
         except WireError as error:
             self.counters.answered(error.rcode)
             return error_response(wire, error.rcode)
@@ -240,7 +242,7 @@ class Responder:
                 return None  # the packet goes to `respond`, which raises it again
 
         shapes = self._shapes if uses_cache else {}
-        return shapes, SteeredName, by_ipv4_subnet, self._cookies.option, self._cells
+        return shapes, SteeredName, by_ipv4_subnet, self.cookies.option, self._cells
 
     # `respond` and `_with_options` run for nearly every query. They are dense on purpose: offsets
     # are literals and look-ups are inlined, since each call, global name or allocation costs
@@ -350,7 +352,7 @@ class Responder:
         head, question = answer.heads[shape.variant], wire[12 : end + 5]
         if not cookie:
             return b"".join((wire[:2], head, question, answer.tail, shape.opt_net, scope, net))
-        option = self._cookies.option(cookie, source)
+        option = self.cookies.option(cookie, source)
         if not net:
             return b"".join((wire[:2], head, question, answer.tail, shape.opt_cookie, option))
         return b"".join((wire[:2], head, question, answer.tail, shape.opt_both, scope, net, option))
@@ -377,7 +379,7 @@ class Responder:
 
         options = subnet.option(scope) if subnet is not None else b""
         if cookie:
-            options += self._cookies.option(cookie, source)
+            options += self.cookies.option(cookie, source)
 
         self._cells[answer.cell] += 1
         opt = shape.opt_head + _BYTE[len(options)] + options
@@ -490,7 +492,7 @@ class Responder:
                 opt = opt_record()
                 if cookie := parse_options(options)[1]:
                     rcode = NOERROR
-                    opt = opt_record(self._cookies.option(cookie, source))
+                    opt = opt_record(self.cookies.option(cookie, source))
             elif rcode == NOTIMP and is_short and parse_query(wire[:2] + b"\0" + wire[3:]).opts:
                 # The opcode is unsupported. Parsing the packet as a query has found an OPT record.
                 opt = opt_record()
@@ -504,7 +506,7 @@ class Responder:
         """Encode the OPT record of a response, with the options that the query requests."""
         options = parsed.subnet.option(scope) if parsed.subnet is not None else b""
         if parsed.cookie:
-            options += self._cookies.option(parsed.cookie, source)
+            options += self.cookies.option(parsed.cookie, source)
         if parsed.nsid and self._node_id:
             options += encode_option(edns.NSID, self._node_id)
         if parsed.keepalive and transport == "tcp":
