@@ -9,6 +9,7 @@ import dns.query
 import dns.rcode
 import pytest
 
+from gslb.edge.dns import speedups
 from gslb.tools.demo.clients import get
 from tests.support.sandbox import until
 
@@ -154,6 +155,14 @@ def test_curl_sees_302_for_get_the_region_for_post_and_421_for_an_unknown_host(s
         ).splitlines()[0]
     )
     assert " 421 " in curl("-H", "Host: evil.example", f"{box.front}/x").splitlines()[0]
+
+
+def test_the_status_of_an_edge_names_its_dns_loop(shared):
+    box, _ = shared
+    expected = "compiled" if speedups.MODULE else "python"
+    shown = box.gslb("status", "--node", box.admin).stdout
+    assert f"DNS loop {expected}" in " ".join(shown.split())
+    assert box.status("9471")["dns_loop"] is None
 
 
 def test_status_shows_regions_servers_and_processes(shared):

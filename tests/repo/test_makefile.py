@@ -31,6 +31,7 @@ TARGETS = {
     "combinations",
     "fuzz",
     "fuzz-codec",
+    "fuzz-udp",
     "lock",
     "newest",
     "clean",

@@ -4,6 +4,7 @@ import email
 import importlib.metadata
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import sysconfig
@@ -22,7 +23,10 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 @pytest.fixture(scope="session")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A wheel of this checkout, built with the tools of the environment that runs the tests."""
-    folder = tmp_path_factory.mktemp("wheel")
+    return build_wheel(ROOT, tmp_path_factory.mktemp("wheel"))
+
+
+def build_wheel(source: Path, folder: Path) -> Path:
     command = [
         sys.executable,
         "-m",
@@ -34,7 +38,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
         "--no-index",
     ]
     done = subprocess.run(
-        [*command, "-w", str(folder), str(ROOT)], capture_output=True, text=True, check=False
+        [*command, "-w", str(folder), str(source)], capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stderr
     [built] = folder.glob("*.whl")
@@ -144,6 +148,36 @@ def test_the_metadata_names_licence_python_and_command(unpacked: Path) -> None:
     assert metadata["License-Expression"] == "Apache-2.0"
     assert metadata["Requires-Python"] == ">=3.11"
     assert "gslb = gslb.cli.main:main" in (information / "entry_points.txt").read_text()
+
+
+WHICH_LOOP = (
+    "from gslb.edge.dns import speedups; print(bool(speedups.MODULE), speedups.WHY_NOT_COMPILED)"
+)
+
+
+@pytest.mark.needs("gcc", "python-headers")
+def test_the_sdist_builds_the_compiled_loop_and_no_bad_binary_is_used(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", str(tmp_path)]
+    subprocess.run(command, cwd=ROOT, check=True)
+    wheel = build_wheel(next(tmp_path.glob("*.tar.gz")), tmp_path)
+    assert "-cp311-abi3-linux_" in wheel.name
+    shutil.unpack_archive(wheel, tmp_path, "zip")
+    assert python(tmp_path, tmp_path, WHICH_LOOP).stdout == "True \n"
+
+    (tmp_path / "gslb/edge/dns/_speedups.c").write_text("/* a later version */")
+    assert re.match(r"False .* from another version", python(tmp_path, tmp_path, WHICH_LOOP).stdout)
+    (tmp_path / "gslb/edge/dns/_speedups.abi3.so").write_text("damaged")
+    assert re.match(r"False .* can't be loaded", python(tmp_path, tmp_path, WHICH_LOOP).stdout)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("compiler", ["no-such-compiler", "false"])
+def test_without_a_working_compiler_the_wheel_is_pure(compiler, tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv("CC", compiler)
+    wheel = build_wheel(ROOT, tmp_path)
+    assert wheel.name.endswith("-py3-none-any.whl")
+    shutil.unpack_archive(wheel, tmp_path, "zip")
+    assert re.match(r"False .* with a C compiler", python(tmp_path, tmp_path, WHICH_LOOP).stdout)
 
 
 def test_in_a_checkout_the_samples_are_the_top_level_folders() -> None:

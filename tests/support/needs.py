@@ -9,6 +9,7 @@ import resource
 import shutil
 import socket
 import subprocess
+import sysconfig
 from pathlib import Path
 
 # The PATH with which the run began. Tests get another one (selection.py), so a pytest inside a test sees less.
@@ -34,6 +35,7 @@ PACKAGES = {  # Debian's package for each program
     "dig": "bind9-dnsutils",
     "fish": "fish",
     "flock": "util-linux",
+    "gcc": "gcc",
     "git": "git",
     "haproxy": "haproxy",
     "ip": "iproute2",
@@ -55,6 +57,7 @@ PACKAGES = {  # Debian's package for each program
     "prometheus-alertmanager": "prometheus-alertmanager",
     "promtool": "prometheus",
     "ps": "procps",
+    "python-headers": "python3-dev",
     "redis-cli": "redis-tools",
     "redis-server": "redis-server",
     "ss": "iproute2",
@@ -69,6 +72,7 @@ PACKAGES = {  # Debian's package for each program
 PLUGINS = {  # of PACKAGES, those that have no command, and a path that shows them
     "certbot-dns-rfc2136": "/usr/lib/python3/dist-packages/certbot_dns_rfc2136",
     "knot-geoip": "/usr/share/doc/knot-module-geoip",
+    "python-headers": sysconfig.get_path("include") + "/Python.h",
 }
 MANY_OPEN_FILES = 16_384
 

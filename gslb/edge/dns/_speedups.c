@@ -28,13 +28,15 @@ enum {
     SUBNET_BYTES = 11, /* the client subnet option of an IPv4 /24 */
 };
 
-/* A reference that is released at the end of its scope. */
+/* A buffer and a reference that are released at the end of their scope. */
+#define OWNED_BUFFER __attribute__((cleanup(PyBuffer_Release))) Py_buffer
 #define OWNED __attribute__((cleanup(release))) PyObject *
 static void release(PyObject **object) { Py_XDECREF(*object); }
 
 /* The names of the attributes that are read. */
 #define ATTRIBUTES(X) \
-    X(blocks) X(cell) X(heads) X(keys) X(names) X(opt) X(options_bytes) X(ready) X(tail) X(variant)
+    X(cell) X(classes4) X(heads) X(keys) X(names) X(opt) X(options_bytes) X(ready) X(starts4) \
+    X(table) X(tail) X(variant)
 #define DECLARE(name) static PyObject *attribute_##name;
 ATTRIBUTES(DECLARE)
 #define GET(object, name) PyObject_GetAttr(object, attribute_##name)
@@ -51,7 +53,8 @@ typedef union {
 
 /* See FastPath in responder.py. */
 typedef struct {
-    PyObject *shapes, *steered_type, *by_ipv4_subnet, *cookie_option;
+    PyObject *shapes, *steered_type, *cookie_option;
+    int records_subnets;
     Py_buffer cells;
 } FastPath;
 
@@ -83,6 +86,12 @@ static Py_ssize_t get_number(PyObject *object, PyObject *attribute)
 {
     OWNED number = PyObject_GetAttr(object, attribute);
     return number ? PyLong_AsSsize_t(number) : -1;
+}
+
+static bool get_array(PyObject *object, PyObject *attribute, Py_buffer *buffer)
+{
+    OWNED array = PyObject_GetAttr(object, attribute);
+    return array && PyObject_GetBuffer(array, buffer, PyBUF_SIMPLE) == 0;
 }
 
 /* Return `object.attribute.get(key)`. */
@@ -151,21 +160,49 @@ static bool parse_options(const char *next, Py_ssize_t left, Options *options)
     return left == 0;
 }
 
-/* `net` is the three bytes of an IPv4 /24. */
-static PyObject *by_subnet(const FastPath *fast, PyObject *steered, const char *net, char *scope)
+/* `ClassTable.find` for an IPv4 address. */
+static PyObject *find_class(PyObject *table, uint32_t address, char *scope)
 {
-    PyObject *class_id, *answer = NULL;
-    OWNED prefix = PyBytes_FromStringAndSize(net, 2);
-    OWNED block = look_up(steered, attribute_blocks, prefix);
-    if (block && PyArg_ParseTuple(block, "Oc", &class_id, scope))
-        answer = look_up(steered, attribute_ready, class_id);
-    if (answer || PyErr_Occurred())
+    OWNED_BUFFER starts4 = {0};
+    OWNED_BUFFER classes = {0};
+    if (!get_array(table, attribute_starts4, &starts4)
+        || !get_array(table, attribute_classes4, &classes))
+        return NULL;
+    const uint32_t *starts = starts4.buf;
+    Py_ssize_t count = starts4.len / sizeof *starts;
+    if (!count || classes.len != count * classes.itemsize)
+        return NULL;
+
+    Py_ssize_t index = 0;
+    for (Py_ssize_t left = count; left > 1; left -= left / 2)
+        index += starts[index + left / 2] <= address ? left / 2 : 0;
+
+    /* The scope ends with the first bit that differs from the nearer neighbour of the interval. */
+    int before = index ? __builtin_clz(address ^ (starts[index] - 1)) + 1 : 0;
+    int after = index + 1 < count ? __builtin_clz(address ^ starts[index + 1]) + 1 : 0;
+    *scope = Py_MAX(before, after);
+
+    switch (classes.itemsize) {
+    case 1: return PyLong_FromLong(((uint8_t *)classes.buf)[index]);
+    case 2: return PyLong_FromLong(((uint16_t *)classes.buf)[index]);
+    default: return NULL;
+    }
+}
+
+/* Return the cached answer for the client subnet option of an IPv4 /24. */
+static PyObject *by_subnet(PyObject *steered, const unsigned char *option, char *scope)
+{
+    uint32_t unit = option[8] << 16 | option[9] << 8 | option[10];
+    OWNED table = GET(steered, table);
+    OWNED class_id = table && table != Py_None ? find_class(table, unit << 8, scope) : NULL;
+    PyObject *answer = look_up(steered, attribute_ready, class_id);
+    if (answer || !class_id || PyErr_Occurred())
         return answer;
 
-    OWNED found = PyObject_CallFunction(fast->by_ipv4_subnet, "Oy#", steered, net, (Py_ssize_t)3);
-    if (!found || found == Py_None || !PyArg_ParseTuple(found, "Oc", &answer, scope))
-        return NULL;
-    return Py_NewRef(answer);
+    /* An answer that depends on a hash of the client is valid only for its /24. */
+    *scope = Py_MAX(*scope, 24);
+    OWNED key = Py_BuildValue("OI", class_id, unit);
+    return look_up(steered, attribute_ready, key);
 }
 
 static PyObject *select_answer(
@@ -173,8 +210,10 @@ static PyObject *select_answer(
 {
     if ((PyObject *)Py_TYPE(entry) != fast->steered_type)
         return Py_NewRef(entry);
+    if (options.subnet && fast->records_subnets)
+        return NULL;
     if (options.subnet)
-        return by_subnet(fast, entry, options.subnet + 8, scope);
+        return by_subnet(entry, (const unsigned char *)options.subnet, scope);
     OWNED key = look_up(entry, attribute_keys, source);
     return look_up(entry, attribute_ready, key);
 }
@@ -389,8 +428,8 @@ static PyObject *answer_batch(PyObject *Py_UNUSED(module), PyObject *arguments)
     Server server;
     FastPath *fast = &server.fast;
     PyObject *result = NULL;
-    if (!PyArg_ParseTuple(arguments, "iw*n(OOOOw*)OO", &fd, &buffer, &packet_bytes, &fast->shapes,
-                          &fast->steered_type, &fast->by_ipv4_subnet, &fast->cookie_option,
+    if (!PyArg_ParseTuple(arguments, "iw*n(OOOpw*)OO", &fd, &buffer, &packet_bytes, &fast->shapes,
+                          &fast->steered_type, &fast->cookie_option, &fast->records_subnets,
                           &fast->cells, &server.respond, &server.limit))
         return NULL;
 

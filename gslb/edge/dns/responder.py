@@ -31,7 +31,6 @@ from gslb.edge.dns.edns import Cookies, Edns, encode_option, opt_record, parse_o
 from gslb.edge.dns.query_cache import NET_24, Entry, QueryCache, QueryShape, StaticAnswer
 from gslb.edge.dns.steered_answers import (
     CachedAnswer,
-    CacheMissLimitError,
     SteeredAnswers,
     SteeredName,
 )
@@ -73,13 +72,9 @@ _NO_BLOCK = (None, b"")
 
 
 # What `_speedups.c` needs to answer cached queries: the shapes, the type of steered entries, the
-# functions for an uncached IPv4 /24 and for a cookie, and the counters.
+# function that makes a cookie, whether client subnets must be passed on, and the counters.
 FastPath = tuple[
-    dict[bytes, QueryShape],
-    type[SteeredName],
-    Callable[[SteeredName, bytes], tuple[CachedAnswer, bytes] | None],
-    Callable[[bytes, str], bytes],
-    Cells,
+    dict[bytes, QueryShape], type[SteeredName], Callable[[bytes, str], bytes], bool, Cells
 ]
 
 
@@ -235,14 +230,9 @@ class Responder:
         if now >= self._steered_answers.valid_until:
             self._expire(now)
 
-        def by_ipv4_subnet(steered: SteeredName, net: bytes) -> tuple[CachedAnswer, bytes] | None:
-            try:
-                return self._steered_answers.by_ipv4_subnet(steered, net, now)
-            except CacheMissLimitError:
-                return None  # the packet goes to `respond`, which raises it again
-
+        records_subnets = self._steered_answers.records_subnets
         shapes = self._shapes if uses_cache else {}
-        return shapes, SteeredName, by_ipv4_subnet, self.cookies.option, self._cells
+        return shapes, SteeredName, self.cookies.option, records_subnets, self._cells
 
     # `respond` and `_with_options` run for nearly every query. They are dense on purpose: offsets
     # are literals and look-ups are inlined, since each call, global name or allocation costs

@@ -275,6 +275,11 @@ class SteeredAnswers:
         """Whether there is no room for another steered name."""
         return len(self._steered) >= STEERED_MAX
 
+    @property
+    def records_subnets(self) -> bool:
+        """Whether the sample of `recent_networks` needs more client subnets."""
+        return self._subnets_to_record > 0
+
     def prepare(self) -> None:
         """Count a cache miss, before the work of building its answer is done.
 

@@ -58,7 +58,8 @@ class ClassTable:
     def find(self, address: int, family: int) -> tuple[int, int]:
         """Return a client's class, and the length of the widest prefix that has only this class.
 
-        In `address`, the bits after the source prefix must be zero.
+        In `address`, the bits after the source prefix must be zero. The search for IPv4 is repeated
+        in gslb/edge/dns/_speedups.c.
         """
         if family == 4:
             starts = self.starts4

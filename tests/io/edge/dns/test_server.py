@@ -163,6 +163,7 @@ def on_both_loops(test):
 @pytest.mark.parametrize(
     "host", ["127.0.0.1", pytest.param("::1", marks=pytest.mark.needs("ipv6"))]
 )
+@pytest.mark.usefixtures("udp_loop")
 @on_both_loops
 async def test_udp_and_tcp_answer(host):
     async with Edge(host) as edge:
@@ -175,6 +176,7 @@ async def test_udp_and_tcp_answer(host):
         assert edge.counters.read("gslb_dns_queries_total", transport="tcp") == 1
 
 
+@pytest.mark.usefixtures("udp_loop")
 @on_both_loops
 async def test_what_is_cut_over_udp_is_whole_over_tcp():
     async with Edge() as edge:
@@ -202,6 +204,7 @@ async def dig(edge: Edge, *args: str) -> str:
 
 
 @pytest.mark.needs("dig")
+@pytest.mark.usefixtures("udp_loop")
 @on_both_loops
 async def test_dig_is_content():
     async with Edge() as edge:
@@ -230,6 +233,7 @@ async def test_dig_is_content():
         assert "ns1.example.com." in await dig(edge, "example.com", "NS", "+short")
 
 
+@pytest.mark.usefixtures("udp_loop")
 @on_both_loops
 async def test_a_burst_longer_than_a_batch_is_answered():
     async with Edge() as edge:
@@ -244,6 +248,7 @@ async def test_a_burst_longer_than_a_batch_is_answered():
             assert len(idents) == 200
 
 
+@pytest.mark.usefixtures("udp_loop")
 @on_both_loops
 async def test_in_a_flood_prepared_answers_are_sent_and_other_clients_come_over_tcp(monkeypatch):
     monkeypatch.setattr(server_module, "QUEUE_BYTES_MAX", 1 << 14)
@@ -275,6 +280,7 @@ async def test_in_a_flood_prepared_answers_are_sent_and_other_clients_come_over_
         assert answer.rcode() == dns.rcode.NXDOMAIN
 
 
+@pytest.mark.usefixtures("udp_loop")
 @on_both_loops
 async def test_a_burst_is_not_sent_to_tcp_unless_it_follows_another_one(monkeypatch):
     """Scaled to the smallest buffer that a kernel allows us: 416 KiB, of which these packets take a third."""
@@ -306,6 +312,7 @@ async def test_a_burst_is_not_sent_to_tcp_unless_it_follows_another_one(monkeypa
         assert not await is_truncated()
 
 
+@pytest.mark.usefixtures("udp_loop")
 @on_both_loops
 async def test_rubbish_and_clients_that_are_gone_stop_nothing():
     async with Edge() as edge:
@@ -322,38 +329,23 @@ async def test_rubbish_and_clients_that_are_gone_stop_nothing():
         assert answer.rcode() == dns.rcode.NOERROR
 
 
+@pytest.mark.usefixtures("udp_loop")
 @on_both_loops
 async def test_an_answer_that_cannot_be_sent_is_counted_and_the_next_is_sent(monkeypatch):
     async with Edge() as edge:
-        real = edge.udp_sock
-
-        class Failing:
-            """A socket whose first sends meet full buffers and no route."""
-
-            def __init__(self) -> None:
-                self.errors = [
-                    OSError(105, "no buffers"),
-                    BlockingIOError(11, "again"),
-                    OSError(113, "no route"),
-                ]
-                self.recvfrom = real.recvfrom
-
-            def sendto(self, wire, peer):
-                if self.errors:
-                    raise self.errors.pop()
-                return real.sendto(wire, peer)
-
-        monkeypatch.setattr(edge.udp, "_sock", Failing())
+        # The kernel refuses what is too long for a datagram.
+        answers = iter([bytes(70_000), b"first", bytes(70_000), bytes(70_000), b"second"])
+        monkeypatch.setattr(edge.udp, "respond", lambda *_: next(answers))
         query = framed("www.example.com")[2:]
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
             client.connect((edge.host, edge.port))
             client.setblocking(False)
-            for _ in range(4):
+            for _ in range(5):
                 client.send(query)
             async with asyncio.timeout(DEADLINE_S):
-                assert await asyncio.get_running_loop().sock_recv(client, 4096)
+                for expected in (b"first", b"second"):
+                    assert await asyncio.get_running_loop().sock_recv(client, 4096) == expected
         assert edge.counters.read("gslb_dns_dropped_total", reason="send_failed") == 3
-        monkeypatch.undo()
 
 
 @on_both_loops

@@ -397,7 +397,7 @@ async def test_other_clients_have_their_turn_between_the_queries_of_one():
 
 
 @pytest.fixture
-def udp():
+def udp(udp_loop):
     """A server that is driven by hand, a client, and the sizes of the packets that were relayed."""
     with (
         socket.socket(type=socket.SOCK_DGRAM) as sock,
@@ -409,7 +409,7 @@ def udp():
         sizes = []
         server = UdpServer(
             sock,
-            AllForControl(),
+            Worker().responder,
             time.monotonic,
             LimitLog(),
             relay=lambda wire, source, reply: sizes.append(len(wire)),
@@ -418,10 +418,11 @@ def udp():
 
 
 @pytest.mark.parametrize("size", [479, 717, 60_000])
-def test_the_first_long_update_over_udp_is_read_in_full(udp, size):
+async def test_the_first_long_update_over_udp_is_read_in_full(udp, size):
     server, client, sizes = udp
     client.send(UPDATE.ljust(size))
     server._drain()
+    await asyncio.sleep(0)
     assert sizes == [size]
 
 
@@ -435,12 +436,16 @@ def test_a_worker_with_a_backlog_reads_a_long_update_when_it_comes_again(udp):
     assert sizes == [len(UPDATE)] * 2 * BATCH_MAX + [717]
 
 
-def test_other_sockets_have_their_turn_between_long_updates_over_udp(udp):
+async def test_other_sockets_have_their_turn_between_long_updates_over_udp(udp):
     server, client, sizes = udp
     for _ in range(2):
         client.send(UPDATE.ljust(5000))
     server._drain()
+    await asyncio.sleep(0)
     assert sizes == [5000]
+    server._drain()
+    await asyncio.sleep(0)
+    assert sizes == [5000, 5000]
 
 
 def test_a_flood_of_long_updates_over_udp_is_refused_unread(caplog):
