@@ -35,7 +35,7 @@ def run_with_sanitizers(*, is_planted: bool) -> int:
     environment = {
         "LD_PRELOAD": library,
         "PYTHONMALLOC": "malloc",
-        "ASAN_OPTIONS": "detect_leaks=0",
+        "ASAN_OPTIONS": "detect_leaks=0:malloc_context_size=0:quarantine_size_mb=16",
     }
     with tempfile.TemporaryDirectory() as folder:
         source = Path(folder, SOURCE.name)

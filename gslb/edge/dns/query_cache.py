@@ -93,14 +93,15 @@ class _Table:
     """The entries for one type, class, DO bit and size of UDP packets.
 
     The names that depend on others or expire are listed, so that they are found without a scan.
+    Unlike sets, dictionaries keep the order of allocation, in which dropping is much faster.
     """
 
     __slots__ = ("dependent", "expiring", "names")
 
     def __init__(self) -> None:
         self.names: dict[bytes, Entry] = {}
-        self.dependent: set[bytes] = set()
-        self.expiring: set[bytes] = set()
+        self.dependent: dict[bytes, None] = {}
+        self.expiring: dict[bytes, None] = {}
 
 
 class QueryCache:
@@ -191,13 +192,13 @@ class QueryCache:
         table.names[name] = StaticAnswer(answer)
         self._size_bytes += len(answer.tail)
         if answer.tail[2:4] in _DEPENDENT_TYPES:
-            table.dependent.add(name)
+            table.dependent[name] = None
         if answer.valid_until < math.inf:
-            table.expiring.add(name)
+            table.expiring[name] = None
             self.valid_until = min(self.valid_until, answer.valid_until)
 
-    def _drop(self, table: _Table, names: set[bytes]) -> None:
-        """Drop the static answers of these names, and empty the set."""
+    def _drop(self, table: _Table, names: dict[bytes, None] | set[bytes]) -> None:
+        """Drop the static answers of these names, and empty `names`."""
         for name in names:
             entry = table.names.get(name)
             if isinstance(entry, StaticAnswer):

@@ -2,6 +2,8 @@
 
 import tracemalloc
 
+import pytest
+
 from gslb.edge.dns import query_cache
 from gslb.edge.dns.wire import AAAA, A, encode_name
 from gslb.model import Record, Status, World, ZoneUpdates
@@ -23,6 +25,7 @@ def misses(edge, queries) -> int:
     return edge.counters.read("gslb_dns_slow_path_total") - before
 
 
+@pytest.mark.slow
 def test_50_000_names_in_turn_stay_cached(tools):
     edge, names = edge_with(tools, 50_000)
     queries = [query(name) for name in names]
