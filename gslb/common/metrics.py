@@ -292,6 +292,12 @@ _ALL = (
     ),
     Metric("gslb_dns_cache_entries", "gauge", "DNS answers in the cache."),
     Metric("gslb_dns_cache_evictions_total", "counter", "DNS answers removed from the full cache."),
+    _control(
+        "gslb_dns_known_networks",
+        "gauge",
+        "Networks of [known resolvers](floods.md): `verified`, `regular` or `suspended`.",
+        ("state",),
+    ),
     Metric("gslb_dns_tcp_connections", "gauge", "Open DNS connections over TCP."),
     # An edge's front door
     Metric(

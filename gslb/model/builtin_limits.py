@@ -10,6 +10,7 @@ from enum import Enum, unique
 # Settings of the host, not of gslb's configuration.
 OPEN_FILES = "LimitNOFILE"  # systemd's name for `ulimit -n`
 LOCAL_PORT_RANGE = "net.ipv4.ip_local_port_range"
+SOCKET_OPTION_MEMORY = "net.core.optmem_max"
 
 
 @unique
@@ -150,6 +151,11 @@ class BuiltinLimit(Enum):
         ),
         "",
         "edge.dns.rate_limit",
+    )
+    DNS_KNOWN_RESOLVERS = (
+        "the kernel has no room for all known resolvers: the newest are not protected from floods",
+        "",
+        SOCKET_OPTION_MEMORY,
     )
     DNS_TCP_MEMORY = (
         (

@@ -48,7 +48,7 @@ MediaType = Annotated[
 ]
 
 
-def _or_unlimited(unlimited: float) -> WrapValidator:
+def or_unlimited(unlimited: float) -> WrapValidator:
     """Create a validator that also accepts the keyword `unlimited`, which has this value."""
 
     def validate(value: Any, handler: ValidatorFunctionWrapHandler) -> Any:
@@ -61,7 +61,7 @@ def _or_unlimited(unlimited: float) -> WrapValidator:
 BodySize = Annotated[
     Size,
     SizeRange("1KiB", "1024GiB"),
-    _or_unlimited(UNLIMITED_BYTES),
+    or_unlimited(UNLIMITED_BYTES),
     NullIs(0),
     Hint("size, 1KiB to 1024GiB, or `unlimited`"),
 ]
@@ -90,7 +90,7 @@ class RouteTimeouts:
     ] = 0.0
     total_s: Annotated[
         LongTime,
-        _or_unlimited(math.inf),
+        or_unlimited(math.inf),
         NullIs(0.0),
         Hint("duration, 10ms to 1d, or `unlimited`"),
         doc("from a request's head to the end of its response"),

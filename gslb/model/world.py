@@ -64,6 +64,7 @@ class Plan:
         listeners: This node's HTTP listeners.
         access_log: For the proxy or the front door.
         query_log: For an edge's DNS server.
+        dns_rate_limit_bytes: An edge's `dns.rate_limit`.
         counters: The slot of each metric series; see common/telemetry.py.
     """
 
@@ -88,6 +89,7 @@ class Plan:
     listeners: tuple[Listener, ...] = ()
     access_log: RequestLogRule | None = None
     query_log: RequestLogRule | None = None
+    dns_rate_limit_bytes: int = 0
     counters: Mapping[str, int] = field(default_factory=dict)
 
     @property

@@ -20,6 +20,7 @@ from gslb.control.autoscaling.pool_views import PoolViews
 from gslb.control.bundles.api import BundleApi
 from gslb.control.bundles.component import BundleSync
 from gslb.control.certificates.component import CertificateWatcher
+from gslb.control.floods.component import FloodControl
 from gslb.control.history.component import History
 from gslb.control.history.event_history import EventHistory
 from gslb.control.monitors.agents import AgentMonitor
@@ -184,6 +185,7 @@ class Components:
         if self._registry is None or self._scaler is None:
             return [
                 self.plans.recent,
+                FloodControl(self._context, self._publisher),
                 *self.updates.components,
                 CertificateIssuer(
                     self._context,

@@ -33,6 +33,7 @@ from gslb.runtime.context import (
     Role,
     Sockets,
 )
+from gslb.runtime.dns_sockets import open_udp_pairs
 from gslb.runtime.handover import Inherited, unpack
 from gslb.runtime.shared_memory import DNS, HTTP, HUPS, PROBER, Scoreboard
 from gslb.runtime.sockets import (
@@ -204,7 +205,7 @@ def open_node(options: NodeOptions, start: StartConfig, inherited: Inherited) ->
 
     dns_addresses = expand_wildcards(settings.dns_listen)
     admin_unix, admin_path = open_admin_socket(start.directory.path, options.environment, inherited)
-    dns_udp = open_group(dns_addresses, socket.SOCK_DGRAM, group_size, inherited)
+    dns_udp = open_udp_pairs(dns_addresses, group_size, inherited)
     dns_tcp = open_group(dns_addresses, socket.SOCK_STREAM, group_size, inherited)
     http: list[list[socket.socket]] = [[] for _ in range(serves.count(DNS))]
     http += open_listeners(settings.listeners, group_size, inherited)

@@ -46,7 +46,7 @@ class Sockets:
     """The listening sockets of a node.
 
     `dns_udp`, `dns_tcp` and `http` have one list for each worker. At an edge, the DNS workers come
-    before the HTTP workers.
+    before the HTTP workers. `dns_udp` has two sockets for each address: see dns_sockets.py.
 
     Attributes:
         admin: The sockets of the admin API, which control serves: TCP, then the Unix socket if

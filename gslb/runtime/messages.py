@@ -15,6 +15,8 @@ from gslb.balancer.breakers.outcomes import Outcome
 from gslb.balancer.failed_requests import FailureCounts
 from gslb.balancer.limits.quota import QuotaGrant, QuotaRequest
 from gslb.common.tasks import TaskFailures
+from gslb.edge.dns.floods.networks import Network
+from gslb.edge.dns.floods.report import SourceReport
 from gslb.edge.dns.updates.message import UpdateMessage
 from gslb.health.probing.probes import ProbeResult, ProbeTarget
 from gslb.http.tls.material import TlsSecrets
@@ -95,6 +97,14 @@ class StatusChange(Message):
     aliases: Mapping[str, RegionAddresses | None] = field(default_factory=dict)
     leaders: Mapping[str, Leadership | None] = field(default_factory=dict)
     geo_missing: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class KnownResolvers(Message):
+    """The networks to protect from floods, the most important first, and the verified ones."""
+
+    networks: tuple[Network, ...]
+    verified: frozenset[Network]
 
 
 @dataclass(frozen=True, slots=True)
@@ -251,6 +261,13 @@ class RecentNetworks(Message):
     """A sample of a worker's recent DNS clients: their units (steering/hashing.py), by service."""
 
     networks: Mapping[str, AbstractSet[int]]
+
+
+@dataclass(frozen=True, slots=True)
+class DnsSources(Message):
+    """What a DNS worker has seen of resolvers and floods."""
+
+    report: SourceReport
 
 
 @dataclass(frozen=True, slots=True)

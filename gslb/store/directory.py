@@ -52,6 +52,7 @@ StateFileName = Literal[
     "configuration",
     "bundle",
     "recent-networks",
+    "known-resolvers",
     "leaders",
     "certificates",
     "acme",

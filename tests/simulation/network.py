@@ -163,6 +163,7 @@ class SimulatedSocket:
         self._peer: SimulatedSocket | None = None
         self._peer_address: Address | None = None
         self._error = 0
+        self._reuses_port = False
         self._timeout_s: float | None = None
         self._open_files = 0
         self._closes_with_files = False
@@ -208,8 +209,8 @@ class SimulatedSocket:
     def setblocking(self, _flag: bool) -> None:
         pass
 
-    def setsockopt(self, *_: object) -> None:
-        pass
+    def setsockopt(self, level: int, option: int, *_: object) -> None:
+        self._reuses_port |= (level, option) == (socket.SOL_SOCKET, socket.SO_REUSEPORT)
 
     def getsockopt(self, level: int, option: int, size: int = 0) -> bytes | int:
         if (level, option) == (socket.SOL_SOCKET, socket.SO_ERROR):
@@ -226,6 +227,8 @@ class SimulatedSocket:
             self._address = address
         key = (self._host, self.type, self._address)
         if key in network.bound:
+            if self._reuses_port and self.type == socket.SOCK_DGRAM:
+                return  # the first socket of a group gets all packets
             raise _error(errno.EADDRINUSE)
         network.bound[key] = self
 

@@ -16,8 +16,16 @@ INVALID_CONTENTS = {
     "discovered": {"web": {"id": 1}},
     "incarnation": {"incarnation": "x"},
     "session-secret": {"secret": None},
+    "known-resolvers": {"7f": [1]},
 }
-REPORTED_AS_CORRUPT = {"last-good", "overrides", "alerts", "scaling", "discovered"}
+REPORTED_AS_CORRUPT = {
+    "last-good",
+    "overrides",
+    "alerts",
+    "scaling",
+    "discovered",
+    "known-resolvers",
+}
 
 
 def state_folder(cluster, node):

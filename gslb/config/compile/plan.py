@@ -190,6 +190,7 @@ def compile_plan(
         listeners=served.listen,
         access_log=served.access_log,
         query_log=node.dns.query_log if region is None else None,
+        dns_rate_limit_bytes=node.dns.rate_limit if region is None else 0,
         balancer=balancer,
         forwarding=forwarding,
     )

@@ -297,6 +297,14 @@ class RulesSection(Section):
             "an edge gets more requests to forward than its limit, and redirects those that it can"
         ),
     )
+    dns_flood: AlertRule = Field(
+        AlertRule(for_s=30.0),
+        description="an edge gets more DNS queries over UDP than it can answer",
+    )
+    dns_rate_limited: AlertRule = Field(
+        AlertRule(for_s=300.0),
+        description="an edge truncates large DNS responses because of `edge.dns.rate_limit`",
+    )
     isolated: AlertRule = Field(
         AlertRule(for_s=5.0, level="page"), description="no node sees any region up"
     )

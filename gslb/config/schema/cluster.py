@@ -36,6 +36,7 @@ from gslb.health.probe_options import ProbeOptions
 from gslb.model import AdminAccess, Buffers, FrontDoorMode, Listener, Timeouts
 from gslb.model.keys import Hint, Section, fitting, refusal
 from gslb.model.regions import REGIONS_MAX
+from gslb.model.routes import UNLIMITED_BYTES, or_unlimited
 from gslb.model.types import (
     Address,
     ClusterKeys,
@@ -53,7 +54,7 @@ from gslb.model.types import (
     Url,
     Workers,
 )
-from gslb.model.units import Duration, DurationRange
+from gslb.model.units import Duration, DurationRange, Size, SizeRange
 
 SERVICES_MAX = 10_000
 ZONES_MAX = 10_000
@@ -128,6 +129,16 @@ class DnsSection(Section):
         ("127.0.0.1:5300",),
         description="where DNS queries are answered, over UDP and TCP; `0.0.0.0:53` and "
         "`[::]:53` are all addresses, also those that the machine gets later",
+    )
+    rate_limit: Annotated[
+        Size,
+        SizeRange("1KiB", "1GiB"),
+        or_unlimited(UNLIMITED_BYTES),
+        Hint("size, 1KiB to 1GiB, or `unlimited`"),
+    ] = Field(
+        64 << 10,
+        description="response rate limiting: what a /24 or /48 gets over UDP each second, beyond "
+        "three times the size of its queries: see docs/floods.md",
     )
     query_log: QueryLog | None = Field(
         None, description="a log of a sample of the queries: see docs/logs.md"

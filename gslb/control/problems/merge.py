@@ -29,7 +29,7 @@ BYTES_MAX = 4096  # of the problems in one report
 REGION_PROBLEMS_MAX = 100  # from all nodes of one region together
 QUOTATIONS_MAX = 2  # in one text; if one region lies, the other quotation is true
 COMPLETE_MAX = 8  # a report with more problems may have had no room for all of them
-# Only edges detect these problems, because they concern steering.
+# Only edges detect these problems, because they concern steering or DNS.
 EDGE_RULES = frozenset(
     {
         "region_down",
@@ -41,6 +41,8 @@ EDGE_RULES = frozenset(
         "several_leaders",
         "failback_pending",
         "frontdoor_full",
+        "dns_flood",
+        "dns_rate_limited",
     }
 )
 OLDEST_S = 30 * 86_400.0

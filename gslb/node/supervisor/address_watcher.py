@@ -1,7 +1,7 @@
 """Serves DNS on addresses that the machine gets later, if the node listens on a wildcard.
 
 Such an address may be a virtual one that moves here from another machine. Like the others, it gets
-one socket for each worker, which the supervisor keeps open. If the address leaves, they stay open,
+sockets for each worker, which the supervisor keeps open. If the address leaves, they stay open,
 since it may return.
 """
 
@@ -13,6 +13,7 @@ from collections.abc import Mapping
 
 from gslb.errors import NodeError
 from gslb.runtime.context import NodeContext
+from gslb.runtime.dns_sockets import open_udp_pairs
 from gslb.runtime.handover import Inherited
 from gslb.runtime.sockets import expand_wildcards, open_group
 
@@ -60,7 +61,7 @@ class AddressWatcher:
             )
         sockets = self._context.sockets
         worker_count = len(self._context.sockets.dns_udp)
-        udp = open_group([(host, port)], socket.SOCK_DGRAM, worker_count, Inherited())
+        udp = open_udp_pairs([(host, port)], worker_count, Inherited())
         tcp = open_group([(host, port)], socket.SOCK_STREAM, worker_count, Inherited())
         self._addresses.add((host, port))
         for index in range(worker_count):
@@ -69,7 +70,9 @@ class AddressWatcher:
             if index in workers:
                 try:
                     socket.send_fds(
-                        workers[index], [b"dns"], [udp[index][0].fileno(), tcp[index][0].fileno()]
+                        workers[index],
+                        [b"dns"],
+                        [sock.fileno() for sock in udp[index] + tcp[index]],
                     )
                 except OSError as error:
                     log.warning(

@@ -32,7 +32,7 @@ class DataPlane:
     def linked(self) -> None:
         """Called for each new link to control, which may be a new process."""
 
-    def listen(self, udp: socket.socket, tcp: socket.socket) -> None:
+    def listen(self, udp: socket.socket, known_udp: socket.socket, tcp: socket.socket) -> None:
         """Answer DNS on a new address of the machine, too."""
 
     def drain(self, grace_s: float, *, handover: bool) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 import socket
 import time
@@ -12,17 +13,28 @@ from gslb.common.limit_log import LimitLog
 from gslb.common.request_logs.request_log import RequestLog, renewed
 from gslb.common.tasks import keep_running
 from gslb.common.telemetry import Counters
+from gslb.edge.dns.floods.guard import REPORT_INTERVAL_S, FloodGuard
+from gslb.edge.dns.floods.rate_limit import ResponseRateLimiter
 from gslb.edge.dns.query_lines import QueryLines
 from gslb.edge.dns.responder import Responder
 from gslb.edge.dns.server import TcpConnections, TcpServer, UdpServer
 from gslb.model import Plan, World
+from gslb.model.routes import UNLIMITED_BYTES
 from gslb.node.worker.client_limits import dns_connections_max
 from gslb.node.worker.data_plane import DataPlane, Send
 from gslb.node.worker.geo_locator import GeoLocator
+from gslb.node.worker.source_sorter import SourceSorter
 from gslb.node.worker.update_relay import UpdateRelay
 from gslb.node.worker.zone_transfers import ZoneTransfers
 from gslb.runtime.context import NodeContext
-from gslb.runtime.messages import DnsUpdateAnswer, Message, NewTables, RecentNetworks
+from gslb.runtime.messages import (
+    DnsSources,
+    DnsUpdateAnswer,
+    KnownResolvers,
+    Message,
+    NewTables,
+    RecentNetworks,
+)
 from gslb.runtime.shared_memory import Row
 from gslb.steering.geo.locate import Locator
 
@@ -46,7 +58,11 @@ class DnsPlane(DataPlane):
         self._limit_log = LimitLog(at_edge=True)
         self._connections: TcpConnections  # initialized in `_open`
         self._query_log: RequestLog[QueryLines] | None = None
-        self._networks_task = keep_running("the report of recent clients", self._report_networks)
+        self._workers = max(context.workers, 1)
+        self._limiter = ResponseRateLimiter()
+        self._guard: FloodGuard  # initialized in `_open`
+        self._sorter = SourceSorter(self._workers, self._limit_log)
+        self._tasks = [keep_running("the report of recent clients", self._report_networks)]
 
     async def swap(self, world: World, cookie_secret: bytes) -> None:
         """Use `world` from now on.
@@ -68,6 +84,10 @@ class DnsPlane(DataPlane):
         if is_new_plan:
             self._configure_query_log(world.plan, counters)
             self._limit_log.configure(counters, at_edge=True)
+            # An attacker reaches all workers by varying the source port.
+            limit_bytes = world.plan.dns_rate_limit_bytes
+            is_unlimited = limit_bytes == UNLIMITED_BYTES
+            self._limiter.limit_bytes = math.inf if is_unlimited else limit_bytes / self._workers
 
     def _configure_query_log(self, plan: Plan, counters: Counters) -> None:
         """Start, change or stop the query log."""
@@ -99,10 +119,22 @@ class DnsPlane(DataPlane):
         self._connections = TcpConnections(
             dns_connections_max(shares_process=shares_process), self._limit_log
         )
-        for udp, tcp in zip(
-            sockets.of_worker("dns_udp", index), sockets.of_worker("dns_tcp", index), strict=True
-        ):
-            self._serve_address(responder, relay, udp, tcp)
+        self._guard = FloodGuard(
+            responder, self._limit_log, self._limiter, lambda report: self._send(DnsSources(report))
+        )
+        self._tasks.append(keep_running("the report of DNS sources", self._report_sources))
+        if index == 0:
+            self._tasks.append(keep_running("the known resolvers", self._sorter.run))
+
+        udp = sockets.of_worker("dns_udp", index)
+        tcp = sockets.of_worker("dns_tcp", index)
+        for of_address in zip(udp[::2], udp[1::2], tcp, strict=True):
+            self._serve_address(responder, relay, *of_address)
+
+    async def _report_sources(self) -> None:
+        while True:
+            await asyncio.sleep(REPORT_INTERVAL_S)
+            self._guard.report()
 
     async def _report_networks(self) -> None:
         """Send control a sample of recent client networks. A new Plan empties their caches."""
@@ -115,19 +147,36 @@ class DnsPlane(DataPlane):
                 self._send(RecentNetworks(networks))
 
     def _serve_address(
-        self, responder: Responder, relay: UpdateRelay, udp: socket.socket, tcp: socket.socket
+        self,
+        responder: Responder,
+        relay: UpdateRelay,
+        udp: socket.socket,
+        known_udp: socket.socket,
+        tcp: socket.socket,
     ) -> None:
         """Answer DNS on one address."""
-        servers = (
+        self._sorter.add(udp)
+        udp_servers = [
             UdpServer(
-                udp, responder, time.monotonic, self._limit_log, relay=partial(relay.forward, "udp")
-            ),
+                sock,
+                responder,
+                time.monotonic,
+                self._limit_log,
+                relay=partial(relay.forward, "udp"),
+                guard=self._guard,
+                is_for_known=sock is known_udp,
+            )
+            for sock in (udp, known_udp)
+        ]
+        servers: tuple[UdpServer | TcpServer, ...] = (
+            *udp_servers,
             TcpServer(
                 tcp,
                 responder,
                 time.monotonic,
                 self._connections,
                 relay=partial(relay.forward, "tcp"),
+                on_query=self._guard.verified,
             ),
         )
         for server in servers:
@@ -138,6 +187,9 @@ class DnsPlane(DataPlane):
     def take(self, message: Message) -> None:
         if isinstance(message, NewTables):
             self._geo.take(message)
+        elif isinstance(message, KnownResolvers):
+            self._limiter.verified = message.verified
+            self._sorter.update(message.networks)
         elif isinstance(message, DnsUpdateAnswer) and self._relay is not None:
             self._relay.answered(message)
 
@@ -145,19 +197,20 @@ class DnsPlane(DataPlane):
         if self._relay is not None:
             self._relay.linked()
 
-    def listen(self, udp: socket.socket, tcp: socket.socket) -> None:
+    def listen(self, udp: socket.socket, known_udp: socket.socket, tcp: socket.socket) -> None:
         if self._responder is not None and self._relay is not None:
-            self._serve_address(self._responder, self._relay, udp, tcp)
+            self._serve_address(self._responder, self._relay, udp, known_udp, tcp)
         else:  # there is no World yet, so leave the sockets for `_open`
-            self._context.sockets.dns_udp[self._index].append(udp)
+            self._context.sockets.dns_udp[self._index] += (udp, known_udp)
             self._context.sockets.dns_tcp[self._index].append(tcp)
 
     def drain(self, grace_s: float, *, handover: bool) -> None:
         del grace_s, handover
+        for task in self._tasks:
+            task.cancel()
         for server in self._servers:
             server.close()
 
     def close(self) -> None:
-        self._networks_task.cancel()
         if self._query_log is not None:
             self._query_log.close(wait=True)

@@ -30,7 +30,6 @@ class FloodGuard:
     """Is shared by the UDP and TCP servers of a worker, which calls `report` once a second.
 
     Attributes:
-        limiter: Has no limit until the worker sets one.
         samples_left: How many more calls of `sample` the next report has room for.
     """
 
@@ -38,9 +37,11 @@ class FloodGuard:
         self,
         responder: Responder,
         limit_log: LimitLog,
+        limiter: ResponseRateLimiter | None = None,
         send: Callable[[SourceReport], object] = lambda _: None,
     ) -> None:
-        self.limiter = ResponseRateLimiter()
+        """Without a `limiter`, no response is limited."""
+        self._limiter = limiter or ResponseRateLimiter()
         self.samples_left = SAMPLES_MAX
         self._responder = responder
         self._limit_log = limit_log
@@ -52,7 +53,7 @@ class FloodGuard:
         if self._responder.cookies.is_valid_in(wire, source):
             return answer
         network = network_of(source)
-        if self.limiter.allows(network, len(wire), len(answer), now):
+        if self._limiter.allows(network, len(wire), len(answer), now):
             return answer
 
         self._report.limited += 1

@@ -1,0 +1,1 @@
+"""Learns which resolvers an edge protects from floods, and reports floods."""
