@@ -77,9 +77,9 @@ class QueryCounters:
         self._cells[self._rcode_cells[rcode]] += 1
         self._cells[self._update_cells[result]] += 1
 
-    def unsent(self) -> None:
-        """Count an answer that the socket refused to send."""
-        self._cells[self._drop_cells["send_failed"]] += 1
+    def unsent(self, count: int = 1) -> None:
+        """Count answers that the socket refused to send."""
+        self._cells[self._drop_cells["send_failed"]] += count
 
     def overflowed(self, packets: int, *, is_known: bool) -> None:
         """Count packets that were never read, because the queue of their socket was full."""
