@@ -27,6 +27,7 @@ from pathlib import Path
 import against
 import cores
 import dns_answers
+import floods
 import health_checks
 import load
 import peers
@@ -51,6 +52,7 @@ MANY_SERVERS = 10_000
 PROGRAMS = ("taskset", "gdnsd", "knotd", "nginx", "haproxy", "dnsperf", "wrk", "h2load", "openssl")
 GROUPS = (
     "dns",
+    "floods",
     "http",
     "http2",
     "log",
@@ -347,7 +349,9 @@ def run(options: Options, processes: Processes) -> Iterator[Row]:
         yield from guarded("checks", check_rows(options))
     if "cores" in options.groups:
         yield from guarded("cores", cores.rows(processes.folder, options.seconds))
-    if set(options.groups) - {"pick", "checks", "cores"}:
+    if "floods" in options.groups:
+        yield from guarded("floods", floods.rows(processes.folder, options.seconds))
+    if set(options.groups) - {"pick", "checks", "cores", "floods"}:
         yield from cluster_rows(options, processes)
 
 

@@ -11,6 +11,8 @@ import shutil
 import subprocess
 import time
 
+import dns.message
+import dns.query
 import pytest
 
 from gslb import __version__
@@ -20,6 +22,8 @@ from tests.support.background_load import Load
 from tests.support.config_file import ConfigFile
 from tests.support.constants import NO_PREFIX_TABLES, constants_environment
 from tests.support.cpu_time import hurry
+from tests.support.dns_flood import survivors
+from tests.support.node_processes import workers
 from tests.support.redis_server import RedisServer
 from tests.support.sample_edits import one_worker, without_ap_south
 from tests.support.sandbox import FORK_SERVER, ROOT, running, settled_status, until
@@ -216,6 +220,14 @@ def test_a_running_cluster_is_upgraded_node_by_node(sandbox, last_release):
             for load in (queries, drained, requests):
                 assert load.done
                 assert load.failed == []
+
+            # The sockets that edge-1 took over now protect known resolvers.
+            host, port = sandbox.dns
+            known, unknown = "127.1.0.1", "127.2.0.1"
+            soa = dns.message.make_query("example.com", "SOA")
+            dns.query.tcp(soa, host, START_S, port, source=known)
+            pids = [mixed.cluster.members["edge-1"].process.pid, *workers(sandbox, "9470").values()]
+            until(lambda: survivors(sandbox.dns, pids, unknown, [known]) == {known}, 20, "sorting")
 
 
 def test_a_running_cluster_moves_to_signed_reports_in_two_steps(sandbox, last_release):

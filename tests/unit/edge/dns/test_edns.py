@@ -77,3 +77,25 @@ def test_cookies_depend_on_secret_client_address_and_time():
                     assert cookies.option(client, source) == cookies.option(client, source)
     assert len(options) == 24
     assert {len(option) for option in options} == {28}
+
+
+@pytest.mark.parametrize(
+    ("age_s", "is_valid"), [(0, True), (3600, True), (3601, False), (-300, True), (-301, False)]
+)
+def test_a_server_cookie_is_valid_for_an_hour_at_any_edge(age_s, is_valid):
+    first, second = Cookies(b"secret"), Cookies(b"secret")
+    first.refresh(1_800_000_000)
+    second.refresh(1_800_000_000 + age_s)
+    wire = bytes(12) + first.option(b"12345678", "192.0.2.1")
+    assert second.is_valid_in(wire, "192.0.2.1") is is_valid
+
+
+def test_a_server_cookie_that_is_stolen_cut_or_changed_is_invalid():
+    cookies = Cookies(b"secret")
+    wire = bytes(12) + cookies.option(b"12345678", "192.0.2.1")
+    assert not cookies.is_valid_in(wire, "192.0.2.2")
+    assert not Cookies(b"other").is_valid_in(wire, "192.0.2.1")
+    for at in range(12, len(wire)):
+        changed = wire[:at] + bytes((wire[at] ^ 1,)) + wire[at + 1 :]
+        assert not cookies.is_valid_in(changed, "192.0.2.1")
+        assert not cookies.is_valid_in(wire[:at], "192.0.2.1")

@@ -1116,3 +1116,9 @@ def test_control_answers_updates_and_signed_queries_if_a_zone_takes_updates(tool
         assert taking.respond(update.to_wire(), "::1", "udp", 1.0) == responder_module.FOR_CONTROL
         assert taking.respond(query.to_wire(), "::1", "udp", 1.0) == responder_module.FOR_CONTROL
         assert tools.ask(taking, "www.example.com").rcode() == dns.rcode.NOERROR
+
+
+def test_a_truncated_response_is_not_larger_than_a_query_that_lacks_its_opt_record(small):
+    wire = dns.message.make_query("www.example.com", "A", use_edns=0).to_wire()
+    for cut in range(len(wire) - 11, len(wire) + 1):
+        assert len(small.responder.over_tcp(wire[:cut])) <= cut
