@@ -78,6 +78,7 @@ nav:
       - Changelog: repository/CHANGELOG.md
       - Edges:
           - DNS: dns.md
+          - DNS floods: floods.md
           - Steering policies: steering.md
           - Front door: frontdoor.md
           - GeoIP database: repository/data/README.md

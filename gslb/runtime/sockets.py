@@ -1,6 +1,6 @@
 """Opens the listening sockets of a node. The supervisor keeps them open while the node runs.
 
-Each worker has its own socket for each address, in a SO_REUSEPORT group. The supervisor never
+Each worker has its own sockets for each address, in a SO_REUSEPORT group. The supervisor never
 closes them, so a socket's queue survives its worker, and the next worker serves what waits there. A
 wildcard address is replaced by all addresses of the machine, because a UDP reply from a wildcard
 socket could have another source address than the one that was queried. The supervisor adds

@@ -1,5 +1,6 @@
 """A real edge under floods and reflection attacks."""
 
+import itertools
 import os
 import signal
 import subprocess
@@ -36,11 +37,19 @@ def wait_for_edge(box):
 def introduce_resolvers(box):
     wait_for_edge(box)
     ask(box, BY_TCP, send=dns.query.tcp)
-    ask(box, BY_COOKIE, options=ask(box, BY_COOKIE, options=[NEW_COOKIE]).options)
+    cookie = ask(box, BY_COOKIE, options=[NEW_COOKIE]).options
+    queries = itertools.cycle(
+        [
+            (STRANGER, "nobody.example.com", cookie),
+            (BY_COOKIE, "nobody.example.com", cookie),
+            (REGULAR, "www.example.com", ()),
+        ]
+    )
 
     def are_known():
-        ask(box, STRANGER, "nobody.example.com", options=[NEW_COOKIE])
-        ask(box, REGULAR)
+        # Only the last query of a batch is sampled, so each source gets a turn of its own.
+        source, name, options = next(queries)
+        ask(box, source, name, options=options)
         return (networks(box, "verified"), networks(box, "regular")) == (2, 1)
 
     until(are_known, 30, "known resolvers")
