@@ -9,9 +9,9 @@ from functools import partial
 import dns_load
 import load
 import peers
-from cluster import SERVICE, Cluster, Node, fetch
-from comparison import beside, say
-from machine import Processes
+from cluster import SERVICE, Cluster, Node, fetch, is_signed
+from comparison import Run, beside, say
+from machine import NotMeasuredError, Processes, wait_for
 from table import Row
 
 from gslb.common.packaged_data import geo_database
@@ -26,9 +26,10 @@ def rows(
     processes: Processes, cluster: Cluster, edge: Node, *, with_powerdns: bool
 ) -> Iterator[Row]:
     """All rows of the group `dns`."""
-    status = json.loads(fetch(f"http://127.0.0.1:{cluster.admin}/v1/status")[1])
+    status = json.loads(fetch(f"http://127.0.0.1:{edge.admin}/v1/status")[1])
     say(f"DNS loop: {status['dns_loop']} {status['dns_loop_reason']}")
     yield from steered_rows(processes, edge, with_powerdns=with_powerdns)
+    yield from signed_rows(processes, cluster, edge)
     yield from many_names_rows(processes, cluster)
 
 
@@ -56,6 +57,27 @@ def steered_rows(processes: Processes, edge: Node, *, with_powerdns: bool) -> It
             for peer in servers
         }
         yield from beside(what, ours, theirs, bar, ROUNDS)
+
+
+def signed_rows(processes: Processes, cluster: Cluster, unsigned: Node) -> Iterator[Row]:
+    """The same queries with the DO bit, to a signed zone, an unsigned one, and Knot."""
+    signed = cluster.other_edge("signed", dnssec=True)
+    knot = peers.knot(processes, geo_database(), signs=True)
+    wait_for("signatures", lambda: is_signed(signed.dns) and is_signed(knot.port))
+
+    def run(pids: tuple[int, ...], port: int) -> Run:
+        return partial(load.dnsperf, pids, port, processes.folder / "queries", SECONDS, "-D")
+
+    ours = run(signed.pids, signed.dns)
+    theirs = {"unsigned": run(unsigned.pids, unsigned.dns), knot.name: run(knot.pids, knot.port)}
+    yield from beside("DNS steered A, signed", ours, theirs, 1.15, ROUNDS)
+    # dnsperf takes a truncated answer, as the rate limit sends it, for a complete one.
+    if (
+        b"\ngslb_dns_truncated_total 0.0"
+        not in fetch(f"http://127.0.0.1:{signed.admin}/metrics")[1]
+    ):
+        raise NotMeasuredError("signed answers were truncated")
+    processes.stop(signed.process)
 
 
 def many_names_rows(processes: Processes, cluster: Cluster) -> Iterator[Row]:

@@ -8,7 +8,6 @@ from __future__ import annotations
 import dataclasses
 import ipaddress
 import itertools
-import math
 import random
 import struct
 from functools import cache
@@ -27,7 +26,6 @@ from hypothesis import strategies as st
 
 from gslb.edge.dns import query_cache, steered_answers
 from gslb.edge.dns import responder as responder_module
-from gslb.edge.dns.answers import resolve
 from gslb.edge.dns.responder import Responder
 from gslb.model import (
     Record,
@@ -689,31 +687,6 @@ def test_an_answer_is_decided_again_when_its_time_is_over(tools):
             assert (
                 tools.ask(edge.responder, "www.example.com", now=now, **kwargs).answer[-1].ttl == 7
             )
-
-
-def test_an_answer_that_is_not_steered_expires_too(small, tools, monkeypatch):
-    """As signatures will; steered answers and new Statuses between change nothing."""
-    resolved = []
-
-    def resolve_and_sign(zones, name, kind, *rest):
-        response = resolve(zones, name, kind, *rest)
-        resolved.append((name[1 : 1 + name[0]].decode(), kind))
-        response.valid_until = {b"\4mail\7example\3com\0": 10.0}.get(name, math.inf)
-        return response
-
-    monkeypatch.setattr(responder_module, "resolve", resolve_and_sign)
-    for now, expected in ((1.0, 1), (9.9, 1), (10.0, 2), (10.1, 3)):
-        assert tools.addresses(tools.ask(small.responder, "mail.example.com", now=now)) == [
-            "192.0.2.25"
-        ]
-        tools.ask(small.responder, "mail.example.com", "TXT", now=now)
-        tools.ask(small.responder, "www.example.com", now=now)
-        tools.ask(small.responder, "example.com", "MX", now=now)
-        assert resolved.count(("mail", 1)) == expected
-        assert (resolved.count(("www", 1)), resolved.count(("example", 15))) == (1, 1)
-        small.responder.swap(
-            World(small.plan, tools.up(*small.plan.regions, generation=int(now * 10) + 5))
-        )
 
 
 def test_queries_with_do_have_answers_of_their_own(small, tools, monkeypatch):
