@@ -119,10 +119,9 @@ class CachedAnswer:
         cell: The index of the counter that is incremented each time the answer is sent.
         hashed: Whether the answer depends on a hash of the client. If so, its scope is at least as
             long as the prefix that is hashed.
-        valid_until: When the answer expires.
     """
 
-    __slots__ = ("cell", "hashed", "heads", "parts", "tail", "valid_until")
+    __slots__ = ("cell", "hashed", "heads", "parts", "tail")
 
     def __init__(
         self,
@@ -138,7 +137,6 @@ class CachedAnswer:
         self.tail = b"".join(wire for _, _, wire in parts)
         self.cell = cell
         self.hashed = hashed
-        self.valid_until = response.valid_until
 
     def with_proofs(self, response: Response) -> CachedAnswer:
         """Return this answer for a steered name, followed by `response.proofs`."""
@@ -159,8 +157,7 @@ class SteeredName:
     of the answer, so each chain has its own instance.
 
     This class only holds the caches. `SteeredAnswers` fills them, and the responder's fast path
-    reads `keys`, `blocks` and `ready` directly. It keeps references to these dictionaries, so they
-    are cleared but never replaced.
+    reads `keys`, `blocks` and `ready` directly.
 
     Args:
         response: The result of `resolve`, which has the records that precede the addresses.
@@ -261,8 +258,7 @@ class SteeredAnswers:
     Attributes:
         locator: Finds the class of a client.
         clients: The number of cached clients, which is limited to CLIENTS_MAX.
-        valid_until: The earliest time at which any cached answer expires. The responder includes
-            the answers of unsteered names in it, and drops expired answers at that time.
+        valid_until: The earliest time at which any cached answer expires.
         cache_misses_left: How many more answers may be built that aren't cached. It is infinite
             except during a flood.
     """
@@ -283,6 +279,11 @@ class SteeredAnswers:
     def is_full(self) -> bool:
         """Whether there is no room for another steered name."""
         return len(self._steered) >= STEERED_MAX
+
+    @property
+    def records_subnets(self) -> bool:
+        """Whether the sample of `recent_networks` needs more client subnets."""
+        return self._subnets_to_record > 0
 
     def prepare(self) -> None:
         """Count a cache miss, before the work of building its answer is done.

@@ -8,7 +8,6 @@ from __future__ import annotations
 import dataclasses
 import ipaddress
 import itertools
-import math
 import random
 import struct
 from functools import cache
@@ -25,9 +24,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from gslb.edge.dns import query_cache, steered_answers
 from gslb.edge.dns import responder as responder_module
-from gslb.edge.dns import steered_answers
-from gslb.edge.dns.answers import resolve
 from gslb.edge.dns.responder import Responder
 from gslb.model import (
     Record,
@@ -691,31 +689,6 @@ def test_an_answer_is_decided_again_when_its_time_is_over(tools):
             )
 
 
-def test_an_answer_that_is_not_steered_expires_too(small, tools, monkeypatch):
-    """As signatures will; steered answers and new Statuses between change nothing."""
-    resolved = []
-
-    def resolve_and_sign(zones, name, kind, *rest):
-        response = resolve(zones, name, kind, *rest)
-        resolved.append((name[1 : 1 + name[0]].decode(), kind))
-        response.valid_until = {b"\4mail\7example\3com\0": 10.0}.get(name, math.inf)
-        return response
-
-    monkeypatch.setattr(responder_module, "resolve", resolve_and_sign)
-    for now, expected in ((1.0, 1), (9.9, 1), (10.0, 2), (10.1, 3)):
-        assert tools.addresses(tools.ask(small.responder, "mail.example.com", now=now)) == [
-            "192.0.2.25"
-        ]
-        tools.ask(small.responder, "mail.example.com", "TXT", now=now)
-        tools.ask(small.responder, "www.example.com", now=now)
-        tools.ask(small.responder, "example.com", "MX", now=now)
-        assert resolved.count(("mail", 1)) == expected
-        assert (resolved.count(("www", 1)), resolved.count(("example", 15))) == (1, 1)
-        small.responder.swap(
-            World(small.plan, tools.up(*small.plan.regions, generation=int(now * 10) + 5))
-        )
-
-
 def test_queries_with_do_have_answers_of_their_own(small, tools, monkeypatch):
     """Steered ones, too: they will be signed."""
     decided = []
@@ -763,7 +736,7 @@ def test_a_new_status_reaches_all_names_also_beyond_the_limit(small, tools, monk
 
 def test_what_is_remembered_is_bounded(small, tools, monkeypatch):
     monkeypatch.setattr(steered_answers, "CLIENTS_MAX", 50)
-    monkeypatch.setattr(responder_module, "SHAPES_MAX", 20)
+    monkeypatch.setattr(query_cache, "SHAPES_MAX", 20)
     respond = small.responder.respond
     for number in range(200):
         source = f"4.1.0.{number}"
@@ -779,14 +752,14 @@ def test_what_is_remembered_is_bounded(small, tools, monkeypatch):
         )
         < 60
     )
-    assert sum(map(len, small.responder._shapes.values())) <= 20
+    assert len(small.responder._shapes) <= 20
     small.responder.settle("udp", 400)
     assert small.counters.read("gslb_dns_cache_evictions_total") > 300
 
 
 def test_queries_that_always_take_the_slow_path_do_not_evict_the_cache(small, monkeypatch):
     """Each query with NSID stores its shape again, which must not count as another entry."""
-    monkeypatch.setattr(responder_module, "SHAPES_MAX", 20)
+    monkeypatch.setattr(query_cache, "SHAPES_MAX", 20)
     respond = small.responder.respond
     respond(raw(), "127.0.0.1", "udp", 1.0)
     with_nsid = raw(opt=opt(option(3, b"")))
@@ -1116,3 +1089,9 @@ def test_control_answers_updates_and_signed_queries_if_a_zone_takes_updates(tool
         assert taking.respond(update.to_wire(), "::1", "udp", 1.0) == responder_module.FOR_CONTROL
         assert taking.respond(query.to_wire(), "::1", "udp", 1.0) == responder_module.FOR_CONTROL
         assert tools.ask(taking, "www.example.com").rcode() == dns.rcode.NOERROR
+
+
+def test_a_truncated_response_is_not_larger_than_a_query_that_lacks_its_opt_record(small):
+    wire = dns.message.make_query("www.example.com", "A", use_edns=0).to_wire()
+    for cut in range(len(wire) - 11, len(wire) + 1):
+        assert len(small.responder.over_tcp(wire[:cut])) <= cut
