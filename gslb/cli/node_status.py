@@ -18,9 +18,10 @@ from gslb.cli.render import (
 )
 from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject
-from gslb.common.text import quoted, some_names
+from gslb.common.text import counted, quoted, some_names
 from gslb.control.alerts.models import AlertsStatus
 from gslb.control.certificates.models import CertificatesStatus
+from gslb.control.claims.models import ClaimsStatus
 from gslb.control.monitors.responses import (
     BreakersSection,
     CapacityShareSection,
@@ -53,6 +54,7 @@ class _Sections:
     overrides: OverridesStatus
     regions: RegionHealthSection
     leaders: LeadersSection
+    claims: ClaimsStatus
     capacity: CapacityShareSection
     servers: ServerHealthSection
     registry: RegistryStatus
@@ -81,6 +83,7 @@ def print_node_statuses(responses: Responses[NodeStatus]) -> None:
             *_alert_rows(status),
             *_override_rows(status),
             *_health_rows(status),
+            *_claim_rows(status.claims),
             *_server_rows(status),
             *_breaker_rows(status.breakers),
             *_registry_rows(status.registry),
@@ -125,6 +128,19 @@ def _strip_reason(text: str, reasons: Iterable[str]) -> str:
         if reason and text.endswith(f": {reason}"):
             return text.removesuffix(f": {reason}")
     return text
+
+
+def _claim_rows(status: ClaimsStatus) -> _Rows:
+    """Yield the claims of each Kubernetes region, its watchers, and what is refused."""
+    for region, claims in status.claims.items():
+        is_current = "" in claims.watchers.values() and not claims.is_outdated
+        text = f"{counted(claims.names, 'name')}, {claims.unready:,} without a ready endpoint"
+        yield f"claims of {region}", state("up") if is_current else "[yellow]stale[/]", text
+        for node, error in claims.watchers.items():
+            yield f"watcher {node}", state("down" if error else "up"), quoted(error)
+        for claim in claims.refused:
+            text = f"namespace {claim.namespace} in {region}: {claim.reason}"
+            yield f"claim {quoted(claim.host)}", "[yellow]refused[/]", text
 
 
 def _override_rows(status: _Sections) -> _Rows:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Hashable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from typing import ClassVar, Protocol
+from typing import ClassVar, NamedTuple, Protocol
 
 from gslb.model.regions import Client, ClientNetwork, Region, authority
 
@@ -90,6 +90,34 @@ class WhenAllDown(StrEnum):
     FALLBACK = "fallback"
 
 
+class Readiness(StrEnum):
+    """Which backends of a claimed name have a ready endpoint."""
+
+    ALL = "all"
+    SOME = "some"
+    NONE = "none"
+
+
+class RegionClaim(NamedTuple):
+    """How well a region serves a name that it claims.
+
+    Attributes:
+        share: The share of the name's clients that it can serve.
+        reason: Why it doesn't serve all of them, or "".
+        forced: The state that an override for this name sets.
+    """
+
+    region: str
+    readiness: Readiness = Readiness.ALL
+    share: float = 1.0
+    reason: str = ""
+    forced: State | None = None
+
+
+# All claims for one name. They don't contain the name, so names share their cached decisions.
+Claims = tuple[RegionClaim, ...]
+
+
 def host_of(name: str) -> str:
     """Turn a host name or URL into a concrete one, by replacing its wildcard with "any"."""
     return name.replace("*", "any", 1)
@@ -122,6 +150,8 @@ class Service:
             without IPv6, or all regions for ``families: ipv4``.
         aliases: Its public names, whose CNAMEs in other zones point here. DNS doesn't answer for
             them, so they are left out of ``repr``, from which a zone's serial is computed.
+        takes_claims: Whether it has `from: kubernetes`.
+        claims: Empty in the Plan; see `with_claims`.
     """
 
     name: str
@@ -139,6 +169,16 @@ class Service:
     users: tuple[str, ...] = ()
     ipv4_only: tuple[str, ...] = ()
     aliases: tuple[str, ...] = field(default=(), repr=False)
+    takes_claims: bool = field(default=False, repr=False)
+    claims: Claims = field(default=(), repr=False)
+
+    def with_claims(self, claims: Claims) -> Service:
+        """Return the service as it steers a name with these claims."""
+        if not (claims and self.takes_claims):
+            return self
+        # During a reload, the claims may still be those of other regions.
+        names = {region.name for region in self.regions}
+        return replace(self, claims=tuple(claim for claim in claims if claim.region in names))
 
     @property
     def public_name(self) -> str:

@@ -13,7 +13,7 @@ from gslb.model.forwarding import Forwarding
 from gslb.model.listeners import Listener
 from gslb.model.regions import Location, Region, RegionAddresses
 from gslb.model.request_logs import RequestLogRule
-from gslb.model.steering import Service, State, below
+from gslb.model.steering import Claims, Service, State, below
 from gslb.model.zones import Zone, ZoneUpdates
 
 
@@ -218,6 +218,8 @@ class Status:
         leaders: The leaders by service. Only edges know them.
         geo_missing: Whether the configured GeoIP database is unreadable, with no older copy.
         signatures: The dynamic content of signed zones, by their `Zones.signed_versions`.
+        claims: The regions that claim each name. They don't affect `generation`, so that the
+            answers for other names stay cached.
     """
 
     generation: int = 0
@@ -236,6 +238,11 @@ class Status:
     leaders: Mapping[str, Leadership] = field(default_factory=dict)
     geo_missing: bool = False
     signatures: Mapping[str, DynamicSignatures] = field(default_factory=dict)
+    claims: Mapping[str, Claims] = field(default_factory=dict)
+
+    def claims_for(self, name: str, service: str) -> Claims:
+        """Return the claims for a name of a service, or else those for the service's own name."""
+        return self.claims.get(name) or self.claims.get(service, ())
 
     def of(self, service: str, region: str) -> RegionStatus | None:
         """Return the status of a region for a service, or None if it is unknown."""

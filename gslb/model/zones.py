@@ -9,7 +9,7 @@ from pickle import PickleBuffer
 from typing import Any, SupportsIndex
 
 from gslb.model.regions import RegionAddresses
-from gslb.model.steering import State
+from gslb.model.steering import Claims, State
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +98,7 @@ class SecondaryView:
         alias_records: The TTL and the addresses of each ALIAS record, by owner and type.
         alias_services: The service that each ALIAS record points to, by owner.
         signed_version: For a signed zone, the key of its signatures in the World.
+        claims: For each claimed name, and each ALIAS record that points to one, by owner.
     """
 
     plan_generation: int
@@ -109,6 +110,7 @@ class SecondaryView:
     )
     alias_services: Mapping[bytes, str] = field(default_factory=dict)
     signed_version: str = ""
+    claims: Mapping[bytes, Claims] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,12 +123,14 @@ class ZoneUpdates:
         serial: The serial that all edges have agreed on. It is 0 without a shared store and without
             secondaries.
         view: None if the zone has no secondaries, or can't be transferred yet.
+        claimed: The claimed names that are real names; see edge/dns/claimed_names.py.
     """
 
     revision: int = 0
     names: Mapping[bytes, Mapping[int, tuple[int, tuple[bytes, ...]]]] = field(default_factory=dict)
     serial: int = 0
     view: SecondaryView | None = None
+    claimed: frozenset[bytes] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,6 +20,7 @@ from gslb.control.autoscaling.pool_views import PoolViews
 from gslb.control.bundles.api import BundleApi
 from gslb.control.bundles.component import BundleSync
 from gslb.control.certificates.component import CertificateWatcher
+from gslb.control.claims.component import ClaimSync
 from gslb.control.dnssec.component import DnssecKeys
 from gslb.control.floods.component import FloodControl
 from gslb.control.history.component import History
@@ -167,6 +168,7 @@ class Components:
             self.regions.names,
             self.regions,
             self.services,
+            self.claims,
             self.leaders,
             self.agents,
             self.servers,
@@ -228,6 +230,9 @@ class Components:
 
         self.regions = RegionMonitor(context, plans, publisher, self._on_view_changed, probe)
         self.services = ServiceMonitor(context, plans, self.regions, self.store.sync.hurry, probe)
+        self.claims = ClaimSync(
+            context, plans, self.store, lambda: publisher.status, self.evidence_changed.send
+        )
         self.leaders = LeaderMonitor(context, self.services)
         self.agents = AgentMonitor(probe)
         self.servers = ServerMonitor(

@@ -53,6 +53,9 @@ class StatusEvaluator:
     async def run(self) -> None:
         """Publish the first Status, and then evaluate at every tick."""
         if self._context.role == "edge":
+            # Otherwise the zones would be numbered and signed without the saved claims first.
+            claims = self._components.overrides.claims(self._components.claims.names)
+            self._components.updates.observe_claims(claims)
             await self._wait_for_first_round()
             await self._components.signing.wait_for_start()
         self.update_status(force=True)
@@ -137,6 +140,7 @@ class StatusEvaluator:
             addresses=components.regions.addresses(regions),
             session_share=session_share,
             aliases=components.regions.names.aliases(),
+            claims=overrides.claims(components.claims.names),
         )
 
         # Each of the following steps needs the results of those before it.

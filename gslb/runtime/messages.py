@@ -32,6 +32,7 @@ from gslb.model import (
     ZoneUpdates,
 )
 from gslb.model.dnssec import DynamicSignatures, StaticSignatures
+from gslb.model.steering import Claims
 
 
 class Message:
@@ -106,6 +107,7 @@ class StatusChange(Message):
     leaders: Mapping[str, Leadership | None] = field(default_factory=dict)
     geo_missing: bool = False
     signatures: Mapping[str, DynamicSignatures | None] = field(default_factory=dict)
+    claims: Mapping[str, Claims | None] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -300,6 +302,8 @@ def diff(old: Status, new: Status, number: int) -> StatusChange:
     def changed(before: Any, after: Any) -> Any:
         if not isinstance(after, Mapping):
             return after
+        if after is before:
+            return {}
         updates = {key: value for key, value in after.items() if before.get(key) != value}
         return {**updates, **dict.fromkeys(before.keys() - after.keys())}
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Hashable, Mapping
 from typing import Generic, TypeVar
 
 from gslb.model import Address, Client, Decision, Service, Status
+from gslb.model.steering import Claims
 from gslb.steering.engine import decide
 from gslb.steering.hashing import client_unit
 from gslb.steering.restrictions import is_restricted, restriction
@@ -71,8 +72,8 @@ class DecisionCache(Generic[T]):
         restricted = restriction(configured, views, self._status)
         return None if restricted is None else restricted.regions
 
-    def find(self, service: str, client: Address, now: float) -> T:
-        """Return the converted decision for a client of a configured service."""
+    def find(self, service: str, client: Address, now: float, claims: Claims = ()) -> T:
+        """Return the converted decision for a client of a service, or of a claimed name of it."""
         address = int(client)
         version = client.version
         family = version if self._by_family else 0
@@ -80,21 +81,21 @@ class DecisionCache(Generic[T]):
         unit = client_unit(address, version)
         key: Hashable = (
             service,
+            claims,
             class_id,
             family,
-            unit if (service, class_id) in self._hashed else None,
+            unit if (service, claims, class_id) in self._hashed else None,
         )
         entry = self._entries.get(key)
         if entry is not None and now < entry[1]:
             return entry[0]
-        decision = decide(
-            self._services[service], views, Client(unit, family=family), None, self._status, now
-        )
+        steered = self._services[service].with_claims(claims)
+        decision = decide(steered, views, Client(unit, family=family), None, self._status, now)
         if len(self._entries) >= DECISIONS_MAX:
             self._entries.clear()
         if decision.hashed:
-            self._hashed.add((service, class_id))
-            key = (service, class_id, family, unit)
+            self._hashed.add((service, claims, class_id))
+            key = (service, claims, class_id, family, unit)
         value = self._convert(decision)
         self._entries[key] = value, decision.valid_until
         return value

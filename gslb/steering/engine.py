@@ -43,6 +43,7 @@ from gslb.model import (
     WhenAllDown,
 )
 from gslb.model.identifiers import service_key
+from gslb.steering.claims import claimants, is_claimed_by_any, most_ready, status_for_claims
 from gslb.steering.hashing import unit_share
 from gslb.steering.restrictions import (
     Restriction,
@@ -148,6 +149,8 @@ def decide(
     candidates, views = _reachable_candidates(
         service, views[len(fences(service.chain)) :], client, family, status, notes
     )
+    if service.claims and not is_claimed_by_any(service, candidates):
+        candidates = claimants(service, candidates, notes)
     if not candidates:
         regions = map(status.with_addresses, service.regions)
         unresolved = any(region.names and not (region.ipv4 or region.ipv6) for region in regions)
@@ -165,6 +168,11 @@ def decide(
         last_resort = status.last_resort.get(
             group_key(service.name, restricted.regions), last_resort
         )
+
+    # If no region inside a client's fence claims the name, it is steered like an unclaimed one.
+    if service.claims and is_claimed_by_any(service, candidates):
+        candidates = claimants(service, candidates, notes)
+        status = status_for_claims(service, status)
 
     ttl_s, valid_until = _ttl_and_expiry(service, candidates, status, now)
     # Use the shortest TTL if the set of permitted regions may change.
@@ -208,6 +216,8 @@ def decide(
             if candidate not in ranked and candidate.state is State.UP
         )
         client = replace(client, full=full)
+    if service.claims:
+        ranked = most_ready(service, ranked, notes)
     rankings, results = _run_chain(service, ranked, views, client, notes)
     if substitutes:
         rankings = [

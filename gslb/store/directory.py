@@ -57,6 +57,7 @@ StateFileName = Literal[
     "certificates",
     "acme",
     "dnssec-keys",
+    "claims",
 ]
 _NODE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,199}", re.ASCII)
 _SECRET = re.compile(rf"[0-9a-f]{{{2 * SECRET_BYTES}}}", re.ASCII)

@@ -326,6 +326,7 @@ def compile_service(name: str, service: ServiceSection, regions: Mapping[str, Re
         urls=service.urls,
         failback_s=service.failback,
         aliases=service.aliases,
+        takes_claims=service.source is not None,
         chains_by_location=service.by_location.rule(),
         ttl_min_s=service.ttl.min,
         ttl_max_s=service.ttl.max,

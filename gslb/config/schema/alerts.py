@@ -356,6 +356,14 @@ class RulesSection(Section):
             "a server fails more requests than the others of its pool, also if retries hide it"
         ),
     )
+    watcher_down: AlertRule = Field(
+        AlertRule(for_s=60.0, level="page"),
+        description="no watcher of a Kubernetes region reports, or none can read its cluster",
+    )
+    claims_refused: AlertRule = Field(
+        AlertRule(for_s=60.0),
+        description="a Kubernetes cluster claims names that it may not claim, or too many",
+    )
     dnssec_ds: AlertRule = Field(
         AlertRule(level="page"),
         description="the parent zone has DS records for a zone, but none matches a key of an edge",

@@ -30,7 +30,7 @@ from gslb.config.validate.routes import check_routes, parts_with_access_rules
 from gslb.config.validate.services import check_services
 from gslb.config.validate.urls import has_front_door
 from gslb.config.validate.zones import check_aliases, check_zones, key_as_written
-from gslb.health.services.reports import STATES_MAX_BYTES, states_bytes
+from gslb.health.services.reports import STATES_MAX_BYTES, packed_bytes
 from gslb.model import UNIX, Policy, SharedBytes
 from gslb.model.units import split_host_port
 from gslb.steering.geo.ipv4_in_ipv6 import is_embedded
@@ -579,7 +579,7 @@ def _check_service_checks(
             )
 
     names = [source.region for source in regions]
-    if checks and states_bytes(len(checks), names) > STATES_MAX_BYTES:
+    if checks and packed_bytes(len(checks), names) > STATES_MAX_BYTES:
         message = (
             f"{len(checks)} services have a check: their results in {len(names)} regions are too "
             "many to share"

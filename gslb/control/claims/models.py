@@ -1,13 +1,17 @@
-"""What a watcher tells the nodes about its cluster."""
+"""What a watcher tells the nodes about its cluster, and what they tell operators about it."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Annotated, NamedTuple
 
+from annotated_types import Ge, Le
 from pydantic import StringConstraints
 
 from gslb.common.report_fields import Count, Displayed, ReportField
+from gslb.model.keys import doc
+from gslb.model.steering import Readiness, State
 from gslb.store.replay import ClockReading
 
 ERROR_MAX = 300  # characters
@@ -63,3 +67,71 @@ class WatcherReport:
 WATCHER_REPORT: ReportField[WatcherReport | None] = ReportField(
     "claims", WatcherReport, default=None
 )
+
+
+# The admin API
+
+
+@dataclass(frozen=True, slots=True)
+class RefusedClaim:
+    """A claim that the configuration doesn't allow."""
+
+    host: str
+    namespace: str
+    reason: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RegionClaims:
+    """The claims of one Kubernetes region."""
+
+    names: Annotated[int, doc("the number of accepted names")]
+    unready: Annotated[int, doc("how many of them have no ready endpoint")]
+    watchers: Annotated[Mapping[str, str], doc("those that report, each with its error, if any")]
+    is_outdated: Annotated[bool, doc("they announce claims that this node can't read")]
+    refused_count: int
+    refused: Annotated[Sequence[RefusedClaim], doc("the first 20")]
+    omitted: Annotated[Mapping[str, int], doc("the claims beyond the limit, by namespace")]
+
+
+@dataclass(frozen=True, slots=True)
+class ClaimsStatus:
+    """The section of `/status` about claims."""
+
+    claims: Annotated[Mapping[str, RegionClaims], doc("by region")] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class ClaimsQuery:
+    """The parameters of `GET /claims`."""
+
+    service: Annotated[str, doc("only the names of this service")] = ""
+    search: Annotated[str, doc("only the names that contain this text")] = ""
+    limit: Annotated[int, Ge(1), Le(10_000), doc("the maximum number of names")] = 100
+
+
+@dataclass(frozen=True, slots=True)
+class ClaimingRegion:
+    """A region that claims a name."""
+
+    region: str
+    readiness: Annotated[Readiness, doc("which of the name's backends have a ready endpoint")]
+    share: Annotated[float, doc("the share of the name's clients that it can serve")]
+    reason: Annotated[str, doc("empty if all is well")]
+    forced: Annotated[State | None, doc("the state that an override for this name sets")]
+
+
+@dataclass(frozen=True, slots=True)
+class ClaimedName:
+    """A host name and the regions that claim it."""
+
+    name: str
+    regions: Sequence[ClaimingRegion]
+
+
+@dataclass(frozen=True, slots=True)
+class ClaimedNames:
+    """The response of `GET /claims`."""
+
+    total: Annotated[int, doc("the number of matching names, regardless of `limit`")]
+    names: Annotated[Sequence[ClaimedName], doc("those with a `reason` first")]

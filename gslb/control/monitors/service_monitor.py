@@ -25,7 +25,7 @@ from gslb.control.plans.component import Plans
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.region_reports import REGION
 from gslb.health.services.probes import Pair, ServiceProbe, service_probe, shared
-from gslb.health.services.reports import SERVICE_CHECKS
+from gslb.health.services.reports import SERVICE_CHECKS, groups_of
 from gslb.health.services.service_view import ServiceHealth
 from gslb.health.uptimes import LostRegions
 from gslb.model import Plan, RegionStatus, ServerTls, Service, State
@@ -91,6 +91,7 @@ class ServiceMonitor(Component):
             for region in plan.services[name].regions
             if region.name != self.health.vantage
         }
+        self.health.groups = groups_of(name for name, each in config.services.items() if each.check)
         self.health.configure(
             shared(self._configured_probes),
             {pair: probe.options for pair, probe in self._configured_probes.items()},

@@ -98,6 +98,7 @@ class OverrideApi(Component):
             has_node_keys=bool(config.node_keys),
             active=overrides.active(now_ms),
             remote_servers=self._remote_servers(),
+            claims=self._publisher.status.claims,
         )
         target = validator.validate(change)
         safety = SafetyCheck(

@@ -15,6 +15,7 @@ from gslb.common.json_documents import JsonObject
 from gslb.common.report_fields import Validated
 from gslb.control.overrides.effects import (
     apply_session_shares,
+    apply_to_claims,
     apply_weights,
     forced_services,
     overrides_by_region,
@@ -28,6 +29,7 @@ from gslb.errors import ChangeRefused
 from gslb.health.overrides import FAILBACK, STATES, Override, Overrides
 from gslb.model import OverrideTarget, RegionStatus, ServerKey, State
 from gslb.model.problems import Problem
+from gslb.model.steering import Claims
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
@@ -71,6 +73,7 @@ class OverrideControl(Component):
         context.directory.restore("overrides", self._restore)
         # The results of `_by_server`, each with the inputs from which it was computed.
         self._server_cache: dict[str, tuple[object, Mapping[ServerKey, Override]]] = {}
+        self._claims_cache: tuple[object, Mapping[str, Claims]] = None, {}  # likewise for `claims`
         # The overrides in the last report of each node.
         self._received: dict[str, Validated[tuple[Override, ...]]] = {}
         self._active_elsewhere: dict[str, set[Hashable]] = {}  # the keys of the active ones
@@ -247,6 +250,21 @@ class OverrideControl(Component):
     def services(self) -> dict[str, RegionStatus]:
         """Return the forced states by `service@region`, as in `Status.services`."""
         return forced_services(self.overrides, self._plans.plan, self._context.now_ms())
+
+    def claims(self, claims: Mapping[str, Claims]) -> Mapping[str, Claims]:
+        """Return `claims` with the overrides for their names, as in `Status.claims`."""
+        if not claims:
+            return claims
+        now_ms = self._context.now_ms()
+        states = [each for each in self.overrides.states(now_ms) if each.parsed_target.service]
+        weights = [each for each in self.overrides.weights(now_ms) if each.parsed_target.service]
+        if not states and not weights:
+            return claims
+        plan = self._plans.plan
+        inputs = (states, weights, plan.generation, claims)
+        if inputs != self._claims_cache[0]:
+            self._claims_cache = inputs, apply_to_claims(states, weights, plan, claims)
+        return self._claims_cache[1]
 
     def servers(self) -> dict[str, tuple[State, str]]:
         """Return the forced states of a region node's servers, by `pool/server id`."""

@@ -6,7 +6,8 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
 from gslb.health.overrides import STATES, Override, OverrideIndex, Overrides
-from gslb.model import Plan, RegionStatus, ServerKey, service_key
+from gslb.model import Plan, RegionStatus, ServerKey, State, service_key
+from gslb.model.steering import Claims, Readiness, RegionClaim
 
 
 def server_keys(plan: Plan) -> list[ServerKey]:
@@ -95,6 +96,41 @@ def _apply_weight(status: RegionStatus, override: Override | None) -> RegionStat
     if status.reason:
         reason = f"{status.reason}; {reason}"
     return replace(status, share=status.share * override.weight, reason=reason)
+
+
+def apply_to_claims(
+    states: Iterable[Override],
+    weights: Iterable[Override],
+    plan: Plan,
+    claims: Mapping[str, Claims],
+) -> dict[str, Claims]:
+    """Apply the overrides for single names. Those for a whole service are in `Status.services`."""
+    state_index = OverrideIndex(states)
+    weight_index = OverrideIndex(weights)
+
+    def for_name(index: OverrideIndex, name: str, region: str) -> Override | None:
+        override = index.latest(service_key(name, region))
+        if override is None or override is index.latest(service_key(plan.service_of(name), region)):
+            return None
+        return override
+
+    def overridden(name: str, claim: RegionClaim) -> RegionClaim:
+        override = for_name(state_index, name, claim.region)
+        if "*" not in name and name in plan.services:
+            override = state_index.latest(service_key(name, claim.region))
+        # A drain keeps a region as the last choice, which it must not become without endpoints.
+        if override and (override.action != "drain" or claim.readiness is not Readiness.NONE):
+            reason = f"an override forces it for this name: {override.text}"
+            claim = RegionClaim(claim.region, reason=reason, forced=STATES[override.action])
+        override = for_name(weight_index, name, claim.region)
+        if override is not None:
+            health = _apply_weight(
+                RegionStatus(State.UP, claim.reason, share=claim.share), override
+            )
+            claim = claim._replace(share=health.share, reason=health.reason)
+        return claim
+
+    return {name: tuple(overridden(name, claim) for claim in each) for name, each in claims.items()}
 
 
 def apply_session_shares(

@@ -5,14 +5,15 @@ They are evaluated with what this node knows of the regions, without querying ot
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 
 from gslb.common.text import some_names
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import WEIGHT, Overrides, SafetyRule, violated_rule
 from gslb.health.services.leadership import possible_leaders
 from gslb.model import Leadership, OverrideTarget, Plan, State, Status
+from gslb.model.steering import Readiness, Service
 from gslb.steering.restrictions import fenced_groups, follows_leader
 
 _EXCLUDING_ACTIONS = frozenset({"drain", "down", f"{WEIGHT}0"})  # actions that stop new clients
@@ -76,7 +77,7 @@ class SafetyCheck:
 
     def _check_fences(self, proposed: Overrides) -> str:
         """Check that every fence keeps a region, since its clients can go nowhere else."""
-        for service in self.plan.services.values():
+        for service in self._services():
             if service.home:
                 continue
             for regions, locations in fenced_groups(service).items():
@@ -125,7 +126,7 @@ class SafetyCheck:
 
         A service without any would fail open, and send clients to all of its regions again.
         """
-        for service in self.plan.services.values():
+        for service in self._services():
             if service.home or follows_leader(service.chain) or len(service.regions) < 2:
                 continue
             regions = [region.name for region in service.regions]
@@ -139,14 +140,33 @@ class SafetyCheck:
                 )
         return ""
 
+    def _services(self) -> Iterator[Service]:
+        """Yield the services, and each claimed name as a service of the regions that claim it."""
+        services = self.plan.services
+        yield from (each for name, each in services.items() if name not in self.status.claims)
+        for name, claims in self.status.claims.items():
+            if service := services.get(self.plan.service_of(name)):
+                claimants = {claim.region for claim in claims}
+                regions = tuple(region for region in service.regions if region.name in claimants)
+                yield replace(service, name=name, regions=regions)
+
+    def _state(self, service: str, region: str) -> State:
+        """Return the state of a region for a service or a claimed name."""
+        if claims := self.status.claims.get(service):
+            ready = {claim.region for claim in claims if claim.readiness is not Readiness.NONE}
+            if region not in ready:
+                return State.DOWN
+            service = self.plan.service_of(service)
+        status = self.status.of(service, region)
+        return State.UNKNOWN if status is None else status.state
+
     def _unavailable_regions(
         self, overrides: Overrides, regions: Iterable[str], service: str = ""
     ) -> dict[str, str]:
         """Return the regions that take no new clients (of `service`), each with the reason."""
         reasons = {}
         for name in regions:
-            status = self.status.of(service, name)
-            state = State.UNKNOWN if status is None else status.state
+            state = self._state(service, name)
             if reason := overrides.exclusion_reason(name, state, self.now_ms, service):
                 reasons[name] = reason
         return reasons

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 
 from gslb.control.overrides.effects import server_keys
 from gslb.control.overrides.models import OverrideChange
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import WEIGHT, Override, matches, parse_target
 from gslb.model import OverrideTarget, Plan, service_key
+from gslb.model.steering import Claims
 
 NAMES_SHOWN_MAX = 10  # valid targets that an error lists
 
@@ -27,6 +28,7 @@ class OverrideValidator:
         active: The active overrides.
         remote_servers: The servers of other regions, as `region/pool/server`; None if an override
             from this node wouldn't reach them.
+        claims: The claims, by name.
     """
 
     node: str
@@ -35,6 +37,7 @@ class OverrideValidator:
     has_node_keys: bool
     active: Sequence[Override]
     remote_servers: Sequence[str] | None
+    claims: Mapping[str, Claims] = field(default_factory=dict)
 
     def validate(self, change: OverrideChange) -> OverrideTarget:
         """Return the target in its normal form, with an alias replaced by its service.
@@ -44,7 +47,7 @@ class OverrideValidator:
                 know its target.
         """
         try:
-            target = parse_target(change.target, self.plan.service_of)
+            target = parse_target(change.target, self._service_of)
         except ValueError as error:
             raise ChangeRefused(str(error), 400, "target") from None
         if self.has_node_keys and self.region not in {"", target.region}:
@@ -60,6 +63,13 @@ class OverrideValidator:
         _check_sessions_until(target, change)
         return target
 
+    def _service_of(self, name: str) -> str:
+        """Like `Plan.service_of`, but one team's name never stands for those of all teams."""
+        service = self.plan.services.get(self.plan.service_of(name))
+        if service is None or (service.takes_claims and service.is_wildcard):
+            return name
+        return service.name
+
     def _check_exists(self, target: OverrideTarget) -> None:
         """Raise ChangeRefused unless the target matches a known region, service, pool or server."""
         pools: set[str] = set()
@@ -70,6 +80,11 @@ class OverrideValidator:
                 if not service.home
                 for region in service.regions
             ]
+            names += (
+                service_key(name, claim.region)
+                for name, claims in self.claims.items()
+                for claim in claims
+            )
         elif target.pool:
             servers = self._servers(target.region)
             names = [str(server) for server in servers]

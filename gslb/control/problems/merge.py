@@ -36,6 +36,8 @@ EDGE_RULES = frozenset(
         "region_held",
         "address_down",
         "service_down",
+        "watcher_down",
+        "claims_refused",
         "fence_down",
         "no_leader",
         "several_leaders",

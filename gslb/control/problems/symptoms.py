@@ -12,6 +12,7 @@ from gslb.control.problems.merge import ClusterProblem, Key, site_of, worst_firs
 REGION_DOWN_SYMPTOMS = frozenset(
     {
         "service_down",
+        "watcher_down",
         "address_down",
         "error_rate",
         "latency",

@@ -39,6 +39,7 @@ from gslb.model import (
     World,
 )
 from gslb.steering import engine
+from gslb.steering.claims import status_for_claims
 from gslb.steering.distance import distance_km
 from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import UNIT_BITS, client_unit
@@ -110,7 +111,7 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
     plan = inputs.world.plan
     status = inputs.world.status
     query_name = name.rstrip(".").lower()
-    service, is_followed = _find_service(query_name, plan, inputs.zones)
+    service, is_followed = _find_service(query_name, inputs.world, inputs.zones)
     prefix, address = parse_client(client_text)
     family = prefix.version
     length = prefix.prefixlen
@@ -155,24 +156,28 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
         plan_generation=plan.generation,
         status_generation=status.generation,
         stale=status.stale,
-        regions=_regions(service, location, status, inputs.evidence, decisions),
+        regions=_regions(
+            service, location, status_for_claims(service, status), inputs.evidence, decisions
+        ),
         answers=answers,
         family_notes=_zone_notes(service, plan) or _family_notes(service),
         addresses_by_leader=by_leader,
     )
 
 
-def _find_service(name: str, plan: Plan, zones: CompiledZones) -> tuple[Service, bool]:
-    """Return the service of a name, and whether only CNAME or ALIAS records lead to it.
+def _find_service(name: str, world: World, zones: CompiledZones) -> tuple[Service, bool]:
+    """Return a name's service with its claims, and whether only CNAME or ALIAS records lead to it.
 
     Raises:
         ExplainError: If the name leads to no service.
     """
+    plan = world.plan
     service = plan.services.get(plan.service_of(name))
     if service is not None and (
         not service.is_wildcard or _is_covered(name, service, zones.of(plan))
     ):
-        return service, False
+        return service.with_claims(world.status.claims_for(name, service.name)), False
+    zones.of(plan).set_claims(world.status.claims)
     if (followed := _follow_records(name, zones.of(plan))) is not None:
         return followed, True
     if service is not None:

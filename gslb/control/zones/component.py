@@ -31,6 +31,7 @@ from gslb.control.signing.component import ZoneSigning
 from gslb.control.zones.models import SERIALS, TRANSFERS, UPDATE_RECEIPTS, UPDATES, SavedZones
 from gslb.control.zones.notifier import Notifier
 from gslb.control.zones.update_queue import Outcome, UpdateQueue
+from gslb.edge.dns.claimed_names import ZoneClaims
 from gslb.edge.dns.transfers.agreement import Agreement, decode, encode
 from gslb.edge.dns.transfers.damper import AliasTarget, Damper, TransferInputs
 from gslb.edge.dns.transfers.secondary_views import SecondaryViews
@@ -48,6 +49,7 @@ from gslb.edge.dns.updates.tsig import BADTIME
 from gslb.edge.dns.wire import NOERROR, RCODES, REFUSED, SERVFAIL, TXT, encode_name
 from gslb.errors import NodeError, WireError
 from gslb.model import Plan, Status, UpdateKey, Zone, ZoneUpdates
+from gslb.model.steering import Claims
 from gslb.model.units import host_port
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -155,6 +157,7 @@ class UpdateControl(Component):
         self._numbered_zones: Mapping[str, Zone] = {}
 
         self._views = SecondaryViews(Plan("", 0, {}, {}, {}))
+        self._claims = ZoneClaims()
         self._damper = Damper(TransferInputs())
         self._agreement = Agreement(context.node, int(context.unix_s()))
 
@@ -213,6 +216,7 @@ class UpdateControl(Component):
         self._edges.read_again()
 
         self._views = SecondaryViews(plan)
+        self._claims.configure(plan.zones)
         self._damper.hurry()
         self._agreement.regions = plan.regions
         self._disputing_edges.clear()
@@ -225,6 +229,11 @@ class UpdateControl(Component):
 
         # Force a rebuild, so that the next Status has the serials of the new zones.
         self._zones_expire_ms = 0
+
+    def observe_claims(self, claims: Mapping[str, Claims]) -> None:
+        """Update the claimed names of the zones that are signed or have secondaries."""
+        if self._claims.observe(claims, self._context.unix_s()):
+            self._zones_expire_ms = 0
 
     def has_serials(self) -> bool:
         """Whether the serials of all zones are known, from disk or from another edge.
@@ -241,7 +250,7 @@ class UpdateControl(Component):
     def observe(
         self, status: Status, names: Mapping[str, ResolvedName], now: float, *, is_isolated: bool
     ) -> None:
-        """Update the inputs of zone transfers.
+        """Update the claimed names, and the inputs of zone transfers.
 
         Args:
             status: The next Status, with its health states and the addresses of ALIAS targets.
@@ -249,6 +258,7 @@ class UpdateControl(Component):
             now: The time in seconds.
             is_isolated: Whether this edge is isolated; see `Agreement.offer`.
         """
+        self.observe_claims(status.claims)
         if not self._views.zones:
             return
 
@@ -290,8 +300,10 @@ class UpdateControl(Component):
         now_ms = self._context.now_ms()
         self._records.purge(now_ms)
         zones, self._zones_expire_ms = self._records.zones(now_ms)
+        zones = self._claims.add_to(zones)
 
         if self._views.zones:
+            self._views.set_claims(self._claims.for_secondaries)
             zones = self._views.add_to(
                 zones, self._agreement.agreed(), self._resolved_names, self._signing_digests
             )

@@ -92,7 +92,7 @@ class Response:
             address records. These records follow those in `answer`.
         negative: The zone's SOA record, which is sent if no region of the service has an address.
         may_alias: Whether the steered name may be answered with a CNAME to a region's host name.
-        exists: Whether the name itself is configured, as opposed to matching a wildcard.
+        exists: Whether the name itself is configured or claimed, and doesn't only match a wildcard.
         ede: An extended DNS error code (RFC 8914).
         signed_owner: Set if the addresses of a steered name need a signature.
         proofs: NSEC sets that have to follow the addresses of a steered name, by owner. They depend
@@ -137,6 +137,8 @@ def resolve(
 
     # Follow the chain of CNAME records until it ends, loops, or leaves the zones that we serve.
     response = Response(exists=zone.get(name) is not None)
+    if name in zones.claims and (not zone.dnssec or name in zone.updates.claimed):
+        response.exists = True
     seen = set()
     for _ in range(CHAIN_MAX + 1):
         seen.add(name)
@@ -202,7 +204,7 @@ def _look_up_name(
     family = _FAMILIES.get(kind)
     if node.service is not None and family is not None:
         if node.service.has(family):
-            response.steered = (node.service, family, name)
+            response.steered = (zones.steering_of(name, node.service), family, name)
             response.negative = zone.negative
             # A CNAME can't have other records beside it (RFC 1034 §3.6.2).
             response.may_alias = not node.rrsets
@@ -272,6 +274,8 @@ def _look_up_signed_name(
 
     if response.steered is not None:
         service, family, _ = response.steered
+        # Until a claimed name is signed, it is answered with the signatures of its wildcard.
+        service = service.with_claims(zones.claims.get(name, ()))
         response.steered = (service, family, name)
         response.signed_owner = SignedOwner(zone, source)
     elif response.authority:
@@ -364,7 +368,7 @@ def _follow_alias(
         # The target is in one of our zones. It may be a service, have addresses, or be an alias.
         node = target_zone.node(target) or EMPTY
         if node.service is not None:
-            response.steered = (node.service, family, name)
+            response.steered = (zones.steering_of(target, node.service), family, name)
             response.negative = zone.negative
             return
 

@@ -174,6 +174,15 @@ class QueryCache:
             self._size_bytes -= sum(outdated.values())
             outdated.clear()
 
+    def forget_only(self, names: AbstractSet[bytes]) -> None:
+        """Drop the answers for exactly these names."""
+        keys = {name[:-1] for name in names}
+        for table in self._tables.values():
+            for name in table.names.keys() & keys:
+                self.entries -= 1
+                self._size_bytes -= _size_bytes(name, table.names.pop(name))
+                table.dependent.pop(name, None)
+
     def clear(self) -> None:
         """Drop everything."""
         self.shapes.clear()

@@ -131,9 +131,12 @@ class Responder:
         self._zones.use_signatures(world)
         self._zones.update(world.status.updates)
         self._zones.set_external_addresses(world.status.aliases)
+        self._zones.set_claims(world.status.claims)
 
     def _load_plan(self, plan: Plan) -> None:
         self._zones = Zones(plan.zones.values(), plan.services.values())
+        # The cached names that aren't claimed, but may lead to one that is, by CNAME or ALIAS.
+        self._depend_on_claims: set[bytes] = set()
         self.takes_updates = any(zone.updates for zone in plan.zones.values())
         self._accepts_signed = self.takes_updates or any(
             zone.secondaries for zone in plan.zones.values()
@@ -185,6 +188,9 @@ class Responder:
             self._forget(self._zones.update(world.status.updates))
         if world.status.aliases is not previous.status.aliases or not same_plan:
             self._forget(self._zones.set_external_addresses(world.status.aliases))
+        if changed := self._zones.set_claims(world.status.claims):
+            self._cache.forget_only(changed | self._depend_on_claims)
+            self._depend_on_claims.clear()
 
         self._world = world
 
@@ -464,6 +470,8 @@ class Responder:
             and used_bytes + longest + edns.OPT_BYTES_MAX <= udp_max
         ):
             self._cache.add(wire, query, parsed, steered or answer)
+            if steered and steered.service.takes_claims and query.name not in self._zones.claims:
+                self._depend_on_claims.add(query.name)
 
         room = (TCP_BYTES_MAX if transport == "tcp" else udp_max) - used_bytes - len(opt)
         variant = variant_of(query.flags, edns=parsed is not None)

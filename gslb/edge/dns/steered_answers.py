@@ -315,7 +315,7 @@ class SteeredAnswers:
     def find(self, response: Response, name: bytes, *, dnssec: bool) -> SteeredName | None:
         """Return the SteeredName for a response, or None if the response is not steered.
 
-        All names below a wildcard share one, however many of them are queried.
+        All names below a wildcard share one if their claims are equal, however many are queried.
 
         Args:
             response: The result of `resolve`.
@@ -334,7 +334,8 @@ class SteeredAnswers:
 
         # The key contains everything that determines the bytes after the question.
         cname_chain = b"".join(wire for _, _, wire in pieces(response, name))
-        key = service.name, family, len(name), cname_chain, dnssec, response.signed_owner
+        steering = service.name, service.claims, family
+        key = steering, len(name), cname_chain, dnssec, response.signed_owner
         steered = self._steered.get(key)
         if steered is None:
             steered = self._steered[key] = SteeredName(response, name)

@@ -31,6 +31,7 @@ from gslb.edge.dns.wire import (
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zone_image import ZoneImage, count_labels
 from gslb.model import RegionAddresses, Service, World, Zone, ZoneUpdates
+from gslb.model.steering import Claims
 
 # At most this many CNAME and ALIAS records are followed inside our zones.
 CHAIN_MAX = 8
@@ -227,11 +228,14 @@ class CompiledZone:
         Secondaries and validators follow RFC 4592 strictly. For them, a dynamic record at
         `_acme-challenge.www` creates `www`, so `*` no longer matches `www` or any name below it.
         Copying the wildcard's records to names such as `www` and `*.www` gives them the same
-        answers as `node`.
+        answers as `node`. Claimed names get such copies, too.
 
         The caller skips the names that no wildcard covers.
         """
-        dynamic = sorted(name for name in self._dynamic_names if name.endswith(self.origin))
+        claimed = {suffix for name in self.updates.claimed for suffix in suffixes(name)}
+        dynamic = sorted(
+            name for name in self._dynamic_names | claimed if name.endswith(self.origin)
+        )
         names: list[bytes] = []
         for name in dynamic:
             if not self._is_configured(name):
@@ -285,9 +289,9 @@ class CompiledZone:
 class Zones:
     """All zones of a Plan, with an index that finds the zone of a name.
 
-    Two things change while a Plan is in use: `update` sets the dynamic records, and
-    `set_external_addresses` sets the addresses of ALIAS targets. Both return the names whose cached
-    answers must be dropped.
+    Three things change while a Plan is in use: `update` sets the dynamic records, `set_claims` the
+    claims, and `set_external_addresses` the addresses of ALIAS targets. They return the names whose
+    cached answers must be dropped.
 
     Attributes:
         by_origin: The zones, by their names in wire form.
@@ -295,6 +299,7 @@ class Zones:
         external_targets: For each ALIAS record that leads out of our zones, the host name that has
             to be resolved, by the record's owner.
         external_addresses: The resolved addresses of these host names.
+        claims: Like `Status.claims`, by names in wire form.
         alias_services: For each ALIAS record that leads to a service, that service, by owner.
         signed_versions: For each signed zone, by name, a digest of all configuration that its
             signatures depend on.
@@ -321,6 +326,8 @@ class Zones:
 
         self._depth = max(map(count_labels, origins), default=0)
         self._updates: Mapping[str, ZoneUpdates] = {}
+        self._claims_by_name: Mapping[str, Claims] = {}
+        self.claims: dict[bytes, Claims] = {}
         self.external_addresses: Mapping[str, RegionAddresses] = {}
 
         self.aliases = {
@@ -390,6 +397,26 @@ class Zones:
                 is_renewed = True
         return SignatureChanges(is_renewed, names)
 
+    def set_claims(self, claims: Mapping[str, Claims]) -> set[bytes]:
+        """Set `Status.claims`, and return the names whose claims have changed."""
+        previous = self._claims_by_name
+        if claims is previous:
+            return set()
+        self._claims_by_name = claims
+        removed = {wire_name(name) for name in previous.keys() - claims.keys()}
+        changed = {
+            wire_name(name): each for name, each in claims.items() if previous.get(name) != each
+        }
+        for name in removed:
+            del self.claims[name]
+        self.claims.update(changed)
+        return removed | changed.keys()
+
+    def steering_of(self, name: bytes, service: Service) -> Service:
+        """Return a service with the claims for one of its names, as in `Status.claims_for`."""
+        claims = self.claims.get(name) or self._claims_by_name.get(service.name, ())
+        return service.with_claims(claims)
+
     def set_external_addresses(
         self, external_addresses: Mapping[str, RegionAddresses]
     ) -> set[bytes]:
@@ -433,6 +460,7 @@ class Zones:
                     if old_records.get(owner) != zone_updates.names.get(owner):
                         changed.add(owner)
 
+                changed |= zone.updates.claimed ^ zone_updates.claimed
                 zone.update(zone_updates)
 
         self._updates = updates

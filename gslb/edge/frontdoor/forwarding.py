@@ -379,30 +379,32 @@ class ForwardingStream(Stream):
         """Return the region to which a redirect would lead."""
         redirects = self._proxy.redirects
         service = self._service.service
+        claims = self._service.claims
         runtime = self._runtime
 
         # A session cookie takes precedence over steering.
         if redirects.has_session_cookies(service):
             received = Request(self.request.method, service, target, data[:end], b"")
             choice = redirects.find_by_session(
-                service, received, self._client_address, runtime.wall_s
+                service, received, self._client_address, runtime.wall_s, claims
             )
             if choice is not None:
                 return choice
 
         # Reuse the previous decision if its inputs are the same, and it hasn't expired.
-        query = redirects.owner, service, self._client_address
+        query = redirects.owner, service, claims, self._client_address
         choice = self._choice
         if query != self._steering_query or choice is None or choice.valid_until <= runtime.now:
-            choice = redirects.find(service, self._client_address, runtime.now)
+            choice = redirects.find(service, self._client_address, runtime.now, claims)
             self._steering_query = query
             self._choice = choice
         return choice and choice.next_in_rotation()
 
     def _choose_without(self, regions: Collection[str]) -> PreparedRedirect | None:
         """Return the region that the client would get if these were down, or None."""
+        host = self._service
         return self._proxy.redirects.find_without(
-            regions, self._service.service, self._client_address, self._runtime.now
+            regions, host.service, self._client_address, self._runtime.now, host.claims
         )
 
     def _send(self, pool: ProxyPool, choice: PreparedRedirect) -> None:

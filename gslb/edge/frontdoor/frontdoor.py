@@ -232,7 +232,7 @@ class FrontDoorConnection(RedirectConnection):
         if runtime.redirects.has_session_cookies(service_host.service):
             request = Request(head.method, service_host.service, head.target, data[: head.end], b"")
             redirect = runtime.redirects.find_by_session(
-                service_host.service, request, client, runtime.wall_s
+                service_host.service, request, client, runtime.wall_s, service_host.claims
             )
         redirect = self._find_redirect(service_host, client, redirect).next_in_rotation()
         return self._redirect(redirect, head.method, head.target, service_host), redirect.region
@@ -251,7 +251,9 @@ class FrontDoorConnection(RedirectConnection):
     ) -> PreparedRedirect:
         """Return `redirect`, or else the engine's. Raises HttpError if it can't be used."""
         runtime = self.runtime
-        redirect = redirect or runtime.redirects.find(service_host.service, client, runtime.clock())
+        redirect = redirect or runtime.redirects.find(
+            service_host.service, client, runtime.clock(), service_host.claims
+        )
         # A trusted proxy in front of us may have terminated TLS.
         may_end_tls = runtime.trusted and is_trusted(self.address, runtime.trusted)
         schemes = (b"http", b"https") if may_end_tls else (self._scheme,)

@@ -32,6 +32,8 @@ from gslb.model import (
     World,
 )
 from gslb.model.identifiers import OverrideTarget
+from gslb.model.steering import Claims
+from gslb.steering.claims import status_for_claims
 from gslb.steering.decision_cache import DecisionCache
 from gslb.steering.geo.locate import Locator
 
@@ -51,6 +53,7 @@ class ServiceHost(NamedTuple):
         https: Its origin if it came with TLS.
         below: The labels that the wildcard in the service's name stands for.
         mode: Whether its requests are redirected or forwarded.
+        claims: The claims for the host, if any.
     """
 
     service: str
@@ -58,6 +61,7 @@ class ServiceHost(NamedTuple):
     https: bytes
     below: bytes = b""
     mode: FrontDoorMode = "redirect"
+    claims: Claims = ()
 
 
 class PreparedRedirect:
@@ -214,6 +218,7 @@ class Redirects:
             self._plan is world.plan
             and self._locator is locator
             and self._status.generation == world.status.generation
+            and self._status.claims == world.status.claims
         )
 
     def service_host(self, host: bytes) -> ServiceHost | None:
@@ -233,6 +238,7 @@ class Redirects:
                 origin(b"https://" + host),
                 self._plan.below(name).encode(),
                 self._plan.forwarding.mode_of(service),
+                self._status.claims_for(name, service),
             )
             self._hosts[host] = service_host
         return service_host
@@ -253,12 +259,19 @@ class Redirects:
             raise bad_request("unknown_host", "no service of this name is configured here", 421)
         return service_host
 
-    def find(self, service: str, client: Address, now: float) -> PreparedRedirect | None:
+    def find(
+        self, service: str, client: Address, now: float, claims: Claims = ()
+    ) -> PreparedRedirect | None:
         """Return the redirect for a client of a service; None if no region of it has a URL."""
-        return self._decisions.find(service, client, now)
+        return self._decisions.find(service, client, now, claims)
 
     def find_without(
-        self, regions: Collection[str], service: str, client: Address, now: float
+        self,
+        regions: Collection[str],
+        service: str,
+        client: Address,
+        now: float,
+        claims: Claims = (),
     ) -> PreparedRedirect | None:
         """Like `find`, as if these regions were down. None if no other one is up or draining."""
         excluded = frozenset(regions)
@@ -271,7 +284,10 @@ class Redirects:
                 self._services, status, self._locator.find, convert
             )
 
-        redirect = self._decisions_without[excluded].find(service, client, now)
+        claims = tuple(
+            claim._replace(forced=None) if claim.region in excluded else claim for claim in claims
+        )
+        redirect = self._decisions_without[excluded].find(service, client, now, claims)
         return redirect and redirect.next_in_rotation()
 
     # Sessions
@@ -281,7 +297,7 @@ class Redirects:
         return service in self._plan.session_cookies
 
     def find_by_session(
-        self, service: str, request: Request, client: Address, now: int
+        self, service: str, request: Request, client: Address, now: int, claims: Claims = ()
     ) -> PreparedRedirect | None:
         """Return the redirect to the region of the request's session; None without a session.
 
@@ -304,7 +320,8 @@ class Redirects:
                 if region.url and (permitted is None or region.name in permitted)
             }
 
-            states = states_for(session, self._status, service, regions.values())
+            status = status_for_claims(self._services[service].with_claims(claims), self._status)
+            states = states_for(session, status, service, regions.values())
             name = home(session, states, cookie.failback_s, now)
             if name is not None:
                 key = service, name

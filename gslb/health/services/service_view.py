@@ -23,6 +23,7 @@ from gslb.health.quorum import decide_status
 from gslb.health.region_view import FRESH_S, PEERS_MAX
 from gslb.health.services.probes import Pair
 from gslb.health.services.reports import (
+    Groups,
     ServiceReport,
     ServiceView,
     read_report,
@@ -79,6 +80,7 @@ class ServiceHealth:
         observations: The results for the pairs that this node checks.
         views: The last results of each other observer, by node.
         down: The pairs that were down in the last evaluation.
+        groups: Of all services with a check, also in this node's region. Set it before `configure`.
     """
 
     node: str
@@ -88,6 +90,7 @@ class ServiceHealth:
     observations: dict[Pair, ServiceObservation] = field(default_factory=dict)
     views: dict[str, ServiceView] = field(default_factory=dict)
     down: frozenset[Pair] = frozenset()
+    groups: Groups = field(default_factory=dict)
     _received_at: dict[str, float] = field(default_factory=dict)  # by node
     _services_by_short_name: Mapping[str, str] = field(default_factory=dict)
     # The observers among which `observations` were chosen.
@@ -110,7 +113,7 @@ class ServiceHealth:
 
         # Decode the stored reports again, because they refer to services by their short names.
         self.views = {
-            node: read_report(view.vantage, view.report, self._services_by_short_name)
+            node: read_report(view.vantage, view.report, self._services_by_short_name, self.groups)
             for node, view in self.views.items()
         }
         self._assign_checks()
@@ -211,7 +214,7 @@ class ServiceHealth:
         elif (old.vantage, old.report) == (vantage, report):
             return set()
 
-        new = read_report(vantage, report, self._services_by_short_name)
+        new = read_report(vantage, report, self._services_by_short_name, self.groups)
         self.views[node] = new
 
         # Only the pairs on which the two reports differ have to be evaluated again.
@@ -226,7 +229,8 @@ class ServiceHealth:
                 (pair, observation.tracker.state, observation.failure)
                 for pair, observation in sorted(self.observations.items())
             )
-            self._report = write_report(results, {region for _, region in self.options})
+            regions = {region for _, region in self.options}
+            self._report = write_report(results, regions, self.groups)
         return self._report
 
     # Evaluation

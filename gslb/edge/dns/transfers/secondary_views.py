@@ -19,6 +19,7 @@ from gslb.edge.dns.zone_image import Sets
 from gslb.edge.dns.zones import Zones
 from gslb.model import Plan, SecondaryView, Service, Zone, ZoneUpdates
 from gslb.model.identifiers import service_key
+from gslb.model.steering import Claims
 
 
 class SecondaryViews:
@@ -47,6 +48,10 @@ class SecondaryViews:
             for owner in owners
             if owner in self._all_zones.external_targets
         }
+
+    def set_claims(self, claims: Mapping[str, Claims]) -> None:
+        """Set the claims for the next views."""
+        self._all_zones.set_claims(claims)
 
     def add_to(
         self,
@@ -119,7 +124,21 @@ class SecondaryViews:
         }
         digest = zlib.crc32(repr((states, addresses, records, service_digests)).encode())
         service_names = {owner: service.name for owner, service in aliased.items()}
-        return SecondaryView(self._generation, digest, states, addresses, records, service_names)
+        claims = self._claims_in(zone, aliased)
+        if claims:
+            texts = {each: repr(each).encode() for each in set(claims.values())}
+            digest = zlib.crc32(
+                b"".join(name + texts[claims[name]] for name in sorted(claims)), digest
+            )
+        return SecondaryView(
+            self._generation, digest, states, addresses, records, service_names, claims=claims
+        )
+
+    def _claims_in(self, zone: Zone, aliased: Mapping[bytes, Service]) -> dict[bytes, Claims]:
+        """Return the claims for the names of a zone, and for the targets of its ALIAS records."""
+        claimed = self._all_zones.by_origin[wire_name(zone.origin)].updates.claimed
+        claims = {name: self._all_zones.claims[name] for name in claimed}
+        return claims | {owner: each.claims for owner, each in aliased.items() if each.claims}
 
     def _service_digest(self, service: Service) -> int:
         if service.name not in self._service_digests:

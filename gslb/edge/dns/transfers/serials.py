@@ -111,7 +111,9 @@ class ZoneSerials:
             self._names_by_digest[digest]
             for digest in self._changed_digests & self._names_by_digest.keys()
         }
-        had_updates = {name for name, previous in self._numbered.items() if previous.names}
+        had_updates = {
+            name for name, previous in self._numbered.items() if previous.names or previous.claimed
+        }
         outdated = had_updates if self._numbered else zones.keys()
 
         numbered = dict(self._numbered)

@@ -11,6 +11,7 @@ from collections.abc import Set as AbstractSet
 from gslb.edge.dns.dnssec.nsec import Nsec
 from gslb.edge.dns.transfers.static_view import static_sets, status_of
 from gslb.edge.dns.wire import ALIAS, RRset
+from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zones import EMPTY, CompiledZone, Node
 from gslb.model import SecondaryView, Service
 
@@ -61,7 +62,13 @@ class VariableRecords:
 
     def _rrsets(self, name: bytes, node: Node) -> dict[int, RRset]:
         rrsets, service = self._resolve_alias(node) if ALIAS in node.rrsets else node
-        key = service and (service.name, *rrsets.values())
+        if service is not None and service.takes_claims:
+            owner = node.rrsets[ALIAS].owner if ALIAS in node.rrsets else name
+            claims = self.view.claims
+            service = service.with_claims(
+                claims.get(owner) or claims.get(wire_name(service.name), ())
+            )
+        key = service and (service.name, service.claims, *rrsets.values())
         sets = self._steered.get(key) or static_sets(name, rrsets, service, self._status)
         if service is not None and len(self._steered) < STEERED_CACHED:
             self._steered[key] = sets

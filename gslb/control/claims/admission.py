@@ -1,0 +1,158 @@
+"""Decides which claims the configuration allows, and merges those of all regions."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from functools import lru_cache
+
+from gslb.common.patterns import wildcard_matcher
+from gslb.config.schema.services import ServiceSection
+from gslb.control.claims.models import ClaimSummary, RefusedClaim
+from gslb.edge.dns.zone_builder import wire_name
+from gslb.edge.dns.zones import EMPTY, Zones
+from gslb.model import Plan, Service
+from gslb.model.steering import Claims, Readiness, RegionClaim
+from gslb.model.types import host_name
+
+# In a signed zone, each label below the wildcard costs two names with all their signatures.
+LABELS_MAX = 3
+# A region keeps all its clients while this share of a backend's endpoints is ready.
+FULL_SHARE_RATIO = 0.5
+SHARE_STEPS = 10  # shares are rounded up, so that names have few different answers to cache
+CLAIMS_CACHED = 4096
+
+
+@dataclass(frozen=True, slots=True)
+class Admitted:
+    """The claims of one region: the accepted ones by name, and the refused ones."""
+
+    names: Mapping[str, RegionClaim]
+    refused: tuple[RefusedClaim, ...]
+
+
+class Admission:
+    """Applies one configuration to the claims of clusters."""
+
+    def __init__(self, plan: Plan, sections: Mapping[str, ServiceSection]) -> None:
+        self._plan = plan
+        self._sections = {name: section for name, section in sections.items() if section.source}
+        self._zones = Zones((), ())
+        if self._sections:
+            self._zones = Zones(plan.zones.values(), plan.services.values())
+        # The results of `_judge` for the last claims of each region, by host and namespace.
+        self._verdicts: dict[str, dict[tuple[str, str], str | RefusedClaim]] = {}
+
+    def admit(self, region: str, claims: Iterable[ClaimSummary]) -> Admitted:
+        """Sort the claims of a region. Those for the names of other name servers are ignored."""
+        previous = self._verdicts.get(region, {})
+        verdicts = self._verdicts[region] = {}
+        names: dict[str, RegionClaim] = {}
+        refused = []
+        for host, namespace, ready, total, backends_down in claims:
+            key = host, namespace
+            verdict = previous[key] if key in previous else self._judge(region, host, namespace)
+            verdicts[key] = verdict
+            if isinstance(verdict, RefusedClaim):
+                refused.append(verdict)
+            elif verdict:
+                claim = _claim(region, _readiness(ready, backends_down), _share(ready, total))
+                names[verdict] = _both(names[verdict], claim) if verdict in names else claim
+        return Admitted(names, tuple(refused))
+
+    def _judge(self, region: str, host: str, namespace: str) -> str | RefusedClaim:
+        """Return the name for which a claim counts, "" if it is ignored, or the refusal."""
+        try:
+            plain = host_name(host.removeprefix("*."))
+            name = f"*.{plain}" if host.startswith("*.") else plain
+            zone = self._zones.find(wire_name(name))
+        except ValueError:
+            return RefusedClaim(host, namespace, "it is not a valid host name")
+
+        service = self._plan.services.get(self._plan.service_of(name))
+        if service is None:
+            return RefusedClaim(host, namespace, "no service matches it") if zone else ""
+        if service.home:
+            return ""  # the name of a region, which its Ingresses list for redirected clients
+        if not service.is_wildcard:
+            name = service.name  # the host may be an alias
+        reason = self._check_owner(service, region, namespace) or self._check_name(service, name)
+        return RefusedClaim(host, namespace, reason) if reason else name
+
+    def _check_owner(self, service: Service, region: str, namespace: str) -> str:
+        section = self._sections.get(service.name)
+        if section is None:
+            return f"the service {service.name} doesn't have `from: kubernetes`"
+        if region not in section.watched_regions:
+            return f"{region} is not a Kubernetes region of {service.name}"
+        if not any(wildcard_matcher(pattern)(namespace) for pattern in section.namespaces):
+            return f"the `namespaces` of {service.name} don't include it"
+        return ""
+
+    def _check_name(self, service: Service, name: str) -> str:
+        if name == service.name:
+            return ""
+        if name.startswith("*") or not name.endswith(service.name[1:]):
+            return f"a wildcard or an alias of {service.name} needs a service of its own"
+        if name.count(".") - service.name.count(".") >= LABELS_MAX:
+            return f"it has more than {LABELS_MAX} labels in place of the * of {service.name}"
+        wire = wire_name(name)
+        zone = self._zones.find(wire)
+        if zone and (zone.cut(wire) or (zone.node(wire) or EMPTY).service is not service):
+            return f"other records of the zone hide it from {service.name}"
+        return ""
+
+    def merge(self, regions: Mapping[str, Admitted]) -> dict[str, Claims]:
+        """Return the claims for each name, including the `static_claims`."""
+        by_name: dict[str, Claims] = {}
+        for region in sorted(regions):
+            for name, claim in regions[region].names.items():
+                by_name[name] = (*by_name.get(name, ()), claim)
+
+        for_all_names: dict[str, Claims] = {}  # by service
+        for service, section in self._sections.items():
+            for region, hosts in sorted(section.static_claims.items()):
+                claim = RegionClaim(region)
+                if service in hosts:
+                    for_all_names[service] = (*for_all_names.get(service, ()), claim)
+                    continue
+                for name in dict.fromkeys(hosts):
+                    if self._plan.service_of(name) == service:
+                        by_name[name] = (*by_name.get(name, ()), claim)
+        if for_all_names:
+            for name in by_name:
+                by_name[name] += for_all_names.get(self._plan.service_of(name), ())
+
+        # Equal claims become one object, which the messages to workers contain only once.
+        distinct: dict[Claims, Claims] = {}
+        return {name: distinct.setdefault(claims, claims) for name, claims in by_name.items()}
+
+
+def _readiness(ready: int, backends_down: int) -> Readiness:
+    if not backends_down:
+        return Readiness.ALL
+    return Readiness.SOME if ready else Readiness.NONE
+
+
+def _share(ready: int, total: int) -> float:
+    if not ready or ready >= total * FULL_SHARE_RATIO:
+        return 1.0
+    return math.ceil(SHARE_STEPS * ready / (total * FULL_SHARE_RATIO)) / SHARE_STEPS
+
+
+@lru_cache(maxsize=CLAIMS_CACHED)
+def _claim(region: str, readiness: Readiness, share: float) -> RegionClaim:
+    if readiness is Readiness.NONE:
+        reason = "this name has no ready endpoint"
+    elif readiness is Readiness.SOME:
+        reason = "some backends of this name have no ready endpoint"
+    else:
+        reason = "most endpoints of this name are not ready" if share < 1.0 else ""
+    return RegionClaim(region, readiness, share, reason)
+
+
+def _both(first: RegionClaim, second: RegionClaim) -> RegionClaim:
+    """Merge the claims of two namespaces for one name: the backends of both count."""
+    readiness = first.readiness if first.readiness is second.readiness else Readiness.SOME
+    return _claim(first.region, readiness, min(first.share, second.share))

@@ -1,0 +1,246 @@
+"""Fetches the claims that watchers announce, keeps them on disk, and offers them to the Status."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import time
+from base64 import b64decode, b64encode
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TYPE_CHECKING
+
+from gslb.admin.handlers import Operations
+from gslb.common.json_documents import JsonObject
+from gslb.common.tasks import keep_running
+from gslb.control.claims.admission import Admission, Admitted
+from gslb.control.claims.encoding import ENCODED_MAX_BYTES, ClusterClaims, decode_claims, digest_of
+from gslb.control.claims.models import (
+    WATCHER_REPORT,
+    ClaimedName,
+    ClaimedNames,
+    ClaimingRegion,
+    ClaimsQuery,
+    ClaimsStatus,
+    RegionClaims,
+)
+from gslb.control.claims.problems import claims_refused, watcher_down
+from gslb.control.claims.watchers import SILENT_S, Watchers
+from gslb.control.plans.component import Plans
+from gslb.control.sync.component import ReportSync
+from gslb.errors import StoreUnavailable
+from gslb.model import Plan, Status
+from gslb.model.identifiers import NodeId
+from gslb.model.problems import Problem
+from gslb.model.steering import Claims, Readiness
+from gslb.runtime.component import Component, NodeSnapshot
+from gslb.runtime.context import NodeContext
+from gslb.store.replay import FRESHNESS
+from gslb.store.store import Report
+
+if TYPE_CHECKING:
+    from gslb.store.bundles import ClaimStore
+
+CHECK_INTERVAL_S = 0.25
+# After a change, a region waits this many times as long as it took to apply. So however often its
+# claims change, it gets at most a fifth of the control process's time.
+PAUSE_RATIO = 4
+PAUSE_MAX_S = 5.0  # the process may have been stopped meanwhile
+REFUSED_SHOWN_MAX = 20
+
+
+@dataclass(slots=True)
+class _Cluster:
+    """The claims of one region, and their source.
+
+    Attributes:
+        current_at: When they were last known to be the wanted ones.
+    """
+
+    watchers: Watchers = field(default_factory=Watchers)
+    encoded: bytes = b""
+    digest: str = ""
+    claims: ClusterClaims = field(default_factory=lambda: ClusterClaims((), {}))
+    admitted: Admitted = field(default_factory=lambda: Admitted({}, ()))
+    current_at: float = math.inf
+
+    def load(self, encoded: bytes) -> bool:
+        """Replace the claims, and return True, unless the new ones are unreadable."""
+        claims = decode_claims(encoded)
+        if claims is not None:
+            self.encoded = encoded
+            self.digest = digest_of(encoded)
+            self.claims = claims
+        return claims is not None
+
+
+class ClaimSync(Component):
+    """Follows the watchers of all Kubernetes regions. Claims never expire.
+
+    Args:
+        context: The node's context.
+        plans: Provides the configuration.
+        store: Delivers the reports of watchers.
+        status: Returns the current Status.
+        evaluate: Computes a new Status at once.
+
+    Attributes:
+        names: The accepted claims by name, without overrides. It is replaced when they change.
+    """
+
+    def __init__(
+        self,
+        context: NodeContext,
+        plans: Plans,
+        store: ReportSync,
+        status: Callable[[], Status],
+        evaluate: Callable[[], None],
+    ) -> None:
+        self.names: Mapping[str, Claims] = {}
+        self._context = context
+        self._plans = plans
+        self._sync = store.sync
+        self._status = status
+        self._evaluate = evaluate
+        self._admission = Admission(Plan("", 0, {}, {}, {}), {})
+        self._clusters: dict[str, _Cluster] = {}  # by region
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._stores: list[ClaimStore] = []
+        self._store_down_at = time.monotonic()
+        store.watcher_reported.connect(self._receive_report)
+        context.directory.restore("claims", self._restore)
+
+    def _restore(self, saved: JsonObject) -> None:
+        for region, text in saved.items():
+            self._clusters.setdefault(region, _Cluster()).load(b64decode(text))
+
+    def _save(self) -> None:
+        saved = {name: b64encode(each.encoded).decode() for name, each in self._clusters.items()}
+        self._context.directory.save("claims", saved)
+
+    def configure(self, plan: Plan) -> None:
+        config = self._plans.config
+        self._admission = Admission(plan, config.services)
+        known = self._clusters
+        self._clusters = {
+            region: known.get(region) or known.get(plan.regions[region].was) or _Cluster()
+            for region in sorted(config.watched_regions)
+        }
+        for region in self._tasks.keys() - self._clusters.keys():
+            self._tasks.pop(region).cancel()
+        for region, cluster in self._clusters.items():
+            cluster.admitted = self._admission.admit(region, cluster.claims.claims)
+            if region not in self._tasks:
+                follow = partial(self._follow, region, cluster)
+                self._tasks[region] = keep_running(f"the claims of {region}", follow)
+        self._merge()
+
+    def _merge(self) -> None:
+        admitted = {region: cluster.admitted for region, cluster in self._clusters.items()}
+        names = self._admission.merge(admitted)
+        if names != self.names:
+            self.names = names
+
+    async def stop(self) -> None:
+        for task in self._tasks.values():
+            task.cancel()
+        await asyncio.gather(*(store.close() for store in self._stores))
+
+    # From the watchers
+
+    def _receive_report(self, report: Report, now: float) -> None:
+        region = NodeId.parse(report.node).name
+        cluster = self._clusters.get(self._plans.plan.former.get(region, region))
+        claims = report.get(WATCHER_REPORT)
+        freshness = report.get(FRESHNESS)
+        if cluster and claims and freshness:
+            cluster.watchers.record(report.node, claims, freshness.at_s, now)
+
+    async def _follow(self, region: str, cluster: _Cluster) -> None:
+        """Fetch a region's claims whenever its watchers announce new ones."""
+        while True:
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            wanted = cluster.watchers.wanted(time.monotonic())
+            if wanted in {"", cluster.digest}:
+                cluster.current_at = time.monotonic()
+                continue
+
+            encoded = await self._fetch(wanted)
+            started_at = time.monotonic()
+            if cluster.load(encoded):
+                cluster.current_at = started_at
+                cluster.admitted = self._admission.admit(region, cluster.claims.claims)
+                self._merge()
+                self._evaluate()
+                self._save()
+            await asyncio.sleep(min(PAUSE_MAX_S, PAUSE_RATIO * (time.monotonic() - started_at)))
+
+    async def _fetch(self, digest: str) -> bytes:
+        """Return the encoded claims with this digest; b"" if no Redis has them."""
+        for store in self._stores_up():
+            with contextlib.suppress(StoreUnavailable):
+                encoded = await store.get(digest, ENCODED_MAX_BYTES)
+                if digest_of(encoded) == digest:
+                    return encoded
+                if encoded:
+                    await store.remove(digest)
+        return b""
+
+    def _stores_up(self) -> list[ClaimStore]:
+        if not self._stores:
+            from gslb.store.bundles import ClaimStore  # noqa: PLC0415 - 0.15 s, not always needed
+
+            config = self._context.config  # a change of `cluster` or `state.redis` needs a restart
+            self._stores = [ClaimStore(url, config.cluster) for url in config.state.redis]
+        up = {endpoint.endpoint for endpoint in self._sync.endpoints() if endpoint.up}
+        return [store for store in self._stores if store.endpoint in up]
+
+    # For operators
+
+    def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        if self._context.role != "edge":
+            return
+        # While Redis is down, silence says nothing about a watcher.
+        if self._context.config.state.redis and not self._sync.is_shared:
+            self._store_down_at = snapshot.now
+        for region, claims in self.describe().claims.items():
+            if snapshot.now - self._store_down_at > SILENT_S:
+                yield from watcher_down(region, claims)
+            yield from claims_refused(region, claims)
+
+    def describe(self) -> ClaimsStatus:
+        now = time.monotonic()
+        return ClaimsStatus({name: _describe(each, now) for name, each in self._clusters.items()})
+
+    def add_routes(self, api: Operations) -> None:
+        api.get("/claims", "The names that Kubernetes clusters claim", self._list_names)
+
+    def _list_names(self, query: ClaimsQuery) -> ClaimedNames:
+        plan = self._plans.plan
+        claims = self._status().claims
+        names = [
+            name
+            for name in claims
+            if query.search in name and query.service in {"", plan.service_of(name)}
+        ]
+        names.sort(key=lambda name: (not any(claim.reason for claim in claims[name]), name))
+        rows = [
+            ClaimedName(name, [ClaimingRegion(*claim) for claim in claims[name]])
+            for name in names[: query.limit]
+        ]
+        return ClaimedNames(len(names), rows)
+
+
+def _describe(cluster: _Cluster, now: float) -> RegionClaims:
+    admitted = cluster.admitted
+    return RegionClaims(
+        names=len(admitted.names),
+        unready=sum(claim.readiness is Readiness.NONE for claim in admitted.names.values()),
+        watchers=cluster.watchers.errors(now),
+        is_outdated=now - cluster.current_at > SILENT_S,
+        refused_count=len(admitted.refused),
+        refused=admitted.refused[:REFUSED_SHOWN_MAX],
+        omitted=cluster.claims.omitted,
+    )

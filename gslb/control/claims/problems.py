@@ -1,0 +1,42 @@
+"""Watchers that don't work, and claims that don't count."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from gslb.common.text import counted, quoted, some_names
+from gslb.control.claims.encoding import CLAIMS_MAX
+from gslb.control.claims.models import RegionClaims
+from gslb.model.problems import Problem
+
+
+def watcher_down(region: str, claims: RegionClaims) -> Iterator[Problem]:
+    """Report a region whose claims no longer follow its cluster."""
+    if not claims.watchers:
+        cause = "no Kubernetes watcher reports"
+    elif all(claims.watchers.values()):
+        node, error = next(iter(claims.watchers.items()))
+        cause = f"the watcher {node} reports {quoted(error)}"
+    elif claims.is_outdated:
+        cause = "the current ones can't be read from Redis"
+    else:
+        return
+    yield Problem("watcher_down", region, f"region {region} keeps its last claims: {cause}")
+
+
+def claims_refused(region: str, claims: RegionClaims) -> Iterator[Problem]:
+    """Report the claims that the configuration or the limit excludes."""
+    texts = []
+    if claims.refused:
+        first = claims.refused[0]
+        texts.append(
+            f"{counted(claims.refused_count, 'refused claim')}, such as {quoted(first.host)} of "
+            f"the namespace {first.namespace}: {first.reason}"
+        )
+    if claims.omitted:
+        texts.append(
+            f"more than the limit of {CLAIMS_MAX:,} claims: the newest of "
+            f"{some_names(claims.omitted)} are omitted"
+        )
+    if texts:
+        yield Problem("claims_refused", region, f"region {region} has {'; and '.join(texts)}")
