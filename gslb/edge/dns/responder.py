@@ -20,6 +20,7 @@ the earliest expiry of all of them.
 from __future__ import annotations
 
 import contextlib
+import math
 from collections.abc import Callable, Mapping
 from collections.abc import Set as AbstractSet
 
