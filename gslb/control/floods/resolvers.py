@@ -16,7 +16,7 @@ from typing import Any
 
 from gslb.edge.dns.floods.bpf import NETWORKS_MAX
 from gslb.edge.dns.floods.networks import IPV4_BYTES, IPV6_BYTES, Network, block_of
-from gslb.edge.dns.floods.report import OVERLOAD_SAMPLES, SourceReport
+from gslb.edge.dns.floods.report import SourceReport
 
 # A network that has proved nothing is known after it was seen in so many different seconds.
 SIGHTINGS_MIN = 3
@@ -26,6 +26,8 @@ FORGET_S = 86_400
 # No network is further ahead than this, so that a new resolver can catch up within a day.
 ACTIVE_MINUTES_MAX = 1440
 SUSPENSION_S = 60.0
+# A network is suspended together with the heaviest one if it has more than this share of its rate.
+HEAVY_SHARE = 0.25
 # The owner of an IPv6 /32 has 65,536 networks, but gets no more than that of an IPv4 /16.
 PER_BLOCK_MAX = 256
 # A full table of known networks and candidates is reduced to ENTRIES_KEPT.
@@ -70,7 +72,7 @@ class ResolverTable:
             self.has_changed |= not history.verified_at
             history.verified_at = int(now)
 
-        if report.dropped_known and report.overloading.total() >= OVERLOAD_SAMPLES:
+        if report.overloading:
             self._suspend_heaviest(report.overloading, now)
         if len(self._histories) > ENTRIES_MAX:
             self._make_room()
@@ -108,17 +110,14 @@ class ResolverTable:
         return history
 
     def _suspend_heaviest(self, samples: Counter[Network], now: float) -> None:
-        """Suspend the fewest networks that account for half of the samples.
+        """Suspend the network with the most samples, and those that come close to it.
 
         The queue may still hold packets of suspended networks. They count, too, so that no other
         network is blamed for them.
         """
-        remaining = samples.total() / 2
-        for network, count in samples.most_common():
-            if remaining <= 0:
-                break
-            remaining -= count
-            if network in self._histories and network not in self.suspended:
+        threshold = max(samples.values()) * HEAVY_SHARE
+        for network, count in samples.items():
+            if count > threshold and network in self._histories and network not in self.suspended:
                 self.suspended[network] = now + SUSPENSION_S
                 self.has_changed = True
 

@@ -255,7 +255,7 @@ class UdpServer:
         self._has_backlog = received == BATCH_MAX
         self._flooded = received == BATCH_MAX and self._is_flood(now)
         if last and (self._guard.samples_left or self._flooded):
-            self._sample(*last)
+            self._sample(*last, now)
 
     def _answer_one_by_one(self, packet_bytes: int, now: float) -> tuple[int, _Exchange | None]:
         """Run the Python loop. Return the number of packets, and the last of them."""
@@ -355,12 +355,12 @@ class UdpServer:
         self._stop()
         return False
 
-    def _sample(self, wire: bytes, answer: bytes | None, source: str) -> None:
+    def _sample(self, wire: bytes, answer: bytes | None, source: str, now: float) -> None:
         """Show the guard one packet of a batch."""
         if self._guard.samples_left:
             self._guard.sample(wire, answer, source)
         if self._flooded:
-            self._guard.flooded(source, is_known=self._is_for_known)
+            self._guard.flooded(source, now, is_known=self._is_for_known)
             self._limit_log.reached(BuiltinLimit.DNS_UDP_QUEUE, client=source)
 
     def _queue_state(self) -> tuple[int, int, int]:
@@ -390,7 +390,7 @@ class UdpServer:
         """
         waiting_bytes, buffer_bytes, drops = self._queue_state()
         if drops > self._drops:
-            self._guard.dropped(drops - self._drops, is_known=self._is_for_known)
+            self._guard.dropped(drops - self._drops, now, is_known=self._is_for_known)
         self._drops = drops
 
         if waiting_bytes <= QUEUE_BYTES_MAX:

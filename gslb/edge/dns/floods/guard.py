@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import math
 import socket
+from collections import Counter
 from collections.abc import Callable
 
 from gslb.common.limit_log import LimitLog
 from gslb.edge.dns.floods.networks import IPV4_BYTES, IPV6_BYTES, Network
 from gslb.edge.dns.floods.rate_limit import ResponseRateLimiter
-from gslb.edge.dns.floods.report import OVERLOAD_SAMPLES, SourceReport
+from gslb.edge.dns.floods.report import SourceReport
 from gslb.edge.dns.responder import Responder
 from gslb.model import BuiltinLimit
 
@@ -17,6 +19,11 @@ REPORT_INTERVAL_S = 1.0
 SAMPLES_MAX = 500
 # The verified networks in one report.
 VERIFIED_MAX = 1024
+# Who overloads the queue of known resolvers is reported after so many batches from it. That is more
+# than a full queue holds, so the backlog after a pause of the worker doesn't reach it.
+OVERLOAD_SAMPLES = 200
+# A longer time without a flooded batch starts the count again.
+OVERLOAD_GAP_S = 2.0
 
 
 def network_of(source: str) -> Network:
@@ -48,6 +55,12 @@ class FloodGuard:
         self._send = send
         self._report = SourceReport()
 
+        # Samples from the flooded queue of known resolvers, and the times of the first and last.
+        self._overloading: Counter[Network] = Counter()
+        self._overloaded_since = -math.inf
+        self._overloaded_at = -math.inf
+        self._dropped_known_at = -math.inf
+
     def limit(self, wire: bytes, answer: bytes, source: str, now: float) -> bytes:
         """Return a large UDP answer, or a truncated one if it is over the rate limit."""
         if self._responder.cookies.is_valid_in(wire, source):
@@ -76,19 +89,29 @@ class FloodGuard:
         if len(self._report.verified) < VERIFIED_MAX:
             self._report.verified.add(network_of(source))
 
-    def flooded(self, source: str, *, is_known: bool) -> None:
+    def flooded(self, source: str, now: float, *, is_known: bool) -> None:
         """Record a batch from a flooded queue, with the source of one of its packets."""
         self._report.is_flooded = True
-        if is_known:
-            self._report.overloading[network_of(source)] += 1
-            if self._report.overloading.total() >= OVERLOAD_SAMPLES:
-                self.report()
+        if not is_known:
+            return
+        if not self._overloading or now - self._overloaded_at > OVERLOAD_GAP_S:
+            self._overloading.clear()
+            self._overloaded_since = now
+        self._overloaded_at = now
+        self._overloading[network_of(source)] += 1
 
-    def dropped(self, packets: int, *, is_known: bool) -> None:
+        if self._overloading.total() >= OVERLOAD_SAMPLES:
+            if self._dropped_known_at >= self._overloaded_since:
+                self._report.overloading = self._overloading
+                self.report()
+            self._overloading = Counter()
+
+    def dropped(self, packets: int, now: float, *, is_known: bool) -> None:
         """Count packets that the kernel has dropped."""
         self._responder.counters.overflowed(packets, is_known=is_known)
         if is_known:
             self._report.dropped_known += packets
+            self._dropped_known_at = now
         else:
             self._report.dropped_unknown += packets
 

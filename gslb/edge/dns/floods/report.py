@@ -7,10 +7,6 @@ from dataclasses import dataclass, field
 
 from gslb.edge.dns.floods.networks import Network
 
-# A worker reports at once when so many batches were read from a flooded queue of known resolvers.
-# That is more than a full queue holds, so the backlog after a pause doesn't reach it.
-OVERLOAD_SAMPLES = 200
-
 
 @dataclass(slots=True)
 class SourceReport:
@@ -19,7 +15,7 @@ class SourceReport:
     Attributes:
         active: A sample of the networks that asked for existing names. They may be spoofed.
         verified: Networks that used TCP or a valid cookie, which can't be spoofed.
-        overloading: A sample of the packets in a flooded queue of known resolvers, by network.
+        overloading: If the queue of known resolvers keeps overflowing, a sample of its packets.
         is_flooded: Whether any queue was flooded.
         dropped_known: Queries of known resolvers that the kernel dropped from a full queue.
         dropped_unknown: The same for all other sources.

@@ -2,8 +2,6 @@
 
 from collections import Counter
 
-import pytest
-
 from gslb.control.floods.resolvers import CALM_S, ENTRIES_MAX, FORGET_S, SUSPENSION_S, ResolverTable
 from gslb.edge.dns.floods.bpf import NETWORKS_MAX
 from gslb.edge.dns.floods.report import SourceReport
@@ -69,7 +67,7 @@ def test_the_owner_of_an_ipv6_block_gets_only_a_part():
 def test_a_known_network_that_floods_is_suspended_and_nobody_is_blamed_for_its_backlog():
     table = ResolverTable()
     ask(table, {RESOLVER, ATTACKER})
-    flood = SourceReport(overloading=Counter({ATTACKER: 190, RESOLVER: 10}), dropped_known=1)
+    flood = SourceReport(overloading=Counter({ATTACKER: 190, RESOLVER: 10}))
     table.add(flood, START + 3)
     table.add(flood, START + 4)
     table.add(SourceReport(verified={ATTACKER}), START + 5)
@@ -80,11 +78,11 @@ def test_a_known_network_that_floods_is_suspended_and_nobody_is_blamed_for_its_b
     assert ATTACKER in table.known()
 
 
-@pytest.mark.parametrize(("samples", "dropped"), [(160, 5000), (200, 0)])
-def test_a_pause_of_the_worker_or_a_backlog_without_loss_suspends_nobody(samples, dropped):
+def test_networks_that_flood_together_are_suspended_at_once():
     table = ResolverTable()
-    ask(table, {RESOLVER})
-    table.add(SourceReport(overloading=Counter({RESOLVER: samples}), dropped_known=dropped), START)
+    ask(table, {RESOLVER, *many(5)})
+    samples = Counter(dict(zip([RESOLVER, *many(5)], (5, 25, 30, 40, 45, 55), strict=True)))
+    table.add(SourceReport(overloading=samples), START + 3)
     assert table.known() == [RESOLVER]
 
 
