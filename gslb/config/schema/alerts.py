@@ -315,6 +315,13 @@ class RulesSection(Section):
             "the target of an ALIAS record can't be resolved. It pages if no address of it is known"
         ),
     )
+    signing_failed: AlertRule = Field(
+        AlertRule(for_s=60.0),
+        description=(
+            "an edge can't sign a zone. It pages if changes are not served, or if signatures are "
+            "missing or expire within 14 days"
+        ),
+    )
     store_unreachable: AlertRule = Field(
         AlertRule(for_s=30.0), description="a Redis server of the shared store can't be reached"
     )
@@ -348,6 +355,14 @@ class RulesSection(Section):
         description=(
             "a server fails more requests than the others of its pool, also if retries hide it"
         ),
+    )
+    dnssec_ds: AlertRule = Field(
+        AlertRule(level="page"),
+        description="the parent zone has DS records for a zone, but none matches a key of an edge",
+    )
+    dnssec_keys: AlertRule = Field(
+        AlertRule(for_s=60.0),
+        description="an edge can't use the key files of a zone. It pages if it has no earlier keys",
     )
     certificate_expiry: ExpiryRule = Field(
         ExpiryRule(for_s=60.0),

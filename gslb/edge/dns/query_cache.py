@@ -12,7 +12,6 @@ Lower-casing is safe because it changes only the bytes 0x41 to 0x5A, and label l
 
 from __future__ import annotations
 
-import math
 from collections.abc import Set as AbstractSet
 
 from gslb.edge.dns import edns
@@ -20,7 +19,20 @@ from gslb.edge.dns.answers import variant_of
 from gslb.edge.dns.counters import SCRATCH_CELL, QueryCounters
 from gslb.edge.dns.edns import Edns, opt_record
 from gslb.edge.dns.steered_answers import CachedAnswer, SteeredName
-from gslb.edge.dns.wire import CNAME, DNAME, HEADER_BYTES, HTTPS, MX, NS, SOA, SRV, SVCB, Query
+from gslb.edge.dns.wire import (
+    CNAME,
+    DNAME,
+    HEADER_BYTES,
+    HTTPS,
+    MX,
+    NS,
+    NSEC,
+    RRSIG,
+    SOA,
+    SRV,
+    SVCB,
+    Query,
+)
 
 # The limit on cached shapes. There is one for each type, set of flags and variant of EDNS.
 SHAPES_MAX = 8192
@@ -36,7 +48,7 @@ NET_24 = b"\0\x08\0\7\0\1\x18\0"
 _CACHEABLE_FLAGS = 0x0130
 # If its first record has one of these types, an answer may depend on other names.
 _DEPENDENT_TYPES = {
-    kind.to_bytes(2, "big") for kind in (CNAME, SOA, DNAME, NS, MX, SRV, SVCB, HTTPS)
+    kind.to_bytes(2, "big") for kind in (CNAME, SOA, DNAME, NS, MX, SRV, SVCB, HTTPS, NSEC, RRSIG)
 }
 
 
@@ -92,15 +104,15 @@ class QueryShape:
 class _Table:
     """The entries for one type, class, DO bit and size of UDP packets.
 
-    The names that depend on others or expire are listed, so that they are found without a scan.
+    Attributes:
+        dependent: The names whose answers may depend on other names, with their sizes in bytes.
     """
 
-    __slots__ = ("dependent", "expiring", "names")
+    __slots__ = ("dependent", "names")
 
     def __init__(self) -> None:
         self.names: dict[bytes, Entry] = {}
-        self.dependent: set[bytes] = set()
-        self.expiring: set[bytes] = set()
+        self.dependent: dict[bytes, int] = {}
 
 
 class QueryCache:
@@ -110,13 +122,11 @@ class QueryCache:
         shapes: The shapes, by bytes 2 to 12 of a query and the 17 bytes from its name's final zero.
             The fast path keeps a reference to this dictionary, so it is never replaced.
         entries: The number of entries in all tables.
-        valid_until: The earliest time at which a static answer expires.
     """
 
     def __init__(self, counters: QueryCounters) -> None:
         self.shapes: dict[bytes, QueryShape] = {}
         self.entries = 0
-        self.valid_until = math.inf
         self._tables: dict[tuple[int, int, int, int], _Table] = {}
         self._size_bytes = 0
         self._counters = counters
@@ -153,15 +163,16 @@ class QueryCache:
         """Drop the answers that may depend on these names, or show the serial of their zone."""
         keys = {name[:-1] for name in names}
         for table in self._tables.values():
-            self._drop(table, table.dependent)
-            self._drop(table, table.names.keys() & keys)
+            outdated = table.dependent
+            for name in table.names.keys() & keys:
+                outdated[name] = _size_bytes(name, table.names[name])
 
-    def expire(self, now: float) -> None:
-        """If a static answer has expired, drop all that have an expiry."""
-        if now >= self.valid_until:
-            self.valid_until = math.inf
-            for table in self._tables.values():
-                self._drop(table, table.expiring)
+            # No query is answered meanwhile, so this loop does as little as possible.
+            for name in outdated:
+                del table.names[name]
+            self.entries -= len(outdated)
+            self._size_bytes -= sum(outdated.values())
+            outdated.clear()
 
     def clear(self) -> None:
         """Drop everything."""
@@ -169,7 +180,6 @@ class QueryCache:
         self._tables.clear()
         self.entries = 0
         self._size_bytes = 0
-        self.valid_until = math.inf
 
     def _table_for(self, query: Query, parsed: Edns | None) -> _Table:
         if parsed is None:
@@ -182,29 +192,22 @@ class QueryCache:
         return self._tables[key]
 
     def _add_entry(self, table: _Table, name: bytes, answer: CachedAnswer | SteeredName) -> None:
-        self.entries += 1
-        self._size_bytes += _ENTRY_BYTES + len(name)
         if isinstance(answer, SteeredName):
             table.names[name] = answer
-            return
+            is_dependent = bool(answer.response.answer)  # a chain of CNAME records
+        else:
+            table.names[name] = StaticAnswer(answer)
+            is_dependent = answer.tail[2:4] in _DEPENDENT_TYPES
 
-        table.names[name] = StaticAnswer(answer)
-        self._size_bytes += len(answer.tail)
-        if answer.tail[2:4] in _DEPENDENT_TYPES:
-            table.dependent.add(name)
-        if answer.valid_until < math.inf:
-            table.expiring.add(name)
-            self.valid_until = min(self.valid_until, answer.valid_until)
+        size_bytes = _size_bytes(name, table.names[name])
+        self.entries += 1
+        self._size_bytes += size_bytes
+        if is_dependent:
+            table.dependent[name] = size_bytes
 
-    def _drop(self, table: _Table, names: set[bytes]) -> None:
-        """Drop the static answers of these names, and empty the set."""
-        for name in names:
-            entry = table.names.get(name)
-            if isinstance(entry, StaticAnswer):
-                del table.names[name]
-                self.entries -= 1
-                self._size_bytes -= _ENTRY_BYTES + len(name) + len(entry.tail)
-        names.clear()
+
+def _size_bytes(name: bytes, entry: Entry) -> int:
+    return _ENTRY_BYTES + len(name) + (len(entry.tail) if isinstance(entry, StaticAnswer) else 0)
 
 
 def _is_usual(wire: bytes, query: Query) -> bool:

@@ -13,8 +13,8 @@ listed from the fastest to the slowest:
    configured.
 
 The key of every cached answer includes the question and the DO bit (RFC 3225), and for a steered
-name the client's class. No answer is sent from its `valid_until` on: `respond` checks the earliest
-expiry of all cached answers.
+name the client's class. No steered answer is sent after its decision has expired: `respond` checks
+the earliest expiry of all of them.
 """
 
 from __future__ import annotations
@@ -128,6 +128,7 @@ class Responder:
 
         self._steered_answers = SteeredAnswers(world, locator, counters)
         self._load_plan(world.plan)
+        self._zones.use_signatures(world)
         self._zones.update(world.status.updates)
         self._zones.set_external_addresses(world.status.aliases)
 
@@ -175,12 +176,27 @@ class Responder:
         else:
             self._reset_caches(world, locator)
 
-        if world.status.updates is not previous.status.updates or not same_plan:
+        has_new_signatures = self._use_signatures(world)
+        if (
+            world.status.updates is not previous.status.updates
+            or has_new_signatures
+            or not same_plan
+        ):
             self._forget(self._zones.update(world.status.updates))
         if world.status.aliases is not previous.status.aliases or not same_plan:
             self._forget(self._zones.set_external_addresses(world.status.aliases))
 
         self._world = world
+
+    def _use_signatures(self, world: World) -> bool:
+        """Serve the signatures of `world`, and return whether any are new."""
+        changes = self._zones.use_signatures(world)
+        if changes.is_renewed:
+            self._reset_caches(world, self._steered_answers.locator)
+        elif changes.names:
+            self._steered_answers.clear_all_answers()
+            self._forget(changes.names)
+        return bool(changes.names)
 
     def _reset_caches(self, world: World, locator: Locator) -> None:
         """Empty all caches together, since the query cache refers to steered names."""
@@ -228,7 +244,7 @@ class Responder:
         Without `uses_cache`, the loop finds no answer, and passes all packets on.
         """
         if now >= self._steered_answers.valid_until:
-            self._expire(now)
+            self._expire()
 
         records_subnets = self._steered_answers.records_subnets
         shapes = self._shapes if uses_cache else {}
@@ -253,7 +269,7 @@ class Responder:
             CacheMissLimitError: The answer is not cached, and `allow_cache_misses` allows no more.
         """
         if now >= self._steered_answers.valid_until:
-            self._expire(now)
+            self._expire()
 
         # The question's name follows the header of 12 bytes, and ends with a zero. The 17 bytes
         # from there cover its type and class, and an OPT record up to its first byte of options.
@@ -413,11 +429,13 @@ class Responder:
             return _refuse(wire, query, error.rcode)
 
         # Look the name up in the zones. If it is steered, choose the addresses for this client.
-        response = resolve(self._zones, query.name, query.type, query.cls, self._node_id)
+        dnssec = parsed is not None and bool(parsed.flags & edns.DO)
+        response = resolve(
+            self._zones, query.name, query.type, query.cls, self._node_id, dnssec=dnssec
+        )
         counters.answered(response.rcode)
         if self._steered_answers.is_full:
             self._reset_caches(self._world, self._steered_answers.locator)
-        dnssec = parsed is not None and bool(parsed.flags & edns.DO)
         steered = self._steered_answers.find(response, query.name, dnssec=dnssec)
         scope = 0
         if steered is None:
@@ -426,6 +444,7 @@ class Responder:
             subnet = parsed.subnet if parsed is not None else None
             answer, scope = self._steered_answers.by_client(steered, subnet, source, now)
             self._cells[answer.cell] += 1
+            answer = answer.with_proofs(response)
 
         # Without EDNS, a response over UDP is limited to 512 bytes.
         opt = b""
@@ -441,10 +460,10 @@ class Responder:
         if (
             response.exists
             and response.rcode == NOERROR
+            and not response.proofs
             and used_bytes + longest + edns.OPT_BYTES_MAX <= udp_max
         ):
             self._cache.add(wire, query, parsed, steered or answer)
-            self._track_expiry()
 
         room = (TCP_BYTES_MAX if transport == "tcp" else udp_max) - used_bytes - len(opt)
         variant = variant_of(query.flags, edns=parsed is not None)
@@ -505,21 +524,15 @@ class Responder:
             options += encode_option(edns.EDE, response.ede.to_bytes(2, "big"))
         return opt_record(options, parsed.flags)
 
-    def _expire(self, now: float) -> None:
-        """Drop the expired answers, and all steered ones, which the engine decides again."""
+    def _expire(self) -> None:
+        """Drop all steered answers, which the engine decides again."""
         self._steered_answers.clear_all_answers()
-        self._cache.expire(now)
-        self._steered_answers.valid_until = self._cache.valid_until
+        self._steered_answers.valid_until = math.inf
 
     def _forget(self, names: set[bytes]) -> None:
         """Drop cached answers that may depend on these names, or show the serial of their zone."""
         if names:
             self._cache.forget(names)
-
-    def _track_expiry(self) -> None:
-        self._steered_answers.valid_until = min(
-            self._steered_answers.valid_until, self._cache.valid_until
-        )
 
 
 def _refuse(wire: bytes, query: Query, rcode: int) -> bytes:

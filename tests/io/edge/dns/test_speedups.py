@@ -8,10 +8,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from gslb.edge.dns import responder, speedups, steered_answers
-from gslb.edge.dns.answers import resolve
+from gslb.edge.dns import speedups, steered_answers
 from gslb.edge.dns.wire import TXT, encode_name
 from gslb.model import Status, World, ZoneUpdates
+from gslb.steering.engine import decide
 from tests.support.udp_loops import (
     PLAN,
     UdpEdge,
@@ -97,13 +97,18 @@ def test_the_sample_of_recent_networks_has_cached_queries(edge):
     assert len(edge.responder.recent_networks(0)["www.example.com"]) == 10
 
 
-def test_an_expired_answer_is_not_sent(edge, monkeypatch):
-    monkeypatch.setattr(
-        responder, "resolve", lambda *args: dataclasses.replace(resolve(*args), valid_until=10)
-    )
-    for edge.now, lookups in ((0, 1), (9.9, 1), (10, 2)):
-        edge.exchange([PLAIN])
-        assert edge.counters.read("gslb_dns_slow_path_total") == lookups
+def test_an_expired_answer_is_decided_again(edge, monkeypatch):
+    decided_at = []
+
+    def decide_for_10_s(*args):
+        decided_at.append(edge.now)
+        return dataclasses.replace(decide(*args), valid_until=edge.now + 10)
+
+    monkeypatch.setattr(steered_answers, "decide", decide_for_10_s)
+    for now in (0, 9.9, 10, 11):
+        edge.now = now
+        edge.exchange([(CLIENT, query("www.example.com"))])
+    assert decided_at == [0, 10]
 
 
 @pytest.mark.parametrize(("size", "is_limited"), [(109, False), (110, True)])
