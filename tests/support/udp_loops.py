@@ -11,6 +11,7 @@ from types import ModuleType
 
 from gslb.common.limit_log import LimitLog
 from gslb.edge.dns.floods.guard import FloodGuard
+from gslb.edge.dns.floods.rate_limit import ResponseRateLimiter
 from gslb.edge.dns.responder import Responder
 from gslb.edge.dns.server import BATCH_MAX, UdpServer
 from gslb.edge.dns.wire import AAAA, MX, TXT, A, encode_name
@@ -95,8 +96,8 @@ class UdpEdge(contextlib.ExitStack):
         self.counters = local_counters(PLAN)
         self.responder = Responder(World(PLAN, Status()), make_locator(), self.counters)
         self.reports = []
-        self.guard = FloodGuard(self.responder, LimitLog(), self.reports.append)
-        self.guard.limiter.limit_bytes = 2000
+        self.limiter = ResponseRateLimiter(2000)
+        self.guard = FloodGuard(self.responder, LimitLog(), self.limiter, self.reports.append)
         self._sock = self._bind(host)
         self._clients = {source: self._bind(source) for source in SOURCES[host]}
         self.server = UdpServer(

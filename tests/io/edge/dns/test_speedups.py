@@ -116,7 +116,7 @@ def test_the_rate_limit_begins_at_the_same_size(edge, size, is_limited):
     """The query has 33 bytes, which allows 155. The answer has 46 besides the text."""
     names = {encode_name("a-z.example.com"): {TXT: (60, (bytes([size]) * (size + 1),))}}
     edge.responder.swap(World(PLAN, Status(updates={"example.com": ZoneUpdates(names=names)})))
-    edge.guard.limiter.limit_bytes = 1
+    edge.limiter.limit_bytes = 1
     *_, (_, answer) = edge.exchange([(CLIENT, query("a-z.example.com", TXT))] * 3)
     assert len(answer) == (33 if is_limited else 155)
 
