@@ -90,6 +90,7 @@ nav:
           - Limits: limits.md
           - Listeners and TLS: tls.md
           - Automatic certificates: certificates.md
+          - DNSSEC: dnssec.md
           - HTTP/2 and gRPC: http2.md
           - TCP: tcp.md
   - Concepts:

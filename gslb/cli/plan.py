@@ -26,6 +26,7 @@ from gslb.cli.terminal import escape, new_console
 from gslb.common import packaged_data
 from gslb.config.compile.plan import compile_plan
 from gslb.config.compile.region_names import direct_addresses
+from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
 from gslb.config.schema.config import Config
@@ -52,9 +53,8 @@ TIMEOUT_S = 3.0  # for each probe
 _NO_ROUTE = os.strerror(errno.ENETUNREACH)
 
 DS_RECORD = (
-    "{} has a DS record in its parent zone, but edges don't sign: with new NS records, most "
-    "resolvers would answer SERVFAIL. Remove the DS record at the registrar, and wait until its "
-    "TTL has expired"
+    "{} has a DS record in its parent zone, but {}: with new NS records, most resolvers would "
+    'answer SERVFAIL. See "Move a signed domain" in docs/dnssec.md'
 )
 WIDTH = 80  # of the table
 COUNTRIES_SHOWN = 3
@@ -309,7 +309,7 @@ def _compare_with_server(new: _Loaded, server: str, parent: str | None, *, as_js
     """
     server = server.removeprefix("@")
     parent_address = server_address(parent) if parent else None
-    results = asyncio.run(_query_server(new.plan, new.locator, server, parent_address))
+    results = asyncio.run(_query_server(new.config, new.plan, new.locator, server, parent_address))
     unchecked = _unchecked_regions(new.config)
     if as_json:
         zones = {zone: asdict(result) for zone, result in results.items()}
@@ -324,9 +324,9 @@ def _compare_with_server(new: _Loaded, server: str, parent: str | None, *, as_js
                 f"{service}: clients never leave a region that has no check: {', '.join(regions)}"
             )
     for zone, result in results.items():
-        if result.signed:
-            click.echo(f"gslb: {DS_RECORD.format(zone)}", err=True)
-    if any(result.signed for result in results.values()):
+        if result.dnssec_problem:
+            click.echo(f"gslb: {DS_RECORD.format(zone, result.dnssec_problem)}", err=True)
+    if any(result.dnssec_problem for result in results.values()):
         return EXIT_ERROR
     if any(result.differences or result.signed is None for result in results.values()):
         return EXIT_FAILURE
@@ -354,14 +354,16 @@ def _unchecked_regions(config: Config) -> dict[str, list[str]]:
 
 
 async def _query_server(
-    plan: Plan, locator: Locator, server: str, parent: tuple[str, int] | None
+    config: Config, plan: Plan, locator: Locator, server: str, parent: tuple[str, int] | None
 ) -> dict[str, ZoneComparison]:
     host, _, port = server.partition(":")
     try:
         address = ServerAddress(server, *server_address(server))
     except GslbError:
         address = await resolve_server(host, int(port) if port.isdigit() else 53)
-    return await compare_zones(plan, locator, address, parent, partial(click.echo, err=True))
+    keys = KeyDirectory(config.secrets.dnssec)
+    rings = {zone: keys.read(zone) for zone, section in config.zones.items() if section.dnssec}
+    return await compare_zones(plan, locator, address, parent, rings, partial(click.echo, err=True))
 
 
 def _print_zone(zone: str, result: ZoneComparison, server: str) -> None:

@@ -30,6 +30,7 @@ from gslb.tools.init import redis_files
 PROGRAM = Path("/opt/gslb/bin/gslb")
 CONFIG_DIRECTORY = Path("/etc/gslb")
 GROUP = "gslb"
+KEY_FOLDER = "dnssec"  # the default of `secrets.dnssec`, and the only subfolder
 UNIT_DIRECTORY = Path("/etc/systemd/system")
 SYSTEMD_MARK = Path("/run/systemd/system")  # exists if systemd runs: sd_booted(3)
 REDIS_UNIT = "gslb-redis.service"
@@ -113,24 +114,30 @@ def read_folder(folder: Path) -> dict[str, bytes]:
     Root reads them, and makes some copies public. So a link such as `x.pem` to /etc/shadow would
     reveal that file. And whoever can write to the folder can run programs with the nodes' secrets.
     """
-    paths = sorted(folder.iterdir())
-    for path in paths:
-        if not stat.S_ISREG(path.lstat().st_mode):
-            raise GslbError(f"{path} is not a regular file: replace it with one, or remove it")
-    for path in (folder, *paths):
-        if path.stat().st_mode & stat.S_IWOTH:
-            raise GslbError(
-                f"every account can change {path}: copy the folder again, into your home directory"
-            )
-
-    def without_link(name: str, flags: int) -> int:
-        return os.open(name, flags | os.O_NOFOLLOW)  # it may have been replaced since the check
-
     files = {}
-    for path in paths:
-        with open(path, "rb", opener=without_link) as file:
-            files[path.name] = file.read()
+    # With descriptors, the subfolder can't be replaced by a link while it is read.
+    for root, folders, names, descriptor in os.fwalk(f"{folder}/"):
+        _refuse_writable(Path(root), os.fstat(descriptor).st_mode)
+        for name in sorted(folders + names):
+            path = Path(root, name)
+            mode = os.lstat(name, dir_fd=descriptor).st_mode
+            if path == folder / KEY_FOLDER and stat.S_ISDIR(mode):
+                continue
+            if not stat.S_ISREG(mode):
+                raise GslbError(f"{path} is not a regular file: replace it with one, or remove it")
+            _refuse_writable(path, mode)
+            # It may have been replaced since the check.
+            opened = os.open(name, os.O_RDONLY | os.O_NOFOLLOW, dir_fd=descriptor)
+            with os.fdopen(opened, "rb") as file:
+                files[str(path.relative_to(folder))] = file.read()
     return files
+
+
+def _refuse_writable(path: Path, mode: int) -> None:
+    if mode & stat.S_IWOTH:
+        raise GslbError(
+            f"every account can change {path}: copy the folder again, into your home directory"
+        )
 
 
 def _check_requirements(services: list[HostService]) -> None:
@@ -147,9 +154,10 @@ def _check_requirements(services: list[HostService]) -> None:
 def _refuse_other_cluster(files: dict[str, bytes]) -> None:
     if not CONFIG_DIRECTORY.exists():
         return
-    for path in CONFIG_DIRECTORY.iterdir():
-        is_part = path.name in files or path.suffix == ".yaml"
-        if is_part and path.read_bytes() != files.get(path.name):
+    for path in (*CONFIG_DIRECTORY.iterdir(), *CONFIG_DIRECTORY.glob(f"{KEY_FOLDER}/*")):
+        name = str(path.relative_to(CONFIG_DIRECTORY))
+        is_part = name in files or path.suffix == ".yaml"
+        if is_part and path.read_bytes() != files.get(name):
             raise GslbError(
                 f"{path} is not from this folder, and nothing is ever overwritten. To change the "
                 f"configuration, use `gslb apply`. To start over, see docs/init.md"
@@ -169,6 +177,11 @@ def _install_files(files: dict[str, bytes], group_id: int) -> None:
     """Write the files, each atomically. Only root and the nodes can read the secrets."""
     CONFIG_DIRECTORY.mkdir(exist_ok=True)
     CONFIG_DIRECTORY.chmod(0o755)
+    if any(name.startswith(f"{KEY_FOLDER}/") for name in files):
+        keys = CONFIG_DIRECTORY / KEY_FOLDER
+        keys.mkdir(exist_ok=True)
+        os.chown(keys, 0, group_id)
+        keys.chmod(0o750)
     for name, content in files.items():
         with tempfile.NamedTemporaryFile(dir=CONFIG_DIRECTORY, prefix=".", delete=False) as file:
             file.write(content)

@@ -8,16 +8,23 @@ import logging
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Protocol
 
 from gslb.common.events import emit
-from gslb.common.json_documents import JsonObject, to_json
+from gslb.common.json_documents import to_json
 from gslb.common.resolver.client import NoReply, system_resolvers
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.zone_names import nameservers
 from gslb.config.schema.config import MAIN_FILE, Config
 from gslb.control.dnssec import rings
-from gslb.control.dnssec.models import KEY_RINGS, KeysStatus, SavedZone, ZoneKeyStatus
+from gslb.control.dnssec.models import (
+    KEY_RINGS,
+    REPORTED_RINGS_MAX,
+    KeysStatus,
+    SavedZone,
+    ZoneKeyStatus,
+)
 from gslb.control.dnssec.progress import ZoneProgress, finish_hold_s
 from gslb.control.dnssec.queries import DNS_PORT, KeyQueries
 from gslb.control.plans.component import Plans
@@ -32,6 +39,7 @@ from gslb.runtime.context import NodeContext
 from gslb.store.store import Report
 
 FILE_INTERVAL_S = 2.0
+ZONES_PER_TURN_MAX = 100  # more zones take turns, so that they never stall control
 QUERY_INTERVAL_S = 60.0  # while a step or a problem depends on the answers
 IDLE_QUERY_INTERVAL_S = 600.0
 PARALLEL_ZONES_MAX = 8
@@ -61,20 +69,19 @@ class DnssecKeys(Component):
         self._plans = plans
         self.signing: SigningState | None = None
         self._zones: dict[str, SavedZone] = {}
-        self._saved_json: JsonObject = {}
+        self._on_disk: dict[str, SavedZone] = {}
         self._keys: dict[str, ZoneKeys] = {}
         self._file_errors: dict[str, str] = {}
         self._progress: defaultdict[str, ZoneProgress] = defaultdict(ZoneProgress)
         self._broken_chains: set[str] = set()
         self._query_at: dict[str, float] = {}
-        self._served: tuple[str, ...] = ()  # see KEY_RINGS
-        self._reported: dict[str, frozenset[str]] = {}  # the same, by edge, since the last update
+        self._served: list[str] = []  # see KEY_RINGS
+        self._reported: dict[str, frozenset[str]] = {}  # the same, by edge
 
     # The keys
 
     async def prepare(self) -> None:
         self._zones = rings.saved_zones(self._context.directory)
-        self._saved_json = to_json(self._zones)
         self._read_files()
 
     def configure(self, plan: Plan) -> None:
@@ -111,30 +118,37 @@ class DnssecKeys(Component):
         return ConfigError([ConfigProblem(file, 0, "", message, remedy)])
 
     def _read_files(self) -> None:
-        """Take up new key rings. A zone whose files are bad keeps its keys."""
-        config = self._plans.config
-        directory = KeyDirectory(config.secrets.dnssec)
         self._file_errors = {}
         self._keys = {}
-        for zone, section in config.zones.items():
-            if not section.dnssec:
+        for zone, section in self._plans.config.zones.items():
+            if section.dnssec:
+                self._read_ring(zone)
+            else:
                 self._zones.pop(zone, None)
-                continue
-            current = self._zones[zone].ring if zone in self._zones else None
-            try:
-                ring = rings.read_successor(directory, zone, current)
-                if ring != current:
-                    self._use_ring(ring)
-            except ConfigError as error:
-                self._file_errors[zone] = str(error)
-            if saved := self._zones.get(zone):
-                self._keys[zone] = rings.zone_keys(
-                    directory, saved.ring, is_established=saved.is_established
-                )
-        document = to_json(self._zones)
-        if document != self._saved_json:
-            self._saved_json = document
-            self._context.directory.save(rings.STATE_FILE, document)
+        self._save()
+
+    def _read_ring(self, zone: str) -> None:
+        """Take up a new key ring. A zone whose files are bad keeps its keys."""
+        directory = KeyDirectory(self._plans.config.secrets.dnssec)
+        current = self._zones[zone].ring if zone in self._zones else None
+        try:
+            ring = rings.read_successor(directory, zone, current)
+        except ConfigError as error:
+            self._file_errors[zone] = str(error)
+        else:
+            self._file_errors.pop(zone, None)
+            if ring != current:
+                self._use_ring(ring)
+        if saved := self._zones.get(zone):
+            keys = rings.zone_keys(directory, saved.ring, is_established=saved.is_established)
+            if keys != self._keys.get(zone):
+                self._keys = self._keys | {zone: keys}  # the signing may hold the old mapping
+
+    def _save(self) -> None:
+        if self._zones != self._on_disk:
+            self._on_disk = {zone: replace(saved) for zone, saved in self._zones.items()}
+            self._context.directory.save(rings.STATE_FILE, to_json(self._zones))
+            self._served = [saved.ring.digest for saved in self._zones.values() if saved.is_served]
 
     def _use_ring(self, ring: KeyRing) -> None:
         saved = self._zones.setdefault(ring.zone, SavedZone(ring))
@@ -144,6 +158,7 @@ class DnssecKeys(Component):
         if ring.stage == "released":
             saved.is_established = False  # other edges may answer without signatures from now on
         saved.ring = ring
+        saved.is_served = False
         self._query_at[ring.zone] = time.monotonic() + FILE_INTERVAL_S
         text = f"{ring.zone} is in the stage `{ring.stage}`, and key {ring.active_key.tag} signs it"
         emit(log, "dnssec", ring.zone, ring.stage, text, level=logging.INFO)
@@ -152,12 +167,18 @@ class DnssecKeys(Component):
 
     async def run(self) -> None:
         queries: dict[str, asyncio.Task[None]] = {}
+        waiting: list[str] = []
         async with asyncio.TaskGroup() as group:
             while True:
                 await asyncio.sleep(FILE_INTERVAL_S)
                 now = time.monotonic()
-                self._update_progress(now)
-                self._read_files()
+                signed = self._keys.keys() | self._file_errors.keys()
+                waiting = waiting[ZONES_PER_TURN_MAX:] or sorted(signed)
+                for zone in signed.intersection(waiting[:ZONES_PER_TURN_MAX]):
+                    self._update_progress(zone, now)
+                    self._read_ring(zone)
+                self._save()
+
                 queries = {zone: task for zone, task in queries.items() if not task.done()}
                 for zone in self._due_zones(now):
                     if zone not in queries and len(queries) < PARALLEL_ZONES_MAX:
@@ -192,11 +213,13 @@ class DnssecKeys(Component):
         queries = KeyQueries(zone, config.probe.resolvers or system_resolvers())
         port = next((split_host_port(listen)[1] for listen in self._context.dns_listen), DNS_PORT)
         # Without a resolver, the last answers remain. `gslb dnssec status` shows what is missing.
-        if section.dnssec:
-            with contextlib.suppress(NoReply):
-                progress.servers.record(await queries.own_servers(section, port), time.monotonic())
         with contextlib.suppress(NoReply):
             progress.parents.record(await queries.parent_servers(), time.monotonic())
+        if section.dnssec:
+            delegated = {host for view in progress.parents.views() for host in view.nameservers}
+            with contextlib.suppress(NoReply):
+                views = await queries.own_servers(section, delegated, port)
+                progress.servers.record(views, time.monotonic())
 
         if progress.is_chain_broken(self._zones.get(zone), nameservers(section, zone)):
             self._broken_chains.add(zone)
@@ -204,30 +227,23 @@ class DnssecKeys(Component):
         else:
             self._broken_chains.discard(zone)
 
-    def _update_progress(self, now: float) -> None:
-        if self.signing is None:
+    def _update_progress(self, zone: str, now: float) -> None:
+        saved = self._zones.get(zone)
+        if self.signing is None or saved is None:
             return
+        saved.is_served |= _signs_alike(self._keys[zone], self.signing.served_keys(zone))
+        digest = saved.ring.digest
         config = self._plans.config
-        self._served = tuple(
-            self._zones[zone].ring.digest
-            for zone, keys in self._keys.items()
-            if _signs_alike(keys, self.signing.served_keys(zone))
-        )
-        reported = self._reported | {self._context.node: frozenset(self._served)}
-        self._reported = {}
         # Without Redis or a list of edges, only queries can show what the others serve.
-        edges = {self._context.node, *(config.edges if config.state.redis else ())}
-        for zone in self._keys:
-            saved = self._zones[zone]
-            digest = saved.ring.digest
-            views: dict[str, str | None] = dict.fromkeys(edges)
-            for edge in edges & reported.keys():
-                views[edge] = digest if digest in reported[edge] else ""
-            self._progress[zone].edges.record(views, now)
-            self._progress[zone].update(saved, self.signing.max_ttl_s(zone), now)
+        views: dict[str, str | None] = dict.fromkeys(config.edges if config.state.redis else ())
+        for edge in views.keys() & self._reported.keys():
+            views[edge] = digest if digest in self._reported[edge] else ""
+        views[self._context.node] = digest if saved.is_served else ""
+        self._progress[zone].edges.record(views, now)
+        self._progress[zone].update(saved, self.signing.max_ttl_s(zone), now)
 
     def report(self) -> Mapping[str, object]:
-        return {KEY_RINGS.name: list(self._served)} if self._served else {}
+        return {KEY_RINGS.name: self._served[:REPORTED_RINGS_MAX]} if self._served else {}
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
         for report in reports:

@@ -27,6 +27,7 @@ class SavedZone:
 
     Attributes:
         ring: The last valid key ring.
+        is_served: The edge has signed everything with it.
         is_established: No cache has unsigned answers any more, so the parent may have a DS record.
         zone_ttl_s: The longest TTL in the zone since the last rollover. A TTL that was lowered
             still applies to what is cached.
@@ -34,6 +35,7 @@ class SavedZone:
     """
 
     ring: KeyRing
+    is_served: bool = False
     is_established: bool = False
     zone_ttl_s: int = 0
     ds_ttl_s: int | None = None

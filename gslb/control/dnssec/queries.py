@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TypeVar
 
 from gslb.common.resolver.client import NoReply, lookup
@@ -34,15 +34,24 @@ class KeyQueries:
         self._zone = zone
         self._resolvers = resolvers
 
-    async def own_servers(self, section: ZoneSection, port: int) -> dict[str, ServerView | None]:
-        """Query the zone's servers. `port` is that of this edge. Raises `NoReply`."""
+    async def own_servers(
+        self, section: ZoneSection, delegated: Iterable[str], port: int
+    ) -> dict[str, ServerView | None]:
+        """Query the zone's servers. Raises `NoReply` if their names can't be resolved.
+
+        Args:
+            section: Has the configured servers.
+            delegated: Those in the parent zone. Resolvers query them, even if they aren't ours.
+            port: The DNS port of this edge.
+        """
 
         async def query(address: str) -> ServerView | None:
             # Port 53 may be forwarded to the port of the edges.
             ports = dict.fromkeys((port, DNS_PORT))
             return await self._server_view([(address, one) for one in ports])
 
-        views = await self._query_hosts(nameservers(section, self._zone), query)
+        hosts = dict.fromkeys(sorted(delegated)[:HOSTS_MAX], ()) | nameservers(section, self._zone)
+        views = await self._query_hosts(hosts, query)
         # A provider's transfer hosts need not answer queries, so they count only if they do.
         notified = [address for secondary in section.secondaries for address in secondary.notify]
         answers = await asyncio.gather(*(self._server_view([address]) for address in notified))

@@ -167,6 +167,10 @@ def _needs_confirmation(old: Config, new: Config, node: NodeOptions, state: Stat
 
     A child process compares the configurations, because the supervisor must stay small.
     """
+    # Without usable keys, a zone that is newly signed would answer SERVFAIL.
+    kept_zones = old.zones.keys() & new.zones.keys() if node.role == "edge" else ()
+    if any(new.zones[zone].dnssec and not old.zones[zone].dnssec for zone in kept_zones):
+        return True
     pid = os.fork()
     if pid:
         return os.waitpid(pid, 0)[1] != 0

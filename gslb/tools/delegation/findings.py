@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from gslb.model import Record
 from gslb.model.units import format_duration
+from gslb.tools.delegation.chain import ServedKeys
 from gslb.tools.delegation.parent_records import address_type, aliased, parent_zone
 
 # A longer TTL is reported, because a change of name servers takes as long as the TTL.
@@ -60,7 +61,7 @@ class Answers:
         ttl_s: The TTL of those records.
         glue: The addresses that came with them, by host.
         serial: The SOA serial; 0 if it is unknown.
-        signed: Whether a parent's server has a DS record, or one of ours a DNSKEY record.
+        ds: The data of the DS records that a parent's server has.
         cnames: The records of `Delegation.unlisted` that a parent's server has.
     """
 
@@ -72,7 +73,7 @@ class Answers:
     ttl_s: int = 0
     glue: Mapping[str, frozenset[str]] = field(default_factory=dict)
     serial: int = 0
-    signed: bool = False
+    ds: frozenset[bytes] = frozenset()
     cnames: tuple[Record, ...] = ()
 
 
@@ -87,6 +88,7 @@ class NameServer:
             with IPv6; nothing is then known about the server.
         tcp: The answers over TCP, for our servers only.
         steered: The addresses that the server returns, by service and client network.
+        keys: Its DNSSEC keys, for our servers only. None if it didn't answer those queries.
     """
 
     name: str
@@ -94,6 +96,7 @@ class NameServer:
     udp: Answers | None
     tcp: Answers = Answers()
     steered: Mapping[tuple[str, str], frozenset[str]] = field(default_factory=dict)
+    keys: ServedKeys | None = ServedKeys()
 
     def __str__(self) -> str:
         """Format the server like `ns1.example.com (192.0.2.53)`."""
@@ -156,7 +159,8 @@ def find_problems(
     return [
         *merged,
         *_address_problems(missing, expected.zone, parents, ours),
-        *_consistency_problems(expected, parents, ours),
+        *_consistency_problems(expected, ours),
+        *_dnssec_problems(expected, parents, ours),
     ]
 
 
@@ -339,10 +343,8 @@ def _too_large(subject: str) -> Finding:
 # Between servers
 
 
-def _consistency_problems(
-    expected: Delegation, parents: Iterable[NameServer], ours: Iterable[NameServer]
-) -> Iterator[Finding]:
-    """Report differences between our name servers, and a DS record for an unsigned zone."""
+def _consistency_problems(expected: Delegation, ours: Iterable[NameServer]) -> Iterator[Finding]:
+    """Report differences between our name servers."""
     replies = [
         (str(server), server.tcp if server.udp.error else server.udp)
         for server in ours
@@ -366,19 +368,6 @@ def _consistency_problems(
         )
     else:
         yield from _steering_problems(ours)
-
-    signed = [str(server) for server in parents if server.udp and server.udp.signed]
-    if signed and serials and not any(answers.signed for _, answers in replies):
-        message = (
-            f"the parent zone has a DS record, but {expected.zone} isn't signed: "
-            "most resolvers answer SERVFAIL"
-        )
-        yield Finding(
-            "ds",
-            message,
-            f"remove the DS records of {expected.zone} from {expected.managed_at}",
-            tuple(signed),
-        )
 
 
 def _steering_problems(ours: Iterable[NameServer]) -> Iterator[Finding]:
@@ -409,3 +398,67 @@ def _steering_problems(ours: Iterable[NameServer]) -> Iterator[Finding]:
             "it shows what they see differently"
         )
         yield Finding("steering_mismatch", message, remedy)
+
+
+# DNSSEC
+
+
+def _dnssec_problems(
+    expected: Delegation, parents: Sequence[NameServer], ours: Sequence[NameServer]
+) -> Iterator[Finding]:
+    """Follow the chain of trust from each server of the parent zone to each of ours."""
+    zone = expected.zone
+    ds_sets = {str(server): server.udp.ds for server in parents if server.udp and server.udp.ds}
+    served = {
+        str(server): server.keys
+        for server in ours
+        if server.udp and (server.udp.serial or server.tcp.serial)
+    }
+    if not any(keys is None or keys.dnskeys for keys in served.values()):
+        if ds_sets and served:
+            message = (
+                f"the parent zone has a DS record, but {zone} isn't signed: "
+                "most resolvers answer SERVFAIL"
+            )
+            remedy = f"remove the DS records of {zone} from {expected.managed_at}"
+            yield Finding("ds", message, remedy, tuple(ds_sets))
+        return
+
+    valid = {
+        name: keys for name, keys in served.items() if keys and keys.valid_ds and keys.zone_keys
+    }
+    inspect = f"run `gslb dnssec status {zone}`"
+    if invalid := tuple(name for name in served if name not in valid):
+        message = f"a name server doesn't answer with valid signatures for {zone}"
+        yield Finding("signatures", message, f"{inspect}, and check this machine's clock", invalid)
+
+    # A resolver may get the keys from one server, and an answer from another.
+    lacking = tuple(
+        name
+        for name, keys in valid.items()
+        if not all(other.zone_keys & keys.dnskeys for other in valid.values())
+    )
+    if lacking:
+        message = "a name server doesn't publish the key with which another one signs"
+        yield Finding("key_missing", message, "copy the same key files to every edge", lacking)
+
+    add_ds = f"add the output of `gslb dnssec ds {zone}` to {expected.managed_at}"
+    unmatched = tuple(
+        name
+        for name, keys in valid.items()
+        if not all(ds & keys.valid_ds for ds in ds_sets.values())
+    )
+    if unmatched:
+        message = (
+            "no DS record in the parent zone matches the key of a name server: "
+            "most resolvers answer SERVFAIL"
+        )
+        yield Finding("ds_mismatch", message, add_ds, unmatched)
+    without_ds = tuple(
+        str(server)
+        for server in parents
+        if server.udp and server.udp.nameservers and not server.udp.ds
+    )
+    if valid and without_ds:
+        message = f"{zone} is signed, but without a DS record no resolver validates it"
+        yield Finding("ds_missing", message, add_ds, without_ds)

@@ -7,6 +7,7 @@ import contextlib
 import errno
 import itertools
 import os
+import time
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import NamedTuple
@@ -25,6 +26,7 @@ import dns.resolver
 import dns.rrset
 
 from gslb.model import Record
+from gslb.tools.delegation.chain import ServedKeys, served_keys
 from gslb.tools.delegation.findings import Answers, Delegation, NameServer
 
 # At most this many addresses are queried for one zone.
@@ -206,7 +208,7 @@ async def _has_cname(record: Record, server: ServerAddress) -> bool:
 
 async def _query_own_server(expected: Delegation, server: ServerAddress) -> NameServer:
     """Query one of our servers for the zone over UDP and TCP, and for its steered answers."""
-    kinds = ("NS", "SOA", "DNSKEY")
+    kinds = ("NS", "SOA")
     udp, tcp = await asyncio.gather(
         *(query_zone(expected.zone, server, kinds, tcp=tcp) for tcp in (False, True))
     )
@@ -224,7 +226,24 @@ async def _query_own_server(expected: Delegation, server: ServerAddress) -> Name
             for client, reply in zip(CLIENTS, replies, strict=True):
                 rrset = record_set(reply, dns.name.from_text(service), "A")
                 steered[service, client] = frozenset(record.address for record in rrset or ())
-    return NameServer(server.host, server.address, udp, tcp, steered)
+    keys = (
+        await query_keys(expected.zone, server, tcp=not has_zone)
+        if udp.serial or tcp.serial
+        else None
+    )
+    return NameServer(server.host, server.address, udp, tcp, steered, keys)
+
+
+async def query_keys(zone: str, server: ServerAddress, *, tcp: bool = False) -> ServedKeys | None:
+    """Query a server for the zone's DNSSEC keys, and validate them. None if it doesn't answer."""
+    try:
+        keys = await query_server(zone, "DNSKEY", server, tcp=tcp, dnssec=True)
+        soa = await query_server(zone, "SOA", server, tcp=tcp, dnssec=True)
+    except QUERY_ERRORS:
+        return None
+    if not tcp and (keys.flags | soa.flags) & dns.flags.TC:
+        return await query_keys(zone, server, tcp=True)
+    return served_keys(dns.name.from_text(zone), keys, soa, time.time())
 
 
 async def query_zone(
@@ -252,8 +271,8 @@ async def query_zone(
         ttl_s=ns_records.ttl if ns_records else 0,
         glue=glue_of(ns_reply),
         serial=soa[0].serial if soa else 0,
-        signed=any(
-            record_set(reply, origin, kind) for reply in others for kind in ("DS", "DNSKEY")
+        ds=frozenset(
+            ds.to_digestable() for reply in others for ds in record_set(reply, origin, "DS") or ()
         ),
     )
 
@@ -276,7 +295,13 @@ def query_failure(error: Exception) -> str:
 
 
 async def query_server(
-    name: str, kind: str, server: ServerAddress, *, tcp: bool = False, client: str = ""
+    name: str,
+    kind: str,
+    server: ServerAddress,
+    *,
+    tcp: bool = False,
+    client: str = "",
+    dnssec: bool = False,
 ) -> dns.message.Message:
     """Send one query over UDP or TCP, optionally with the client subnet `client` (RFC 7871).
 
@@ -287,7 +312,7 @@ async def query_server(
     """
     options = [dns.edns.ECSOption.from_text(client)] if client else []
     query = dns.message.make_query(
-        name, kind, use_edns=0, payload=PAYLOAD_BYTES, options=options, flags=0
+        name, kind, use_edns=0, payload=PAYLOAD_BYTES, options=options, flags=0, want_dnssec=dnssec
     )
 
     if tcp:

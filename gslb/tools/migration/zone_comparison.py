@@ -17,9 +17,10 @@ from gslb.control.comparison.answers import answers
 from gslb.edge.dns.aliases import alias_targets
 from gslb.errors import GslbError
 from gslb.model import Plan, Region, RegionAddresses
+from gslb.model.key_ring import KeyRing
 from gslb.steering.geo.locate import Locator
 from gslb.tools.delegation.findings import Delegation
-from gslb.tools.delegation.queries import ServerAddress, observe
+from gslb.tools.delegation.queries import ServerAddress, observe, query_keys
 from gslb.tools.migration.dns_answers import (
     AnswerPair,
     DnsDifference,
@@ -55,6 +56,7 @@ class ZoneComparison:
         transfer_allowed: Whether the old server allows a zone transfer.
         signed: Whether the parent zone has a DS record; None if that couldn't be determined.
         ds_error: The reason why `signed` is None.
+        dnssec_problem: Why validating resolvers would reject answers after the move.
     """
 
     compared: int
@@ -63,6 +65,7 @@ class ZoneComparison:
     transfer_allowed: bool = False
     signed: bool | None = None
     ds_error: str = ""
+    dnssec_problem: str = ""
 
 
 async def compare_zones(
@@ -70,6 +73,7 @@ async def compare_zones(
     locator: Locator,
     server: ServerAddress,
     parent: tuple[str, int] | None,
+    rings: Mapping[str, KeyRing],
     report: Callable[[str], None],
 ) -> dict[str, ZoneComparison]:
     """Compare each zone of the plan for which the old server is authoritative.
@@ -79,6 +83,7 @@ async def compare_zones(
         locator: Locates client networks.
         server: The name, address and port of the old server.
         parent: A server of the parent zone; None to find them with the resolver.
+        rings: The keys of the zones that the plan signs.
         report: Receives progress messages.
 
     Returns:
@@ -113,9 +118,13 @@ async def compare_zones(
                 zone, {name: names[name] for name in zone_names}, theirs, hosts
             )
             comparison = await _compare_zone(old, own, locator, zone, zone_questions, report)
-            signed, ds_error = await _is_signed(zone, parent)
+            ds_sets, ds_error = await _ds_records(zone, parent)
             comparisons[zone] = replace(
-                comparison, transfer_allowed=theirs is not None, signed=signed, ds_error=ds_error
+                comparison,
+                transfer_allowed=theirs is not None,
+                signed=any(ds_sets) if ds_sets else None,
+                ds_error=ds_error,
+                dnssec_problem=await _dnssec_problem(ds_sets, rings.get(zone), server),
             )
     if not comparisons:
         raise GslbError(
@@ -178,20 +187,45 @@ async def _compare_zone(
     return ZoneComparison(len(theirs), data_differences, ttl_differences)
 
 
-async def _is_signed(zone: str, parent: tuple[str, int] | None) -> tuple[bool | None, str]:
-    """Return whether the parent zone has a DS record, or None and the reason if that is unknown."""
+async def _dnssec_problem(
+    ds_sets: Sequence[frozenset[bytes]], ring: KeyRing | None, server: ServerAddress
+) -> str:
+    """Check that each provider's keys validate the other's answers (RFC 6781 §4.3.5.1)."""
+    if not any(ds_sets):
+        return ""
+    if ring is None:
+        return "the zone doesn't have `dnssec: true`"
+    theirs = await query_keys(ring.zone, server)
+    if theirs is None:
+        return f"{server.host} doesn't answer a query for its keys"
+    if not theirs.zone_keys <= ring.dnskeys:
+        return f"we don't publish the key with which {server.host} signs"
+    if ring.active_key.dnskey not in theirs.dnskeys:
+        return f"{server.host} doesn't publish our key"
+    if not all(ds & ring.valid_ds for ds in ds_sets):
+        return "the one for our key is missing"
+    return ""
+
+
+async def _ds_records(
+    zone: str, parent: tuple[str, int] | None
+) -> tuple[list[frozenset[bytes]], str]:
+    """Return the DS records at each server of the parent zone, or why none has answered."""
     observed = await observe(Delegation(zone, {}), parent)
     replies = [server.udp for server in observed.parents if server.udp is not None]
-    if any(reply.signed for reply in replies):
-        return True, ""
-    if any(not reply.error and (reply.authoritative or reply.nameservers) for reply in replies):
-        return False, ""
+    ds_sets = [
+        reply.ds
+        for reply in replies
+        if not reply.error and (reply.authoritative or reply.nameservers)
+    ]
+    if ds_sets:
+        return ds_sets, ""
     reasons = [
         *observed.unresolved.values(),
         *(reply.error or reply.rcode for reply in replies),
         "none of its servers answers",
     ]
-    return None, reasons[0]
+    return [], reasons[0]
 
 
 async def resolve_server(host: str, port: int) -> ServerAddress:

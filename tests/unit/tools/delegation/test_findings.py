@@ -51,7 +51,7 @@ def test_nothing_is_wrong():
         ({"glue": {}, "authoritative": True}, []),  # a server of both zones
         ({"ttl_s": 7 * 86_400}, ["ttl_long"]),
         ({"truncated": True}, ["truncated"]),
-        ({"signed": True}, ["ds"]),
+        ({"ds": frozenset({b"any"})}, ["ds"]),
         ({"cnames": (Record("www.example.com", "CNAME", 300, f"www.{ZONE}."),)}, ["alias_missing"]),
     ],
 )
