@@ -19,13 +19,13 @@ from gslb.config.load import load
 from gslb.control.dnssec.models import KeyCondition, KeysStatus, ZoneKeyStatus
 from gslb.control.dnssec.progress import MARGIN_S
 from gslb.errors import GslbError, UnknownName
-from gslb.model.key_ring import ALGORITHM, DNSKEY_TTL_S, SHA_256, KeyRing, Stage
+from gslb.model.public_keys import ALGORITHM, DNSKEY_TTL_S, SHA_256, KeyRing, Stage
 from gslb.model.units import iso_time, rough_duration
 from gslb.tools import dnssec_keys
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class KeyStep:
     """A change of a key ring from one of the stages `sources` to `target`."""
 
     sources: tuple[Stage, ...]
@@ -34,14 +34,14 @@ class Step:
 
 
 ROLLOVER_STEPS = {
-    "start": Step(("signed",), "published", must_wait=False),
-    "switch": Step(("published",), "switched"),
-    "finish": Step(("switched", "moving"), "signed"),
+    "start": KeyStep(("signed",), "published", must_wait=False),
+    "switch": KeyStep(("published",), "switched"),
+    "finish": KeyStep(("switched", "moving"), "signed"),
 }
 UNSIGN_STEPS = {
-    "start": Step(("signed",), "removing", must_wait=False),
-    "finish": Step(("removing",), "released"),
-    "cancel": Step(("removing", "released"), "signed", must_wait=False),
+    "start": KeyStep(("signed",), "removing", must_wait=False),
+    "finish": KeyStep(("removing",), "released"),
+    "cancel": KeyStep(("removing", "released"), "signed", must_wait=False),
 }
 NEXT_STEPS: Mapping[Stage, str] = {
     "signed": "make sure that the parent zone has only the DS record of `gslb dnssec ds {zone}`",
@@ -225,7 +225,7 @@ def unsign(**options: Any) -> int:
 
 
 def _take_step(
-    steps: Mapping[str, Step],
+    steps: Mapping[str, KeyStep],
     *,
     step: str,
     zone: str,
@@ -308,7 +308,7 @@ def _remaining_s(status: ZoneKeyStatus) -> int:
     return max((condition.remaining_s for condition in status.conditions), default=0)
 
 
-def _dates(steps: Mapping[str, Step], status: ZoneKeyStatus) -> dict[str, str]:
+def _dates(steps: Mapping[str, KeyStep], status: ZoneKeyStatus) -> dict[str, str]:
     """Return the earliest date of each remaining step. The dates decide nothing."""
     holds_s = {"published": DNSKEY_TTL_S + MARGIN_S, status.stage: _remaining_s(status)}
     stage = status.stage

@@ -24,7 +24,7 @@ from gslb.common.json_documents import dumps
 from gslb.config.files.key_directory import RING_BYTES_MAX, KeyDirectory
 from gslb.config.load import read_text
 from gslb.errors import GslbError
-from gslb.model.key_ring import ALGORITHM, FOREIGN_KEYS_MAX, KeyRing, PublicKey, Stage
+from gslb.model.public_keys import ALGORITHM, FOREIGN_KEYS_MAX, KeyRing, PublicKey, Stage
 
 KEY_FLAGS = 257  # a zone key that is a secure entry point (RFC 4034 §2.1.1)
 PROTOCOL = 3

@@ -321,3 +321,56 @@ def test_too_many_long_names_are_too_large_for_udp(delegated):
     delegated.parent(delegated.gslb(ZONE, config="large").stdout)
     delegated.edge("faulty", "large")
     assert delegated.found(config="large") == {"truncated"}
+
+
+def test_the_chain_of_trust_while_a_signed_zone_moves(delegated):
+    """The host `faulty` is the old provider, and the operator's host is the new edge."""
+    cluster = CLUSTER.replace("    nameservers:", "    dnssec: true\n    nameservers:")
+    cluster = cluster.replace(ADDRESSES["edge-2"], ADDRESSES["faulty"])
+    delegated.configure("half-signed", cluster)
+    cluster = cluster.replace(ADDRESSES["edge-1"], ADDRESSES["operator"])
+
+    def gslb(config: str, *words: str) -> str:
+        directory = str(delegated.folder / config)
+        with inside(delegated.network.namespace("operator")):
+            result = CliRunner().invoke(cli, words, env={"GSLB_CONFIG": directory})
+        return result.output
+
+    def compare() -> str:
+        servers = "--against", ADDRESSES["faulty"], "--parent", ADDRESSES["parent"]
+        return gslb("new", "plan", str(delegated.folder / "new"), *servers)
+
+    def publish_key(at: str, of: str) -> None:
+        file = delegated.folder / "keys.txt"
+        file.write_text(ds[of].partition("; ")[2])
+        gslb(at, "dnssec", "init", ZONE, "--old-keys", str(file))
+
+    def expect(*kinds: str) -> None:
+        until(lambda: delegated.found(config="new") - {"serial"} == set(kinds), 50, f"{kinds}")
+
+    ds = {}
+    for config in ("old", "new"):
+        delegated.configure(config, cluster)
+        gslb(config, "dnssec", "init", ZONE)
+        ds[config] = gslb(config, "dnssec", "ds", ZONE, "--force")
+    records = delegated.gslb(ZONE, config="new").stdout
+    delegated.parent(records)
+    delegated.edge("faulty", "old")
+    delegated.edge("operator", "new")
+    expect("key_missing", "ds_missing")
+    assert "signatures" in delegated.found(config="half-signed")
+
+    delegated.parent(records + ds["old"])
+    assert "we don't publish the key" in compare()
+    publish_key(at="new", of="old")
+    assert "doesn't publish our key" in compare()
+    publish_key(at="old", of="new")
+    expect("ds_mismatch")
+    assert "the one for our key is missing" in compare()
+    # The edge has found the parent's server through the resolver.
+    until(lambda: "match no key" in gslb("new", "status", "--json"), 90, "the edge pages")
+
+    delegated.parent(records + ds["old"] + ds["new"])
+    expect()
+    assert "SERVFAIL" not in compare()
+    delegated.network.stop("operator")

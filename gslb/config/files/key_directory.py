@@ -9,7 +9,7 @@ from pathlib import Path
 
 from gslb.common.json_documents import from_json
 from gslb.errors import ConfigError, ConfigProblem
-from gslb.model.key_ring import KeyRing, PublicKey
+from gslb.model.public_keys import KeyRing, PublicKey
 
 RING_BYTES_MAX = 16_384
 COPY_AGAIN = "copy the current directory from the host on which you run `gslb dnssec`"

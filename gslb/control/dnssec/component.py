@@ -31,8 +31,8 @@ from gslb.control.plans.component import Plans
 from gslb.errors import ConfigError, ConfigProblem
 from gslb.model import Plan
 from gslb.model.dnssec import ZoneKeys
-from gslb.model.key_ring import KeyRing
 from gslb.model.problems import Problem
+from gslb.model.public_keys import KeyRing
 from gslb.model.units import split_host_port
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from typing import Annotated
 
 from gslb.common.report_fields import Entries, Name, ReportField, declare_field
-from gslb.model.key_ring import KeyRing, Stage
 from gslb.model.keys import doc
+from gslb.model.public_keys import KeyRing, Stage
 
 REPORTED_RINGS_MAX = 1000
 

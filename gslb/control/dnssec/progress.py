@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from gslb.control.dnssec.models import KeyCondition, ParentView, SavedZone, ServerView
-from gslb.model.key_ring import DNSKEY_TTL_S
+from gslb.model.public_keys import DNSKEY_TTL_S
 
 MARGIN_S = 300  # for the other instances behind an anycast address
 ASSUMED_DS_TTL_S = 86_400  # that of .com, for an edge that has never seen the zone's DS record

@@ -13,7 +13,7 @@ from gslb.control.dnssec.models import SavedZone
 from gslb.control.plans.start_config import StartConfig
 from gslb.errors import ConfigError
 from gslb.model.dnssec import SigningKey, ZoneKeys
-from gslb.model.key_ring import DNSKEY_TTL_S, KeyRing
+from gslb.model.public_keys import DNSKEY_TTL_S, KeyRing
 from gslb.store.directory import StateDirectory
 
 STATE_FILE: Final = "dnssec-keys"

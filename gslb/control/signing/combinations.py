@@ -30,7 +30,9 @@ def has_limit(service: Service) -> bool:
     return any(isinstance(policy, Limit) for policy in policies(service))
 
 
-def health_for_combinations(status: Status, content: DynamicContent, *, with_states: bool) -> Status:
+def health_for_combinations(
+    status: Status, content: DynamicContent, *, with_states: bool
+) -> Status:
     """Reduce a Status to what combinations depend on, so that the signer runs only if that changes.
 
     Args:

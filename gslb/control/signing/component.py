@@ -25,7 +25,12 @@ from gslb.config.schema.config import Config
 from gslb.control.monitors.target_names import TargetNames
 from gslb.control.plans.component import Plans
 from gslb.control.signing.cache import SignatureCache
-from gslb.control.signing.combinations import COMBINATIONS_MAX, ClientClasses, has_limit, health_for_combinations
+from gslb.control.signing.combinations import (
+    COMBINATIONS_MAX,
+    ClientClasses,
+    has_limit,
+    health_for_combinations,
+)
 from gslb.control.signing.content import ContentInputs, SignedPlan
 from gslb.control.signing.jobs import (
     OpenZone,
@@ -542,7 +547,9 @@ class ZoneSigning(Component):
         work = zone.combination_work
         steered_names = zone.source.steered_names
         classes = self._client_classes(zone)
-        status = health_for_combinations(self._publisher.status, zone.wanted, with_states=bool(classes))
+        status = health_for_combinations(
+            self._publisher.status, zone.wanted, with_states=bool(classes)
+        )
 
         inputs = (status, classes)
         is_outdated = work.previous and is_due(work.previous, keys.zone_key, self._now_s())
@@ -583,7 +590,9 @@ class ZoneSigning(Component):
             if left_s is None and snapshot.is_starting:
                 continue
             has_changes = not zone.is_current
-            if problem := signing_problem(name, zone.error, left_s, has_unsigned_changes=has_changes):
+            if problem := signing_problem(
+                name, zone.error, left_s, has_unsigned_changes=has_changes
+            ):
                 yield problem
 
     def gauge(self, put: Callable[..., None]) -> None:

@@ -292,7 +292,9 @@ class UpdateControl(Component):
         zones, self._zones_expire_ms = self._records.zones(now_ms)
 
         if self._views.zones:
-            zones = self._views.add_to(zones, self._agreement.agreed(), self._resolved_names, self._signing_digests)
+            zones = self._views.add_to(
+                zones, self._agreement.agreed(), self._resolved_names, self._signing_digests
+            )
 
         if self._numbered_zones:
             numbered, is_new = self._serials.number(

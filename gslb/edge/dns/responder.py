@@ -248,7 +248,11 @@ class Responder:
             self._reset_caches(world, locator)
 
         has_new_signatures = self._use_signatures(world)
-        if world.status.updates is not previous.status.updates or has_new_signatures or not same_plan:
+        if (
+            world.status.updates is not previous.status.updates
+            or has_new_signatures
+            or not same_plan
+        ):
             self._forget(self._zones.update(world.status.updates))
         if world.status.aliases is not previous.status.aliases or not same_plan:
             self._forget(self._zones.set_external_addresses(world.status.aliases))
@@ -482,7 +486,9 @@ class Responder:
 
         # Look the name up in the zones. If it is steered, choose the addresses for this client.
         dnssec = parsed is not None and bool(parsed.flags & edns.DO)
-        response = resolve(self._zones, query.name, query.type, query.cls, self._node_id, dnssec=dnssec)
+        response = resolve(
+            self._zones, query.name, query.type, query.cls, self._node_id, dnssec=dnssec
+        )
         counters.answered(response.rcode)
         if self._steered_answers.is_full:
             self._reset_caches(self._world, self._steered_answers.locator)

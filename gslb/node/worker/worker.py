@@ -15,16 +15,15 @@ import os
 import signal
 import socket
 import time
-from collections.abc import Callable, MutableMapping
+from collections.abc import Callable, Mapping, MutableMapping
 from dataclasses import dataclass, field, replace
-from collections.abc import Mapping
-from gslb.model.dnssec import StaticSignatures
 
 import uvloop
 
 from gslb.common.tasks import current_tasks, keep_running, run_once, watch
 from gslb.errors import GslbError
 from gslb.model import Plan, Status, World
+from gslb.model.dnssec import StaticSignatures
 from gslb.node.worker.client_limits import raise_descriptor_limit
 from gslb.node.worker.data_plane import DataPlane, Send
 from gslb.runtime.context import NodeContext

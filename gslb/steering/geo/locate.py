@@ -52,7 +52,14 @@ class _ChainClasses:
     table from -1 downwards. So the views of a class id never change.
     """
 
-    __slots__ = ("_all_views", "_ids_by_network", "_ids_by_views", "_service", "_views_without_table", "table")
+    __slots__ = (
+        "_all_views",
+        "_ids_by_network",
+        "_ids_by_views",
+        "_service",
+        "_views_without_table",
+        "table",
+    )
 
     def __init__(self, service: Service) -> None:
         self._service = service

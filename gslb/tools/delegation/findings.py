@@ -96,7 +96,7 @@ class NameServer:
     udp: Answers | None
     tcp: Answers = Answers()
     steered: Mapping[tuple[str, str], frozenset[str]] = field(default_factory=dict)
-    keys: ServedKeys | None = ServedKeys()
+    keys: ServedKeys | None = field(default_factory=ServedKeys)
 
     def __str__(self) -> str:
         """Format the server like `ns1.example.com (192.0.2.53)`."""

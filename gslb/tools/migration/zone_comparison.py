@@ -17,7 +17,7 @@ from gslb.control.comparison.answers import answers
 from gslb.edge.dns.aliases import alias_targets
 from gslb.errors import GslbError
 from gslb.model import Plan, Region, RegionAddresses
-from gslb.model.key_ring import KeyRing
+from gslb.model.public_keys import KeyRing
 from gslb.steering.geo.locate import Locator
 from gslb.tools.delegation.findings import Delegation
 from gslb.tools.delegation.queries import ServerAddress, observe, query_keys

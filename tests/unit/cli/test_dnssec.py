@@ -17,7 +17,7 @@ from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load
 from gslb.control.dnssec.rings import read_successor
 from gslb.errors import ConfigError, GslbError
-from gslb.model.key_ring import FOREIGN_KEYS_MAX
+from gslb.model.public_keys import FOREIGN_KEYS_MAX
 from gslb.tools import installation
 
 ZONE = "example.com"

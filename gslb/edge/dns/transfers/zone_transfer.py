@@ -9,18 +9,19 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable, Iterator
 from typing import NamedTuple
 
+from gslb.edge.dns.dnssec.signed_zone import MissingSignature
 from gslb.edge.dns.edns import opt_record
 from gslb.edge.dns.transfers.serials import is_newer
-from gslb.edge.dns.dnssec.signed_zone import MissingSignature
-from gslb.edge.dns.transfers.variable_records import VariableRecords, transferred_nsec, variable_names
+from gslb.edge.dns.transfers.variable_records import (
+    VariableRecords,
+    transferred_nsec,
+    variable_names,
+)
 from gslb.edge.dns.wire import (
     AA,
-    ALIAS,
     CLASS_IN,
-    DNAME,
     HEADER_BYTES,
     IXFR,
-    NS,
     QR,
     SOA,
     Query,
@@ -30,7 +31,7 @@ from gslb.edge.dns.wire import (
 )
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zone_image import ZoneImage
-from gslb.edge.dns.zones import EMPTY, CompiledZone, Node, soa_record
+from gslb.edge.dns.zones import CompiledZone, soa_record
 from gslb.errors import WireError
 from gslb.model import Service, World, Zone
 
@@ -61,7 +62,9 @@ class StaticRecords:
         self._key: Hashable = None
         self._blocks: list[_Block] = []
 
-    def blocks(self, zone: Zone, compiled: CompiledZone, excluded: frozenset[bytes]) -> Iterator[_Block]:
+    def blocks(
+        self, zone: Zone, compiled: CompiledZone, excluded: frozenset[bytes]
+    ) -> Iterator[_Block]:
         """Yield the records of the zone's image, except those of the `excluded` names.
 
         The first caller that reads them to the end fills the cache.

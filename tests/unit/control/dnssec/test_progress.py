@@ -2,7 +2,7 @@
 
 from gslb.control.dnssec.models import ParentView, SavedZone, ServerView
 from gslb.control.dnssec.progress import MARGIN_S, PARENT_VIEW_MAX_AGE_S, ZoneProgress
-from gslb.model.key_ring import KeyRing, PublicKey
+from gslb.model.public_keys import KeyRing, PublicKey
 
 OLD, NEW = (PublicKey.of(bytes([1, 1, 3, 13, *[number] * 64])) for number in (1, 2))
 RING = KeyRing("example.com", "test", 3, "switched", (OLD, NEW))
