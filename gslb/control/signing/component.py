@@ -20,6 +20,7 @@ import zlib
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
+from gslb.common.tasks import keep_running
 from gslb.common.text import some_names
 from gslb.config.schema.config import Config
 from gslb.control.monitors.target_names import TargetNames
@@ -187,7 +188,7 @@ class ZoneSigning(Component):
         self._dynamic_signer = SignerProcess(DYNAMIC_TIMEOUT_S)
         self._combination_signer = SignerProcess(BULK_TIMEOUT_S, BULK_NICENESS)
         self._open_versions: set[str] = set()  # those that the dynamic signer was given
-        self._has_zones = asyncio.Event()
+        self._tasks: list[asyncio.Task[None]] = []
         self._content_changed = asyncio.Event()
         self._round: asyncio.Future[set[str]] | None = None  # see `_next_round`
         self._has_started = asyncio.Event()
@@ -237,17 +238,16 @@ class ZoneSigning(Component):
         self._next_zones = {}
         self._inputs = None
         self._publish_static()
-        if self._zones:
-            self._has_zones.set()
-
-    async def run(self) -> None:
-        await self._has_zones.wait()
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._keep_static_signed())
-            group.create_task(self._keep_dynamic_signed())
-            group.create_task(self._keep_combinations_signed())
+        if self._zones and not self._tasks:
+            self._tasks = [
+                keep_running("static signatures", self._keep_static_signed),
+                keep_running("dynamic signatures", self._keep_dynamic_signed),
+                keep_running("signatures of combinations", self._keep_combinations_signed),
+            ]
 
     async def stop(self) -> None:
+        for task in self._tasks:
+            task.cancel()
         for signer in (self._static_signer, self._dynamic_signer, self._combination_signer):
             await signer.close()
 
@@ -598,7 +598,7 @@ class ZoneSigning(Component):
     def gauge(self, put: Callable[..., None]) -> None:
         if self._zones:
             expires_s = min(self.expires_s(name) or 0 for name in self._zones)
-            put("gslb_dnssec_signature_expiry_timestamp_seconds", expires_s)
+            put("gslb_dnssec_signature_expiry_seconds", expires_s)
 
 
 def _with_last_keys(

@@ -500,8 +500,7 @@ class Responder:
             subnet = parsed.subnet if parsed is not None else None
             answer, scope = self._steered_answers.by_client(steered, subnet, source, now)
             self._cells[answer.cell] += 1
-            if response.proofs:
-                answer = answer.with_proofs(response)
+            answer = answer.with_proofs(response)
 
         # Without EDNS, a response over UDP is limited to 512 bytes.
         opt = b""
