@@ -780,6 +780,28 @@ GUARDS = [
         LEADER_TESTS,
         simulated="test_17_a_second_primary_gets",
     ),
+    # 18. A signed zone never gives an answer that fails validation.
+    Guard(
+        18,
+        "gslb/edge/dns/zones.py",
+        "updates = {**updates, **signed_updates}",
+        "pass",
+        "tests/unit/edge/dns/dnssec/test_signed_zone.py -k only_with_its_signature",
+    ),
+    Guard(
+        18,
+        "gslb/edge/dns/dnssec/signed_zone.py",
+        " and signatures.dnskey in keys.dnskeys",
+        "",
+        "tests/unit/edge/dns/dnssec/test_signed_zone.py -k withdrawn",
+    ),
+    Guard(
+        18,
+        "gslb/edge/dns/steered_signatures.py",
+        "yield (address,)",
+        "pass",
+        "tests/unit/edge/dns/test_steered_signatures.py -k leaves_at_once",
+    ),
 ]
 
 

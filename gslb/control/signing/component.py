@@ -44,7 +44,7 @@ from gslb.control.signing.models import KeySource
 from gslb.control.signing.problems import signing_problem
 from gslb.control.signing.rrsets import ZoneSource
 from gslb.control.signing.signer_process import SignerProcess
-from gslb.control.signing.validity import DAY_S, is_due
+from gslb.control.signing.validity import DAY_S, is_due, keys_after
 from gslb.errors import ConfigError, ConfigProblem, SigningError
 from gslb.model import Plan, Status, ZoneUpdates
 from gslb.model.dnssec import (
@@ -493,14 +493,14 @@ class ZoneSigning(Component):
     async def _renew_dynamic(self, zone: _ZoneState) -> bool:
         """Sign the wanted content if that is necessary, and return whether it is signed."""
         work = zone.dynamic_work
-        wanted = zone.wanted
-        if wanted is None or zone.static is None:
+        if zone.wanted is None or zone.static is None:
             return False
+        wanted = replace(zone.wanted, keys=keys_after(zone.static.signatures, zone.wanted.keys))
         if time.monotonic() >= work.retry_at:
             with self._attempt(zone, work):
                 if (
                     zone.dynamic is None
-                    or not zone.is_current
+                    or zone.dynamic.content != wanted
                     or is_due(zone.dynamic.signatures, wanted.keys.zone_key, self._now_s())
                 ):
                     await self._sign_dynamic(self._dynamic_signer, zone, wanted)

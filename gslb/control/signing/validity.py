@@ -6,8 +6,10 @@ with a clock that is ahead by any amount, or behind by a month.
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from gslb.edge.dns.dnssec.signatures import Signature
-from gslb.model.dnssec import Signatures, SigningKey
+from gslb.model.dnssec import Signatures, SigningKey, ZoneKeys
 
 DAY_S = 86_400
 # A signature is replaced when it has less time left. It is also the margin before its inception.
@@ -35,3 +37,14 @@ def is_reusable(signature: Signature, ttl_s: int, now_s: int) -> bool:
 def is_due(signatures: Signatures, key: SigningKey, now_s: int) -> bool:
     """Whether the signer must run, although no record has changed."""
     return signatures.dnskey != key.dnskey or signatures.expires_s - now_s < MARGIN_S - BATCH_S
+
+
+def keys_after(static: Signatures, keys: ZoneKeys) -> ZoneKeys:
+    """Return the keys for the dynamic content, which gets a new key only after the static records.
+
+    A rollover relies on this: if a secondary's SOA record has the new key, all its records do.
+    """
+    for key in keys.key_set_keys:
+        if key.dnskey == static.dnskey:
+            return replace(keys, zone_key=key)
+    return keys

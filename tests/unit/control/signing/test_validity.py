@@ -5,9 +5,9 @@ from collections import Counter
 
 import pytest
 
-from gslb.control.signing.validity import DAY_S, is_due, is_reusable, new_signature
+from gslb.control.signing.validity import DAY_S, is_due, is_reusable, keys_after, new_signature
 from gslb.model import SharedBytes
-from gslb.model.dnssec import Signatures, SigningKey
+from gslb.model.dnssec import Signatures, SigningKey, ZoneKeys
 from tests.support.signed_zones import NOW_S
 
 KEY = SigningKey(b"key", "", NOW_S)
@@ -43,3 +43,12 @@ def test_another_ttl_needs_another_signature():
     signature = new_signature(bytes(24), 60, KEY, NOW_S)
     assert is_reusable(signature, 60, NOW_S)
     assert not is_reusable(signature, 300, NOW_S)
+
+
+@pytest.mark.parametrize(
+    ("static", "expected"), [(b"key", b"key"), (b"new", b"new"), (b"gone", b"new")]
+)
+def test_the_soa_record_is_the_last_to_get_a_new_key(static, expected):
+    new = SigningKey(b"new", "", NOW_S)
+    keys = ZoneKeys(new, (KEY, new), (KEY.dnskey, new.dnskey), 3600)
+    assert keys_after(Signatures(SharedBytes(b""), static, 0, 0), keys).zone_key.dnskey == expected
