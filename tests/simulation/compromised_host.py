@@ -100,13 +100,15 @@ class CompromisedHost:
 
     async def _run(self) -> None:
         guard = ReplayGuard(lambda: "forged")
+        # As after a restart. Otherwise, nodes ignore a second attack as a replay of the first.
+        incarnation = now_ms()
         for sequence in itertools.count(1):
             with contextlib.suppress(StateError):
                 await self._learn_challenges(guard)
                 freshness = json_fields(guard.freshness(time.monotonic(), time.time(), now_ms()))
                 required = {"state": "", "region": self._region, FRESHNESS.name: freshness}
                 for node, payload in list(self.payloads.items()):
-                    report = Report("region", node, 1, sequence, required | payload)
+                    report = Report("region", node, incarnation, sequence, required | payload)
                     await self._store.publish(report, REPORT_TTL_S)
                 while self._messages:
                     await self._add_message(*self._messages.pop(0))

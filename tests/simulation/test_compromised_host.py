@@ -119,3 +119,15 @@ def test_the_vote_of_a_region_drains_no_other_region(new_cluster):
     host.payloads["dublin/x"] = {"regions": {"virginia": "draining"}}
     cluster.wait(6)
     assert {region.name: region.state for region in cluster.status().regions}["virginia"] == "up"
+
+
+def test_the_reports_of_a_second_attack_are_no_replays_of_the_first(new_cluster):
+    from tests.simulation.compromised_host import CompromisedHost
+
+    cluster, first = start(new_cluster)
+    first.payloads["dublin/x"] = {}
+    cluster.wait(8)
+    first.payloads = {}
+    second = CompromisedHost(cluster, "dublin")
+    second.payloads["dublin/x"] = {"problems": [problem("error_rate", "dublin/web")]}
+    assert cluster.until(cluster.problems, within_s=5) == {("error_rate", "dublin/web")}
