@@ -215,7 +215,7 @@ RCODES = (
     "BADCOOKIE",
 )
 UPDATE_RESULTS = (*RCODES[:11], "BADSIG", "BADKEY", "BADTIME")
-DROPS = ("response", "short", "malformed", "send_failed", "overload", "error")
+DROPS = ("response", "short", "malformed", "send_failed", "overload", "overload_known", "error")
 CODES = (
     "200", "301", "302", "307", "308", "400", "403", "404", "405", "408", "413", "414", "417",
     "421", "429", "431", "500", "501", "503", "505",
@@ -292,6 +292,12 @@ _ALL = (
     ),
     Metric("gslb_dns_cache_entries", "gauge", "DNS answers in the cache."),
     Metric("gslb_dns_cache_evictions_total", "counter", "DNS answers removed from the full cache."),
+    _control(
+        "gslb_dns_known_networks",
+        "gauge",
+        "Networks of [known resolvers](floods.md): `verified`, `regular` or `suspended`.",
+        ("state",),
+    ),
     Metric("gslb_dns_tcp_connections", "gauge", "Open DNS connections over TCP."),
     # An edge's front door
     Metric(

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import http.client
 import json
+import shutil
 import subprocess
 import sys
 import time
@@ -18,6 +20,7 @@ from urllib.parse import urlsplit
 import dns.exception
 import dns.message
 import dns.query
+import dns.rdatatype
 from machine import (
     LOAD_CORE,
     SERVER_CORE,
@@ -53,6 +56,7 @@ class Node:
     dns: int = 0
     tcp: int = 0  # where it passes connections on unread
     others: tuple[int, ...] = ()  # more data workers
+    admin: int = 0
 
     @property
     def pids(self) -> tuple[int, ...]:
@@ -163,7 +167,31 @@ class Cluster:
         """Starts the edge and waits until it has built all that it builds at its start."""
         process, _ = self.edge_start()
         first, *others = self._workers(process, self.admin)
-        return Node("edge-1", process, first, self.frontdoor, self.dns, others=tuple(others))
+        return Node(
+            "edge-1",
+            process,
+            first,
+            self.frontdoor,
+            self.dns,
+            others=tuple(others),
+            admin=self.admin,
+        )
+
+    def other_edge(self, name: str, **zone: Any) -> Node:
+        """An edge for the same regions, with a configuration of its own that differs in these keys of its zone."""
+        other = copy.copy(self)
+        other._folder = self._folder.with_name(name)
+        other._folder.mkdir()
+        other.dns, other.frontdoor, other.admin = free_port(), free_port(), free_port()
+        for region in REGIONS:
+            shutil.copy(self._folder / f"{region}.yaml", other._folder)
+        shared = other._shared()
+        shared["zones"]["example.com"] |= zone
+        other._write("gslb", shared)
+        if zone.get("dnssec"):
+            command = [self._program, "dnssec", "init", "example.com", "--config", other._folder]
+            subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+        return other.edge()
 
     def edge_start(self) -> tuple[subprocess.Popen[bytes], float]:
         """Starts the edge; returns it with the seconds from the command to its first right answer."""
@@ -221,6 +249,13 @@ def resolve(port: int) -> set[str]:
         answer = dns.query.udp(query, "127.0.0.1", 0.05, port)
         return {record.to_text() for rrset in answer.answer for record in rrset}
     return set()
+
+
+def is_signed(port: int) -> bool:
+    """Whether the answer for the steered name has a signature."""
+    query = dns.message.make_query(SERVICE, "A", want_dnssec=True)
+    answer = dns.query.udp(query, "127.0.0.1", 5, port)
+    return any(rrset.rdtype == dns.rdatatype.RRSIG for rrset in answer.answer)
 
 
 def fetch(url: str, host: str = "") -> tuple[int, bytes, str]:

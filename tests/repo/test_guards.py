@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-RULES = range(1, 18)  # the numbers of that list
+RULES = range(1, 19)  # the numbers of that list
 FENCE_PROPERTY = "tests/io/steering/test_fence_property.py"
 SIMULATED_TESTS = "tests/simulation/test_rules.py"
 LEADER_TESTS = "tests/unit/control/monitors/test_leader_monitor.py"

@@ -8,7 +8,6 @@ include their signatures and NSEC records (RFC 4035 §3.1).
 
 from __future__ import annotations
 
-import math
 import struct
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -95,7 +94,6 @@ class Response:
         may_alias: Whether the steered name may be answered with a CNAME to a region's host name.
         exists: Whether the name itself is configured, as opposed to matching a wildcard.
         ede: An extended DNS error code (RFC 8914).
-        valid_until: When the answer expires, on the clock of `Responder.respond`.
         signed_owner: Set if the addresses of a steered name need a signature.
         proofs: NSEC sets that have to follow the addresses of a steered name, by owner. They depend
             on the name that a wildcard has matched, so they aren't cached with the addresses.
@@ -111,7 +109,6 @@ class Response:
     may_alias: bool = False
     exists: bool = False
     ede: int | None = None
-    valid_until: float = math.inf
     signed_owner: SignedOwner | None = None
     proofs: dict[bytes, RRset] = field(default_factory=dict)
 
