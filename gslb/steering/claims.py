@@ -59,6 +59,8 @@ def most_ready(
     service: Service, pool: Sequence[Candidate], notes: list[Note]
 ) -> tuple[Candidate, ...]:
     """Keep the regions in which all backends are ready, or else those in which some are."""
+    if not service.claims:
+        return tuple(pool)
     readiness = {claim.region: claim.readiness for claim in service.claims}
     for level in (Readiness.ALL, Readiness.SOME):
         kept = tuple(

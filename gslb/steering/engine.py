@@ -149,9 +149,7 @@ def decide(
     candidates, views = _reachable_candidates(
         service, views[len(fences(service.chain)) :], client, family, status, notes
     )
-    if service.claims and not is_claimed_by_any(service, candidates):
-        candidates = claimants(service, candidates, notes)
-    if not candidates:
+    if not candidates or (service.claims and not is_claimed_by_any(service, candidates)):
         regions = map(status.with_addresses, service.regions)
         unresolved = any(region.names and not (region.ipv4 or region.ipv6) for region in regions)
         outcome = "unresolved" if unresolved else "no_address"
@@ -216,8 +214,7 @@ def decide(
             if candidate not in ranked and candidate.state is State.UP
         )
         client = replace(client, full=full)
-    if service.claims:
-        ranked = most_ready(service, ranked, notes)
+    ranked = most_ready(service, ranked, notes)
     rankings, results = _run_chain(service, ranked, views, client, notes)
     if substitutes:
         rankings = [

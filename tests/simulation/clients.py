@@ -51,7 +51,7 @@ def start_clients(cluster: Cluster, features: Sequence[Feature]) -> list[asyncio
     questions = list(visited)
     if Feature.LEADER in features:
         questions.append((LEADER, FENCED_CLIENT))
-    resolver = Resolver(cluster, questions)
+    resolver = Resolver(cluster, questions, cluster.trace.answers)
     tasks = [asyncio.create_task(resolver.run()), asyncio.create_task(_sample_scopes(cluster))]
     hosts = {
         city: network.add_host(city, subnet.replace(".0/24", ".7"))
@@ -68,7 +68,10 @@ def start_clients(cluster: Cluster, features: Sequence[Feature]) -> list[asyncio
 class Resolver(asyncio.DatagramProtocol):
     """Sends every question to every edge, four times a second."""
 
-    def __init__(self, cluster: Cluster, questions: Sequence[Question]) -> None:
+    def __init__(
+        self, cluster: Cluster, questions: Sequence[Question], answers: list[Answer]
+    ) -> None:
+        self._answers = answers
         self._cluster = cluster
         self._queries = {question: _query(*question) for question in questions}
         self._hosts = {host.address: name for name, host in network.hosts.items()}
@@ -95,7 +98,7 @@ class Resolver(asyncio.DatagramProtocol):
         if clock.elapsed_s - sent_s > TIMEOUT_S:
             return
         answer = Answer(sent_s, edge, *question, *self._parse(data))
-        self._cluster.trace.answers.append(answer)
+        self._answers.append(answer)
         self.newest[question] = answer
 
     def _parse(self, wire: bytes) -> tuple[str, tuple[str, ...], int, tuple[str, ...]]:

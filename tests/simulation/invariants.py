@@ -5,7 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 
-from tests.simulation import invariant_alerts, invariant_bundles, invariant_problems
+from tests.simulation import (
+    invariant_alerts,
+    invariant_bundles,
+    invariant_claims,
+    invariant_problems,
+)
 from tests.simulation.invariant_limits import limits_spare_legitimate_clients
 from tests.simulation.invariant_steering import RESTARTS, STEERING_INVARIANTS, Faults
 from tests.simulation.invariant_verdict import verdicts_are_true
@@ -57,6 +62,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     *invariant_alerts.INVARIANTS,
     *invariant_problems.INVARIANTS,
     *invariant_bundles.INVARIANTS,
+    *invariant_claims.INVARIANTS,
     planned_work_is_unnoticed,
 )
 

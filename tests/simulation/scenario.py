@@ -85,6 +85,7 @@ class Feature(StrEnum):
     STICKY = "sticky"  # the pools have sticky sessions
     FRONT_DOOR = "front_door"  # Berlin has more visitors, who use the front doors of the edges
     NODE_KEYS = "node_keys"  # each edge and region signs with a key of its own
+    CLAIMS = "claims"  # Dublin and Virginia have Kubernetes watchers, whose claims keep changing
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,7 +215,8 @@ def generate(seed: int) -> Scenario:
         topology = LARGE
     else:
         topology = Topology(chance.randint(1, 3), chance.randint(2, 4), chance.choice((1, 1, 2)))
-    features = tuple(feature for feature in Feature if chance.random() < FEATURE_SHARE)
+    drawn_first = (feature for feature in Feature if feature is not Feature.CLAIMS)
+    features = tuple(feature for feature in drawn_first if chance.random() < FEATURE_SHARE)
     scenario = Scenario(seed, topology, (), features)
     count = chance.randint(1, 6)
     steps: list[Step] = []
@@ -229,6 +231,8 @@ def generate(seed: int) -> Scenario:
         steps = [step for step in steps if step.action not in RELOADS]
         for _ in range(chance.randint(1, 3)):
             steps += _random_bundle_steps(chance, topology)
+    if chance.random() < FEATURE_SHARE:  # drawn last, so that older seeds keep their steps
+        scenario = replace(scenario, features=(*features, Feature.CLAIMS))
     return replace(scenario, steps=tuple(sorted(steps, key=lambda step: step.at_s)))
 
 

@@ -41,6 +41,7 @@ from tests.simulation.scenario import (
     Step,
 )
 from tests.simulation.trace import FIRST_LEADER, LEADER, Trace
+from tests.simulation.watchers import ChangingClaims
 
 POLL_S = 5.0
 BUSY_POLL_S = 0.25
@@ -91,6 +92,8 @@ class Simulation:
         cluster = self._cluster
         scenario = self._scenario
         configure(cluster, scenario.features)
+        if Feature.CLAIMS in scenario.features:
+            self._tasks.append(asyncio.create_task(ChangingClaims(cluster, scenario.seed).run()))
         cluster.start()
         self._tasks += start_clients(cluster, scenario.features)
         activities = [observe(cluster, scenario) for observe in OBSERVERS]

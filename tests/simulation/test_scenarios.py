@@ -120,3 +120,15 @@ def test_two_applies_at_once_a_replay_and_a_rollback_end_with_one_version(new_cl
     assert sorted(command.exit_code for command in trace.commands[:2]) == [0, 1]
     edge = [use.version for use in trace.used_bundles if use.node == "edge-1"]
     assert edge[-1] == edge[-3] < edge[-2]
+
+
+@pytest.mark.slow
+def test_claims_keep_changing_while_an_edge_restarts_without_redis(new_cluster):
+    trace = play(
+        new_cluster,
+        Step(Action.KILL, "redis", at_s=40, for_s=10),
+        Step(Action.KILL, "edge-1", at_s=42, for_s=2),
+        features=(Feature.CLAIMS,),
+    )
+    late = {answer.regions for answer in trace.claimed_answers if answer.at_s > 55}
+    assert late == {("dublin",), ("virginia",)}

@@ -11,6 +11,9 @@ from tests.simulation.scenario import Step
 NEAREST = "www.example.com"
 FENCED = "bank.example.com"
 LEADER = "db.example.com"  # only with Feature.LEADER
+APPS = "*.apps.example.com"  # only with Feature.CLAIMS, like these two names of it
+IN_BOTH = "shop.apps.example.com"
+IN_VIRGINIA = "blog.apps.example.com"
 FIRST_LEADER = "virginia"
 FENCED_CLIENT = "berlin"
 FENCE_REGION = "virginia"
@@ -177,6 +180,7 @@ class Trace:
     Attributes:
         steps: The steps of the scenario as they were really played, in the order of their ends.
         signed_bundles: The version of each bundle of the operator, and the one that it replaces.
+        readiness: When IN_BOTH has become ready (True) or unready in Dublin.
         log: The log lines of all nodes, and the steps of the scenario.
         exceptions: The tracebacks that nodes have logged.
         unsettled: What was still wrong when the run ended.
@@ -185,6 +189,8 @@ class Trace:
     steps: list[Step] = field(default_factory=list)
     commands: list[Command] = field(default_factory=list)
     answers: list[Answer] = field(default_factory=list)
+    claimed_answers: list[Answer] = field(default_factory=list)
+    readiness: list[tuple[float, bool]] = field(default_factory=list)
     scopes: list[ScopeSample] = field(default_factory=list)
     limits: list[ReachedLimit] = field(default_factory=list)
     visits: list[Visit] = field(default_factory=list)

@@ -110,10 +110,10 @@ function trace(explanation, lead) {
 }
 
 // Explains the answer for `address` if there is one, and otherwise for `country`.
-async function fetchTrace(service, address, country, downRegion) {
+async function fetchTrace(name, address, country, downRegion) {
   try {
     const explanation = await get("/explain", {
-      name: service.name,
+      name,
       client: address || country.network,
       ...(downRegion && { without: downRegion }),
     });
@@ -143,8 +143,8 @@ function addressForm(address, onSubmit) {
 }
 
 // `client` is a country code, an IP address or a prefix; "" is the country with the most clients.
-// `downRegion` is a region that is assumed to be down, or "".
-async function lookupSection(service, client, downRegion) {
+// `downRegion` is a region that is assumed to be down, and `claimedName` a name to look up, or "".
+async function lookupSection(service, client, downRegion, claimedName) {
   const knownCountries = countries(service.name).filter((country) => country.code);
   let code = "";
   if (client === "") code = knownCountries[0]?.code ?? "";
@@ -154,13 +154,13 @@ async function lookupSection(service, client, downRegion) {
 
   let result;
   if (address || country) {
-    result = await fetchTrace(service, address, country, downRegion);
+    result = await fetchTrace(claimedName || service.name, address, country, downRegion);
   } else {
     const origin = code ? ` from ${countryName(code)}` : "";
     result = h("p.empty", {}, `No recent queries${origin}. Enter an IP address.`);
   }
 
-  const selectClient = (value) => select("service", service.name, value, downRegion);
+  const selectClient = (value) => select("service", service.name, value, downRegion, claimedName);
   const countryOptions = knownCountries.map((option) => [option.code, option.name]);
   if (!country) countryOptions.unshift([code, code ? countryName(code) : "choose a country"]);
   const failureOptions = [
@@ -169,7 +169,7 @@ async function lookupSection(service, client, downRegion) {
   ];
   return section(
     "explain",
-    "Client lookup",
+    claimedName ? `Client lookup for ${claimedName}` : "Client lookup",
     null,
     addressForm(address, selectClient),
     h(
@@ -179,7 +179,7 @@ async function lookupSection(service, client, downRegion) {
       dropdown("Country", countryOptions, code, selectClient),
       " if ",
       dropdown("Region that is assumed to be down", failureOptions, downRegion, (region) =>
-        select("service", service.name, client, region),
+        select("service", service.name, client, region, claimedName),
       ),
     ),
     h("div.trace", {}, result),
@@ -233,6 +233,25 @@ function regionSection(service, recent) {
   );
 }
 
+const claimText = ({ region, reason }) => (reason ? `${region}: ${reason}` : region);
+
+// The names that clusters claim, those in trouble first. Each links to its client lookup.
+async function claimSection(service, client) {
+  const { total, names } = await get("/claims", { service: service.name });
+  const link = ({ name }) => {
+    const route = [service.name, client, "", name].map(encodeURIComponent).join("/");
+    return h("a", { href: `#service/${route}` }, name);
+  };
+  const columns = [
+    ["Name", link, "wrap"],
+    ["Regions", (row) => row.regions.map(claimText).join("; "), "text"],
+  ];
+  const content = total
+    ? table("The claimed names and their regions", columns, names, { limit: 8 })
+    : h("p.empty", {}, "No cluster claims a name.");
+  return section("claims", "Claimed names", h("p", {}, counted(total, "name")), content);
+}
+
 function heading(service, client) {
   const names = state.services.map(({ name }) => name);
   const open = (name) => navigate(`service/${name}/${encodeURIComponent(client)}`);
@@ -249,9 +268,10 @@ const affects = (problem, service) =>
   problem.text.includes(service.name) ||
   service.regions.some((region) => isInRegion(problem, region));
 
-// #service/NAME/CLIENT/DOWN_REGION
+// #service/NAME/CLIENT/DOWN_REGION/CLAIMED_NAME
 async function render(...segments) {
-  const [requestedName = "", client = "", assumedDown = ""] = segments.map(decodeURIComponent);
+  const [requestedName = "", client = "", assumedDown = "", claimedName = ""] =
+    segments.map(decodeURIComponent);
   const service =
     state.services.find(({ name }) => name === (requestedName || state.service)) ||
     state.services[0];
@@ -264,12 +284,13 @@ async function render(...segments) {
   const distribution = distributionSection(service);
   const traffic = regionSection(service, recent);
   const downRegion = service.regions.includes(assumedDown) ? assumedDown : "";
-  const lookup = await lookupSection(service, client, downRegion);
+  const lookup = await lookupSection(service, client, downRegion, claimedName);
+  const claims = service.takes_claims && (await claimSection(service, client));
   const problems = state.cluster.problems.filter((problem) => affects(problem, service));
   return [
     heading(service, client),
     problems.slice(0, 3).map(problemNotice),
-    h("div.columns.even", {}, distribution, h("div.main-column", {}, lookup, traffic)),
+    h("div.columns.even", {}, distribution, h("div.main-column", {}, lookup, claims, traffic)),
   ];
 }
 

@@ -281,7 +281,7 @@ class RegionFailover:
         choice = None
         if service:
             steered_as = self._steered_as(service, host, named=named)
-            choice = self._choose_region(service, steered_as, client.address)
+            choice = self._choose_region(service, steered_as, client.address, host)
         if choice is None:
             self._count("no_region")
             return None
@@ -469,7 +469,7 @@ class RegionFailover:
         return key if key in self._rule.shared else service
 
     def _choose_region(
-        self, service: str, steered_as: str, address: bytes
+        self, service: str, steered_as: str, address: bytes, host: str
     ) -> tuple[ProxyPool, Server, Region] | None:
         """Choose another region for a client.
 
@@ -482,8 +482,9 @@ class RegionFailover:
         """
         client = _parse_client_address(address)
         rule = self._rule
-        region = self._decisions.find(steered_as, client, self._runtime.clock())
-        if region is None:
+        claims = self._world.status.claims_for(host_name(host), service) if self._world else ()
+        region = self._decisions.find(steered_as, client, self._runtime.clock(), claims)
+        if region is None or (claims and all(claim.region != region.name for claim in claims)):
             return None
 
         # If the client is restricted to some regions, use a pool with just those regions. If there

@@ -496,7 +496,8 @@ def _check_node_keys(
         for source in regions
         if source.model is not None and source.model.balancer is not None
     }
-    for name in sorted({*cluster.edges, *with_balancer} - {"", *cluster.node_keys}):
+    watched = {name for service in cluster.services.values() for name in service.watched_regions}
+    for name in sorted({*cluster.edges, *with_balancer, *watched} - {"", *cluster.node_keys}):
         remedy = f"gslb keys {name} generates one; [] stands for none"
         document.add_at(path, f"{name} has no key: other nodes would ignore it", remedy)
 

@@ -179,6 +179,7 @@ class ClientMap(Component):
                 name=service.name,
                 regions=[region.name for region in service.regions],
                 policies=[policy.name for policy in service.chain],
+                takes_claims=service.takes_claims,
             )
             for service in self._plans.plan.services.values()
             if not service.home

@@ -471,8 +471,7 @@ class Responder:
             and used_bytes + longest + edns.OPT_BYTES_MAX <= udp_max
         ):
             self._cache.add(wire, query, parsed, steered or answer)
-            if steered and steered.service.takes_claims and query.name not in self._zones.claims:
-                self._depend_on_claims.add(query.name)
+            self._track_claims(query.name, steered)
 
         room = (TCP_BYTES_MAX if transport == "tcp" else udp_max) - used_bytes - len(opt)
         variant = variant_of(query.flags, edns=parsed is not None)
@@ -485,6 +484,10 @@ class Responder:
             counters.truncated()
         head = header(header_flags(response, truncated=truncated), parts, variant)
         return wire[:2] + head + query.question + b"".join(part for _, _, part in parts) + opt
+
+    def _track_claims(self, name: bytes, steered: SteeredName | None) -> None:
+        if steered and steered.service.takes_claims and name not in self._zones.claims:
+            self._depend_on_claims.add(name)
 
     def _is_unsigned_transfer(self, query: Query) -> bool:
         """Whether it requests a zone that some secondaries may fetch without a key."""

@@ -1,0 +1,321 @@
+"""Names that clusters claim, from the watcher's publisher through Redis to the answers."""
+
+import socket
+import time
+
+import dns.message
+import pytest
+
+from gslb.config.files.key_directory import KeyDirectory
+from gslb.control.claims.encoding import encode_claims, summarize
+from gslb.control.claims.models import Backend
+from gslb.edge.dns.claimed_names import BATCH_S
+from gslb.errors import SigningError
+from gslb.tools.dnssec_keys import create_ring
+from tests.simulation.cluster import DNS_PORT, address
+from tests.simulation.compromised_host import use_node_keys
+from tests.simulation.helpers import (
+    BERLIN,
+    FAILOVER_S,
+    configure,
+    dns_region,
+    exchange_dns,
+    explain,
+    node_report,
+    node_status,
+    redirect_region,
+    reload,
+    start,
+    use_other_balancer,
+)
+from tests.simulation.signer import InlineSigner
+from tests.simulation.trace import APPS, IN_BOTH, IN_VIRGINIA, NEAREST
+from tests.simulation.watchers import READY, UNREADY, add_watcher, claim
+from tests.support.signed_zones import texts, validate
+
+ZONE = "example.com"
+NEW = "new.apps.example.com"
+WITHIN_S = 3.0
+POINTERS = [
+    {"name": "cname", "type": "CNAME", "data": f"{IN_BOTH}."},
+    {"name": "alias", "type": "ALIAS", "data": f"{IN_BOTH}."},
+]
+
+
+def prepare(new_cluster, *, has_nodes=False, region_count=2, **service):
+    """Return a cluster that isn't started, and the watchers of dublin and virginia."""
+    cluster = new_cluster(servers_per_region=1, region_count=region_count)
+    configure(cluster)
+    regions = cluster.topology.regions
+    for region in () if has_nodes else regions:
+        use_other_balancer(cluster, region)
+    service = {"regions": regions, "from": "kubernetes", "steering": ["failover"], **service}
+    cluster.file("gslb.yaml").update("services", **{APPS: service})
+    cluster.file("gslb.yaml").update(f"zones/{ZONE}", records=POINTERS)
+    dublin = add_watcher(cluster, "dublin", claim(IN_BOTH))
+    return cluster, dublin, add_watcher(cluster, "virginia", claim(IN_BOTH), claim(IN_VIRGINIA))
+
+
+def run(cluster):
+    start(cluster)
+    cluster.until(lambda: all(each["names"] for each in claims_status(cluster).values()), 5)
+
+
+def claims_status(cluster):
+    return node_status(cluster)["claims"]
+
+
+def region_of(cluster, name=IN_BOTH):
+    return dns_region(cluster, service=name)
+
+
+def moves_to(cluster, region, name=IN_BOTH):
+    cluster.until(lambda: region_of(cluster, name) == region, WITHIN_S)
+
+
+def test_dns_and_the_front_door_follow_claims_and_readiness(new_cluster):
+    cluster, dublin, virginia = prepare(new_cluster)
+    run(cluster)
+
+    def everywhere():
+        names = (IN_BOTH, f"cname.{ZONE}", f"alias.{ZONE}")
+        forwarded = cluster.get("edge-1", host=IN_BOTH, method="POST").headers["x-server"]
+        regions = {redirect_region(cluster, IN_BOTH), cluster.topology.region_of(forwarded)}
+        return regions | {region_of(cluster, name) for name in names}
+
+    assert everywhere() == {"dublin"}
+    assert region_of(cluster, IN_VIRGINIA) == redirect_region(cluster, IN_VIRGINIA) == "virginia"
+    generation = node_status(cluster)["status_generation"]
+    dublin.claims = [claim(IN_BOTH, UNREADY)]
+    moves_to(cluster, "virginia")
+    assert everywhere() == {"virginia"}
+    assert node_status(cluster)["status_generation"] == generation
+    for name in (IN_BOTH, f"cname.{ZONE}"):
+        assert "no ready endpoint" in explain(cluster, BERLIN, name)["regions"][0]["reason"]
+    assert "1 without a ready endpoint" in node_report(cluster)
+    listed = cluster.api("/claims?limit=1")
+    assert (listed["total"], [row["name"] for row in listed["names"]]) == (2, [IN_BOTH])
+
+    assert region_of(cluster, NEW) == "dublin"
+    virginia.claims = [claim(NEW)]
+    moves_to(cluster, "virginia", NEW)
+    assert region_of(cluster, IN_VIRGINIA) == "dublin"  # the wildcard's answer
+    assert everywhere() == {"dublin"}  # it fails open
+
+
+def test_the_probe_counts_and_a_region_without_kubernetes_serves_its_names(new_cluster):
+    cluster, _, _ = prepare(new_cluster, region_count=3, static_claims={"mumbai": [IN_VIRGINIA]})
+    run(cluster)
+    assert region_of(cluster, IN_VIRGINIA) == "virginia"
+    cluster.kill("virginia-web-1")
+    cluster.until(lambda: region_of(cluster, IN_VIRGINIA) == "mumbai", FAILOVER_S)
+
+
+def test_claims_outlast_the_api_server_the_watcher_redis_and_the_edge(new_cluster):
+    cluster, _, virginia = prepare(new_cluster)
+    run(cluster)
+    virginia.kill()
+    cluster.until(lambda: cluster.problems() == {("watcher_down", "virginia")}, 15, poll_s=1)
+    virginia.error = "403 Forbidden"
+    virginia.start()
+    cluster.until(lambda: "403 Forbidden" in " ".join(cluster.gslb("status").output.split()), 5)
+    assert region_of(cluster, IN_VIRGINIA) == "virginia"
+
+    cluster.kill("redis", "edge-1")
+    cluster.start("edge-1")
+    assert cluster.until(lambda: region_of(cluster, IN_VIRGINIA), 5) == "virginia"
+    virginia.error = ""
+    virginia.claims = [claim(NEW)]
+    cluster.wait(12)
+    assert ("watcher_down", "virginia") not in cluster.problems()
+    cluster.start("redis")
+    cluster.until(lambda: region_of(cluster, NEW) == "virginia", 8)
+
+
+def test_claims_that_were_changed_in_redis_are_not_used(new_cluster):
+    cluster, dublin, _ = prepare(new_cluster)
+    run(cluster)
+    cluster.freeze("edge-1")
+    dublin.claims = [claim(IN_BOTH, UNREADY)]
+    cluster.wait(1)
+    dublin.process.freeze()
+    redis = cluster.programs["redis"].client()
+    for key in redis.keys("*:claims:*"):
+        redis.set(key, encode_claims(summarize([claim(IN_VIRGINIA)])))
+    cluster.thaw("edge-1")
+    cluster.wait(2)
+    assert (region_of(cluster), region_of(cluster, IN_VIRGINIA)) == ("dublin", "virginia")
+    dublin.process.thaw()
+    moves_to(cluster, "virginia")
+
+
+def test_with_node_keys_a_region_claims_only_for_itself(new_cluster):
+    cluster, _, _ = prepare(new_cluster, has_nodes=True)
+    use_node_keys(cluster)
+    impostor = add_watcher(cluster, "virginia", keys_of="dublin")
+    run(cluster)
+    impostor.claims = [claim(NEW)]
+    cluster.wait(WITHIN_S)
+    assert (region_of(cluster, NEW), region_of(cluster, IN_VIRGINIA)) == ("dublin", "virginia")
+    assert list(claims_status(cluster)["virginia"]["watchers"]) == ["virginia/watcher-2"]
+    assert cluster.status().nodes.expected == 3
+
+
+def test_a_region_without_servers_forwards_only_to_regions_that_claim_the_name(new_cluster):
+    static_claims = {"mumbai": [NEW]}
+    cluster, dublin, _ = prepare(
+        new_cluster, has_nodes=True, region_count=3, static_claims=static_claims
+    )
+    dublin.claims = [claim(NEW), claim("own.apps.example.com")]
+    run(cluster)
+    cluster.kill("dublin-web-1")
+    cluster.wait(8)
+    assert cluster.get("dublin", host=NEW).headers["x-server"] == "mumbai-web-1"
+    assert cluster.get("dublin", host="own.apps.example.com").status >= 500
+
+
+def test_refused_claims_are_shown_until_a_reload_allows_them(new_cluster):
+    cluster, _, virginia = prepare(new_cluster, namespaces=["shop"])
+    virginia.claims = [claim(IN_VIRGINIA), claim(NEW, namespace="team-b")]
+    run(cluster)
+    assert region_of(cluster, NEW) == "dublin"
+    assert ("claims_refused", "virginia") in cluster.problems()
+    assert "team-b" in node_report(cluster)
+    cluster.file("gslb.yaml").update(f"services/{APPS}", namespaces=["shop", "team-*"])
+    reload(cluster)
+    moves_to(cluster, "virginia", NEW)
+    assert not claims_status(cluster)["virginia"]["refused"]
+
+
+def test_an_override_applies_to_one_claimed_name(new_cluster):
+    cluster, dublin, _ = prepare(new_cluster)
+    run(cluster)
+    assert "unknown target" in cluster.output("drain", f"{NEW}@dublin", exit_code=2)
+    cluster.output("drain", f"{IN_BOTH}@dublin")
+    assert (region_of(cluster), region_of(cluster, NEW)) == ("virginia", "dublin")
+    assert "no region left" in cluster.output("drain", f"{IN_BOTH}@virginia", exit_code=2)
+    cluster.output("undrain", f"{IN_BOTH}@dublin")
+    assert region_of(cluster) == "dublin"
+
+    dublin.claims = [claim(IN_BOTH, UNREADY)]
+    moves_to(cluster, "virginia")
+    assert f"{IN_BOTH} would have no region" in cluster.output("drain", "virginia", exit_code=2)
+    cluster.output("force", "up", f"{IN_BOTH}@dublin")
+    assert region_of(cluster) == "dublin"
+    cluster.output("weight", f"{IN_BOTH}@dublin", "0%")
+    assert (region_of(cluster), region_of(cluster, NEW)) == ("virginia", "dublin")
+
+
+def test_a_region_that_has_lost_most_endpoints_gives_up_a_share_of_that_name(new_cluster):
+    cluster, dublin, _ = prepare(new_cluster)
+    dublin.claims = [claim(IN_BOTH, READY, Backend(2, 10))]
+    run(cluster)
+
+    def staying(name):
+        subnets = (f"141.20.{number}.0/24" for number in range(100))
+        return sum(dns_region(cluster, subnet, name) == "dublin" for subnet in subnets)
+
+    assert 25 <= staying(IN_BOTH) <= 55
+    assert staying(NEW) == staying(NEAREST) == 100
+
+
+@pytest.mark.slow
+def test_100_000_ingresses_of_one_namespace_leave_room_for_5000_other_names(new_cluster):
+    cluster, _, virginia = prepare(new_cluster)
+    virginia.claims = [
+        *(claim(f"x{number}.apps.{ZONE}", namespace="flood") for number in range(100_000)),
+        *(claim(f"n{number}.apps.{ZONE}") for number in range(5000)),
+    ]
+    run(cluster)
+    assert claims_status(cluster)["virginia"]["omitted"] == {"flood": 95_000}
+    for label in ("n0", "n4999", "x0"):
+        assert region_of(cluster, f"{label}.apps.{ZONE}") == "virginia"
+    assert ("claims_refused", "virginia") in cluster.problems()
+    assert cluster.logged("watcher-2", "limit of 10000 claims: omitting the newest of flood")
+
+
+# DNSSEC and secondaries
+
+
+def sign(cluster):
+    settings = cluster.file("gslb.yaml")
+    settings.update(f"zones/{ZONE}", dnssec=True)
+    keys = KeyDirectory(settings.path.with_name("dnssec"))
+    keys.path.mkdir()
+    create_ring(keys, ZONE)
+
+
+def signed_query(name, kind):
+    return exchange_dns(dns.message.make_query(name, kind, want_dnssec=True))
+
+
+def validated(cluster, name):
+    """Return the region in a valid answer, and whether the name is signed as a real one."""
+    response = signed_query(name, "A")
+    validate(response, signed_query(ZONE, "DNSKEY").answer[0], time.time())
+    [answer] = texts(response.answer, "A")
+    return cluster.region_at(answer), response.answer[-1][0].labels == name.count(".") + 1
+
+
+def test_a_claim_is_a_real_name_and_nothing_waits_for_the_signer(new_cluster, monkeypatch):
+    cluster, dublin, virginia = prepare(new_cluster)
+    sign(cluster)
+    run(cluster)
+    cluster.until(lambda: validated(cluster, IN_VIRGINIA) == ("virginia", True), WITHIN_S)
+    assert validated(cluster, f"below.{IN_VIRGINIA}") == ("dublin", False)
+    assert texts(signed_query(IN_VIRGINIA, "NSEC").answer, "NSEC")
+    virginia.claims = [claim(IN_BOTH)]
+    cluster.until(lambda: validated(cluster, IN_VIRGINIA) == ("dublin", False), WITHIN_S)
+    jobs = []
+
+    async def crash(_, job):
+        jobs.append(job)
+        raise SigningError("the signer has crashed")
+
+    monkeypatch.setattr(InlineSigner, "run", crash)
+    dublin.claims = [claim(IN_BOTH, UNREADY)]
+    cluster.until(lambda: validated(cluster, IN_BOTH) == ("virginia", True), WITHIN_S)
+    assert validated(cluster, f"alias.{ZONE}") == ("virginia", True)
+    assert jobs == []
+    virginia.claims = [claim(IN_BOTH), claim(NEW)]
+    cluster.until(lambda: validated(cluster, NEW) == ("virginia", False), WITHIN_S)
+    monkeypatch.undo()
+    cluster.until(lambda: validated(cluster, NEW) == ("virginia", True), 8, poll_s=1)
+
+
+def transfer(cluster):
+    """Return the serial, and the region of each name that has one address."""
+    rrsets = []
+    with socket.socket() as sock:
+        sock.settimeout(5)
+        sock.connect((address("edge-1"), DNS_PORT))
+        sock.sendall(dns.message.make_query(ZONE, "AXFR").to_wire(prepend_length=True))
+        while len(texts(rrsets, "SOA")) < 2:
+            size = int.from_bytes(sock.recv(2))
+            rrsets += dns.message.from_wire(sock.recv(size), one_rr_per_rrset=True).answer
+    regions = {
+        rrset.name.to_text(omit_final_dot=True): cluster.region_at(text)
+        for rrset in rrsets
+        for text in texts([rrset], "A")
+    }
+    return rrsets[0][0].serial, regions
+
+
+@pytest.mark.parametrize("is_signed", [False, True])
+def test_secondaries_get_the_claimed_names(new_cluster, is_signed):
+    cluster, dublin, _ = prepare(new_cluster)
+    secondaries = [{"addresses": [address("clients")]}]
+    cluster.file("gslb.yaml").update(f"zones/{ZONE}", secondaries=secondaries)
+    if is_signed:
+        sign(cluster)
+    run(cluster)
+    cluster.wait(BATCH_S)
+    serial, before = transfer(cluster)
+    assert before[IN_VIRGINIA] == "virginia"
+    assert before[IN_BOTH] == before[APPS] == before[f"*.{IN_VIRGINIA}"] == "dublin"
+
+    dublin.claims = [claim(IN_BOTH, UNREADY)]
+    cluster.wait(BATCH_S + WITHIN_S)
+    next_serial, after = transfer(cluster)
+    assert next_serial > serial
+    assert after == before | {IN_BOTH: "virginia", f"alias.{ZONE}": "virginia"}
