@@ -6,6 +6,7 @@ import time
 import dns.message
 import pytest
 
+from tests.simulation.http_clients import request
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.control.claims.encoding import encode_claims, summarize
 from gslb.control.claims.models import Backend
@@ -79,7 +80,7 @@ def test_dns_and_the_front_door_follow_claims_and_readiness(new_cluster):
 
     def everywhere():
         names = (IN_BOTH, f"cname.{ZONE}", f"alias.{ZONE}")
-        forwarded = cluster.get("edge-1", host=IN_BOTH, method="POST").headers["x-server"]
+        forwarded = request(cluster, "edge-1", "DELETE", Host=IN_BOTH).body.decode()
         regions = {redirect_region(cluster, IN_BOTH), cluster.topology.region_of(forwarded)}
         return regions | {region_of(cluster, name) for name in names}
 
@@ -170,7 +171,7 @@ def test_a_region_without_servers_forwards_only_to_regions_that_claim_the_name(n
     run(cluster)
     cluster.kill("dublin-web-1")
     cluster.wait(8)
-    assert cluster.get("dublin", host=NEW).headers["x-server"] == "mumbai-web-1"
+    assert cluster.get("dublin", host=NEW).body == b"mumbai-web-1"
     assert cluster.get("dublin", host="own.apps.example.com").status >= 500
 
 
@@ -190,7 +191,7 @@ def test_refused_claims_are_shown_until_a_reload_allows_them(new_cluster):
 def test_an_override_applies_to_one_claimed_name(new_cluster):
     cluster, dublin, _ = prepare(new_cluster)
     run(cluster)
-    assert "unknown target" in cluster.output("drain", f"{NEW}@dublin", exit_code=2)
+    assert "unknown target" in cluster.output("drain", f"{NEW}@dublin", exit_code=1)
     cluster.output("drain", f"{IN_BOTH}@dublin")
     assert (region_of(cluster), region_of(cluster, NEW)) == ("virginia", "dublin")
     assert "no region left" in cluster.output("drain", f"{IN_BOTH}@virginia", exit_code=2)

@@ -58,6 +58,7 @@ class ConfiguredService:
     name: str
     regions: Sequence[str]
     policies: Annotated[Sequence[str], doc("the names of its steering policies, in order")]
+    takes_claims: Annotated[bool, doc("it has `from: kubernetes`")] = False
 
 
 @dataclass(frozen=True, slots=True)
