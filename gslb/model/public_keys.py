@@ -17,6 +17,12 @@ _DIGESTS = {1: "sha1", SHA_256: "sha256", 4: "sha384"}
 Stage = Literal["signed", "moving", "published", "switched", "removing", "released"]
 
 
+def key_tag(dnskey: bytes) -> int:
+    """Compute the tag of a key from the data of its DNSKEY record (RFC 4034 Appendix B)."""
+    total = 256 * sum(dnskey[::2]) + sum(dnskey[1::2])
+    return (total + (total >> 16)) & 0xFFFF
+
+
 @dataclass(frozen=True, slots=True)
 class PublicKey:
     """A public key. `data` is that of its DNSKEY record in Base64, and `created_s` Unix time."""
@@ -38,9 +44,7 @@ class PublicKey:
 
     @property
     def tag(self) -> int:
-        """The key tag (RFC 4034, appendix B)."""
-        total = (sum(self.dnskey[::2]) << 8) + sum(self.dnskey[1::2])
-        return (total + (total >> 16)) & 0xFFFF
+        return key_tag(self.dnskey)
 
     def ds(self, zone: str, digest_type: int = SHA_256) -> bytes:
         """Return the data of the key's DS record (RFC 4034 §5.1)."""

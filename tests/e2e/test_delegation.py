@@ -327,6 +327,7 @@ def test_the_chain_of_trust_while_a_signed_zone_moves(delegated):
     """The host `faulty` is the old provider, and the operator's host is the new edge."""
     cluster = CLUSTER.replace("    nameservers:", "    dnssec: true\n    nameservers:")
     cluster = cluster.replace(ADDRESSES["edge-2"], ADDRESSES["faulty"])
+    cluster += f"probe: {{resolvers: [{ADDRESSES['resolver']}]}}\n"
     delegated.configure("half-signed", cluster)
     cluster = cluster.replace(ADDRESSES["edge-1"], ADDRESSES["operator"])
 
@@ -338,7 +339,7 @@ def test_the_chain_of_trust_while_a_signed_zone_moves(delegated):
 
     def compare() -> str:
         servers = "--against", ADDRESSES["faulty"], "--parent", ADDRESSES["parent"]
-        return gslb("new", "plan", str(delegated.folder / "new"), *servers)
+        return gslb("new", "plan", *servers)
 
     def publish_key(at: str, of: str) -> None:
         file = delegated.folder / "keys.txt"
@@ -368,7 +369,7 @@ def test_the_chain_of_trust_while_a_signed_zone_moves(delegated):
     expect("ds_mismatch")
     assert "the one for our key is missing" in compare()
     # The edge has found the parent's server through the resolver.
-    until(lambda: "match no key" in gslb("new", "status", "--json"), 90, "the edge pages")
+    until(lambda: "match no key" in gslb("new", "status", "--json"), 30, "the edge pages")
 
     delegated.parent(records + ds["old"] + ds["new"])
     expect()

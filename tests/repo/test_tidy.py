@@ -75,6 +75,7 @@ MAY_START_TASKS = {  # all others use gslb/common/tasks.py, which starts them ag
     "gslb/admin/api.py",  # requests await it
     "gslb/cli/reload.py",  # a command, and no node
     "gslb/health/probing/runner.py",  # a TaskGroup of single probes, inside such a task
+    "gslb/control/dnssec/component.py",  # the same for the queries of each zone
     "gslb/http/listeners/handshakes.py",  # one for each connection, like the next three
     "gslb/control/rollout/component.py",  # whoever asked for the reload awaits it
     "gslb/control/servers/component.py",  # the same for a change

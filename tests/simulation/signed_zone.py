@@ -6,6 +6,7 @@ import asyncio
 import itertools
 import json
 import shutil
+import socket
 import time
 from collections.abc import Iterable
 from typing import Any
@@ -14,7 +15,6 @@ import dns.dnssec
 import dns.flags
 import dns.message
 import dns.name
-import dns.query
 import dns.rcode
 import dns.rrset
 from click.testing import Result
@@ -24,7 +24,7 @@ from tests.simulation.bundles import config_directory
 from tests.simulation.cluster import DNS_PORT, Cluster, address
 from tests.simulation.processes import clock
 from tests.simulation.programs import Program
-from tests.simulation.trace import NEAREST
+from tests.simulation.trace import FENCED, NEAREST
 
 ZONE = "example.com"
 ORIGIN = dns.name.from_text(ZONE)
@@ -38,7 +38,11 @@ QUESTIONS = ((ZONE, "SOA"), (NEAREST, "A"), (f"text.{ZONE}", "TXT"))
 
 def ask(host: str, name: str, kind: str) -> dns.message.Message:
     query = dns.message.make_query(name, kind, want_dnssec=True)
-    return dns.query.udp(query, address(host), timeout=2)
+    with socket.socket(type=socket.SOCK_DGRAM) as sock:
+        sock.settimeout(2)
+        sock.connect((address(host), DNS_PORT))
+        sock.send(query.to_wire())
+        return dns.message.from_wire(sock.recv(4096))
 
 
 class StaticServer(Program, asyncio.DatagramProtocol):
@@ -109,6 +113,7 @@ class SignedZone:
         for name in PARENTS:
             cluster.add(name, StaticServer)
         file = cluster.file("gslb.yaml")
+        file.remove(f"services/{FENCED}")
         file.update("probe", resolvers=[address(PARENTS[0])])
         file.add("reload", {"canary": "0s"})
         self.configure(records=[{"name": "text", "type": "TXT", "ttl": "4h", "data": '"text"'}])

@@ -31,7 +31,6 @@ from gslb.edge.dns.dnssec.signatures import (
     SIGNATURE_BYTES,
     Signature,
     SignatureTable,
-    key_tag,
     pack_table,
     rrset_digest,
     signature_id,
@@ -49,6 +48,7 @@ from gslb.model.dnssec import (
     StaticSignatures,
     ZoneKeys,
 )
+from gslb.model.public_keys import key_tag
 
 KEY_FILE_BYTES_MAX = 4096
 NEVER_S = 2**32  # the expiry of a table without signatures

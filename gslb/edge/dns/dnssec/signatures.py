@@ -22,8 +22,8 @@ from typing import NamedTuple
 
 from gslb.edge.dns.wire import WILDCARD, RRset
 from gslb.edge.dns.zone_image import count_labels
+from gslb.model.public_keys import ALGORITHM, key_tag
 
-ECDSAP256SHA256 = 13  # RFC 6605
 SIGNATURE_BYTES = 64
 KEY_TAGS_CACHED = 1024
 
@@ -56,7 +56,7 @@ class Signature(NamedTuple):
         labels = count_labels(rrset.owner) - rrset.owner.startswith(WILDCARD)
         fields = _RRSIG_FIELDS.pack(
             rrset.type,
-            ECDSAP256SHA256,
+            ALGORITHM,
             labels,
             self.original_ttl_s,
             self.expiration_s,
@@ -67,12 +67,6 @@ class Signature(NamedTuple):
 
 
 @lru_cache(maxsize=KEY_TAGS_CACHED)
-def key_tag(dnskey: bytes) -> int:
-    """Compute the tag of a key from the data of its DNSKEY record (RFC 4034 Appendix B)."""
-    total = 256 * sum(dnskey[::2]) + sum(dnskey[1::2])
-    return (total + (total >> 16)) & 0xFFFF
-
-
 def rrset_digest(rrset: RRset) -> bytes:
     """Return a digest of a set's owner, type and records, whatever their order and TTL."""
     parts = [rrset.owner, rrset.type.to_bytes(2, "big")]
