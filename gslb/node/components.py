@@ -21,6 +21,7 @@ from gslb.control.bundles.api import BundleApi
 from gslb.control.bundles.component import BundleSync
 from gslb.control.certificates.component import CertificateWatcher
 from gslb.control.dnssec.component import DnssecKeys
+from gslb.control.floods.component import FloodControl
 from gslb.control.history.component import History
 from gslb.control.history.event_history import EventHistory
 from gslb.control.monitors.agents import AgentMonitor
@@ -187,6 +188,7 @@ class Components:
         if self._registry is None or self._scaler is None:
             return [
                 self.plans.recent,
+                FloodControl(self._context, self._publisher),
                 self.dnssec_keys,
                 *self.updates.components,
                 self.signing,
