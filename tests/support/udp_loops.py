@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import random
 import socket
 import struct
@@ -30,6 +31,7 @@ from gslb.model import (
 )
 from gslb.steering.engine import views
 from gslb.steering.geo.locate import Locator, chain_key
+from gslb.steering.geo.prefix_image import pack, unpack
 from gslb.steering.geo.prefixes import build
 from gslb.steering.policies.nearest import Nearest
 from gslb.steering.policies.weighted import Weighted
@@ -70,6 +72,7 @@ SOURCES = {"127.0.0.1": ("127.0.0.1", "127.9.10.99", "127.100.255.205"), "::1": 
 Packet = tuple[str, bytes]  # its source, and its bytes
 
 
+@functools.cache
 def make_locator() -> Locator:
     """Each /8 is divided into a /9, a /10 and so on, down to two /26 at its end."""
     rng = random.Random(0)
@@ -83,7 +86,9 @@ def make_locator() -> Locator:
     locator = Locator(None, PLAN.services)
     for service in SERVICES:
         table = build(networks, lambda at, service=service: views(service, ClientNetwork(at)))
-        locator.install({chain_key(service): table})
+        tables = {chain_key(service): table}
+        # Workers read their tables from an image, which has an index by /16.
+        locator.install(unpack(pack(tables)) if service in SERVICES[:2] else tables)
     return locator
 
 

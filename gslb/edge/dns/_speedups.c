@@ -35,8 +35,8 @@ static void release(PyObject **object) { Py_XDECREF(*object); }
 
 /* The names of the attributes that are read. */
 #define ATTRIBUTES(X) \
-    X(cell) X(classes4) X(heads) X(keys) X(names) X(opt) X(options_bytes) X(ready) X(starts4) \
-    X(table) X(tail) X(variant)
+    X(cell) X(classes4) X(firsts4) X(heads) X(keys) X(names) X(opt) X(options_bytes) X(ready) \
+    X(shift4) X(starts4) X(table) X(tail) X(variant)
 #define DECLARE(name) static PyObject *attribute_##name;
 ATTRIBUTES(DECLARE)
 #define GET(object, name) PyObject_GetAttr(object, attribute_##name)
@@ -164,17 +164,26 @@ static bool parse_options(const char *next, Py_ssize_t left, Options *options)
 static PyObject *find_class(PyObject *table, uint32_t address, char *scope)
 {
     OWNED_BUFFER starts4 = {0};
+    OWNED_BUFFER firsts4 = {0};
     OWNED_BUFFER classes = {0};
-    if (!get_array(table, attribute_starts4, &starts4)
+    Py_ssize_t shift = get_number(table, attribute_shift4);
+    if (shift < 0 || !get_array(table, attribute_starts4, &starts4)
+        || !get_array(table, attribute_firsts4, &firsts4)
         || !get_array(table, attribute_classes4, &classes))
         return NULL;
-    const uint32_t *starts = starts4.buf;
-    Py_ssize_t count = starts4.len / sizeof *starts;
-    if (!count || classes.len != count * classes.itemsize)
+
+    /* A table may come from a damaged file, so its indexes are checked. */
+    const uint32_t *starts = starts4.buf, *firsts = firsts4.buf;
+    int64_t count = starts4.len / sizeof *starts;
+    uint64_t block = (uint64_t)address >> shift;
+    if (block + 1 >= firsts4.len / sizeof *firsts || classes.len != count * classes.itemsize)
+        return NULL;
+    int64_t index = firsts[block] ? firsts[block] - 1 : 0;
+    int64_t end = firsts[block + 1];
+    if (index >= end || end > count)
         return NULL;
 
-    Py_ssize_t index = 0;
-    for (Py_ssize_t left = count; left > 1; left -= left / 2)
+    for (int64_t left = end - index; left > 1; left -= left / 2)
         index += starts[index + left / 2] <= address ? left / 2 : 0;
 
     /* The scope ends with the first bit that differs from the nearer neighbour of the interval. */

@@ -201,7 +201,7 @@ def _make_table(
         classes6=array(code, classes6),
         views=tuple(views),
         unlocated=unlocated,
-        firsts4=(0, len(starts4)),
+        firsts4=array("I", (0, len(starts4))),
     )
 
 
