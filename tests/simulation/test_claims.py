@@ -6,7 +6,6 @@ import time
 import dns.message
 import pytest
 
-from tests.simulation.http_clients import request
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.control.claims.encoding import encode_claims, summarize
 from gslb.control.claims.models import Backend
@@ -29,6 +28,7 @@ from tests.simulation.helpers import (
     start,
     use_other_balancer,
 )
+from tests.simulation.http_clients import request
 from tests.simulation.signer import InlineSigner
 from tests.simulation.trace import APPS, IN_BOTH, IN_VIRGINIA, NEAREST
 from tests.simulation.watchers import READY, UNREADY, add_watcher, claim

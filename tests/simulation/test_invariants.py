@@ -6,7 +6,6 @@ from dataclasses import replace
 
 import pytest
 
-from tests.simulation.trace import IN_BOTH, IN_VIRGINIA
 from tests.simulation import search
 from tests.simulation.invariant_limits import GROWTH_MAX, leaks, measure_usage
 from tests.simulation.invariants import INVARIANTS, violations
@@ -14,6 +13,8 @@ from tests.simulation.scenario import LARGE, LARGE_EVERY, Action, Feature, Scena
 from tests.simulation.topology import Topology
 from tests.simulation.trace import (
     FENCED,
+    IN_BOTH,
+    IN_VIRGINIA,
     LEADER,
     NEAREST,
     Answer,
@@ -61,8 +62,14 @@ APPLY_COMMAND = Command(20.0, 50.0, "edge-1", ("apply",), 0, output='{\n"version
 USED = UsedBundle(21.0, "edge-1", "2")
 
 WRONG = {
-    "only_claiming_regions_are_answered": (KILL_STORE, Trace(claimed_answers=[replace(LATE, service=IN_VIRGINIA)])),
-    "answers_follow_readiness": (KILL_STORE, Trace(claimed_answers=[replace(USUAL, service=IN_BOTH)], readiness=[(6.0, False)])),
+    "only_claiming_regions_are_answered": (
+        KILL_STORE,
+        Trace(claimed_answers=[replace(LATE, service=IN_VIRGINIA)]),
+    ),
+    "answers_follow_readiness": (
+        KILL_STORE,
+        Trace(claimed_answers=[replace(USUAL, service=IN_BOTH)], readiness=[(6.0, False)]),
+    ),
     "only_signed_bundles_are_used": (APPLY, Trace(used_bundles=[replace(USED, is_signed=False)])),
     "versions_only_rise": (
         APPLY,

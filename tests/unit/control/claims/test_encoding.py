@@ -1,0 +1,46 @@
+"""The limits on encoded claims."""
+
+import zlib
+
+import pytest
+
+from gslb.control.claims.encoding import (
+    CLAIMS_MAX,
+    ENCODED_MAX_BYTES,
+    decode_claims,
+    encode_claims,
+    summarize,
+)
+from gslb.control.claims.models import Backend, Claim
+
+ROW = b'["a.example.com","shop",1,1,0]'
+
+
+def encoded(*rows):
+    return zlib.compress(b'{"omitted":{},"claims":[%b]}' % b",".join(rows))
+
+
+def test_the_largest_cluster_fits():
+    backends = (Backend(50_000, 50_000),)
+    claims = summarize(Claim(f"{n:0253}", f"{n:063}", backends) for n in range(CLAIMS_MAX))
+    assert len(claims.claims) == CLAIMS_MAX
+    assert decode_claims(encode_claims(claims)) == claims
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        pytest.param(b"junk", id="not compressed"),
+        pytest.param(zlib.compress(b"{}"), id="no claims"),
+        pytest.param(zlib.compress(b"[" * 50_000), id="nested"),
+        pytest.param(encoded(b" " * ENCODED_MAX_BYTES), id="bomb"),
+        pytest.param(encoded(*[b"[]"] * 100_000), id="many values"),
+    ],
+)
+def test_hostile_data_is_unreadable(data):
+    assert decode_claims(data) is None
+
+
+def test_invalid_claims_and_those_beyond_the_limit_are_dropped():
+    assert len(decode_claims(encoded(b'["a","see http://x",1,1,0]', b"7", ROW)).claims) == 1
+    assert len(decode_claims(encoded(*[ROW] * (CLAIMS_MAX + 1))).claims) == CLAIMS_MAX

@@ -1,0 +1,54 @@
+"""Claims narrow the regions, but break neither a fence nor failing open."""
+
+from itertools import product
+
+import pytest
+
+from gslb.model import Client, ClientNetwork, Location, Region, RegionStatus, Service, State, Status
+from gslb.model.steering import Readiness, RegionClaim
+from gslb.steering.engine import decide, views
+from gslb.steering.policies.fence import Fence
+
+BERLIN = Location(52.5, 13.4, country="DE")
+REGIONS = (
+    Region("a", BERLIN, ipv4=("192.0.2.1",), ipv6=("2001:db8::1",), url=""),
+    Region("b", BERLIN, ipv4=("192.0.2.2",), ipv6=(), url=""),
+)
+
+
+def answer(readiness, states=("up", "up"), chain=(), family=4):
+    pairs = zip("ab", readiness, strict=True)
+    claims = tuple(RegionClaim(name, Readiness(level)) for name, level in pairs if level)
+    service = Service("*.test", REGIONS, chain, takes_claims=True).with_claims(claims)
+    health = {name: RegionStatus(State(state)) for name, state in zip("ab", states, strict=True)}
+    client_views = views(service, ClientNetwork(BERLIN))
+    decision = decide(service, client_views, Client(0), family, Status(regions=health), 0.0)
+    return "".join(region.name for region in decision.regions)
+
+
+@pytest.mark.parametrize(
+    ("readiness", "states", "expected"),
+    [
+        (("some", "all"), ("up", "up"), "b"),
+        (("some", "all"), ("up", "down"), "a"),
+        (("some", "all"), ("up", "draining"), "a"),
+        (("none", "some"), ("up", "draining"), "b"),
+        (("none", "all"), ("up", "down"), "b"),
+        ((None, "none"), ("up", "down"), "b"),
+    ],
+)
+def test_the_order_of_preference(readiness, states, expected):
+    assert answer(readiness, states) == expected
+
+
+def test_there_is_always_an_answer_and_it_is_inside_the_fence():
+    fence = Fence(countries={"DE": ("b",)})
+    for readiness in product((None, *Readiness), repeat=2):
+        for states in product(State, repeat=2):
+            assert answer(readiness, states)
+            assert answer(readiness, states, (fence,)) == "b"
+
+
+def test_ipv6_never_leads_to_a_region_without_the_name():
+    assert answer((None, "all"), family=6) == ""
+    assert answer(("none", "all"), family=6) == "a"
