@@ -55,6 +55,7 @@ nav:
           - Run behind a load balancer: behind-a-balancer.md
           - Secure the admin API: admin.md
           - Follow a database primary: leader.md
+          - Names from Kubernetes: kubernetes.md
       - Operate:
           - Use the dashboard: dashboard.md
           - Check the status: status.md

@@ -126,6 +126,14 @@ class ClientsQuery(QueryModel):
     service: Annotated[str, doc("only the clients of this service")] = ""
 
 
+class ClaimsQuery(QueryModel):
+    """The parameters of `GET /claims`."""
+
+    service: Annotated[str, doc("only the names of this service")] = ""
+    search: Annotated[str, doc("only the names that contain this text")] = ""
+    limit: Annotated[int, Ge(1), Le(10_000), doc("the maximum number of names")] = 100
+
+
 class ServersQuery(QueryModel):
     """The parameters of `GET /servers`."""
 

@@ -5,6 +5,7 @@ Dublin has gslb's balancer, and virginia has another one.
 
 import pytest
 
+from gslb.health.services import reports
 from gslb.tools.demo.clients import get
 from tests.simulation.applications import VirtualHosts
 from tests.simulation.cluster import address, admin_url
@@ -208,3 +209,12 @@ def test_a_check_passes_access_rules_that_refuse_its_node(new_cluster):
     assert cluster.get("dublin-a", "/healthz", host=API).status == 403
     assert service_states(cluster) == {}
     assert answers(cluster) == {WEBSITE: "dublin", API: "dublin"}
+
+
+def test_edges_and_region_nodes_read_each_others_packed_results(new_cluster, monkeypatch):
+    monkeypatch.setattr(reports, "STATES_MAX_BYTES", 0)
+    cluster, _, virginia = prepare(new_cluster, edge_count=2)
+    start(cluster)
+    virginia.statuses[API] = 503
+    cluster.wait(FAILOVER_S + SPREAD_S)
+    assert "3 of 3 see it down" in node_status(cluster)["services"][f"{API}@virginia"]["reason"]

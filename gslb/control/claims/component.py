@@ -13,6 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from gslb.admin.handlers import Operations
+from gslb.admin.request_schema import ClaimsQuery
 from gslb.common.json_documents import JsonObject
 from gslb.common.tasks import keep_running
 from gslb.control.claims.admission import Admission, Admitted
@@ -22,7 +23,6 @@ from gslb.control.claims.models import (
     ClaimedName,
     ClaimedNames,
     ClaimingRegion,
-    ClaimsQuery,
     ClaimsStatus,
     RegionClaims,
 )
@@ -44,10 +44,10 @@ if TYPE_CHECKING:
     from gslb.store.bundles import ClaimStore
 
 CHECK_INTERVAL_S = 0.25
-# After a change, a region waits this many times as long as it took to apply. So however often its
-# claims change, it gets at most a fifth of the control process's time.
+# After a change, a region waits this many times as long as it took to apply, so that it can't
+# occupy the control process. The maximum keeps its next change within 3 s on a busy host.
 PAUSE_RATIO = 4
-PAUSE_MAX_S = 5.0  # the process may have been stopped meanwhile
+PAUSE_MAX_S = 1.0
 REFUSED_SHOWN_MAX = 20
 
 

@@ -6,7 +6,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, NamedTuple
 
-from annotated_types import Ge, Le
 from pydantic import StringConstraints
 
 from gslb.common.report_fields import Count, Displayed, ReportField
@@ -99,15 +98,6 @@ class ClaimsStatus:
     """The section of `/status` about claims."""
 
     claims: Annotated[Mapping[str, RegionClaims], doc("by region")] = field(default_factory=dict)
-
-
-@dataclass(frozen=True, slots=True)
-class ClaimsQuery:
-    """The parameters of `GET /claims`."""
-
-    service: Annotated[str, doc("only the names of this service")] = ""
-    search: Annotated[str, doc("only the names that contain this text")] = ""
-    limit: Annotated[int, Ge(1), Le(10_000), doc("the maximum number of names")] = 100
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,7 +31,7 @@ from gslb.control.signing.component import ZoneSigning
 from gslb.control.zones.models import SERIALS, TRANSFERS, UPDATE_RECEIPTS, UPDATES, SavedZones
 from gslb.control.zones.notifier import Notifier
 from gslb.control.zones.update_queue import Outcome, UpdateQueue
-from gslb.edge.dns.claimed_names import ZoneClaims
+from gslb.edge.dns.claimed_names import SIGNED_NAMES_MAX, ZoneClaims
 from gslb.edge.dns.transfers.agreement import Agreement, decode, encode
 from gslb.edge.dns.transfers.damper import AliasTarget, Damper, TransferInputs
 from gslb.edge.dns.transfers.secondary_views import SecondaryViews
@@ -232,8 +232,16 @@ class UpdateControl(Component):
 
     def observe_claims(self, claims: Mapping[str, Claims]) -> None:
         """Update the claimed names of the zones that are signed or have secondaries."""
+        were_full = self._claims.full_zones
         if self._claims.observe(claims, self._context.unix_s()):
             self._zones_expire_ms = 0
+        for zone in self._claims.full_zones - were_full:
+            log.warning(
+                "%s has reached the limit of %d signed claims: further names keep the signatures "
+                "of their wildcard",
+                zone,
+                SIGNED_NAMES_MAX,
+            )
 
     def has_serials(self) -> bool:
         """Whether the serials of all zones are known, from disk or from another edge.

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+from gslb.edge.dns.wire import suffixes
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zones import NO_UPDATES
 from gslb.model import Zone, ZoneUpdates
@@ -16,6 +17,8 @@ from gslb.model.steering import Claims
 
 # Each change costs a transfer, so secondaries get the changes of claims at this interval.
 BATCH_S = 10
+# Each dynamic update waits while the signer goes through the claimed names and their ancestors.
+SIGNED_NAMES_MAX = 12_000
 
 
 class ZoneClaims:
@@ -23,11 +26,14 @@ class ZoneClaims:
 
     Attributes:
         for_secondaries: The claims of the last batch. Secondaries can't apply shares.
+        full_zones: The zones that have reached SIGNED_NAMES_MAX.
     """
 
     def __init__(self) -> None:
         self.for_secondaries: Mapping[str, Claims] = {}
         self._claims: Mapping[str, Claims] = {}
+        self.full_zones: set[str] = set()
+        self._by_zone: dict[str, frozenset[bytes]] = {}
         self.configure({})
 
     def configure(self, zones: Mapping[str, Zone]) -> None:
@@ -70,7 +76,22 @@ class ZoneClaims:
                 continue
             if name in (self.for_secondaries if zone.secondaries else self._claims):
                 by_zone.setdefault(origin, set()).add(wire_name(name))
-        return {origin: frozenset(names) for origin, names in by_zone.items()}
+        limited = {origin: self._limited(origin, names) for origin, names in by_zone.items()}
+        self.full_zones = {origin for origin, names in by_zone.items() if names != limited[origin]}
+        return limited
+
+    def _limited(self, origin: str, names: set[bytes]) -> frozenset[bytes]:
+        """Apply SIGNED_NAMES_MAX. The names that are signed already keep their place."""
+        if self._zones[origin].secondaries:  # they can answer only for real names
+            return frozenset(names)
+        kept = names.intersection(self._by_zone.get(origin, ()))
+        with_ancestors = {suffix for name in kept for suffix in suffixes(name)}
+        for name in sorted(names - kept):
+            with_ancestors.update(suffixes(name))
+            if len(with_ancestors) > SIGNED_NAMES_MAX:
+                break
+            kept.add(name)
+        return frozenset(kept)
 
     def add_to(self, updates: Mapping[str, ZoneUpdates]) -> dict[str, ZoneUpdates]:
         """Return `updates` with the claimed names of each zone."""

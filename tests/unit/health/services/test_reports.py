@@ -7,6 +7,8 @@ import pytest
 from gslb.health.services.reports import (
     SERVICE_CHECKS,
     STATES_MAX_BYTES,
+    groups_of,
+    packed_bytes,
     read_report,
     short_name,
     states_bytes,
@@ -69,3 +71,24 @@ def test_what_is_invalid_in_a_report_is_left_out(report):
 @pytest.mark.parametrize("regions", [1, [7, "eu"]])
 def test_letters_are_never_assigned_to_the_wrong_region(regions):
     assert SERVICE_CHECKS.parse({"regions": regions, "states": {API: "du"}}) is None
+
+
+def test_10_000_services_are_packed_and_a_new_one_hides_only_its_group():
+    regions = ["a", "b", "c", "d"]
+    services = [f"s{number}" for number in range(10_000)]
+    pairs = [(service, region) for service in services for region in regions]
+    down = set(pairs[::7])
+    up = set(pairs[8:]) - down
+    results = [(pair, State.DOWN if pair in down else State.UP, "") for pair in up | down]
+    report = write_report(results, regions, groups_of(services))
+    size = len(json.dumps([report["states"], report["packed"]], separators=(",", ":")))
+    assert size <= packed_bytes(10_000, regions) <= STATES_MAX_BYTES
+
+    names = {short_name(service): service for service in services}
+    received = SERVICE_CHECKS.parse(json.loads(json.dumps(report)))
+    view = read_report("edge-1", received, names, groups_of(services))
+    assert (view.up, set(view.down)) == (up, down)
+    view = read_report("edge-1", received, names, groups_of([*services, "new"]))
+    assert view.up < up
+    assert set(view.down) < down
+    assert len(view.up) > 0.97 * len(up)
