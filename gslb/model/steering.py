@@ -90,7 +90,7 @@ class WhenAllDown(StrEnum):
     FALLBACK = "fallback"
 
 
-class Readiness(StrEnum):
+class ClaimReadiness(StrEnum):
     """Which backends of a claimed name have a ready endpoint."""
 
     ALL = "all"
@@ -108,7 +108,7 @@ class RegionClaim(NamedTuple):
     """
 
     region: str
-    readiness: Readiness = Readiness.ALL
+    readiness: ClaimReadiness = ClaimReadiness.ALL
     share: float = 1.0
     reason: str = ""
     forced: State | None = None

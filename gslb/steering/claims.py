@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from gslb.model import Candidate, Note, RegionStatus, Service, State, Status
 from gslb.model.identifiers import service_key
-from gslb.model.steering import Readiness, RegionClaim
+from gslb.model.steering import ClaimReadiness, RegionClaim
 
 _UNCLAIMED = "it doesn't claim this name"
 
@@ -49,7 +49,7 @@ def _health(claim: RegionClaim, health: RegionStatus) -> RegionStatus:
     """Combine a claim with the health of the service in its region."""
     if claim.forced is not None:
         return RegionStatus(claim.forced, claim.reason, forced=True, share=claim.share)
-    if claim.readiness is Readiness.NONE and health.state is not State.DOWN:
+    if claim.readiness is ClaimReadiness.NONE and health.state is not State.DOWN:
         return RegionStatus(State.DOWN, claim.reason)
     reason = "; ".join(filter(None, (health.reason, claim.reason)))
     return replace(health, reason=reason, share=health.share * claim.share)
@@ -62,7 +62,7 @@ def most_ready(
     if not service.claims:
         return tuple(pool)
     readiness = {claim.region: claim.readiness for claim in service.claims}
-    for level in (Readiness.ALL, Readiness.SOME):
+    for level in (ClaimReadiness.ALL, ClaimReadiness.SOME):
         kept = tuple(
             candidate for candidate in pool if readiness.get(candidate.region.name) is level
         )

@@ -7,7 +7,7 @@ import dns.message
 import pytest
 
 from gslb.config.files.key_directory import KeyDirectory
-from gslb.control.claims.encoding import encode_claims, summarize
+from gslb.control.claims.codec import encode_claims, summarize
 from gslb.control.claims.models import Backend
 from gslb.edge.dns.claimed_names import BATCH_S
 from gslb.errors import SigningError

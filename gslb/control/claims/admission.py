@@ -13,7 +13,7 @@ from gslb.control.claims.models import ClaimSummary, RefusedClaim
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zones import EMPTY, Zones
 from gslb.model import Plan, Service
-from gslb.model.steering import Claims, Readiness, RegionClaim
+from gslb.model.steering import ClaimReadiness, Claims, RegionClaim
 from gslb.model.types import host_name
 
 # In a signed zone, each label below the wildcard costs two names with all their signatures.
@@ -129,10 +129,10 @@ class Admission:
         return {name: distinct.setdefault(claims, claims) for name, claims in by_name.items()}
 
 
-def _readiness(ready: int, backends_down: int) -> Readiness:
+def _readiness(ready: int, backends_down: int) -> ClaimReadiness:
     if not backends_down:
-        return Readiness.ALL
-    return Readiness.SOME if ready else Readiness.NONE
+        return ClaimReadiness.ALL
+    return ClaimReadiness.SOME if ready else ClaimReadiness.NONE
 
 
 def _share(ready: int, total: int) -> float:
@@ -142,10 +142,10 @@ def _share(ready: int, total: int) -> float:
 
 
 @lru_cache(maxsize=CLAIMS_CACHED)
-def _claim(region: str, readiness: Readiness, share: float) -> RegionClaim:
-    if readiness is Readiness.NONE:
+def _claim(region: str, readiness: ClaimReadiness, share: float) -> RegionClaim:
+    if readiness is ClaimReadiness.NONE:
         reason = "this name has no ready endpoint"
-    elif readiness is Readiness.SOME:
+    elif readiness is ClaimReadiness.SOME:
         reason = "some backends of this name have no ready endpoint"
     else:
         reason = "most endpoints of this name are not ready" if share < 1.0 else ""
@@ -154,5 +154,5 @@ def _claim(region: str, readiness: Readiness, share: float) -> RegionClaim:
 
 def _both(first: RegionClaim, second: RegionClaim) -> RegionClaim:
     """Merge the claims of two namespaces for one name: the backends of both count."""
-    readiness = first.readiness if first.readiness is second.readiness else Readiness.SOME
+    readiness = first.readiness if first.readiness is second.readiness else ClaimReadiness.SOME
     return _claim(first.region, readiness, min(first.share, second.share))

@@ -17,7 +17,7 @@ from gslb.admin.request_schema import ClaimsQuery
 from gslb.common.json_documents import JsonObject
 from gslb.common.tasks import keep_running
 from gslb.control.claims.admission import Admission, Admitted
-from gslb.control.claims.encoding import ENCODED_MAX_BYTES, ClusterClaims, decode_claims, digest_of
+from gslb.control.claims.codec import ENCODED_MAX_BYTES, ClusterClaims, decode_claims, digest_of
 from gslb.control.claims.models import (
     WATCHER_REPORT,
     ClaimedName,
@@ -34,7 +34,7 @@ from gslb.errors import StoreUnavailable
 from gslb.model import Plan, Status
 from gslb.model.identifiers import NodeId
 from gslb.model.problems import Problem
-from gslb.model.steering import Claims, Readiness
+from gslb.model.steering import ClaimReadiness, Claims
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.store.replay import FRESHNESS
@@ -237,7 +237,7 @@ def _describe(cluster: _Cluster, now: float) -> RegionClaims:
     admitted = cluster.admitted
     return RegionClaims(
         names=len(admitted.names),
-        unready=sum(claim.readiness is Readiness.NONE for claim in admitted.names.values()),
+        unready=sum(claim.readiness is ClaimReadiness.NONE for claim in admitted.names.values()),
         watchers=cluster.watchers.errors(now),
         is_outdated=now - cluster.current_at > SILENT_S,
         refused_count=len(admitted.refused),

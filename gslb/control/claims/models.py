@@ -10,7 +10,7 @@ from pydantic import StringConstraints
 
 from gslb.common.report_fields import Count, Displayed, ReportField
 from gslb.model.keys import doc
-from gslb.model.steering import Readiness, State
+from gslb.model.steering import ClaimReadiness, State
 from gslb.store.replay import ClockReading
 
 ERROR_MAX = 300  # characters
@@ -105,7 +105,7 @@ class ClaimingRegion:
     """A region that claims a name."""
 
     region: str
-    readiness: Annotated[Readiness, doc("which of the name's backends have a ready endpoint")]
+    readiness: Annotated[ClaimReadiness, doc("which of the name's backends have a ready endpoint")]
     share: Annotated[float, doc("the share of the name's clients that it can serve")]
     reason: Annotated[str, doc("empty if all is well")]
     forced: Annotated[State | None, doc("the state that an override for this name sets")]

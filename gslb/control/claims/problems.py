@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from gslb.common.text import counted, quoted, some_names
-from gslb.control.claims.encoding import CLAIMS_MAX
+from gslb.control.claims.codec import CLAIMS_MAX
 from gslb.control.claims.models import RegionClaims
 from gslb.model.problems import Problem
 

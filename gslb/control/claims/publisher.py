@@ -8,12 +8,14 @@ import logging
 import time
 from collections.abc import Iterable
 from dataclasses import replace
+from functools import partial
 
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.common.logs import is_repeat
+from gslb.common.tasks import keep_running
 from gslb.common.text import some_names
 from gslb.config.schema.config import Config
-from gslb.control.claims.encoding import CLAIMS_MAX, digest_of, encode_claims, summarize
+from gslb.control.claims.codec import CLAIMS_MAX, digest_of, encode_claims, summarize
 from gslb.control.claims.models import ERROR_MAX, WATCHER_REPORT, Claim, WatcherReport
 from gslb.control.sync.store_sync import LocalNode, StoreSync, open_store
 from gslb.errors import StoreUnavailable
@@ -96,10 +98,15 @@ class ClaimPublisher:
 
     async def run(self) -> None:
         """Publish until this coroutine is cancelled. Then call `close`."""
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self.sync.run())
-            for store, wakeup in self._wakeups.items():
-                tasks.create_task(self._keep_stored(store, wakeup))
+        tasks = [
+            keep_running(f"claims to {store.endpoint}", partial(self._keep_stored, store, wakeup))
+            for store, wakeup in self._wakeups.items()
+        ]
+        try:
+            await self.sync.run()
+        finally:
+            for task in tasks:
+                task.cancel()
 
     async def _keep_stored(self, store: ClaimStore, wakeup: asyncio.Event) -> None:
         """Store the claims when they change, and again when Redis has lost them."""

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from gslb.health.overrides import STATES, Override, OverrideIndex, Overrides
 from gslb.model import Plan, RegionStatus, ServerKey, State, service_key
-from gslb.model.steering import Claims, Readiness, RegionClaim
+from gslb.model.steering import ClaimReadiness, Claims, RegionClaim
 
 
 def server_keys(plan: Plan) -> list[ServerKey]:
@@ -119,7 +119,7 @@ def apply_to_claims(
         if "*" not in name and name in plan.services:
             override = state_index.latest(service_key(name, claim.region))
         # A drain keeps a region as the last choice, which it must not become without endpoints.
-        if override and (override.action != "drain" or claim.readiness is not Readiness.NONE):
+        if override and (override.action != "drain" or claim.readiness is not ClaimReadiness.NONE):
             reason = f"an override forces it for this name: {override.text}"
             claim = RegionClaim(claim.region, reason=reason, forced=STATES[override.action])
         override = for_name(weight_index, name, claim.region)

@@ -13,7 +13,7 @@ from gslb.errors import ChangeRefused
 from gslb.health.overrides import WEIGHT, Overrides, SafetyRule, violated_rule
 from gslb.health.services.leadership import possible_leaders
 from gslb.model import Leadership, OverrideTarget, Plan, State, Status
-from gslb.model.steering import Readiness, Service
+from gslb.model.steering import ClaimReadiness, Service
 from gslb.steering.restrictions import fenced_groups, follows_leader
 
 _EXCLUDING_ACTIONS = frozenset({"drain", "down", f"{WEIGHT}0"})  # actions that stop new clients
@@ -153,7 +153,7 @@ class SafetyCheck:
     def _state(self, service: str, region: str) -> State:
         """Return the state of a region for a service or a claimed name."""
         if claims := self.status.claims.get(service):
-            ready = {claim.region for claim in claims if claim.readiness is not Readiness.NONE}
+            ready = {claim.region for claim in claims if claim.readiness is not ClaimReadiness.NONE}
             if region not in ready:
                 return State.DOWN
             service = self.plan.service_of(service)

@@ -5,7 +5,7 @@ from itertools import product
 import pytest
 
 from gslb.model import Client, ClientNetwork, Location, Region, RegionStatus, Service, State, Status
-from gslb.model.steering import Readiness, RegionClaim
+from gslb.model.steering import ClaimReadiness, RegionClaim
 from gslb.steering.engine import decide, views
 from gslb.steering.policies.fence import Fence
 
@@ -18,7 +18,7 @@ REGIONS = (
 
 def answer(readiness, states=("up", "up"), chain=(), family=4):
     pairs = zip("ab", readiness, strict=True)
-    claims = tuple(RegionClaim(name, Readiness(level)) for name, level in pairs if level)
+    claims = tuple(RegionClaim(name, ClaimReadiness(level)) for name, level in pairs if level)
     service = Service("*.test", REGIONS, chain, takes_claims=True).with_claims(claims)
     health = {name: RegionStatus(State(state)) for name, state in zip("ab", states, strict=True)}
     client_views = views(service, ClientNetwork(BERLIN))
@@ -43,7 +43,7 @@ def test_the_order_of_preference(readiness, states, expected):
 
 def test_there_is_always_an_answer_and_it_is_inside_the_fence():
     fence = Fence(countries={"DE": ("b",)})
-    for readiness in product((None, *Readiness), repeat=2):
+    for readiness in product((None, *ClaimReadiness), repeat=2):
         for states in product(State, repeat=2):
             assert answer(readiness, states)
             assert answer(readiness, states, (fence,)) == "b"

@@ -4,7 +4,7 @@ import pytest
 
 from gslb.config.compile.plan import compile_plan
 from gslb.control.claims.admission import Admission
-from gslb.control.claims.encoding import summarize
+from gslb.control.claims.codec import summarize
 from gslb.control.claims.models import Backend, Claim
 from tests.support.config_files import changed, loaded, problems
 

@@ -4,7 +4,7 @@ import zlib
 
 import pytest
 
-from gslb.control.claims.encoding import (
+from gslb.control.claims.codec import (
     CLAIMS_MAX,
     ENCODED_MAX_BYTES,
     decode_claims,

@@ -1,0 +1,23 @@
+"""A region's watcher is down only if none of its replicas delivers claims."""
+
+import pytest
+
+from gslb.control.claims.models import RegionClaims
+from gslb.control.claims.problems import watcher_down
+
+
+@pytest.mark.parametrize(
+    ("watchers", "is_outdated", "causes"),
+    [
+        ({"eu/a": "403", "eu/b": ""}, False, []),
+        ({}, False, ["no Kubernetes watcher reports"]),
+        ({"eu/a": "run this"}, False, ['the watcher eu/a reports "run this"']),
+        ({"eu/a": ""}, True, ["the current ones can't be read from Redis"]),
+    ],
+)
+def test_the_cause(watchers, is_outdated, causes):
+    counts = {"names": 1, "unready": 0, "refused_count": 0}
+    claims = RegionClaims(
+        watchers=watchers, is_outdated=is_outdated, refused=(), omitted={}, **counts
+    )
+    assert [problem.text.partition(": ")[2] for problem in watcher_down("eu", claims)] == causes
