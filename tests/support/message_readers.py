@@ -23,6 +23,7 @@ from gslb.common.patterns import PatternSet
 from gslb.common.request_logs.access_lines import Details
 from gslb.common.request_logs.line_format import escaped
 from gslb.common.resolver.dns_query import parse_reply
+from gslb.control.claims.codec import decode_claims, digest_of
 from gslb.control.history import entries, sums
 from gslb.control.overrides.models import OVERRIDES
 from gslb.control.sessions import records as session_records
@@ -422,6 +423,12 @@ def read_events(data: bytes) -> None:
     entries.decode(SIGNER.sign("events:n", data), "n", SIGNER, 1)
 
 
+def read_claims(data: bytes) -> None:
+    encoded = zlib.compress(data, 1)
+    digest_of(encoded)
+    decode_claims(encoded)
+
+
 READERS = {
     "request": Reader(read_request, HEAD_BYTES_MAX, heads(REQUESTS)),
     "response": Reader(read_response, RESPONSE_HEAD_BYTES_MAX, (*heads(RESPONSES), ODD_RESPONSE)),
@@ -431,6 +438,7 @@ READERS = {
     "a server's chunks": Reader(
         partial(read_chunks, blame="server"), 65_536, (b"5 ;\nhello\n0\nA : b\n C\n\n",)
     ),
+    "claims": Reader(read_claims, 65_536, (b'{"claims":[\n["a","b",1,1,0],\n7],"omitted":{}}',)),
     "WebSocket": Reader(read_frames, 65_536, (b"\x81\0\x81\5hello\x82\x7e\0\1a",)),
     "HTTP/2 of a server": Reader(
         lambda data: Http2Codec(is_server=False).receive(b"\0\0\0\4\0\0\0\0\0" + data),

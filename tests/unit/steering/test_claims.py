@@ -6,6 +6,7 @@ import pytest
 
 from gslb.model import Client, ClientNetwork, Location, Region, RegionStatus, Service, State, Status
 from gslb.model.steering import ClaimReadiness, RegionClaim
+from gslb.steering.claims import status_for_claims
 from gslb.steering.engine import decide, views
 from gslb.steering.policies.fence import Fence
 
@@ -52,3 +53,9 @@ def test_there_is_always_an_answer_and_it_is_inside_the_fence():
 def test_ipv6_never_leads_to_a_region_without_the_name():
     assert answer((None, "all"), family=6) == ""
     assert answer(("none", "all"), family=6) == "a"
+
+
+def test_sessions_see_a_region_without_the_name_as_down():
+    service = Service("*.test", REGIONS, (), takes_claims=True).with_claims((RegionClaim("b"),))
+    status = status_for_claims(service, Status(regions=dict.fromkeys("ab", RegionStatus(State.UP))))
+    assert [status.of("*.test", region).state for region in "ab"] == [State.DOWN, State.UP]
