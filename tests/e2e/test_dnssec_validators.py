@@ -62,6 +62,8 @@ zones:
 services:
   www.example.com: {regions: [eu]}
   "*.apps.example.com": {regions: [eu]}
+  "*.k8s.example.com":
+    {regions: [eu, us], from: kubernetes, static_claims: {eu: [], us: [m.n.k8s.example.com]}}
   both.example.com: {regions: [eu, us], steering: [failover, {limit: {regions: 2}}]}
   "*.named.example.com": {regions: [named]}
   cname.example.com: {regions: [cname]}
@@ -114,6 +116,7 @@ NAMES = (
     *("", "www", "both", "cname", "mail", "_sip._tcp", "naptr", "https", "signed"),
     *("deep.down", "down", "_tcp", "apps", "odd"),  # empty non-terminals
     *("a.wild", "z.wild", "*.wild", "x.m.wild", "a.apps", "a.b.apps", "a.named", "z.named"),
+    *("a.k8s", "z.k8s", "n.k8s", "a.n.k8s", "m.n.k8s", "x.m.n.k8s"),  # around a claimed name
     *("a.empty", "a.steer", "a.flat", "old", "a.old"),
     *("one", "to-named", "to-child", "to-wild", "dangling"),
     *("0", "zzz", "x.www", "x.signed", "b.deep.down"),  # these don't exist
