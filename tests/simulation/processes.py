@@ -14,6 +14,8 @@ from typing import Any
 
 MONOTONIC_AT_START_S = 1000.0
 UNIX_TIME_AT_START_S = 1_800_000_000.0
+# One turn on a slow host can take many seconds. It is split into pauses, to end with the fault.
+PAUSE_MAX_S = 0.1
 
 
 @dataclass(eq=False, slots=True)
@@ -77,9 +79,13 @@ class Process:
 
     def _pause(self) -> None:
         self.is_running = False
-        asyncio.get_running_loop().call_later(self._work_s, self._end_pause)
+        asyncio.get_running_loop().call_later(min(self._work_s, PAUSE_MAX_S), self._end_pause)
 
     def _end_pause(self) -> None:
+        if self._work_s > PAUSE_MAX_S and self.host.callback_s:
+            self._work_s -= PAUSE_MAX_S
+            self._pause()
+            return
         self._work_s = 0.0
         self._resume()
 

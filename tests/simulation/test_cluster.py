@@ -34,3 +34,15 @@ def test_a_node_that_was_started_again_reloads_its_own_copy_of_the_configuration
     reload = cluster.gslb("reload", "--accept", "--skip-canary")
     assert reload.exit_code == 0, reload.output
     assert cluster.resolve() == ["virginia"]
+
+
+def test_a_slow_host_runs_again_as_soon_as_its_fault_ends(new_cluster):
+    cluster = new_cluster()
+    cluster.start()
+    edge = cluster.nodes["edge-1"]
+    edge.host.callback_s = 30.0
+    cluster.wait(1)
+    assert not edge.process.is_running
+    edge.host.callback_s = 0.0
+    cluster.wait(0.2)
+    assert edge.process.is_running
