@@ -134,7 +134,7 @@ class DnsSection(Section):
         Size,
         SizeRange("1KiB", "1GiB"),
         or_unlimited(UNLIMITED_BYTES),
-        Hint("size, 1KiB to 1GiB, or `unlimited`"),
+        Hint("size, 1KiB to 1GiB, or `unlimited`", "`64KiB`"),
     ] = Field(
         64 << 10,
         description="response rate limiting: what a /24 or /48 gets over UDP each second, beyond "
