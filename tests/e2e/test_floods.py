@@ -124,7 +124,13 @@ def test_reflection_is_limited_and_resolvers_in_the_victims_network_are_served(s
     file.set("edge/workers", 2)
     text = " ".join([f'"{"x" * 250}"'] * 4)
     file.append("zones/example.com/records", {"name": "*.big", "type": "TXT", "data": text})
+    for number in range(20):  # about the size of a signed answer with many addresses
+        record = {"name": "many", "type": "A", "data": f"192.0.2.{number}"}
+        file.append("zones/example.com/records", record)
     small.constants["edge.dns.floods.rate_limit.WINDOW_S"] = 3600
+
+    def gets_medium_answers():
+        return all(ask(small, "127.9.0.1", "many.example.com").answer for _ in range(200))
 
     def dig(*options):
         command = ["dig", "@127.0.0.1", "-p", str(small.dns[1]), "-b", "127.9.0.1", *options]
@@ -136,13 +142,15 @@ def test_reflection_is_limited_and_resolvers_in_the_victims_network_are_served(s
         assert reflect(small, 20, ask(small, ATTACKER, options=[NEW_COOKIE]).options) == 0
         until(lambda: "such as those to 127.9.0.0/24" in status_text(small), 20, "the status")
 
-        for number in range(2000):
+        for number in range(1000):
             subnet = dns.edns.ECSOption(f"11.{number >> 8}.{number & 255}.0", 24)
             assert ask(small, "127.9.0.1", options=[subnet]).answer
 
+        assert not gets_medium_answers()
         over_tcp = dig("+nocookie")
         assert text in over_tcp
         assert "Truncated, retrying in TCP mode" in over_tcp
+        until(gets_medium_answers, 20, "the allowance of a verified network")
         cookie = dig("+tcp").partition("COOKIE: ")[2].split()[0]
         assert text in dig("+ignore", f"+cookie={cookie}")
 
