@@ -6,7 +6,12 @@ import pytest
 
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.region import RegionFile
-from gslb.model.builtin_limits import LOCAL_PORT_RANGE, OPEN_FILES, BuiltinLimit
+from gslb.model.builtin_limits import (
+    LOCAL_PORT_RANGE,
+    OPEN_FILES,
+    SOCKET_OPTION_MEMORY,
+    BuiltinLimit,
+)
 from gslb.model.keys import fields_of
 
 
@@ -34,7 +39,7 @@ def test_its_keys_exist(limit):
     assert limit.region_key in ("", OPEN_FILES, LOCAL_PORT_RANGE) or exists(
         RegionFile, limit.region_key
     )
-    assert limit.edge_key in ("", OPEN_FILES, LOCAL_PORT_RANGE) or exists(
+    assert limit.edge_key in ("", OPEN_FILES, LOCAL_PORT_RANGE, SOCKET_OPTION_MEMORY) or exists(
         ClusterFile, limit.edge_key
     )
 
