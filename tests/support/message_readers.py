@@ -26,7 +26,7 @@ from gslb.common.resolver.dns_query import parse_reply
 from gslb.control.history import entries, sums
 from gslb.control.overrides.models import OVERRIDES
 from gslb.control.sessions import records as session_records
-from gslb.edge.dns.edns import parse_opt
+from gslb.edge.dns.edns import Cookies, parse_opt
 from gslb.edge.dns.master_file import MasterFileReader
 from gslb.edge.dns.records import parse_rdata
 from gslb.edge.dns.updates.message import parse_update
@@ -273,6 +273,7 @@ def read_query(data: bytes) -> None:
     is_update(data)
     error_response(data, 1)
     options_of_bare_opt(data)
+    Cookies(b"secret").is_valid_in(data, "192.0.2.1")
     query = parse_query(data)
     parse_opt(query)
     if query.signature:
