@@ -14,6 +14,7 @@ import pytest
 
 from gslb import __version__
 from gslb.tools.demo.clients import query_dns
+from tests.support.needs import FULL_PATH
 from tests.support.sandbox import free_port, until
 
 pytestmark = [pytest.mark.image, pytest.mark.timeout(1200)]
@@ -32,8 +33,10 @@ def run(*command: str, source: bytes = b"") -> str:
 
 
 @pytest.fixture
-def buildah():
+def buildah(monkeypatch):
     """The command buildah, with a storage of its own."""
+    # With the mark `needs`, `make test-all` would install these programs, too.
+    monkeypatch.setenv("PATH", FULL_PATH)
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:
         yield [
             "buildah",
