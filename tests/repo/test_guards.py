@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-RULES = range(1, 18)  # the numbers of that list
+RULES = range(1, 19)  # the numbers of that list
 FENCE_PROPERTY = "tests/io/steering/test_fence_property.py"
 SIMULATED_TESTS = "tests/simulation/test_rules.py"
 LEADER_TESTS = "tests/unit/control/monitors/test_leader_monitor.py"
@@ -779,6 +779,28 @@ GUARDS = [
         "if False:",
         LEADER_TESTS,
         simulated="test_17_a_second_primary_gets",
+    ),
+    # 18. A signed zone never gives an answer that fails validation.
+    Guard(
+        18,
+        "gslb/edge/dns/zones.py",
+        "updates = {**updates, **signed_updates}",
+        "pass",
+        "tests/unit/edge/dns/dnssec/test_signed_zone.py -k only_with_its_signature",
+    ),
+    Guard(
+        18,
+        "gslb/edge/dns/dnssec/signed_zone.py",
+        " and signatures.dnskey in keys.dnskeys",
+        "",
+        "tests/unit/edge/dns/dnssec/test_signed_zone.py -k withdrawn",
+    ),
+    Guard(
+        18,
+        "gslb/edge/dns/steered_signatures.py",
+        "yield (address,)",
+        "pass",
+        "tests/unit/edge/dns/test_steered_signatures.py -k leaves_at_once",
     ),
 ]
 
