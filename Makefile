@@ -19,7 +19,7 @@ help:  ## list the targets
 .venv: .venv/.tools  ## install gslb, the test tools and the linters in .venv
 
 # The installation compiles the optional C module, if there is a compiler.
-SPEEDUPS := hatch_build.py gslb/edge/dns/_speedups.c
+SPEEDUPS := deploy/hatch_build.py gslb/edge/dns/_speedups.c
 
 .venv/.runtime: pyproject.toml requirements-demo.txt .ci/venv $(SPEEDUPS)
 	@PYTHON="$(PYTHON)" .ci/venv .venv requirements-demo.txt

@@ -8,7 +8,8 @@ WORKDIR /src
 COPY requirements.txt ./
 RUN python -m venv /opt/gslb \
     && /opt/gslb/bin/pip install --no-cache-dir --disable-pip-version-check --require-hashes -r requirements.txt
-COPY pyproject.toml hatch_build.py README.md LICENSE ./
+COPY pyproject.toml README.md LICENSE ./
+COPY deploy/hatch_build.py deploy/
 COPY gslb gslb
 COPY regions regions
 COPY data data

@@ -15,8 +15,8 @@ import tempfile
 import time
 from pathlib import Path
 
+from deploy.hatch_build import compile_module
 from gslb.edge.dns.speedups import SOURCE
-from hatch_build import compile_module
 from tests.support.needs import is_available
 from tests.support.udp_loops import check_same_behaviour
 
