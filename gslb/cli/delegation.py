@@ -14,6 +14,7 @@ from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.options import DIRECTORY, FILE, OWN_DIRECTORY, json_option, own_config_option
 from gslb.common import packaged_data
 from gslb.common.json_documents import dumps
+from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.zone_names import by_zone, nameservers
 from gslb.config.load import load, read_text
 from gslb.config.schema.config import Config
@@ -115,7 +116,11 @@ def configured(directory: Path, name: str) -> tuple[Delegation, list[str]]:
     unlisted = tuple(
         record for record in alias_records(zone, services) if not service_of(record.owner, aliases)
     )
-    expected = Delegation(zone, nameservers(section, zone), int(section.ttl), steady, unlisted)
+    ring = KeyDirectory(config.secrets.dnssec).find(zone)
+    is_unsigning = ring is not None and ring.is_unsigning
+    expected = Delegation(
+        zone, nameservers(section, zone), int(section.ttl), steady, unlisted, is_unsigning
+    )
     return expected, services
 
 
@@ -406,6 +411,11 @@ def _nameservers(
     if servers:
         return servers
     if folder.nameservers:
+        if folder.has_secondaries:
+            notes.add(
+                "`nameservers` are those of the first zone, which has secondaries: remove their "
+                f"names, or set up `secondaries` for {zone.name}, too"
+            )
         return {f"{host}.": () for host in folder.nameservers}
 
     taken = {record.owner for record in zone.records} | zone.services.keys()

@@ -14,7 +14,7 @@ import click
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, edge_urls, request_all, show
 from gslb.cli.options import FILE, json_option, node_option, own_config_option, together
 from gslb.common.text import one_line
-from gslb.config.files.key_directory import KeyDirectory
+from gslb.config.files.key_directory import COPY_AGAIN, KeyDirectory
 from gslb.config.load import load
 from gslb.control.dnssec.models import KeyCondition, KeysStatus, ZoneKeyStatus
 from gslb.control.dnssec.progress import MARGIN_S
@@ -183,9 +183,10 @@ def print_ds(zone: str, directory: Path, as_json: bool, node: str | None, force:
 def show_keys(zone: str, directory: Path, as_json: bool, node: str | None) -> int:
     """Show the keys of ZONE at the edges, and what the next step waits for.
 
-    Exits with 1 if an edge doesn't respond, doesn't sign the zone, or can't use its key files.
+    Exits with 1 if an edge doesn't respond, doesn't sign the zone, can't use its key files, or
+    uses another key ring than this host has.
     """
-    statuses = _ask_edges(zone, directory, node)
+    statuses = _with_ring_errors(_ask_edges(zone, directory, node), directory)
     show(statuses, lambda _: click.echo("\n".join(_status_lines(statuses))), as_json=as_json)
     return EXIT_FAILURE if statuses.errors else EXIT_OK
 
@@ -242,7 +243,8 @@ def _take_step(
         result = _result(keys, ring)
         is_due = ring.stage in change.sources
         if not is_due and ring.stage != change.target and not dry_run:
-            raise GslbError(f"{zone} is in the stage `{ring.stage}`. Next: {result.next}")
+            next_step = "`--step start`" if ring.stage == "signed" else result.next
+            raise GslbError(f"{zone} is in the stage `{ring.stage}`. Next: {next_step}")
         must_wait = is_due and change.must_wait and not force
         if dry_run or must_wait:
             status = _best_status(_statuses_with(ring, keys, directory, node))
@@ -285,6 +287,18 @@ def _ask_edges(zone: str, directory: Path, node: str | None) -> EdgeStatuses:
         if zone in response.dnssec_key_errors:
             errors[url] = response.dnssec_key_errors[zone]
     return EdgeStatuses(zone, edges, errors)
+
+
+def _with_ring_errors(statuses: EdgeStatuses, directory: Path) -> EdgeStatuses:
+    """Add an error for each edge whose key ring differs from the one on this host."""
+    try:
+        keys = _key_directory(directory, statuses.zone)
+        ring = keys.read(statuses.zone)
+    except GslbError:
+        return statuses  # the status is also available on hosts without these files
+    error = f"its key ring isn't the one in {keys.path} (stage `{ring.stage}`): {COPY_AGAIN}"
+    errors = {url: error for url, status in statuses.edges.items() if status.digest != ring.digest}
+    return replace(statuses, errors={**errors, **statuses.errors})
 
 
 def _statuses_with(
@@ -353,7 +367,8 @@ def _status_lines(statuses: EdgeStatuses) -> Iterator[str]:
         yield f"  DS records in the parent zone: {parent}"
         yield f"  signatures: {expiry}"
         yield from _condition_lines(status.conditions)
-        if status.stage != "signed" or status.parent_tags != [status.active_tag]:
+        is_finished = status.stage == "signed" and status.parent_tags == [status.active_tag]
+        if not is_finished and url not in statuses.errors:
             yield f"  next: {NEXT_STEPS[status.stage].format(zone=statuses.zone)}"
 
 

@@ -105,7 +105,7 @@ def plan(
 
     If --against is a name server, compares its answers with those of the new configuration, for
     every name and for clients in many countries. Exits with 2 while the parent zone has a DS
-    record, since gslb doesn't sign zones.
+    record with which resolvers would reject the edges' answers: see docs/dnssec.md.
     """
     environment = None if without_secrets else dict(os.environ)
     new = _load(directory, environment)

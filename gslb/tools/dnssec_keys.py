@@ -88,17 +88,19 @@ def enter_stage(directory: KeyDirectory, ring: KeyRing, stage: Stage) -> KeyRing
 def read_foreign_keys(path: Path, zone: str) -> tuple[PublicKey, ...]:
     """Read DNSKEY records as dig prints them, or raise `GslbError`."""
     wanted = dns.name.from_text(zone), dns.rdatatype.DNSKEY
+    remedy = f"write the output of `dig +noall +answer {zone} DNSKEY` to it"
     try:
         text = read_text(path, RING_BYTES_MAX)
         rrsets = dns.zonefile.read_rrsets(text, rdclass=None, default_ttl=0)
         records = [one for rrset in rrsets if (rrset.name, rrset.rdtype) == wanted for one in rrset]
         keys = tuple(PublicKey.of(record.to_digestable()) for record in sorted(records))
+    except dns.exception.SyntaxError as error:
+        raise GslbError(f"{path}: {error}: {remedy}") from None
     except (ValueError, dns.exception.DNSException) as error:
         raise GslbError(f'{path}: {error}: see "Move a signed domain" in docs/dnssec.md') from None
     if not 0 < len(keys) <= FOREIGN_KEYS_MAX:
         raise GslbError(
-            f"{path} must have 1 to {FOREIGN_KEYS_MAX} DNSKEY records of {zone}: "
-            f"write the output of `dig +noall +answer {zone} DNSKEY` to it"
+            f"{path} must have 1 to {FOREIGN_KEYS_MAX} DNSKEY records of {zone}: {remedy}"
         )
     return keys
 

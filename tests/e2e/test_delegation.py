@@ -359,6 +359,9 @@ def test_the_chain_of_trust_while_a_signed_zone_moves(delegated):
     delegated.edge("faulty", "old")
     delegated.edge("operator", "new")
     expect("key_missing", "ds_missing")
+    gslb("new", "dnssec", "unsign", ZONE)
+    expect("key_missing")
+    gslb("new", "dnssec", "unsign", ZONE, "--step=cancel")
     assert "signatures" in delegated.found(config="half-signed")
 
     delegated.parent(records + ds["old"])

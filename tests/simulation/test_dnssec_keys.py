@@ -101,6 +101,17 @@ def test_resolvers_see_bogus_answers_if_a_step_is_forced(new_cluster, early):
         zone.take("rollover", "--step", early, "--force")
 
 
+def test_the_status_shows_that_the_keys_were_not_copied(new_cluster):
+    zone = SignedZone(small(new_cluster))
+    zone.start_signed()
+    zone.run("rollover")
+    assert "copy the current directory" in zone.refusal("status")
+    zone.copy_keys()
+    assert zone.run("status").exit_code == 0
+    (zone.keys / f"{ZONE}.json").unlink()
+    assert zone.run("status").exit_code == 0
+
+
 def test_a_clock_that_is_a_month_ahead_ends_no_wait(new_cluster):
     cluster = small(new_cluster)
     zone = SignedZone(cluster)

@@ -50,6 +50,13 @@ class KeyDirectory:
             raise key_error(path, f"this is the key ring of {ring.zone!r}, not of {zone}")
         return ring
 
+    def find(self, zone: str) -> KeyRing | None:
+        """Return the key ring of a zone; None if this host or account has no usable one."""
+        try:
+            return self.read(zone)
+        except ConfigError:
+            return None
+
     def check_private_keys(self, ring: KeyRing) -> None:
         """Raise `ConfigError` if a private key is missing, or has the wrong permissions."""
         for key in ring.keys:

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from gslb.common.patterns import wildcard_matcher
 from gslb.config.compile.plan import compile_plan
 from gslb.config.compile.region_names import is_defined
+from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.zone_names import absolute, by_zone, zone_of
 from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import suggest
@@ -58,6 +59,7 @@ def notes(config: Config) -> list[str]:
     plan = compile_plan(config, generation=1, region=None, geo=None)
     result = [
         *config.zone_notes,
+        *_note_unused_dnssec_keys(config),
         *_note_distant_locations(config),
         *_note_unknown_countries(config),
         *_note_discarded_rankings(config),
@@ -101,6 +103,17 @@ def notes(config: Config) -> list[str]:
             "servers: only `check` notices that"
         )
     return result
+
+
+def _note_unused_dnssec_keys(config: Config) -> Iterator[str]:
+    directory = KeyDirectory(config.secrets.dnssec)
+    for zone, section in config.zones.items():
+        ring = None if section.dnssec else directory.find(zone)
+        if ring is not None and ring.stage != "released":
+            yield (
+                f"{zone} has a DNSSEC key, but not `dnssec: true`. Edges that sign it refuse this "
+                f"configuration until `gslb dnssec unsign {zone}` has finished"
+            )
 
 
 def _note_distant_locations(config: Config) -> Iterator[str]:

@@ -114,7 +114,10 @@ class DnssecKeys(Component):
     def _unsigning_error(self, zone: str) -> ConfigError:
         file = str(self._context.config_directory / MAIN_FILE)
         message = f"{zone} would become unsigned, but resolvers may have a DS record for it"
-        remedy = f"keep `dnssec: true` until `gslb dnssec unsign {zone}` has finished"
+        remedy = (
+            f"keep `dnssec: true` until `gslb dnssec unsign {zone}` has finished, "
+            "and you have copied the key directory to this edge"
+        )
         return ConfigError([ConfigProblem(file, 0, "", message, remedy)])
 
     def _read_files(self) -> None:

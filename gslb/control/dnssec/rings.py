@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from dataclasses import replace
 from typing import Final
 
@@ -88,8 +87,7 @@ def keep_signed(start: StartConfig) -> StartConfig:
         if zone in saved:
             ring = newest_ring(directory, saved[zone].ring)
         elif is_first_start:
-            with contextlib.suppress(ConfigError):
-                ring = directory.read(zone)
+            ring = directory.find(zone)
         if not section.dnssec and ring is not None and ring.stage != "released":
             signed[zone] = section.model_copy(update={"dnssec": True})
     if not signed:

@@ -29,6 +29,7 @@ class Delegation:
         services: The services that all name servers should answer identically at any one time.
         unlisted: Possible CNAMEs in the parent zone that point to a service whose `aliases` don't
             list them.
+        is_unsigning: Whether `gslb dnssec unsign` has begun, so that no DS record may be added.
     """
 
     zone: str
@@ -36,6 +37,7 @@ class Delegation:
     ttl_s: int = 3600
     services: tuple[str, ...] = ()
     unlisted: tuple[Record, ...] = ()
+    is_unsigning: bool = False
 
     @property
     def managed_at(self) -> str:
@@ -442,7 +444,8 @@ def _dnssec_problems(
         message = "a name server doesn't publish the key with which another one signs"
         yield Finding("key_missing", message, "copy the same key files to every edge", lacking)
 
-    add_ds = f"add the output of `gslb dnssec ds {zone}` to {expected.managed_at}"
+    place = f"to {expected.managed_at}" if parent_zone(zone) else "at your registrar"
+    add_ds = f"add the output of `gslb dnssec ds {zone}` {place}"
     unmatched = tuple(
         name
         for name, keys in valid.items()
@@ -459,6 +462,6 @@ def _dnssec_problems(
         for server in parents
         if server.udp and server.udp.nameservers and not server.udp.ds
     )
-    if valid and without_ds:
+    if valid and without_ds and not expected.is_unsigning:
         message = f"{zone} is signed, but without a DS record no resolver validates it"
         yield Finding("ds_missing", message, add_ds, without_ds)

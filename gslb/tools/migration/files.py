@@ -45,6 +45,7 @@ class ExistingFolder:
     nameservers: tuple[str, ...] = ()
     regions: Mapping[str, ImportedRegion | None] = field(default_factory=dict)
     urls: frozenset[str] = frozenset()
+    has_secondaries: bool = False  # whether the first zone has any
 
 
 def config_files(

@@ -67,6 +67,7 @@ def read_folder(directory: Path) -> ExistingFolder:
         tuple(nameservers(config.zones[first_zone], first_zone)) if first_zone else (),
         regions,
         frozenset(region.url for region in config.regions.values()),
+        has_secondaries=bool(first_zone and config.zones[first_zone].secondaries),
     )
 
 

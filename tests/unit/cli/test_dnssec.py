@@ -100,6 +100,27 @@ def test_steps_need_their_stage_and_an_edge(keys):
     assert "`published`" in gslb("dnssec", "unsign", ZONE, exit_code=2)
 
 
+def test_a_skipped_first_step_is_named(keys):
+    gslb("dnssec", "init", ZONE)
+    assert "--step start" in gslb("dnssec", "unsign", ZONE, "--step=finish", exit_code=2)
+
+
+def test_check_notes_a_zone_that_edges_would_refuse_to_unsign(keys):
+    gslb("dnssec", "init", ZONE)
+    assert "refuse" not in gslb("check")
+    keys.with_name("gslb.yaml").write_text(CONFIG.replace(", dnssec: true", ""))
+    gslb("dnssec", "unsign", ZONE)
+    assert "refuse" in gslb("check")
+    gslb("dnssec", "unsign", ZONE, "--step=finish", "--force")
+    assert "refuse" not in gslb("check")
+
+
+def test_old_keys_from_dig_short_get_the_right_command(keys):
+    file = keys.with_name("old.txt")
+    file.write_text(f"256 3 13 {'A' * 86}==\n")
+    assert "+noall +answer" in gslb("dnssec", "init", ZONE, "--old-keys", file, exit_code=2)
+
+
 def test_an_edge_refuses_the_key_ring_from_a_backup(keys):
     gslb("dnssec", "init", ZONE)
     backup = KeyDirectory(shutil.copytree(keys, keys.with_name("backup")))

@@ -95,3 +95,12 @@ def test_a_refused_import_changes_nothing(tmp_path, folder, more, zone, options,
 def test_a_folder_with_other_files_is_refused(tmp_path, folder):
     (folder / "letter.txt").write_text("")
     assert "no gslb.yaml" in run_import(tmp_path, []).stderr
+
+
+@pytest.mark.parametrize("secondaries", ["", "{addresses: [203.0.113.5]}"])
+def test_inherited_name_servers_may_be_secondaries_of_the_first_zone(tmp_path, folder, secondaries):
+    zone = f"{{nameservers: {{ns.: []}}, secondaries: [{secondaries}]}}"
+    write(folder, {"gslb.yaml": f"cluster: a\nzones:\n  a.example: {zone}\n"})
+    result = run_import(tmp_path, [record(f"www.{SECOND}", ONE)], zone=SECOND)
+    assert result.exit_code == 0, result.output
+    assert ("has secondaries" in result.output) == bool(secondaries)
