@@ -1,23 +1,27 @@
 """Signed answers stay valid through failovers, reloads, restarts, wrong clocks and failing signers."""
 
+import asyncio
 import shutil
 import time
 from functools import partial
 
 import dns.message
 import dns.rcode
+import dns.update
 import pytest
 
 from gslb.config.files.key_directory import KeyDirectory
+from gslb.control.signing.jobs import OpenZone
 from gslb.control.signing.validity import DAY_S
 from gslb.errors import SigningError
 from gslb.tools.dnssec_keys import create_ring
-from tests.simulation.dynamic_updates import CHALLENGE, ZONE, allow_updates, exchange, new_update
+from tests.simulation.dynamic_updates import CHALLENGE, KEY, ZONE, allow_updates, exchange, new_update
 from tests.simulation.signer import InlineSigner
 from tests.simulation.trace import FENCED, NEAREST
 from tests.support.signed_zones import texts, validate
 
 MAIL = {"name": "mail", "type": "A", "data": "192.0.2.25"}
+UNSIGNED_ZONE = {"nameservers": {"ns.example.net.": []}, "updates": [{"key": "certbot", "secret": {"file": "certbot.key"}}]}
 
 
 def start_signed(new_cluster, edge_count=1, **zone):
@@ -150,3 +154,56 @@ def test_an_edge_that_was_off_renews_and_tells_its_secondaries(new_cluster, off_
     a_month_later = partial(validated, days_later=off_days + 30)
     assert a_month_later(NEAREST)
     cluster.until(lambda: a_month_later(ZONE, "SOA") != soa, within_s=2)
+
+
+@pytest.mark.slow
+def test_a_secondary_that_a_reload_adds_is_told_about_renewed_signatures(new_cluster):
+    cluster = start_signed(new_cluster)
+    cluster.file("gslb.yaml").update(f"zones/{ZONE}", secondaries=[{"addresses": ["192.0.2.53"]}])
+    cluster.deploy()
+    cluster.output("reload")
+    cluster.kill("redis")
+    cluster.wait(5)
+    soa = validated(ZONE, "SOA")
+    cluster.nodes["edge-1"].host.clock_error_s = DAY_S
+    cluster.until(lambda: validated(ZONE, "SOA") != soa, within_s=5)
+
+
+@pytest.mark.slow
+def test_a_reload_does_not_take_back_an_update_that_came_during_it(new_cluster, monkeypatch):
+    cluster = start_signed(new_cluster)
+    assert add_challenge("old") == dns.rcode.NOERROR
+    run = InlineSigner.run
+    opened = []
+
+    async def open_slowly(signer, job):
+        if isinstance(job, OpenZone):
+            opened.append(job)
+            await asyncio.sleep(0.5)
+        return await run(signer, job)
+
+    monkeypatch.setattr(InlineSigner, "run", open_slowly)
+    cluster.file("gslb.yaml").update(f"zones/{ZONE}", records=[MAIL])
+    cluster.deploy()
+    edge = cluster.nodes["edge-1"]
+    edge.call(edge._control.on_sighup)
+    cluster.until(lambda: opened, within_s=5, poll_s=0.01)
+    assert add_challenge("new") == dns.rcode.NOERROR
+    cluster.until(lambda: validated(f"mail.{ZONE}"), within_s=5, poll_s=0.01)
+    assert validated(CHALLENGE, "TXT") == ['"new"', '"old"']
+
+
+@pytest.mark.slow
+def test_a_frozen_signer_does_not_hold_up_the_updates_of_an_unsigned_zone(new_cluster, monkeypatch):
+    cluster = start_signed(new_cluster, edge_count=2)
+    cluster.file("gslb.yaml").update("zones", **{"example.org": UNSIGNED_ZONE})
+    cluster.deploy()
+    for name in ("edge-1", "edge-2"):
+        cluster.nodes[name].call(cluster.nodes[name]._control.on_sighup)
+    cluster.wait(2)
+    monkeypatch.setattr(InlineSigner, "run", lambda *_: asyncio.Event().wait())
+    assert add_challenge("token") == dns.rcode.SERVFAIL
+
+    update = dns.update.UpdateMessage("example.org", keyring={KEY.name: KEY})
+    update.add("_acme-challenge", 60, "TXT", "token")
+    assert exchange("edge-1", update.to_wire()).rcode() == dns.rcode.NOERROR

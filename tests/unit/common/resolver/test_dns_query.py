@@ -165,3 +165,14 @@ def test_a_target_that_is_no_host_is_left_out():
     assert [
         target.host for target in parse_reply(reply(row, kind="SRV"), NAME, "SRV", 7).targets
     ] == ["b.example.com"]
+
+
+def test_a_name_server_whose_name_could_not_be_queried_is_refused():
+    wire = reply((NAME + ".", 60, "IN", "NS", f"{'a' * 40}.{'b' * 23}.test."), kind="NS")
+    long_label = wire.replace(b"\x28aaaa", b"\x40aaaa").replace(b"\x17bbbb", b"bbbbb")
+    with pytest.raises(UnusableReply, match="label"):
+        parse_reply(long_label, NAME, "NS", 7)
+
+    longest = f"{'a' * 63}.test"
+    wire = reply((NAME + ".", 60, "IN", "NS", f"{longest}."), kind="NS")
+    assert parse_reply(wire, NAME, "NS", 7).nameservers == {longest}

@@ -48,3 +48,10 @@ def test_a_lost_packet_costs_nothing_but_a_silent_parent_holds_up_the_step():
     assert edge.remaining_s(1000, ds=None) == 0
     assert edge.remaining_s(PARENT_VIEW_MAX_AGE_S + 1, ds=None) > 0
     assert edge.remaining_s(PARENT_VIEW_MAX_AGE_S + 2) == 0
+
+
+def test_one_huge_ttl_from_an_update_or_a_parent_delays_the_step_by_only_a_week():
+    for ttl in ("ds_ttl_s", "zone_ttl_s"):
+        edge = Edge()
+        edge.remaining_s(0, **{ttl: 2**31 - 1})
+        assert edge.remaining_s(0) == 7 * 86_400 + MARGIN_S

@@ -93,3 +93,19 @@ def test_silent_networks_are_forgotten_and_spoofed_queries_do_not_renew_a_proof(
     table.forget_old(START + FORGET_S + 1)
     assert table.known() == [RESOLVER]
     assert not table.is_verified(RESOLVER)
+
+
+def test_a_flood_from_many_spoofed_networks_does_not_get_a_verified_resolver_suspended():
+    table = ResolverTable()
+    table.add(SourceReport(verified={RESOLVER}), START)
+    ask(table, many(198))
+    table.add(SourceReport(overloading=Counter([RESOLVER, RESOLVER, *many(198)])), START + 3)
+    assert table.known() == [RESOLVER]
+
+
+def test_a_verified_network_that_floods_is_suspended():
+    table = ResolverTable()
+    table.add(SourceReport(verified={ATTACKER}), START)
+    ask(table, {RESOLVER})
+    table.add(SourceReport(overloading=Counter({ATTACKER: 190, RESOLVER: 10})), START + 3)
+    assert table.known() == [RESOLVER]
