@@ -5,18 +5,21 @@ from __future__ import annotations
 import base64
 import hashlib
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Literal
 
 ALGORITHM = 13  # ECDSA P-256 with SHA-256 (RFC 6605)
 DNSKEY_BYTES = 68
 DNSKEY_TTL_S = 3600
 FOREIGN_KEYS_MAX = 8
+KEY_TAGS_CACHED = 1024
 SHA_256 = 2
 _DIGESTS = {1: "sha1", SHA_256: "sha256", 4: "sha384"}
 
 Stage = Literal["signed", "moving", "published", "switched", "removing", "released"]
 
 
+@lru_cache(maxsize=KEY_TAGS_CACHED)
 def key_tag(dnskey: bytes) -> int:
     """Compute the tag of a key from the data of its DNSKEY record (RFC 4034 Appendix B)."""
     total = 256 * sum(dnskey[::2]) + sum(dnskey[1::2])

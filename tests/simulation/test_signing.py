@@ -15,13 +15,23 @@ from gslb.control.signing.jobs import OpenZone
 from gslb.control.signing.validity import DAY_S
 from gslb.errors import SigningError
 from gslb.tools.dnssec_keys import create_ring
-from tests.simulation.dynamic_updates import CHALLENGE, KEY, ZONE, allow_updates, exchange, new_update
+from tests.simulation.dynamic_updates import (
+    CHALLENGE,
+    KEY,
+    ZONE,
+    allow_updates,
+    exchange,
+    new_update,
+)
 from tests.simulation.signer import InlineSigner
 from tests.simulation.trace import FENCED, NEAREST
 from tests.support.signed_zones import texts, validate
 
 MAIL = {"name": "mail", "type": "A", "data": "192.0.2.25"}
-UNSIGNED_ZONE = {"nameservers": {"ns.example.net.": []}, "updates": [{"key": "certbot", "secret": {"file": "certbot.key"}}]}
+UNSIGNED_ZONE = {
+    "nameservers": {"ns.example.net.": []},
+    "updates": [{"key": "certbot", "secret": {"file": "certbot.key"}}],
+}
 
 
 def start_signed(new_cluster, edge_count=1, **zone):
@@ -165,7 +175,10 @@ def test_a_secondary_that_a_reload_adds_is_told_about_renewed_signatures(new_clu
     cluster.kill("redis")
     cluster.wait(5)
     soa = validated(ZONE, "SOA")
-    cluster.nodes["edge-1"].host.clock_error_s = DAY_S
+    running = list(filter(cluster.is_running, cluster.programs))
+    cluster.freeze(*running)
+    cluster.wait(DAY_S)
+    cluster.thaw(*running)
     cluster.until(lambda: validated(ZONE, "SOA") != soa, within_s=5)
 
 
@@ -207,3 +220,14 @@ def test_a_frozen_signer_does_not_hold_up_the_updates_of_an_unsigned_zone(new_cl
     update = dns.update.UpdateMessage("example.org", keyring={KEY.name: KEY})
     update.add("_acme-challenge", 60, "TXT", "token")
     assert exchange("edge-1", update.to_wire()).rcode() == dns.rcode.NOERROR
+
+
+@pytest.mark.slow
+def test_an_update_that_needs_too_many_copies_of_a_wildcard_is_refused(new_cluster, monkeypatch):
+    monkeypatch.setattr("gslb.control.signing.wildcard_copies.COPY_SIGNATURES_MAX", 100)
+    start_signed(new_cluster, records=[MAIL | {"name": "*"}])
+    for host, rcode in (("first", dns.rcode.NOERROR), ("second", dns.rcode.REFUSED)):
+        update = new_update()
+        update.add(f"_acme-challenge.a.b.c.d.e.f.{host}", 60, "TXT", "token")
+        assert exchange("edge-1", update.to_wire()).rcode() == rcode
+    assert add_challenge("token") == dns.rcode.NOERROR

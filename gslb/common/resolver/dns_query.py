@@ -19,6 +19,7 @@ CHAIN_MAX = 8  # CNAMEs from a name to its records
 RECORDS_MAX = 1000
 PAYLOAD_BYTES = 1232
 HEADER_BYTES = 12
+LABEL_BYTES_MAX = 63
 NAME_BYTES_MAX = 255
 POINTERS_MAX = 127  # compression pointers in one name; a name can't have more labels
 
@@ -159,6 +160,8 @@ class _Reader:
                 labels += filter(None, [self._names[target]])
                 offset += 1
                 break
+            if length > LABEL_BYTES_MAX:
+                raise UnusableReply("it is malformed: a label that is too long")
             label = self.wire[offset + 1 : offset + 1 + length]
             labels.append(_INVALID_HOST_BYTE.sub(rb"\\", label).decode("ascii").lower())
             offset += 1 + length

@@ -15,6 +15,9 @@ from gslb.control.dnssec.models import KeyCondition, ParentView, SavedZone, Serv
 from gslb.model.public_keys import DNSKEY_TTL_S
 
 MARGIN_S = 300  # for the other instances behind an anycast address
+# Resolvers cache nothing for longer (RFC 8767 §4). Without this limit, one dynamic record or one
+# forged answer of a parent could block a rollover for decades.
+CACHED_MAX_S = 7 * 86_400
 ASSUMED_DS_TTL_S = 86_400  # that of .com, for an edge that has never seen the zone's DS record
 # We don't know the old provider's TTLs: two days for its NS records, and one for its last answers.
 MOVE_HOLD_S = 3 * 86_400
@@ -92,11 +95,11 @@ class ZoneProgress:
 
     def update(self, saved: SavedZone, zone_ttl_s: int, now: float) -> None:
         """Add what must survive a restart to `saved`."""
-        saved.zone_ttl_s = max(saved.zone_ttl_s, zone_ttl_s)
+        saved.zone_ttl_s = max(saved.zone_ttl_s, min(zone_ttl_s, CACHED_MAX_S))
         parents = self.parents.views()
         for view in parents:
             if view.ds:
-                saved.ds_ttl_s = max(saved.ds_ttl_s or 0, view.ds_ttl_s)
+                saved.ds_ttl_s = max(saved.ds_ttl_s or 0, min(view.ds_ttl_s, CACHED_MAX_S))
         if not saved.is_established:
             conditions = self._served(saved, max(saved.zone_ttl_s, DNSKEY_TTL_S), now)
             # With a DS record in place, an edge that has lost its state needn't wait again.

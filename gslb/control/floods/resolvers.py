@@ -115,6 +115,13 @@ class ResolverTable:
         The queue may still hold packets of suspended networks. They count, too, so that no other
         network is blamed for them.
         """
+        # A flood from many forged networks has few samples of each, like a real resolver. So
+        # verified networks are blamed only if they send at least half of the packets.
+        verified = filter(self.is_verified, samples.keys() & self._histories.keys())
+        of_verified = Counter({network: samples[network] for network in verified})
+        if of_verified.total() < samples.total() / 2:
+            samples = samples - of_verified
+
         threshold = max(samples.values()) * HEAVY_SHARE
         for network, count in samples.items():
             if count > threshold and network in self._histories and network not in self.suspended:

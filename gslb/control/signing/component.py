@@ -15,9 +15,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 import time
 import zlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from gslb.common.tasks import keep_running
@@ -45,6 +46,7 @@ from gslb.control.signing.problems import signing_problem
 from gslb.control.signing.rrsets import ZoneSource
 from gslb.control.signing.signer_process import SignerProcess
 from gslb.control.signing.validity import DAY_S, is_due, keys_after
+from gslb.control.signing.wildcard_copies import CopyCosts
 from gslb.errors import ConfigError, ConfigProblem, SigningError
 from gslb.model import Plan, Status, ZoneUpdates
 from gslb.model.dnssec import (
@@ -65,6 +67,11 @@ RETRY_S = 5.0  # the pause before a job that has failed is tried again
 # A node that starts waits this long for the signer. Then it serves the zones that it can.
 START_WAIT_S = 5.0
 DYNAMIC_TIMEOUT_S = 120.0
+# If a round of dynamic jobs takes longer, the other zones' records are reported without it.
+STALLED_S = 5.0
+# The longest pause of the dynamic work, if a reload hangs or fails after it has read the content.
+PAUSE_MAX_S = 10.0
+PAUSE_POLL_S = 0.01
 BULK_TIMEOUT_S = 1800.0  # a million records take a few minutes of CPU time
 BULK_NICENESS = 5
 # While a signer works through many zones, the workers get its results at this interval.
@@ -103,6 +110,7 @@ class _ZoneState:
 
     source: ZoneSource
     cache: SignatureCache
+    copy_costs: CopyCosts
     static: StaticSignatures | None = None
     dynamic: DynamicSignatures | None = None
     last_keys: ZoneKeys | None = None
@@ -191,6 +199,8 @@ class ZoneSigning(Component):
         self._tasks: list[asyncio.Task[None]] = []
         self._content_changed = asyncio.Event()
         self._round: asyncio.Future[set[str]] | None = None  # see `_next_round`
+        self._round_stalls_at = math.inf
+        self._paused_until = -math.inf  # see `_wait_for_reload`
         self._has_started = asyncio.Event()
 
     async def prepare(self) -> None:
@@ -216,7 +226,8 @@ class ZoneSigning(Component):
         return zone
 
     def _new_state(self, source: ZoneSource) -> _ZoneState:
-        return _ZoneState(source, SignatureCache(self._context.cache, source.zone.origin))
+        cache = SignatureCache(self._context.cache, source.zone.origin)
+        return _ZoneState(source, cache, CopyCosts(source))
 
     def _state_for(self, source: ZoneSource) -> _ZoneState:
         """Return the state of this version of a zone. A new one reuses the current signatures."""
@@ -237,6 +248,7 @@ class ZoneSigning(Component):
         self._zones = {name: self._state_for(source) for name, source in self._plan.sources.items()}
         self._next_zones = {}
         self._inputs = None
+        self._paused_until = -math.inf
         self._publish_static()
         if self._zones and not self._tasks:
             self._tasks = [
@@ -301,6 +313,8 @@ class ZoneSigning(Component):
                     await self._sign_static(signer, zone, keys[name])
             # The dynamic content is read only now, because it may have changed meanwhile.
             contents = plan.contents(self._read_inputs(plan, keys))
+            if changed:
+                self._paused_until = time.monotonic() + PAUSE_MAX_S
             for name, zone in changed.items():
                 with self._refusing(name):
                     await self._sign_dynamic(signer, zone, contents[name])
@@ -325,6 +339,19 @@ class ZoneSigning(Component):
         # A caller with a timeout must not cancel the job, which others wait for, too.
         return zones & await asyncio.shield(self._next_round())
 
+    async def catch_up_unless_stalled(self, zones: set[str]) -> set[str]:
+        """Like `catch_up`, but while the signer hangs, all signed zones fail at once."""
+        if zones.isdisjoint(self._zones):
+            return set()
+        result = self._next_round()
+        while not result.done() and time.monotonic() < self._round_stalls_at:
+            await asyncio.wait([result], timeout=CHECK_INTERVAL_S)
+        return zones.intersection(result.result() if result.done() else self._zones)
+
+    def has_room_for(self, zone: str, names: Iterable[bytes]) -> bool:
+        """Whether a zone may have dynamic records at all these names: see wildcard_copies.py."""
+        return zone not in self._zones or self._zones[zone].copy_costs.allows(names)
+
     def transfer_digests(self) -> dict[str, int]:
         """Return a number for each zone that changes when secondaries must fetch it again.
 
@@ -332,7 +359,8 @@ class ZoneSigning(Component):
         """
         digests = {}
         for name, zone in self._zones.items():
-            if zone.source.zone.secondaries and zone.static and zone.dynamic:
+            # The secondaries are no part of the version, so `zone.source` may have older ones.
+            if self._plan.sources[name].zone.secondaries and zone.static and zone.dynamic:
                 keys = zone.dynamic.content.keys
                 signers = [key.dnskey for key in (keys.zone_key, *keys.key_set_keys)]
                 published = (keys.dnskeys, keys.cds, keys.cdnskeys, keys.ttl_s)
@@ -468,15 +496,27 @@ class ZoneSigning(Component):
             self._content_changed.clear()
 
             failed = set(self._zones)
+            self._round_stalls_at = time.monotonic() + STALLED_S
             try:
                 await self._close_old_versions()
-                for name, zone in tuple(self._zones.items()):
-                    if await self._renew_dynamic(zone):
+                for name in tuple(self._zones):
+                    await self._wait_for_reload()
+                    if name not in self._zones or await self._renew_dynamic(self._zones[name]):
                         failed.discard(name)
                 if self._has_unpublished_content():
                     self._evaluate()
             finally:
+                self._round_stalls_at = math.inf
                 result.set_result(failed)
+
+    async def _wait_for_reload(self) -> None:
+        """Wait while a reload has read the dynamic content, but isn't applied yet.
+
+        An update that was confirmed in that time would vanish when the new version takes over.
+        """
+        while time.monotonic() < self._paused_until:
+            await asyncio.sleep(PAUSE_POLL_S)
+            self._update_wanted()
 
     def _has_unpublished_content(self) -> bool:
         published = self._publisher.status.signatures

@@ -75,7 +75,7 @@ class StaticRRsets:
             yield from _nsec_sets(zone, nsec, node)
             yield from _plain_sets(zone, name, node)
             if service := source.service_at(node):
-                yield from _configured_addresses(name, service)
+                yield from configured_addresses(name, service)
 
 
 class DynamicRRsets:
@@ -109,7 +109,7 @@ class DynamicRRsets:
             rrsets += _plain_sets(zone, name, node)
         for name, node in copies.items():
             if service := self._source.service_at(node):
-                rrsets += _configured_addresses(name, service)
+                rrsets += configured_addresses(name, service)
         for name, node in (self._nodes((*zone.services, *zone.aliases)) | copies).items():
             rrsets += self._resolved_addresses(name, node, content)
         rrsets += self._transferred_sets(content, chain)
@@ -199,7 +199,7 @@ def _plain_sets(zone: CompiledZone, name: bytes, node: Node) -> Iterator[RRset]:
             yield rrset.with_owner(name)
 
 
-def _configured_addresses(owner: bytes, service: Service) -> Iterator[RRset]:
+def configured_addresses(owner: bytes, service: Service) -> Iterator[RRset]:
     """Yield the answers of a service that have one region, or its fallback."""
     ttl_s = int(service.ttl_max_s)
     for region in service.regions:

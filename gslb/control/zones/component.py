@@ -18,6 +18,7 @@ import math
 import secrets
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from itertools import chain
 from typing import Any, NamedTuple
 
 from gslb.common.events import emit
@@ -28,6 +29,7 @@ from gslb.common.tasks import run_once
 from gslb.config.compile.certificate_names import CHALLENGE_LABEL
 from gslb.control.plans.component import Plans
 from gslb.control.signing.component import ZoneSigning
+from gslb.control.signing.wildcard_copies import COPY_SIGNATURES_MAX
 from gslb.control.zones.models import SERIALS, TRANSFERS, UPDATE_RECEIPTS, UPDATES, SavedZones
 from gslb.control.zones.notifier import Notifier
 from gslb.control.zones.update_queue import Outcome, UpdateQueue
@@ -473,6 +475,7 @@ class UpdateControl(Component):
             raise WireError("a replay", BADTIME)
         if not changes:
             return []
+        self._check_signing_limit(update.zone, changes, zones.get(update.zone, ZoneUpdates()))
 
         changed = self._records.change(
             update.zone,
@@ -490,6 +493,17 @@ class UpdateControl(Component):
                 REFUSED,
             )
         return changed
+
+    def _check_signing_limit(self, zone: str, changes: list[Change], served: ZoneUpdates) -> None:
+        """Raise WireError if the new names of an update need too many signatures."""
+        added = {change.owner for change in changes if change.ttl_s is not None}
+        new_names = [name for name in added if name not in served.names]
+        if new_names and not self._signing.has_room_for(zone, chain(served.names, new_names)):
+            raise WireError(
+                f"the zone would exceed its limit of {COPY_SIGNATURES_MAX} signatures for names "
+                "below wildcards: delete records after use, or shorten `lifetime` in `updates`",
+                REFUSED,
+            )
 
     def _save(self) -> bool:
         """Write the records and serials to the state directory. Return whether that succeeded."""
@@ -630,7 +644,8 @@ class UpdateControl(Component):
             # Take the snapshot before waiting, so that the report contains nothing that the workers
             # don't serve yet.
             records = [*self._records.entries.values()]
-            unsigned = await self._signing.catch_up({record.zone for record in records})
+            zones = {record.zone for record in records}
+            unsigned = await self._signing.catch_up_unless_stalled(zones)
             if unsigned:
                 records = [record for record in records if record.zone not in unsigned]
                 self._report_outdated.set()

@@ -16,7 +16,6 @@ import struct
 from array import array
 from bisect import bisect_left
 from collections.abc import Iterable
-from functools import lru_cache
 from hashlib import blake2b
 from typing import NamedTuple
 
@@ -25,7 +24,6 @@ from gslb.edge.dns.zone_image import count_labels
 from gslb.model.public_keys import ALGORITHM, key_tag
 
 SIGNATURE_BYTES = 64
-KEY_TAGS_CACHED = 1024
 
 _DIGEST_BYTES = 16
 _KEY_BYTES = 8  # a key tag has only two, so two keys of a zone may have the same one
@@ -66,7 +64,6 @@ class Signature(NamedTuple):
         return fields + origin + self.value
 
 
-@lru_cache(maxsize=KEY_TAGS_CACHED)
 def rrset_digest(rrset: RRset) -> bytes:
     """Return a digest of a set's owner, type and records, whatever their order and TTL."""
     parts = [rrset.owner, rrset.type.to_bytes(2, "big")]
