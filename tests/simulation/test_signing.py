@@ -34,10 +34,11 @@ UNSIGNED_ZONE = {
 }
 
 
-def start_signed(new_cluster, edge_count=1, **zone):
+def start_signed(new_cluster, edge_count=1, others=None, **zone):
     cluster = new_cluster(edge_count=edge_count, region_count=2)
     settings = cluster.file("gslb.yaml")
     settings.update(f"zones/{ZONE}", dnssec=True, **zone)
+    settings.update("zones", **others or {})
     settings.remove(f"services/{FENCED}")  # secondaries can't enforce a fence
     allow_updates(cluster)
     keys = KeyDirectory(settings.path.with_name("dnssec"))
@@ -208,12 +209,8 @@ def test_a_reload_does_not_take_back_an_update_that_came_during_it(new_cluster, 
 
 @pytest.mark.slow
 def test_a_frozen_signer_does_not_hold_up_the_updates_of_an_unsigned_zone(new_cluster, monkeypatch):
-    cluster = start_signed(new_cluster, edge_count=2)
-    cluster.file("gslb.yaml").update("zones", **{"example.org": UNSIGNED_ZONE})
-    cluster.deploy()
-    for name in ("edge-1", "edge-2"):
-        cluster.nodes[name].call(cluster.nodes[name]._control.on_sighup)
-    cluster.wait(2)
+    start_signed(new_cluster, edge_count=2, others={"example.org": UNSIGNED_ZONE})
+    assert add_challenge("old") == dns.rcode.NOERROR
     monkeypatch.setattr(InlineSigner, "run", lambda *_: asyncio.Event().wait())
     assert add_challenge("token") == dns.rcode.SERVFAIL
 

@@ -15,8 +15,8 @@ from gslb.edge.dns.wire import WILDCARD, suffixes
 from gslb.edge.dns.zones import CompiledZone
 from gslb.steering.engine import ADDRESSES_MAX
 
-# For one zone. They take 12 MB, and each later change costs the signer about 1.5 s.
-COPY_SIGNATURES_MAX = 100_000
+# For one zone. They take 3 MB, and about 2 s to sign, which an update can wait for.
+COPY_SIGNATURES_MAX = 25_000
 _NSEC_VARIANTS = 3  # with all types, without A, and without AAAA
 
 

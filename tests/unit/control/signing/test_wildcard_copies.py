@@ -17,15 +17,15 @@ def allows(pattern, count, service=APPS):
 
 
 def test_deep_names_are_limited_only_below_a_wildcard():
-    assert not allows("_acme-challenge.a.b.c.d.e.{}.apps", 1000)
+    assert not allows("_acme-challenge.a.b.c.d.e.{}.apps", 250)
     assert allows("_acme-challenge.a.b.c.d.e.{}.other", RECORDS_MAX)
 
 
-def test_all_dynamic_records_can_be_challenges_for_the_hosts_of_a_wildcard():
-    assert allows("_acme-challenge.{}.apps", RECORDS_MAX)
+def test_two_regions_leave_room_for_eight_certificates_with_100_names():
+    assert allows("_acme-challenge.{}.apps", 800)
 
 
-def test_many_regions_leave_room_for_four_certificates_with_100_names():
+def test_many_regions_leave_room_for_a_certificate_with_100_names():
     regions = tuple(region(f"r{n}", f"192.0.2.{n}", f"198.51.100.{n}") for n in range(24))
-    assert allows("_acme-challenge.{}.apps", 400, replace(APPS, regions=regions))
-    assert not allows("_acme-challenge.{}.apps", 500, replace(APPS, regions=regions))
+    assert allows("_acme-challenge.{}.apps", 100, replace(APPS, regions=regions))
+    assert not allows("_acme-challenge.{}.apps", 125, replace(APPS, regions=regions))
