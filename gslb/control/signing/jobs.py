@@ -29,7 +29,7 @@ from gslb.control.signing.validity import is_reusable, new_signature
 from gslb.edge.dns.dnssec.nsec import NsecChain, pack_chain
 from gslb.edge.dns.dnssec.signatures import (
     SIGNATURE_BYTES,
-    Signature,
+    Rrsig,
     SignatureTable,
     pack_table,
     rrset_digest,
@@ -155,7 +155,7 @@ def _sign_all(rrsets: Iterable[RRset], terms: SigningTerms) -> Signatures:
     private_keys = {key: _load_private_key(key) for key in (keys.zone_key, *keys.key_set_keys)}
     previous = SignatureTable(terms.previous.table.data if terms.previous else b"")
 
-    table: dict[bytes, Signature] = {}
+    table: dict[bytes, Rrsig] = {}
     for rrset in rrsets:
         digest = rrset_digest(rrset)
         is_key_set = rrset.type in KEY_TYPES and rrset.owner == origin

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from gslb.edge.dns.dnssec.signatures import Signature
+from gslb.edge.dns.dnssec.signatures import Rrsig
 from gslb.model.dnssec import Signatures, SigningKey, ZoneKeys
 
 DAY_S = 86_400
@@ -21,15 +21,15 @@ SPREAD_S = 7 * DAY_S
 BATCH_S = DAY_S
 
 
-def new_signature(identifier: bytes, ttl_s: int, key: SigningKey, now_s: int) -> Signature:
+def new_signature(identifier: bytes, ttl_s: int, key: SigningKey, now_s: int) -> Rrsig:
     """Return the fields of the signature with this `signature_id`, without its value."""
     spread_s = int.from_bytes(identifier[:4], "big") % SPREAD_S
     # Nothing was signed before the key existed, so an early inception lets nobody replay anything.
     inception_s = max(0, min(now_s, key.created_s) - MARGIN_S)
-    return Signature(ttl_s, now_s + MARGIN_S + KEPT_S + spread_s, inception_s)
+    return Rrsig(ttl_s, now_s + MARGIN_S + KEPT_S + spread_s, inception_s)
 
 
-def is_reusable(signature: Signature, ttl_s: int, now_s: int) -> bool:
+def is_reusable(signature: Rrsig, ttl_s: int, now_s: int) -> bool:
     """Whether a signature can stay in service for records with this TTL."""
     return signature.original_ttl_s == ttl_s and signature.expiration_s - now_s >= MARGIN_S
 

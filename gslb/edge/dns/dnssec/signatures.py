@@ -7,7 +7,7 @@ its original one, and the TTL of a steered answer varies.
 A table is one block of bytes that workers map:
 
     index    for each entry, its first 8 bytes as a uint64, for a binary search
-    entry    the digest of the record set, the last bytes of the public key, the `Signature`
+    entry    the digest of the record set, the last bytes of the public key, the `Rrsig`
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _RRSIG_FIELDS = struct.Struct("!HBBIIIH")
 RRSIG_BYTES = _RRSIG_FIELDS.size + SIGNATURE_BYTES
 
 
-class Signature(NamedTuple):
+class Rrsig(NamedTuple):
     """The fields of an RRSIG record that don't follow from its record set and its key.
 
     Attributes:
@@ -77,7 +77,7 @@ def signature_id(digest: bytes, dnskey: bytes) -> bytes:
     return digest + dnskey[-_KEY_BYTES:]
 
 
-def pack_table(signatures: Iterable[tuple[bytes, Signature]]) -> bytes:
+def pack_table(signatures: Iterable[tuple[bytes, Rrsig]]) -> bytes:
     """Encode pairs of a `signature_id` and a signature, for `SignatureTable`."""
     entries = sorted(_ENTRY.pack(identifier, *signature) for identifier, signature in signatures)
     index = array("Q", (int.from_bytes(entry[:_INDEX_BYTES], "big") for entry in entries))
@@ -92,13 +92,13 @@ class SignatureTable:
         self._index = memoryview(data)[:index_bytes].cast("Q")
         self._entries = memoryview(data)[index_bytes:]
 
-    def get(self, identifier: bytes) -> Signature | None:
+    def get(self, identifier: bytes) -> Rrsig | None:
         """Return the signature with this `signature_id`, if there is one."""
         prefix = int.from_bytes(identifier[:_INDEX_BYTES], "big")
         position = bisect_left(self._index, prefix)
         while position < len(self._index) and self._index[position] == prefix:
             entry_id, *fields = _ENTRY.unpack_from(self._entries, position * _ENTRY.size)
             if entry_id == identifier:
-                return Signature(*fields)
+                return Rrsig(*fields)
             position += 1
         return None
