@@ -184,5 +184,17 @@ class SigningError(GslbError):
     """A zone can't be signed, because of its key or because the signer has failed."""
 
 
+class KubernetesError(GslbError):
+    """Objects can't be read from a Kubernetes API server, or can't be used.
+
+    Attributes:
+        status: The HTTP status with which the server has refused the request, or 0.
+    """
+
+    def __init__(self, message: str, status: int = 0) -> None:
+        super().__init__(message)
+        self.status = status
+
+
 class NodeError(GslbError):
     """A node can't start, or one of its processes has failed permanently."""

@@ -668,11 +668,11 @@ _ALL = (
     _control(
         "gslb_discovery_ok",
         "gauge",
-        "1 if the pool's name in the DNS could be resolved.",
+        "1 if the pool's last lookup in DNS or Kubernetes has succeeded.",
         ("pool",),
     ),
     _control(
-        "gslb_discovery_servers", "gauge", "Servers of the pool that were found by DNS.", ("pool",)
+        "gslb_discovery_servers", "gauge", "Servers of the pool that were discovered.", ("pool",)
     ),
     _control("gslb_dns_update_records", "gauge", "Names that have records from dynamic updates."),
     _control(

@@ -25,6 +25,7 @@ from gslb.model.types import (
     Count,
     Domain,
     HostName,
+    KubernetesService,
     LongTime,
     Percentage,
     Resolver,
@@ -255,15 +256,15 @@ class Queue:
 
 @dataclass(frozen=True, slots=True)
 class Discovery:
-    """Servers from DNS. They stay if the name can't be resolved: see docs/discovery.md."""
+    """Servers from DNS or Kubernetes. They stay if a lookup fails: see docs/discovery.md."""
 
-    name: Annotated[HostName, doc("the full DNS name; for SRV like `_http._tcp.app.example.com`")]
+    name: Annotated[HostName, NullIs(""), doc("the full DNS name; for SRV like `_http._tcp.app.example.com`")] = ""
     kind: Annotated[
         Literal["A", "AAAA", "SRV"],
         doc("the record type; SRV has port, weight and priority", name="type"),
     ] = "A"
     port: Annotated[
-        int, Ge(1), Le(PORT_MAX), NullIs(0), doc("the servers' port, for A and AAAA")
+        int, Ge(1), Le(PORT_MAX), NullIs(0), doc("the servers' port, for A and AAAA; optional for `kubernetes`")
     ] = 0
     resolvers: Annotated[
         tuple[Resolver, ...],
@@ -278,6 +279,11 @@ class Discovery:
         ),
     ] = 5.0
     max_interval_s: Annotated[LongTime, doc("… nor later than this")] = 300.0
+    kubernetes: Annotated[
+        KubernetesService,
+        NullIs(""),
+        doc("instead of `name`: the Service whose pods are the servers; `:NAME` selects a port"),
+    ] = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -52,6 +52,7 @@ _LABEL = re.compile(r"[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?")
 # RFC 9110 §5.6.2: field and cookie names
 TOKEN = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]{1,128}").fullmatch
 _NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?").fullmatch
+_KUBERNETES_SERVICE = re.compile(r"[a-z0-9-]{1,63}/[a-z0-9-]{1,63}(:[a-z0-9-]{1,63})?").fullmatch
 _SERVER_ID = re.compile(r"[A-Za-z0-9\[][A-Za-z0-9._:\]\[-]{0,62}").fullmatch
 _COUNTRY = re.compile(r"[A-Z]{2}").fullmatch
 _DOMAIN = re.compile(
@@ -169,6 +170,15 @@ ServerId = Annotated[
         _SERVER_ID,
         "can't be a server's id",
         f"use letters, digits, '-', '_', '.', at most {NAME_MAX}",
+    ),
+]
+KubernetesService = Annotated[
+    str,
+    Hint("`namespace/service`"),
+    fitting(
+        _KUBERNETES_SERVICE,
+        "is not a Kubernetes Service",
+        "write shop/web, or shop/web:http with the name of a port",
     ),
 ]
 HostName = Annotated[str, AfterValidator(host_name), Hint("DNS name")]

@@ -48,6 +48,7 @@ from gslb.control.plans.prefix_tables import PrefixTables
 from gslb.control.problems.component import ProblemList
 from gslb.control.quotas.component import Quotas
 from gslb.control.rollout.component import Reloads
+from gslb.control.rollout.config_map import ConfigMapReloads
 from gslb.control.rollout.config_versions import ConfigVersions
 from gslb.control.rollout.geo_updates import GeoUpdates
 from gslb.control.rollout.previews import ReloadPreviews
@@ -134,6 +135,7 @@ class Components:
             # The configuration
             plans,
             self.reloads,
+            ConfigMapReloads(context.config_directory, self.reloads),
             bundles,
             bundles.transfers,
             BundleApi(context, self.reloads, bundles, self.store.sync),

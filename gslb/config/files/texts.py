@@ -18,6 +18,14 @@ from pathlib import Path
 UNPACKED_BYTES_MAX = 256 << 20
 
 
+def volume_version(directory: Path) -> str:
+    """Return a text that changes with the files of a Kubernetes volume; "" for other directories."""
+    try:
+        return str((directory / "..data").readlink())
+    except OSError:
+        return ""
+
+
 class ConfigTexts:
     """Reads the texts of one configuration directory, and remembers them.
 

@@ -111,6 +111,15 @@ def _separate_retry_statuses(rule: Retries) -> Retries:
 
 
 def _validate_discovery(rule: Discovery) -> Discovery:
+    if rule.kubernetes:
+        if rule != Discovery(kubernetes=rule.kubernetes, port=rule.port):
+            raise refusal("kubernetes uses no DNS", "remove all keys except kubernetes and port")
+        if rule.port and ":" in rule.kubernetes:
+            raise refusal("the port is set twice", "remove port, or the name after the colon")
+        return rule
+    if not rule.name:
+        remedy = "write name: app.example.com, or kubernetes: namespace/service"
+        raise refusal("there is nothing to discover", remedy)
     if (rule.port == 0) != (rule.kind == "SRV"):
         raise refusal(
             "A and AAAA need a port, SRV contains one",
@@ -154,7 +163,7 @@ class PoolSection(Section):
         (), description="the pool's servers; without any, `discover` finds them"
     )
     discovery: Annotated[Discovery, AfterValidator(_validate_discovery)] | None = Field(
-        None, alias="discover", description="more servers, from DNS records: see docs/discovery.md"
+        None, alias="discover", description="more servers, from DNS or Kubernetes: see docs/discovery.md"
     )
     algorithm: Annotated[
         Any,

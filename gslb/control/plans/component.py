@@ -79,7 +79,7 @@ class Plans(Component):
         since_ms: When the active configuration was applied, on the node's clock.
         reload_lock: Held while a configuration or a GeoIP database is read and applied.
         registry_rows: The servers that were registered or changed through the admin API.
-        discovered_servers: The servers that were discovered by DNS, by pool.
+        discovered_servers: The servers that were discovered, by pool.
         weight_factors: The factors by which overrides and agents scale the weights of servers.
         declared_pools: The configured pools, including their discovered servers.
         series: Assigns the shared memory cells of the workers' counters.
@@ -196,7 +196,7 @@ class Plans(Component):
         self._initial_servers = servers
 
     def set_discovered_servers(self, servers: Mapping[str, Sequence[Server]]) -> None:
-        """Replace the servers that were discovered by DNS, and build a new Plan."""
+        """Replace the servers that were discovered, and build a new Plan."""
         self.discovered_servers = servers
         self._rebuild_pools()
 

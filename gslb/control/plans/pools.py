@@ -24,7 +24,7 @@ Rows = Mapping[ServerKey, Registration]
 def with_discovered(
     pools: Mapping[str, Pool], discovered: Mapping[str, Sequence[Server]]
 ) -> dict[str, Pool]:
-    """Return `pools` with the servers discovered by DNS. A pool without any is the same object.
+    """Return `pools` with the discovered servers. A pool without any is the same object.
 
     A configured server takes precedence over a discovered one with the same id, or the same host
     and port.

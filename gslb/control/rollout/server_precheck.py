@@ -25,7 +25,7 @@ from gslb.control.monitors.server_monitor import server_targets
 from gslb.control.plans.component import Plans
 from gslb.control.rollout.empty_pools import lost_pools
 from gslb.control.servers.discovery import resolve
-from gslb.errors import ConfigProblem, TlsError
+from gslb.errors import ConfigProblem, KubernetesError, TlsError
 from gslb.health.check import CHECKS
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.prober import Prober
@@ -291,10 +291,10 @@ class ServerPreCheck:
 
 
 async def _with_discovered(pool: Pool) -> Pool:
-    """Return the pool; if it has no servers yet, with those that DNS has for it."""
+    """Return the pool; if it has no servers yet, with those that discovery finds."""
     if pool.servers or pool.discovery is None:
         return pool
-    with contextlib.suppress(NoReply):
+    with contextlib.suppress(NoReply, KubernetesError):
         servers, _ = await resolve(pool.discovery)
         return replace(pool, servers=servers)
     return pool

@@ -1,7 +1,7 @@
-"""Discovers servers by DNS, and resolves each pool's name again when its TTL expires.
+"""Discovers servers: resolves a DNS name whenever its TTL expires, or watches a Kubernetes Service.
 
-If a name can't be resolved or has no records, the pool keeps its servers, and `/status` and a
-metric report the problem. The servers are saved on disk, so a node can start while DNS is down.
+If a lookup fails or a name has no records, the pool keeps its servers, and `/status` and a metric
+report the problem. The servers are saved on disk, so a node can start while their source is down.
 """
 
 from __future__ import annotations
@@ -19,17 +19,23 @@ from gslb.common.resolver.client import NoReply, lookup, system_resolvers
 from gslb.common.tasks import keep_running
 from gslb.common.text import counted
 from gslb.control.plans.component import Plans
-from gslb.control.servers.dns_records import SERVERS_MAX, servers_at_addresses, servers_at_targets
+from gslb.control.servers.dns_records import servers_at_addresses, servers_at_targets
 from gslb.control.servers.responses import (
     DiscoveryStatus,
     PoolDiscovery,
 )
+from gslb.control.servers.endpoint_slices import PODS_MAX, servers_at_pods
+from gslb.errors import KubernetesError
+from gslb.kubernetes.client import KubernetesClient
+from gslb.kubernetes.objects import ENDPOINT_SLICES, SERVICE_LABEL, EndpointSlice
+from gslb.kubernetes.reflector import Reflector
 from gslb.model import Discovery, Plan, Server
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 
 RETRY_S = 5.0  # the delay after a failed lookup
 TARGETS_MAX = 100  # targets of one SRV name
+PLAN_INTERVAL_S = 0.25  # changes of pods within this time lead to one Plan
 
 log = logging.getLogger("gslb.discovery")
 
@@ -66,12 +72,14 @@ class SavedServer:
     port: int
     weight: int
     priority: int
+    zone: str = ""
+    draining: bool = False
 
 
 class ServerDiscovery(Component):
-    """Runs DNS discovery for the pools of one region node.
+    """Runs discovery for the pools of one region node.
 
-    Each pool with a discovery rule has a task that resolves its name. Whenever the servers change,
+    Each pool with a discovery rule has a task that looks them up. Whenever the servers change,
     they are saved on disk and put into a new Plan.
     """
 
@@ -83,8 +91,8 @@ class ServerDiscovery(Component):
 
     @property
     def servers_by_pool(self) -> dict[str, tuple[Server, ...]]:
-        """The servers of each pool that has any."""
-        return {name: pool.servers for name, pool in self.pools.items() if pool.servers}
+        """The servers of each pool for which they are known."""
+        return {name: pool.servers for name, pool in self.pools.items() if pool.servers or pool.resolved_at is not None}
 
     # Lifecycle
 
@@ -106,9 +114,10 @@ class ServerDiscovery(Component):
             # Keep the current servers until the new name resolves: it may contain a typo.
             if discovered.rule != rule:
                 discovered = DiscoveredPool(rule, discovered.servers)
+                follow = self._watch_forever if rule.kubernetes else self._resolve_forever
                 discovered.task = keep_running(
                     f"discovery for pool {name}",
-                    partial(self._resolve_forever, name, rule, discovered),
+                    partial(follow, name, rule, discovered),
                 )
             self.pools[name] = discovered
 
@@ -137,34 +146,69 @@ class ServerDiscovery(Component):
                     discovered.resolved_at = time.monotonic()
                 else:
                     problem = f"{rule.name} has no {rule.kind} records that lead to an address"
-            changed = servers != discovered.servers
-            if problem and problem != discovered.problem:
-                text = f"pool {pool}: discovery failed; keeping {len(servers)} known servers"
-                emit(log, "discovery", pool, "failed", text, reason=problem)
-            elif changed or problem != discovered.problem:
-                text = f"pool {pool}: discovered {counted(len(servers), 'server')} by DNS"
-                emit(
-                    log,
-                    "discovery",
-                    pool,
-                    "resolved",
-                    text,
-                    level=logging.INFO,
-                    ttl_s=discovered.ttl_s,
-                )
-            discovered.servers = servers
-            discovered.problem = problem
-            if changed:
-                self._save()
-                self._plans.set_discovered_servers(self.servers_by_pool)
+            self._update(pool, discovered, servers, problem)
             await asyncio.sleep(delay_s)
+
+    async def _watch_forever(self, pool: str, rule: Discovery, discovered: DiscoveredPool) -> None:
+        """Watch the EndpointSlices of one pool, and publish any change."""
+        try:
+            client = KubernetesClient()
+        except KubernetesError as error:
+            self._update(pool, discovered, discovered.servers, str(error))
+            return
+        changed = asyncio.Event()
+        slices = _slices_of(rule, client, changed.set)
+        task = keep_running(f"the watch for pool {pool}", slices.run)
+        try:
+            while await changed.wait():
+                changed.clear()
+                self._apply_slices(pool, rule, discovered, slices)
+                await asyncio.sleep(PLAN_INTERVAL_S)
+        finally:
+            task.cancel()
+            await client.close()
+
+    def _apply_slices(
+        self, pool: str, rule: Discovery, discovered: DiscoveredPool, slices: Reflector[EndpointSlice]
+    ) -> None:
+        """Unlike DNS, Kubernetes can empty a pool: it gives the addresses of old pods to others."""
+        servers = discovered.servers
+        problem = slices.problem
+        if not problem and not any(slices.objects):
+            problem = f"{rule.kubernetes} has no EndpointSlices: create the Service, or fix its name"
+            if discovered.resolved_at is not None:  # it was deleted, so this is no typo
+                servers = ()
+        elif not problem:
+            try:
+                servers = servers_at_pods(rule, slices.objects)
+                discovered.resolved_at = time.monotonic()
+            except KubernetesError as error:
+                problem = str(error)
+        self._update(pool, discovered, servers, problem)
+
+    def _update(
+        self, pool: str, discovered: DiscoveredPool, servers: tuple[Server, ...], problem: str
+    ) -> None:
+        """Log, save and publish the result of a lookup."""
+        if problem and problem != discovered.problem:
+            text = f"pool {pool}: discovery failed; keeping {len(servers)} known servers"
+            emit(log, "discovery", pool, "failed", text, reason=problem)
+        elif servers != discovered.servers or problem != discovered.problem:
+            source = "in Kubernetes" if discovered.rule and discovered.rule.kubernetes else "by DNS"
+            text = f"pool {pool}: discovered {counted(len(servers), 'server')} {source}"
+            emit(log, "discovery", pool, "resolved", text, level=logging.INFO, ttl_s=discovered.ttl_s)
+        discovered.servers = servers
+        discovered.problem = problem
+        if self.servers_by_pool != self._plans.discovered_servers:
+            self._save()
+            self._plans.set_discovered_servers(self.servers_by_pool)
 
     # State and status
 
     def _save(self) -> None:
         pools = {
             name: [
-                SavedServer(server.id, server.host, server.port, server.weight, server.priority)
+                SavedServer(server.id, server.host, server.port, server.weight, server.priority, server.zone, server.draining)
                 for server in servers
             ]
             for name, servers in self.servers_by_pool.items()
@@ -174,8 +218,8 @@ class ServerDiscovery(Component):
     def _restore(self, document: JsonObject) -> None:
         for name, rows in from_json(dict[str, list[SavedServer]], document).items():
             servers = tuple(
-                Server(row.id, row.host, row.port, row.weight, priority=row.priority)
-                for row in rows[:SERVERS_MAX]
+                Server(row.id, row.host, row.port, row.weight, priority=row.priority, zone=row.zone, draining=row.draining)
+                for row in rows[:PODS_MAX]
             )
             self.pools[name] = DiscoveredPool(servers=servers)
 
@@ -183,8 +227,8 @@ class ServerDiscovery(Component):
         now = time.monotonic()
         pools = {
             name: PoolDiscovery(
-                name=pool.rule.name,
-                type=pool.rule.kind,
+                name=pool.rule.kubernetes or pool.rule.name,
+                type="kubernetes" if pool.rule.kubernetes else pool.rule.kind,
                 servers=[server.id for server in pool.servers],
                 ttl_s=pool.ttl_s,
                 age_s=None if pool.resolved_at is None else round(now - pool.resolved_at, 1),
@@ -201,15 +245,35 @@ class ServerDiscovery(Component):
             put("gslb_discovery_servers", len(discovered.servers), pool=pool)
 
 
+def _slices_of(
+    rule: Discovery, client: KubernetesClient, on_change: Callable[[], None]
+) -> Reflector[EndpointSlice]:
+    namespace, service = rule.kubernetes.partition(":")[0].split("/")
+    return Reflector(client, ENDPOINT_SLICES, on_change, namespace, f"{SERVICE_LABEL}={service}")
+
+
+async def _list_pods(rule: Discovery) -> tuple[Server, ...]:
+    client = KubernetesClient()
+    try:
+        slices = _slices_of(rule, client, lambda: None)
+        await slices.list()
+    finally:
+        await client.close()
+    return servers_at_pods(rule, slices.objects)
+
+
 async def resolve(rule: Discovery) -> tuple[tuple[Server, ...], float]:
-    """Resolve the name of a discovery rule.
+    """Look up the servers of a discovery rule once.
 
     Returns:
         The servers, and their TTL in seconds.
 
     Raises:
-        NoReply: If a lookup fails.
+        NoReply: If a DNS lookup fails.
+        KubernetesError: If the pods can't be listed.
     """
+    if rule.kubernetes:
+        return await _list_pods(rule), 0.0
     resolvers = list(rule.resolvers) or system_resolvers()
     reply = await lookup(resolvers, rule.name, rule.kind)
     if rule.kind != "SRV":

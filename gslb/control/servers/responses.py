@@ -14,7 +14,7 @@ PartialSettings = Mapping[str, SettingValue]
 ServerOrigin = Annotated[
     Literal["declared", "registered", "orphan"],
     doc(
-        "declared: configured, or discovered by DNS; registered: added at run time; "
+        "declared: configured, or discovered; registered: added at run time; "
         "orphan: its pool or its declaration no longer exists"
     ),
 ]
@@ -147,10 +147,10 @@ class RegistryStatus:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PoolDiscovery:
-    """The DNS discovery of one pool."""
+    """The discovery of one pool."""
 
-    name: Annotated[str, doc("the DNS name")]
-    type: Literal["A", "AAAA", "SRV"]
+    name: Annotated[str, doc("the DNS name, or the Kubernetes Service")]
+    type: Literal["A", "AAAA", "SRV", "kubernetes"]
     servers: Annotated[Sequence[str], doc("the ids of the discovered servers")]
     ttl_s: float
     age_s: Annotated[float | None, doc("the time since the last successful lookup")]
@@ -159,6 +159,6 @@ class PoolDiscovery:
 
 @dataclass(frozen=True, slots=True)
 class DiscoveryStatus:
-    """The pools of a region node that discover their servers by DNS."""
+    """The pools of a region node that discover their servers."""
 
     discovery: Mapping[str, PoolDiscovery] = field(default_factory=dict)

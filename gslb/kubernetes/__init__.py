@@ -1,0 +1,1 @@
+"""Reads host names and endpoints from the API server of a Kubernetes cluster."""

@@ -1,0 +1,163 @@
+"""Lists and watches objects at a Kubernetes API server, with the credentials of a service account.
+
+CONTRIBUTING.md explains why this uses no client library.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import ssl
+from collections.abc import AsyncIterator, Callable, Mapping
+from http import HTTPStatus
+from pathlib import Path
+
+import aiohttp
+from aiohttp.http import HttpProcessingError
+
+from gslb import __version__
+from gslb.common.json_documents import JsonObject
+from gslb.errors import KubernetesError
+from gslb.model.units import host_port
+
+ACCOUNT_DIRECTORY = "/var/run/secrets/kubernetes.io/serviceaccount"
+CONNECT_S = 3.0
+# The server ends each watch after WATCH_S, so a longer silence means that it is frozen or cut off.
+# It also checks the rights only when a watch begins.
+WATCH_S = 10
+SILENCE_MAX_S = WATCH_S + 5.0
+PAGE_OBJECTS = 250
+DOCUMENT_BYTES_MAX = 8 << 20  # a page or an event; Kubernetes accepts objects of up to 3 MiB
+MESSAGE_BYTES_MAX = 4096
+
+
+class KubernetesClient:
+    """The API server that the environment names, as it does in every pod. Call `close` at the end.
+
+    Raises:
+        KubernetesError: If the environment names none.
+    """
+
+    def __init__(self) -> None:
+        host = os.environ.get("KUBERNETES_SERVICE_HOST", "")
+        port = os.environ.get("KUBERNETES_SERVICE_PORT", "443")
+        if not host or not port.isdecimal():
+            raise KubernetesError(
+                "no Kubernetes API server is known: outside a pod, set KUBERNETES_SERVICE_HOST, "
+                "KUBERNETES_SERVICE_PORT and GSLB_SERVICE_ACCOUNT (see docs/watcher.md)"
+            )
+        self._url = f"https://{host_port(host, int(port))}"
+        self._account = Path(os.environ.get("GSLB_SERVICE_ACCOUNT", ACCOUNT_DIRECTORY))
+        self._authority = ""
+        self._tls: ssl.SSLContext | None = None
+        self._session = aiohttp.ClientSession(
+            timeout=aiohttp.ClientTimeout(connect=CONNECT_S, sock_read=SILENCE_MAX_S),
+            headers={"User-Agent": f"gslb/{__version__}"},
+        )
+
+    async def close(self) -> None:
+        await self._session.close()
+
+    async def list(self, path: str, selector: str, on_object: Callable[[JsonObject], None]) -> str:
+        """Pass each object with the labels of `selector` on, and return the version of the list.
+
+        Raises:
+            KubernetesError: The list is incomplete.
+        """
+        page_objects = PAGE_OBJECTS
+        position = ""
+        while True:
+            query = {"labelSelector": selector, "limit": str(page_objects), "continue": position}
+            async with self._get(path, query) as response:
+                body = await _read(response, DOCUMENT_BYTES_MAX)
+                if len(body) > DOCUMENT_BYTES_MAX and page_objects > 1:
+                    page_objects = max(1, page_objects // 4)
+                    continue
+                if len(body) < DOCUMENT_BYTES_MAX // 4:
+                    page_objects = min(2 * page_objects, PAGE_OBJECTS)
+                page = json.loads(body)
+                for item in page.pop("items") or ():
+                    on_object(item)
+                position = page["metadata"].get("continue")
+                if not position:
+                    return str(page["metadata"]["resourceVersion"])
+
+    async def watch(
+        self, path: str, selector: str, version: str, on_event: Callable[[str, JsonObject], None]
+    ) -> str:
+        """Pass the changes after `version` on for WATCH_S, and return the version after them.
+
+        Raises:
+            KubernetesError: With the status 410 if the server has forgotten `version`.
+        """
+        query = {
+            "labelSelector": selector,
+            "watch": "true",
+            "resourceVersion": version,
+            "allowWatchBookmarks": "true",
+            "timeoutSeconds": str(WATCH_S),
+        }
+        async with self._get(path, query) as response:
+            while line := await response.content.readline(max_line_length=DOCUMENT_BYTES_MAX):
+                event = json.loads(line)
+                item = event["object"]
+                if event["type"] == "ERROR":  # the response has already begun with the status 200
+                    raise self._refusal(path, item["code"], item.get("message", ""))
+                if event["type"] != "BOOKMARK":
+                    on_event(event["type"], item)
+                version = item["metadata"]["resourceVersion"]
+        return version
+
+    @contextlib.asynccontextmanager
+    async def _get(
+        self, path: str, query: Mapping[str, str]
+    ) -> AsyncIterator[aiohttp.ClientResponse]:
+        """Send a request. Any failure, also while its body is parsed, is a KubernetesError."""
+        url = self._url + path
+        try:
+            token, tls = self._credentials()
+            headers = {"Authorization": f"Bearer {token}"}
+            async with self._session.get(
+                url, params=query, headers=headers, ssl=tls, allow_redirects=False
+            ) as response:
+                if response.status != HTTPStatus.OK:
+                    raise self._refusal(path, response.status, await _message(response))
+                yield response
+        except TimeoutError:
+            raise KubernetesError(f"{url}: the API server doesn't respond") from None
+        except (aiohttp.ClientError, HttpProcessingError, OSError) as error:
+            raise KubernetesError(f"{url}: {error}") from None
+        except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
+            raise KubernetesError(f"{url}: invalid response: {error}") from None
+
+    def _credentials(self) -> tuple[str, ssl.SSLContext]:
+        """Read the token and the CA. The kubelet replaces both while the pod runs."""
+        authority = (self._account / "ca.crt").read_text()
+        if self._tls is None or authority != self._authority:
+            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            tls.load_verify_locations(cadata=authority)
+            self._tls = tls
+            self._authority = authority
+        return (self._account / "token").read_text().strip(), self._tls
+
+    def _refusal(self, path: str, status: int, message: str) -> KubernetesError:
+        if status == HTTPStatus.FORBIDDEN:
+            message = "allow the service account to list and watch these objects"
+        return KubernetesError(f"{self._url}{path}: status {status}: {message}", status)
+
+
+async def _read(response: aiohttp.ClientResponse, size_max: int) -> bytearray:
+    """Read a body, but stop as soon as it exceeds `size_max`."""
+    body = bytearray()
+    while len(body) <= size_max and (chunk := await response.content.readany()):
+        body += chunk
+    return body
+
+
+async def _message(response: aiohttp.ClientResponse) -> str:
+    """Return the server's explanation of an error."""
+    try:
+        return str(json.loads(await _read(response, MESSAGE_BYTES_MAX))["message"])
+    except (ValueError, KeyError, TypeError):
+        return response.reason or ""

@@ -1,0 +1,251 @@
+"""Reduces the JSON of Kubernetes objects to the few values that gslb needs.
+
+Addresses in the status of an Ingress, a Gateway or a Service are deliberately not read: behind NAT
+they are private. DNS answers contain only addresses from the configuration.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from sys import intern
+from typing import Generic, NamedTuple, TypeVar
+
+from gslb.common.json_documents import JsonObject
+
+HOSTNAMES_ANNOTATION = "gslb/hostnames"
+IGNORE_ANNOTATION = "gslb/ignore"
+SERVICE_LABEL = "kubernetes.io/service-name"
+SOLVER_LABEL = "acme.cert-manager.io/http01-solver"
+CHALLENGE_PATH = "/.well-known/acme-challenge"
+GATEWAY_GROUP = "gateway.networking.k8s.io"
+# For each namespace and kind:
+ENTRIES_MAX = 20_000  # pairs of a host name and a backend
+ENDPOINTS_MAX = 200_000
+HOST_CHARACTERS_MAX = 255  # longer than any valid name
+
+
+class ServiceName(NamedTuple):
+    """Identifies a Service."""
+
+    namespace: str
+    name: str
+
+
+# None is a backend other than a Service, such as a bucket. It has no endpoints to count.
+Backends = tuple[ServiceName | None, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class KubernetesObject:
+    """What all objects have. `created` is an RFC 3339 time in UTC, so it sorts as text."""
+
+    namespace: str
+    name: str
+    created: str
+
+    @property
+    def size(self) -> int:
+        """How much of its namespace's limit it uses."""
+        return 1
+
+
+@dataclass(frozen=True, slots=True)
+class HostSource(KubernetesObject):
+    """An Ingress, a route or a Service.
+
+    Attributes:
+        hosts: Its host names, which may be invalid, each with its backends.
+        is_external: Whether it is a Service of type ExternalName.
+    """
+
+    hosts: tuple[tuple[str, Backends], ...]
+    is_external: bool = False
+
+    @property
+    def size(self) -> int:
+        return sum(len(backends) or 1 for _, backends in self.hosts) or 1
+
+
+class PodEndpoint(NamedTuple):
+    """One address of a pod. If it belongs to no pod, `pod` is the address, too."""
+
+    pod: str
+    address: str
+    zone: str
+    is_serving: bool
+    is_terminating: bool
+
+
+@dataclass(frozen=True, slots=True)
+class EndpointSlice(KubernetesObject):
+    """Some of the endpoints of a Service, and their TCP ports with the names."""
+
+    service: str
+    address_type: str
+    ports: tuple[tuple[str, int], ...]
+    endpoints: tuple[PodEndpoint, ...]
+
+    @property
+    def size(self) -> int:
+        return 1 + len(self.ports) + len(self.endpoints)
+
+
+T = TypeVar("T", bound=KubernetesObject)
+
+
+@dataclass(frozen=True, slots=True)
+class ObjectKind(Generic[T]):
+    """A kind of objects.
+
+    Attributes:
+        api: The path of its group and version.
+        plural: Its name in paths and in RBAC rules.
+        convert: Reduces an object, or returns None if it is of no interest.
+        size_max: The limit for one namespace: see ObjectTable.
+        is_optional: Whether a cluster may lack this kind.
+    """
+
+    api: str
+    plural: str
+    convert: Callable[[JsonObject], T | None]
+    size_max: int = ENTRIES_MAX
+    is_optional: bool = False
+
+    def path(self, namespace: str) -> str:
+        """Return the path of the objects in a namespace, or with "" in all."""
+        scope = f"/namespaces/{namespace}" if namespace else ""
+        return f"{self.api}{scope}/{self.plural}"
+
+
+def _identity(document: JsonObject) -> tuple[str, str, str]:
+    metadata = document["metadata"]
+    return intern(metadata["namespace"]), metadata["name"], intern(metadata["creationTimestamp"])
+
+
+def _source(document: JsonObject, hosts: Iterable[tuple[str, Backends]]) -> HostSource | None:
+    metadata = document["metadata"]
+    is_solver = SOLVER_LABEL in metadata.get("labels", {})
+    is_ignored = metadata.get("annotations", {}).get(IGNORE_ANNOTATION) == "true"
+    # Controllers take down the route of an object that is being deleted, and then its finalizer.
+    if is_solver or is_ignored or "deletionTimestamp" in metadata:
+        return None
+    named = tuple(
+        (host.lower().removesuffix(".")[:HOST_CHARACTERS_MAX], backends)
+        for host, backends in hosts
+        if host
+    )
+    return HostSource(*_identity(document), named) if named else None
+
+
+def _from_ingress(document: JsonObject) -> HostSource | None:
+    namespace, _, _ = _identity(document)
+    spec = document["spec"]
+    default_paths = [{"backend": spec.get("defaultBackend", {})}]
+    hosts = []
+    for rule in spec.get("rules", ()):
+        backends = [
+            _ingress_backend(namespace, path["backend"])
+            for path in rule.get("http", {}).get("paths") or default_paths
+            if not path.get("path", "").startswith(CHALLENGE_PATH)
+        ]
+        if backends:
+            hosts.append((rule.get("host", ""), tuple(dict.fromkeys(backends))))
+    return _source(document, hosts)
+
+
+def _ingress_backend(namespace: str, backend: JsonObject) -> ServiceName | None:
+    service = backend.get("service")
+    # With this port, the AWS Load Balancer Controller takes the name for an action, like a redirect.
+    if service is None or service["port"].get("name") == "use-annotation":
+        return None
+    return ServiceName(namespace, service["name"])
+
+
+def _from_route(document: JsonObject) -> HostSource | None:
+    """Convert an HTTPRoute or a GRPCRoute."""
+    namespace, _, _ = _identity(document)
+    spec = document["spec"]
+    rules = [rule for rule in spec.get("rules", ()) if not _is_challenge(rule)]
+    if not rules or not _is_attached(document):
+        return None
+    backends: list[ServiceName | None] = []
+    for rule in rules:
+        if rule.get("filters") and not rule.get("backendRefs"):  # such as a redirect
+            backends.append(None)
+        backends += [
+            _route_backend(namespace, reference)
+            for reference in rule.get("backendRefs", ())
+            if reference.get("weight") != 0
+        ]
+    unique = tuple(dict.fromkeys(backends))
+    return _source(document, [(host, unique) for host in spec.get("hostnames", ())])
+
+
+def _is_challenge(rule: JsonObject) -> bool:
+    paths = [match.get("path", {}).get("value", "") for match in rule.get("matches") or [{}]]
+    return all(path.startswith(CHALLENGE_PATH) for path in paths)
+
+
+def _is_attached(route: JsonObject) -> bool:
+    """Return whether a gateway has accepted the route. A Service as the parent means a mesh."""
+    return any(
+        condition["type"] == "Accepted" and condition["status"] == "True"
+        for parent in route.get("status", {}).get("parents", ())
+        if parent["parentRef"].get("kind") != "Service"
+        for condition in parent.get("conditions", ())
+    )
+
+
+def _route_backend(namespace: str, reference: JsonObject) -> ServiceName | None:
+    if reference.get("group") or reference.get("kind", "Service") != "Service":
+        return None
+    return ServiceName(intern(reference.get("namespace", namespace)), intern(reference["name"]))
+
+
+def _from_service(document: JsonObject) -> HostSource | None:
+    namespace, name, created = _identity(document)
+    service_type = document["spec"].get("type")
+    if service_type == "ExternalName":
+        return HostSource(namespace, name, created, (), is_external=True)
+    if service_type != "LoadBalancer":
+        return None
+    hosts = document["metadata"].get("annotations", {}).get(HOSTNAMES_ANNOTATION, "")
+    backends = (ServiceName(namespace, name),)
+    return _source(document, [(host.strip(), backends) for host in hosts.split(",")])
+
+
+def _from_slice(document: JsonObject) -> EndpointSlice | None:
+    service = document["metadata"].get("labels", {}).get(SERVICE_LABEL)
+    if service is None:
+        return None
+    ports = tuple(
+        (intern(port.get("name", "")), port["port"])
+        for port in document.get("ports") or ()
+        if port.get("port") and port.get("protocol", "TCP") == "TCP"
+    )
+    endpoints = tuple(_endpoint(endpoint) for endpoint in document.get("endpoints") or ())
+    address_type = intern(document["addressType"])
+    return EndpointSlice(*_identity(document), service, address_type, ports, endpoints)
+
+
+def _endpoint(endpoint: JsonObject) -> PodEndpoint:
+    address = endpoint["addresses"][0]
+    conditions = endpoint.get("conditions", {})
+    is_terminating = conditions.get("terminating", False)
+    # `ready` respects publishNotReadyAddresses, but says nothing about a terminating pod.
+    is_serving = conditions.get("serving" if is_terminating else "ready", True)
+    # Kubernetes doesn't limit the length of these two.
+    pod = endpoint.get("targetRef", {}).get("name", address)[:HOST_CHARACTERS_MAX]
+    zone = endpoint.get("zone", "")[:HOST_CHARACTERS_MAX]
+    return PodEndpoint(pod, address, intern(zone), is_serving, is_terminating)
+
+
+INGRESSES = ObjectKind("/apis/networking.k8s.io/v1", "ingresses", _from_ingress)
+HTTP_ROUTES = ObjectKind(f"/apis/{GATEWAY_GROUP}/v1", "httproutes", _from_route, is_optional=True)
+GRPC_ROUTES = ObjectKind(f"/apis/{GATEWAY_GROUP}/v1", "grpcroutes", _from_route, is_optional=True)
+SERVICES = ObjectKind("/api/v1", "services", _from_service)
+HOST_SOURCES = (INGRESSES, HTTP_ROUTES, GRPC_ROUTES, SERVICES)
+ENDPOINT_SLICES = ObjectKind(
+    "/apis/discovery.k8s.io/v1", "endpointslices", _from_slice, ENDPOINTS_MAX
+)

@@ -1,0 +1,125 @@
+"""Keeps a local copy of the objects of one kind, by listing and then watching them.
+
+A list replaces the copy only when it is complete. Every failure leads to a new list: the server may
+have been restored from a backup, and would then never send the events after the last known version.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable
+from http import HTTPStatus
+from typing import Generic
+
+from gslb.common.json_documents import JsonObject
+from gslb.common.logs import is_repeat
+from gslb.errors import KubernetesError
+from gslb.kubernetes.client import KubernetesClient
+from gslb.kubernetes.object_table import ObjectTable
+from gslb.kubernetes.objects import ObjectKind, T
+
+RETRY_MIN_S = 0.5
+RETRY_MAX_S = 8.0
+RELIST_S = 60.0  # between two lists that only look for objects beyond a namespace's limit
+# A server that is starting may not know its custom resources yet. A kind that had objects counts as
+# uninstalled only after so many lists in a row have found it missing, which takes about a minute.
+MISSING_LISTS = 10
+NOT_LISTED = "the first list is not complete yet"
+
+log = logging.getLogger("gslb.kubernetes")
+
+
+class Reflector(Generic[T]):
+    """Follows the objects of one kind, in one namespace or in all.
+
+    Attributes:
+        objects: The last known objects.
+        problem: Why they may be outdated; "" if they are current.
+    """
+
+    def __init__(
+        self,
+        client: KubernetesClient,
+        kind: ObjectKind[T],
+        on_change: Callable[[], None],
+        namespace: str = "",
+        selector: str = "",
+    ) -> None:
+        self._client = client
+        self.kind = kind
+        self._on_change = on_change
+        self._path = kind.path(namespace)
+        self._selector = selector
+        self._retry_s = RETRY_MIN_S
+        self._missing_lists = 0
+        self.objects: ObjectTable[T] = ObjectTable(kind.size_max)
+        self.problem = NOT_LISTED
+
+    async def run(self) -> None:
+        """Keep `objects` and `problem` current until cancelled."""
+        while True:
+            try:
+                await self._watch(await self.list())
+            except KubernetesError as error:
+                self._record_failure(error)
+                await asyncio.sleep(self._retry_s)
+                self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)
+
+    async def list(self) -> str:
+        """Replace all objects, and return their version. Raises KubernetesError."""
+        objects: ObjectTable[T] = ObjectTable(self.kind.size_max)
+
+        def add(document: JsonObject) -> None:
+            if (item := self._convert(document)) is not None:
+                objects.add_listed(item)
+
+        version = await self._client.list(self._path, self._selector, add)
+        objects.end_list()
+        self.objects = objects
+        self.problem = ""
+        self._missing_lists = 0
+        self._on_change()
+        return version
+
+    async def _watch(self, version: str) -> None:
+        """Apply changes until a new list is needed."""
+        relist_at = time.monotonic() + RELIST_S
+        while not self.objects.needs_list or time.monotonic() < relist_at:
+            next_at = time.monotonic() + RETRY_MIN_S  # a server that stops ends watches at once
+            version = await self._client.watch(self._path, self._selector, version, self._apply)
+            self._retry_s = RETRY_MIN_S
+            await asyncio.sleep(next_at - time.monotonic())
+
+    def _apply(self, event: str, document: JsonObject) -> None:
+        item = None if event == "DELETED" else self._convert(document)
+        if item is None:
+            metadata = document["metadata"]
+            has_changed = self.objects.remove(metadata["namespace"], metadata["name"])
+        else:
+            has_changed = self.objects.put(item)
+        if has_changed:
+            self._on_change()
+
+    def _convert(self, document: JsonObject) -> T | None:
+        """Return what counts of an object. A malformed one must not hide all others."""
+        try:
+            return self.kind.convert(document)
+        except (ValueError, LookupError, TypeError, AttributeError) as error:
+            metadata = document["metadata"]
+            if not is_repeat("malformed", self.kind.plural, metadata["namespace"]):
+                name = f"{self.kind.plural} {metadata['namespace']}/{metadata['name']}"
+                log.warning("%s is malformed, and is ignored", name, extra={"reason": repr(error)})
+            return None
+
+    def _record_failure(self, error: KubernetesError) -> None:
+        problem = str(error)
+        is_missing = self.kind.is_optional and error.status == HTTPStatus.NOT_FOUND
+        self._missing_lists = self._missing_lists + 1 if is_missing else 0
+        if is_missing and (self._missing_lists >= MISSING_LISTS or not any(self.objects)):
+            self.objects = ObjectTable(self.kind.size_max)
+            problem = ""
+        if problem != self.problem:
+            self.problem = problem
+            self._on_change()
