@@ -10,6 +10,7 @@ import ast
 import gc
 import importlib
 import keyword
+import platform
 from pathlib import Path
 from typing import Any
 
@@ -173,6 +174,24 @@ def region(**options: Any) -> int:
     from gslb.node.start import run_node  # noqa: PLC0415 - other commands don't need it
 
     return run_node("region", **options)
+
+
+@cli.command()
+@click.option("--region", required=True, help="The region that this Kubernetes cluster is.")
+@own_config_option
+@click.option(
+    "--node-id",
+    default=platform.node,
+    help="A name that is unique among the region's watchers [default: the host name].",
+)
+def watcher(**options: Any) -> int:
+    """Run a Kubernetes watcher: it reports a cluster's host names to the edges.
+
+    It uses the service account of its pod. Signals: HUP reloads the keys, TERM stops.
+    """
+    from gslb.node.watcher import run_watcher  # noqa: PLC0415 - other commands don't need it
+
+    return run_watcher(**options)
 
 
 def main() -> None:

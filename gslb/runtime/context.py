@@ -150,7 +150,7 @@ class CommandLineSettings:
             operators = {**config.admin.operators, name: Operator(token, "operate")}
             config = config.model_copy(update={"admin": replace(config.admin, operators=operators)})
 
-        if self.zone is not None:
+        if self.zone:  # the Helm chart passes "" for a pod without a zone
             regions = {}
             for name, region in config.regions.items():
                 balancer = region.balancer

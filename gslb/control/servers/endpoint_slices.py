@@ -44,6 +44,8 @@ def servers_at_pods(rule: Discovery, slices: Iterable[EndpointSlice]) -> tuple[S
     servers = list(by_id.values())[:PODS_MAX]
     if all(server.draining for server in servers):  # as in kube-proxy: they are better than none
         servers = [replace(server, draining=False) for server in servers]
+    # With a weight, replaced pods would count as lost capacity, and a deploy would move clients.
+    servers = [replace(server, weight=0) if server.draining else server for server in servers]
     return tuple(sorted(servers, key=lambda server: server.id))
 
 

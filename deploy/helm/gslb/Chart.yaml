@@ -1,0 +1,7 @@
+apiVersion: v2
+name: gslb
+description: A global server load balancer for Kubernetes clusters and virtual machines
+type: application
+version: 0.3.0
+appVersion: 0.3.0
+kubeVersion: ">=1.27.0-0"

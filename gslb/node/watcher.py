@@ -1,0 +1,155 @@
+"""The process of `gslb watcher`: it reads a Kubernetes cluster, and publishes its claims."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+from itertools import chain
+from pathlib import Path
+from typing import Any
+
+from gslb.common import logs
+from gslb.common.tasks import keep_running
+from gslb.config.files.texts import volume_version
+from gslb.config.load import load
+from gslb.config.schema.config import Config
+from gslb.control.claims.cluster_objects import claims_of
+from gslb.control.claims.publisher import ClaimPublisher
+from gslb.errors import GslbError, NodeError, UnknownName
+from gslb.kubernetes.client import KubernetesClient
+from gslb.kubernetes.objects import ENDPOINT_SLICES, HOST_SOURCES
+from gslb.kubernetes.reflector import NOT_LISTED, Reflector
+from gslb.runtime.context import CLUSTER_KEY, CommandLineSettings
+
+PUBLISH_INTERVAL_S = 0.5  # changes within this time are published together
+CONFIG_POLL_S = 1.0
+
+log = logging.getLogger("gslb.kubernetes")
+
+
+class ClusterWatcher:
+    """Publishes the claims of a cluster while all kinds of objects are current, else the reason."""
+
+    def __init__(self, client: KubernetesClient, publisher: ClaimPublisher) -> None:
+        self._publisher = publisher
+        self._changed = asyncio.Event()
+        self._sources = [Reflector(client, kind, self._changed.set) for kind in HOST_SOURCES]
+        self._slices = Reflector(client, ENDPOINT_SLICES, self._changed.set)
+        self.reflectors: list[Reflector[Any]] = [*self._sources, self._slices]
+        self._problem = NOT_LISTED
+
+    async def run(self) -> None:
+        """Publish until cancelled. The caller runs the `reflectors`."""
+        while True:
+            self._changed.clear()
+            self._publish()
+            await asyncio.sleep(PUBLISH_INTERVAL_S)
+            await self._changed.wait()
+
+    def _publish(self) -> None:
+        problems = (reflector.problem for reflector in self.reflectors if reflector.problem)
+        problem = next(problems, "")
+        self._log_change(problem)
+        if problem:
+            self._publisher.report_error(problem)
+            return
+        self._log_limits()
+        sources = chain.from_iterable(reflector.objects for reflector in self._sources)
+        self._publisher.publish(claims_of(sources, self._slices.objects))
+
+    def _log_change(self, problem: str) -> None:
+        if problem and problem != self._problem:
+            log.warning("can't read the cluster; its claims stay", extra={"reason": problem})
+        elif self._problem and not problem:
+            log.info("all objects are read; the claims follow the cluster")
+        self._problem = problem
+
+    def _log_limits(self) -> None:
+        for reflector in self.reflectors:
+            kind = reflector.kind
+            for namespace in reflector.objects.truncated:
+                if not logs.is_repeat("truncated", kind.plural, namespace):
+                    log.warning(
+                        "namespace %s has reached the limit of %d entries in %s: ignoring the newest",
+                        namespace,
+                        kind.size_max,
+                        kind.plural,
+                    )
+
+
+class _WatcherConfig:
+    """The configuration of a watcher. It uses only the cluster's name, Redis, the keys and `log`."""
+
+    def __init__(self, directory: Path, region: str) -> None:
+        self._directory = directory
+        self._region = region
+        self._volume: str | None = volume_version(directory)
+        self.first = self._load()
+
+    def request_reload(self) -> None:
+        self._volume = None
+
+    async def follow(self, publisher: ClaimPublisher) -> None:
+        """Apply new keys after SIGHUP, or when the Kubernetes volume has changed."""
+        while True:
+            await asyncio.sleep(CONFIG_POLL_S)
+            volume = volume_version(self._directory)
+            if volume == self._volume:
+                continue
+            self._volume = volume
+            try:
+                config = await asyncio.to_thread(self._load)
+            except GslbError as error:
+                log.error("the new configuration is rejected", extra={"reason": str(error)})
+                continue
+            publisher.configure(config)
+            log.info("the configuration is reloaded")
+            if (config.cluster, config.state.redis) != (self.first.cluster, self.first.state.redis):
+                log.warning("`cluster` or `state.redis` has changed: restart the watcher")
+
+    def _load(self) -> Config:
+        config = load(self._directory, environment=dict(os.environ), geo_files=False)
+        if self._region not in config.regions:
+            raise UnknownName("region", self._region, config.regions)
+        if not config.state.redis:
+            raise NodeError(f"{self._directory}/gslb.yaml: a watcher needs Redis: set state.redis")
+        return CommandLineSettings(cluster_key=os.environ.get(CLUSTER_KEY, "")).apply_to(config)
+
+
+def run_watcher(directory: Path, region: str, node_id: str) -> int:
+    """Run until SIGTERM or SIGINT, and return the exit code. Raises GslbError if it can't start."""
+    config = _WatcherConfig(directory, region)
+    node_log = logs.NodeLog()
+    node_log.configure(config.first.log.format, config.first.log.level, f"{region}/{node_id}")
+    logs.install(node_log)
+    if region not in config.first.watched_regions:
+        log.warning("no service with `from: kubernetes` uses the claims of %s yet", region)
+    asyncio.run(_run(config, region, node_id))
+    return 0
+
+
+async def _run(config: _WatcherConfig, region: str, node_id: str) -> None:
+    stopped = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    loop.add_signal_handler(signal.SIGTERM, stopped.set)
+    loop.add_signal_handler(signal.SIGINT, stopped.set)
+    loop.add_signal_handler(signal.SIGHUP, config.request_reload)
+
+    publisher = ClaimPublisher(config.first, region, node_id)
+    client = KubernetesClient()
+    watcher = ClusterWatcher(client, publisher)
+    tasks = [
+        keep_running("the publisher", publisher.run),
+        keep_running("the claims", watcher.run),
+        keep_running("reloads", lambda: config.follow(publisher)),
+        *(keep_running(f"the watch of {each.kind.plural}", each.run) for each in watcher.reflectors),
+    ]
+    await stopped.wait()
+
+    for task in tasks:
+        task.cancel()
+    await asyncio.wait(tasks)
+    await client.close()
+    await publisher.close()
