@@ -11,7 +11,7 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo check test test-all lint format reference lint-ci docs guards image screenshots bench compare-failures sessions clients drill-report simulate soak attack combinations differential failover-load apps testssl acme-faults fuzz fuzz-codec fuzz-udp lock newest clean fresh oldest
+.PHONY: help .venv demo check test test-all lint format reference lint-ci docs guards image screenshots bench compare-failures sessions clients drill-report simulate soak attack combinations differential failover-load apps testssl acme-faults kubernetes fuzz fuzz-codec fuzz-udp lock newest clean fresh oldest
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 18
@@ -44,6 +44,12 @@ SPEEDUPS := hatch_build.py gslb/edge/dns/_speedups.c
 # Debian has no actionlint, and its wrapper on PyPI downloads the program during the installation.
 .cache/actionlint/.installed: .ci/actionlint.txt
 	@command -v micromamba >/dev/null || { echo "actionlint comes from conda-forge: install micromamba first" >&2; exit 1; }
+	rm -rf $(@D)
+	micromamba create --quiet --yes --prefix $(CURDIR)/$(@D) --channel conda-forge --file $<
+	@touch $@
+
+.cache/kubernetes/.installed: .ci/kubernetes.txt
+	@command -v micromamba >/dev/null || { echo "Kubernetes comes from conda-forge: install micromamba first" >&2; exit 1; }
 	rm -rf $(@D)
 	micromamba create --quiet --yes --prefix $(CURDIR)/$(@D) --channel conda-forge --file $<
 	@touch $@
@@ -92,9 +98,11 @@ test: .venv/.tools  ## run the tests that need nothing outside .venv, as any use
 
 test-all: .venv/.tools  ## run all tests, also those that need other programs, root or real time; lists what it had to skip
 	@.ci/apt $$($(BIN)/python -m tests.support.needs) || true
-	@# Debian has no Traefik. Without it and without micromamba, its test is skipped.
+	@# Debian has no Traefik and no Helm. Without them and without micromamba, their tests are skipped.
 	@command -v traefik .cache/traefik/bin/traefik >/dev/null || ! command -v micromamba >/dev/null \
 		|| micromamba create -qy -p $(CURDIR)/.cache/traefik -c conda-forge 'traefik=3' || true
+	@command -v helm .cache/helm/bin/helm >/dev/null || ! command -v micromamba >/dev/null \
+		|| micromamba create -qy -p $(CURDIR)/.cache/helm -c conda-forge $$(grep helm .ci/kubernetes.txt) || true
 	$(BIN)/pytest $(REPEATABLE) $(IN_PARALLEL) $(call workers,3) $(PYTEST)
 
 guards: .venv/.tools  ## remove each guard from a copy of the code: a test must fail
@@ -166,6 +174,10 @@ testssl: .venv/.tools  ## scan a TLS listener and nginx with testssl.sh: it must
 acme-faults: .venv/.tools  ## order certificates from Pebble while an edge is killed, Redis is lost and the clock jumps
 	.ci/apt pebble:pebble redis-server:redis-server unbound:unbound knotd:knot nsd:nsd
 	$(BIN)/pytest -s --require-programs tests/e2e/acme_faults.py
+
+kubernetes: .venv/.tools .cache/kubernetes/.installed  ## test the watcher and the Helm chart with two real Kubernetes API servers; PYTEST="-k 'not size'" is shorter
+	.ci/apt ip:iproute2 redis-server:redis-server
+	PATH="$(CURDIR)/.cache/kubernetes/bin:$$PATH" $(BIN)/pytest -s -p no:randomly --require-programs tests/kubernetes/proof.py $(PYTEST)
 
 fuzz: .venv/.tools  ## search for inputs that are slow to process, for MINUTES
 	$(BIN)/python -m tests.attack.fuzz --minutes $(MINUTES)

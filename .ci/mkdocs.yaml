@@ -49,6 +49,9 @@ nav:
       - Set up:
           - Set up a cluster: init.md
           - Deploy and upgrade: deploy.md
+          - Connect Kubernetes clusters: kubernetes.md
+          - Install with Helm: helm.md
+          - Run the Kubernetes watcher: watcher.md
           - Apply a change: apply.md
           - Migrate a domain: migration.md
           - Come from nginx, HAProxy or Traefik: coming-from.md
@@ -65,7 +68,7 @@ nav:
           - Audit a name: audit.md
       - Manage servers:
           - Add and remove servers: registry.md
-          - Discover servers by DNS: discovery.md
+          - Discover servers: discovery.md
           - Scale automatically: scaling.md
       - Contribute: repository/CONTRIBUTING.md
       - Simulate a cluster: simulation.md

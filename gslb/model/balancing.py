@@ -258,13 +258,19 @@ class Queue:
 class Discovery:
     """Servers from DNS or Kubernetes. They stay if a lookup fails: see docs/discovery.md."""
 
-    name: Annotated[HostName, NullIs(""), doc("the full DNS name; for SRV like `_http._tcp.app.example.com`")] = ""
+    name: Annotated[
+        HostName, NullIs(""), doc("the full DNS name; for SRV like `_http._tcp.app.example.com`")
+    ] = ""
     kind: Annotated[
         Literal["A", "AAAA", "SRV"],
         doc("the record type; SRV has port, weight and priority", name="type"),
     ] = "A"
     port: Annotated[
-        int, Ge(1), Le(PORT_MAX), NullIs(0), doc("the servers' port, for A and AAAA; optional for `kubernetes`")
+        int,
+        Ge(1),
+        Le(PORT_MAX),
+        NullIs(0),
+        doc("the servers' port, for A and AAAA; optional for `kubernetes`"),
     ] = 0
     resolvers: Annotated[
         tuple[Resolver, ...],

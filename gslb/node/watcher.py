@@ -144,7 +144,10 @@ async def _run(config: _WatcherConfig, region: str, node_id: str) -> None:
         keep_running("the publisher", publisher.run),
         keep_running("the claims", watcher.run),
         keep_running("reloads", lambda: config.follow(publisher)),
-        *(keep_running(f"the watch of {each.kind.plural}", each.run) for each in watcher.reflectors),
+        *(
+            keep_running(f"the watch of {each.kind.plural}", each.run)
+            for each in watcher.reflectors
+        ),
     ]
     await stopped.wait()
 

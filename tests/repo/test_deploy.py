@@ -1,4 +1,4 @@
-"""deploy/ is right as far as the tools here can tell: systemd, Compose, Kustomize, Prometheus, our own `check`."""
+"""deploy/ is right as far as the tools here can tell: systemd, Compose, Helm, Prometheus, our own `check`."""
 
 import fnmatch
 import ipaddress
@@ -41,30 +41,19 @@ def config_of(name, tmp_path):
     text = shared.read_text()
     assert IMAGE_GEO in text
     shared.write_text(text.replace(IMAGE_GEO, str(ROOT / "data/gslb-geo.mmdb")))
-    return load(folder, environment=environment_of(name))
+    return load(folder, environment=compose_environment())
 
 
 SECRETS = {"CLUSTER_KEY": "c" * 64, "REDIS_PASSWORD": "p" * 64}
 
 
-def environment_of(name):
-    """The variables that a deployment gives to an edge, with secrets as its first lines say to make them."""
-    if name == "compose":
-        given = yaml(COMPOSE)["services"]["edge-1"]["environment"]
-        return {
-            key: re.sub(r"\$\{(\w+)[^}]*\}", lambda match: SECRETS[match[1]], text)
-            for key, text in given.items()
-        }
-    (edge,) = (
-        manifest for manifest in of_kind("StatefulSet") if manifest["metadata"]["name"] == "edge"
-    )
-    variables = dict(SECRETS)
-    for variable in edge["spec"]["template"]["spec"]["containers"][0]["env"]:
-        if "value" in variable:
-            variables[variable["name"]] = re.sub(
-                r"\$\((\w+)\)", lambda match: variables[match[1]], variable["value"]
-            )
-    return variables
+def compose_environment():
+    """The variables that Compose gives to an edge, with secrets as its first lines say to make them."""
+    given = yaml(COMPOSE)["services"]["edge-1"]["environment"]
+    return {
+        key: re.sub(r"\$\{(\w+)[^}]*\}", lambda match: SECRETS[match[1]], text)
+        for key, text in given.items()
+    }
 
 
 # systemd
@@ -194,7 +183,7 @@ def test_images_have_a_version():
     texts = [
         DOCKERFILE,
         COMPOSE.read_text(),
-        *(path.read_text() for path in KUBERNETES.glob("*.yaml")),
+        (CHART / "values.yaml").read_text(),
     ]
     image_pattern = r"^(?:ARG PYTHON=|\s*(?:- )?image: (?:\$\{GSLB_IMAGE:-)?)([^\s}]+)"
     images = {name for text in texts for name in re.findall(image_pattern, text, re.MULTILINE)}
@@ -202,8 +191,8 @@ def test_images_have_a_version():
     assert [
         name for name in images - {"gslb"} if not re.search(r":\d+\.\d+\.\d+-|@sha256:", name)
     ] == []
-    (ours,) = yaml(KUBERNETES / "kustomization.yaml")["images"]
-    assert ours["newTag"] == __version__
+    chart = yaml(CHART / "Chart.yaml")
+    assert chart["version"] == chart["appVersion"] == __version__
 
 
 # Compose
@@ -279,122 +268,111 @@ def test_compose_keeps_state_and_rights_small():
         assert "healthcheck" in service or "GSLB_IMAGE" in service["image"]
 
 
-# Kubernetes
-
-KUBERNETES = DEPLOY / "kubernetes"
-
-
-@cache
-def manifests():
-    """The objects in the files that Kustomize reads."""
-    names = yaml(KUBERNETES / "kustomization.yaml")["resources"]
-    return [manifest for name in names for manifest in yaml_all((KUBERNETES / name).read_text())]
-
-
-def of_kind(*kinds):
-    return [manifest for manifest in manifests() if manifest["kind"] in kinds]
-
-
-@pytest.mark.needs("kubectl")
-def test_kustomize_builds_every_object():
-    done = subprocess.run(
-        ["kubectl", "kustomize", KUBERNETES], capture_output=True, text=True, check=True
-    )
-    built = {(manifest["kind"], manifest["metadata"]["name"]) for manifest in yaml_all(done.stdout)}
-    assert built == {
-        (manifest["kind"], manifest["metadata"]["name"]) for manifest in manifests()
-    } | {("ConfigMap", "gslb-config")}
-
-
-def test_kustomize_ships_every_file_of_the_configuration():
-    (generator,) = yaml(KUBERNETES / "kustomization.yaml")["configMapGenerator"]
-    assert sorted(generator["files"]) == sorted(
-        f"config/{path.name}" for path in (KUBERNETES / "config").iterdir()
-    )
-
-
-def test_services_and_probes_name_ports_that_are_there():
-    pods = {}
-    for manifest in of_kind("StatefulSet", "Deployment"):
-        template = manifest["spec"]["template"]
-        labels = template["metadata"]["labels"]
-        assert manifest["spec"]["selector"]["matchLabels"].items() <= labels.items()
-        (container,) = template["spec"]["containers"]
-        ports = {port["name"]: port for port in container["ports"]}
-        pods[manifest["metadata"]["name"]] = labels, ports
-        for probe in ("startupProbe", "readinessProbe"):
-            probe_spec = container.get(probe, {"tcpSocket": {"port": next(iter(ports))}})
-            assert (probe_spec.get("httpGet") or probe_spec["tcpSocket"])["port"] in ports
-        # the parent replaces what hangs; a stalled control harms nobody
-        assert "livenessProbe" not in container
-        assert template["spec"]["securityContext"]["runAsNonRoot"] is True
-        assert container["securityContext"]["capabilities"] == {"drop": ["ALL"]}
-    for manifest in of_kind("Service"):
-        chosen = [
-            ports
-            for labels, ports in pods.values()
-            if manifest["spec"]["selector"].items() <= labels.items()
-        ]
-        assert len(chosen) == 1, manifest["metadata"]["name"]
-        for wanted in manifest["spec"]["ports"]:
-            target = chosen[0][wanted["targetPort"]]
-            assert target.get("protocol", "TCP") == wanted.get("protocol", "TCP")
-
-
-def test_kubernetes_and_its_configuration_agree(tmp_path):
-    config = config_of("kubernetes", tmp_path)
-    sets = {manifest["metadata"]["name"]: manifest["spec"] for manifest in of_kind("StatefulSet")}
-    ports = {
-        name: {
-            port["name"]: port["containerPort"]
-            for port in spec["template"]["spec"]["containers"][0]["ports"]
-        }
-        for name, spec in sets.items()
-    }
-    assert set(config.edges) == {f"edge-{number}" for number in range(sets["edge"]["replicas"])}
-    edge = config.edge
-    dns = port(edge.dns.listen[0])
-    front = port(edge.frontdoor.listen[0].address)
-    admin = port(edge.admin.listen)
-    assert ports["edge"] == {"dns-udp": dns, "dns-tcp": dns, "http": front, "admin": admin}
-    regions = sets.keys() - {"edge"}
-    assert regions
-    for name in regions:
-        balancer = config.regions[name].balancer
-        assert ports[name] == {
-            "http": port(balancer.listen[0].address),
-            "admin": port(balancer.admin),
-        }
-        assert ["region", "--name", name] == sets[name]["template"]["spec"]["containers"][0][
-            "args"
-        ][:3]
-    hosts = {manifest["metadata"]["name"] for manifest in of_kind("Service")}
-    assert all(
-        re.fullmatch(r"redis://:p{64}@([\w-]+):6379/0", url)[1] in hosts
-        for url in config.state.redis
-    )
-
-
 def test_only_nodes_with_the_password_reach_redis(tmp_path):
-    for name in ("compose", "kubernetes"):
-        config = config_of(name, tmp_path)
-        assert config.secrets.cluster == (SECRETS["CLUSTER_KEY"],)
-        assert config.state.require_signatures
+    config = config_of("compose", tmp_path)
+    assert config.secrets.cluster == (SECRETS["CLUSTER_KEY"],)
+    assert config.state.require_signatures
     for name, service in yaml(COMPOSE)["services"].items():
         if name.startswith("redis"):
             assert service["command"][-2:] == ["--requirepass", "${REDIS_PASSWORD:?}"]
             assert "ports" not in service
-    (redis,) = of_kind("Deployment")
-    pod = redis["spec"]["template"]
-    assert pod["spec"]["containers"][0]["args"][-2:] == ["--requirepass", "$(REDIS_PASSWORD)"]
-    (policy,) = of_kind("NetworkPolicy")
-    assert policy["spec"]["podSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
-    (rule,) = policy["spec"]["ingress"]
-    (allowed,) = (peer["podSelector"]["matchLabels"] for peer in rule["from"])
-    nodes = [
-        manifest["spec"]["template"]["metadata"]["labels"] for manifest in of_kind("StatefulSet")
-    ]
-    assert all(allowed.items() <= labels.items() for labels in nodes)
+
+
+# The Helm chart. `make kubernetes` installs it, and runs its pods.
+
+CHART = DEPLOY / "helm/gslb"
+EXAMPLE = DEPLOY / "helm/example"
+EVERYTHING = "balancer.enabled=true,balancer.discoverNamespaces={shop},edge.ports.https=8443,serviceMonitor.enabled=true"
+
+
+@cache
+def helm(command, values):
+    options = [f"--values={EXAMPLE}/values.yaml", "--set=region=eu-west", f"--set={values}"]
+    return subprocess.run(
+        ["helm", *command.split(), CHART, *options], capture_output=True, text=True, check=False
+    )
+
+
+def of_kind(*kinds, values=EVERYTHING):
+    done = helm("template", values)
+    assert done.returncode == 0, done.stderr
+    found = [manifest for manifest in yaml_all(done.stdout) if manifest["kind"] in kinds]
+    assert found
+    return found
+
+
+@pytest.mark.needs("helm")
+def test_helm_lint_accepts_the_chart():
+    done = helm("lint --strict", EVERYTHING)
+    assert done.returncode == 0, done.stdout
+
+
+@pytest.mark.needs("helm")
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [("region=", "region"), ("edge.replica=3", "replica"), ("redis.tlsSecret=", "only with TLS")],
+)
+def test_the_chart_refuses_wrong_values(values, message):
+    done = helm("template", values)
+    assert done.returncode != 0 and message in done.stderr
+
+
+@pytest.mark.needs("helm")
+def test_every_part_of_the_chart_is_optional():
+    done = helm("template", "edge.enabled=false,redis.enabled=false,watcher.enabled=false")
+    assert (done.returncode, yaml_all(done.stdout)) == (0, [])
+
+
+@pytest.mark.needs("helm")
+def test_services_and_probes_name_ports_that_are_there():
+    pods = [manifest["spec"]["template"] for manifest in of_kind("StatefulSet", "Deployment")]
+    for service in of_kind("Service"):
+        selector = service["spec"]["selector"].items()
+        (pod,) = (pod for pod in pods if selector <= pod["metadata"]["labels"].items())
+        (container,) = pod["spec"]["containers"]
+        protocols = {port["name"]: port["protocol"] for port in container["ports"]}
+        for wanted in service["spec"]["ports"]:
+            assert protocols[wanted["targetPort"]] == wanted["protocol"]
+            assert wanted["targetPort"] != "admin" or service["spec"]["clusterIP"] == "None"
+        probe = container["startupProbe"]
+        assert (probe.get("httpGet") or probe["tcpSocket"])["port"] in protocols
+        # the supervisor replaces what hangs; a stalled control harms nobody
+        assert "livenessProbe" not in container
+
+
+@pytest.mark.needs("helm")
+def test_the_chart_and_the_example_configuration_agree():
+    config = load(EXAMPLE / "config", environment=None)
+    names = []
+    for region in config.watched_regions:
+        (edges,) = of_kind("StatefulSet", values=f"region={region}")
+        names += [
+            f"{edges['metadata']['name']}-{index}" for index in range(edges["spec"]["replicas"])
+        ]
+    assert sorted(names) == sorted(config.edges)
+    ports = yaml(CHART / "values.yaml")["edge"]["ports"]
+    assert ports["dns"] == port(config.edge.dns.listen[0])
+    assert ports["admin"] == port(config.edge.admin.listen)
+
+
+@pytest.mark.needs("helm")
+def test_the_chart_grants_only_list_and_watch():
+    rules = [rule for role in of_kind("Role", "ClusterRole") for rule in role["rules"]]
+    assert {verb for rule in rules for verb in rule["verbs"]} == {"list", "watch"}
+
+
+@pytest.mark.needs("helm")
+def test_a_redis_without_tls_admits_only_gslb_and_needs_a_password():
+    values = "redis.tlsSecret=,redis.service.type=ClusterIP,watcher.enabled=false"
+    (policy,) = of_kind("NetworkPolicy", values=values)
+    ours = {"podSelector": {"matchLabels": {"app.kubernetes.io/name": "gslb"}}}
+    assert [rule["from"] for rule in policy["spec"]["ingress"]] == [[ours]]
+    (redis,) = of_kind("Deployment", values=values)
+    command = redis["spec"]["template"]["spec"]["containers"][0]["command"]
+    done = subprocess.run(
+        [*command, "--version"], env={"REDIS_PASSWORD": ""}, capture_output=True, check=False
+    )
+    assert done.returncode != 0 and b"REDIS_PASSWORD" in done.stderr
 
 
 # Prometheus and grafana

@@ -13,9 +13,10 @@ import sysconfig
 from pathlib import Path
 
 # The PATH with which the run began. Tests get another one (selection.py), so a pytest inside a test sees less.
-_TRAEFIK_BIN = str(Path(__file__).resolve().parents[2] / ".cache/traefik/bin")  # see the Makefile
+_CACHE = Path(__file__).resolve().parents[2] / ".cache"
+_CONDA_BINS = [str(_CACHE / name / "bin") for name in ("traefik", "helm")]  # see the Makefile
 FULL_PATH = os.pathsep.join(
-    (os.environ.get("PATH", os.defpath), "/usr/sbin", "/sbin", _TRAEFIK_BIN)
+    (os.environ.get("PATH", os.defpath), "/usr/sbin", "/sbin", *_CONDA_BINS)
 )
 
 # Every Linux on which `make test` can be typed has these, so any test may use them.
@@ -40,12 +41,12 @@ PACKAGES = {  # Debian's package for each program
     "gcc": "gcc",
     "git": "git",
     "haproxy": "haproxy",
+    "helm": "",  # like traefik
     "ip": "iproute2",
     "kdig": "knot-dnsutils",
     "knot-geoip": "knot-module-geoip",
     "knotd": "knot",
     "knsupdate": "knot-dnsutils",
-    "kubectl": "kubernetes-client",
     "ldns-keygen": "ldnsutils",
     "ldns-signzone": "ldnsutils",
     "ldns-verify-zone": "ldnsutils",

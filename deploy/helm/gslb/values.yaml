@@ -25,7 +25,7 @@ edge:
   enabled: false
   replicas: 2
   secret: ""  # more files for /etc/gslb, such as the edges' node.key
-  dnssecSecret: ""  # the files of `gslb dnssec`; they appear in /etc/gslb-dnssec
+  dnssecSecret: ""  # the files of `gslb dnssec`; they appear in /etc/gslb/dnssec
   # The `listen` ports of the configuration. The Service maps 53, 80 and 443 to them. 0: not used.
   ports: {dns: 5300, http: 0, https: 0, admin: 9470}
   service: {type: LoadBalancer, annotations: {}, sourceRanges: []}

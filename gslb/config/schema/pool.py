@@ -163,7 +163,9 @@ class PoolSection(Section):
         (), description="the pool's servers; without any, `discover` finds them"
     )
     discovery: Annotated[Discovery, AfterValidator(_validate_discovery)] | None = Field(
-        None, alias="discover", description="more servers, from DNS or Kubernetes: see docs/discovery.md"
+        None,
+        alias="discover",
+        description="more servers, from DNS or Kubernetes: see docs/discovery.md",
     )
     algorithm: Annotated[
         Any,

@@ -21,15 +21,18 @@ def claims_of(sources: Iterable[HostSource], slices: Iterable[EndpointSlice]) ->
         by_service.setdefault((item.namespace, item.service), []).append(item)
 
     @cache
-    def backend(service: ServiceName | None) -> Backend:
-        if service is None or service in external:
+    def backend(service: ServiceName) -> Backend:
+        if service in external:
             return _ALWAYS_READY
         return _count(by_service.get(service, ()))
 
     for source in by_age:
         for host, services in source.hosts:
-            # A route whose weights are all 0 has no backend left, and answers with errors.
-            yield Claim(host, source.namespace, tuple(map(backend, services)) or (_MISSING,))
+            # Only Services count: a redirect to HTTPS must not make a dead name partly ready.
+            backends = tuple(backend(service) for service in services if service)
+            if not services:  # all weights are 0, so the route answers with errors
+                backends = (_MISSING,)
+            yield Claim(host, source.namespace, backends)
 
 
 def _count(slices: Iterable[EndpointSlice]) -> Backend:

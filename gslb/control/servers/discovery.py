@@ -20,11 +20,11 @@ from gslb.common.tasks import keep_running
 from gslb.common.text import counted
 from gslb.control.plans.component import Plans
 from gslb.control.servers.dns_records import servers_at_addresses, servers_at_targets
+from gslb.control.servers.endpoint_slices import PODS_MAX, servers_at_pods
 from gslb.control.servers.responses import (
     DiscoveryStatus,
     PoolDiscovery,
 )
-from gslb.control.servers.endpoint_slices import PODS_MAX, servers_at_pods
 from gslb.errors import KubernetesError
 from gslb.kubernetes.client import KubernetesClient
 from gslb.kubernetes.objects import ENDPOINT_SLICES, SERVICE_LABEL, EndpointSlice
@@ -92,7 +92,11 @@ class ServerDiscovery(Component):
     @property
     def servers_by_pool(self) -> dict[str, tuple[Server, ...]]:
         """The servers of each pool for which they are known."""
-        return {name: pool.servers for name, pool in self.pools.items() if pool.servers or pool.resolved_at is not None}
+        return {
+            name: pool.servers
+            for name, pool in self.pools.items()
+            if pool.servers or pool.resolved_at is not None
+        }
 
     # Lifecycle
 
@@ -169,13 +173,19 @@ class ServerDiscovery(Component):
             await client.close()
 
     def _apply_slices(
-        self, pool: str, rule: Discovery, discovered: DiscoveredPool, slices: Reflector[EndpointSlice]
+        self,
+        pool: str,
+        rule: Discovery,
+        discovered: DiscoveredPool,
+        slices: Reflector[EndpointSlice],
     ) -> None:
         """Unlike DNS, Kubernetes can empty a pool: it gives the addresses of old pods to others."""
         servers = discovered.servers
         problem = slices.problem
         if not problem and not any(slices.objects):
-            problem = f"{rule.kubernetes} has no EndpointSlices: create the Service, or fix its name"
+            problem = (
+                f"{rule.kubernetes} has no EndpointSlices: create the Service, or fix its name"
+            )
             if discovered.resolved_at is not None:  # it was deleted, so this is no typo
                 servers = ()
         elif not problem:
@@ -196,7 +206,9 @@ class ServerDiscovery(Component):
         elif servers != discovered.servers or problem != discovered.problem:
             source = "in Kubernetes" if discovered.rule and discovered.rule.kubernetes else "by DNS"
             text = f"pool {pool}: discovered {counted(len(servers), 'server')} {source}"
-            emit(log, "discovery", pool, "resolved", text, level=logging.INFO, ttl_s=discovered.ttl_s)
+            emit(
+                log, "discovery", pool, "resolved", text, level=logging.INFO, ttl_s=discovered.ttl_s
+            )
         discovered.servers = servers
         discovered.problem = problem
         if self.servers_by_pool != self._plans.discovered_servers:
@@ -208,7 +220,15 @@ class ServerDiscovery(Component):
     def _save(self) -> None:
         pools = {
             name: [
-                SavedServer(server.id, server.host, server.port, server.weight, server.priority, server.zone, server.draining)
+                SavedServer(
+                    server.id,
+                    server.host,
+                    server.port,
+                    server.weight,
+                    server.priority,
+                    server.zone,
+                    server.draining,
+                )
                 for server in servers
             ]
             for name, servers in self.servers_by_pool.items()
@@ -218,7 +238,15 @@ class ServerDiscovery(Component):
     def _restore(self, document: JsonObject) -> None:
         for name, rows in from_json(dict[str, list[SavedServer]], document).items():
             servers = tuple(
-                Server(row.id, row.host, row.port, row.weight, priority=row.priority, zone=row.zone, draining=row.draining)
+                Server(
+                    row.id,
+                    row.host,
+                    row.port,
+                    row.weight,
+                    priority=row.priority,
+                    zone=row.zone,
+                    draining=row.draining,
+                )
                 for row in rows[:PODS_MAX]
             )
             self.pools[name] = DiscoveredPool(servers=servers)

@@ -65,7 +65,7 @@ spec:
             - {name: config, mountPath: /etc/gslb, readOnly: true}
             - {name: state, mountPath: /var/lib/gslb}
             {{- if $own.dnssecSecret }}
-            - {name: dnssec, mountPath: /etc/gslb-dnssec, readOnly: true}
+            - {name: dnssec, mountPath: /etc/gslb/dnssec, readOnly: true}
             {{- end }}
       volumes: {{- include "gslb.configVolume" $this | nindent 8 }}
         {{- with $own.dnssecSecret }}

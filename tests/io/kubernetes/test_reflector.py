@@ -1,0 +1,127 @@
+"""Responses that a real API server can't be made to send on cue. tests/kubernetes has real servers."""
+
+import asyncio
+import json
+import ssl
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
+
+from gslb.kubernetes import client, reflector
+from gslb.kubernetes.objects import HTTP_ROUTES
+from tests.support.certificates import Authority
+from tests.support.kubernetes_objects import route
+
+
+class Dialogue:
+    """A reflector whose requests the test answers one by one. `request` is the waiting one."""
+
+    def __init__(self):
+        self.requests = asyncio.Queue()
+        self._responses = asyncio.Queue()
+
+    async def handle(self, request):
+        self.requests.put_nowait(request)
+        return await self._responses.get()
+
+    async def answer(self, *documents, status=200):
+        text = "".join(json.dumps(document) + "\n" for document in documents)
+        self._responses.put_nowait(web.Response(status=status, text=text))
+        self.request = await self.requests.get()
+
+    def names(self):
+        return [item.name for item in self.reflector.objects]
+
+
+def page(*names, more=""):
+    return {
+        "metadata": {"resourceVersion": "1", "continue": more},
+        "items": [route(name) for name in names],
+    }
+
+
+def event(kind, document):
+    document["metadata"]["resourceVersion"] = "2"
+    return {"type": kind, "object": document}
+
+
+@pytest.fixture
+async def api(tmp_path, monkeypatch):
+    authority = Authority(tmp_path)
+    issued = authority.issue("127.0.0.1")
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(issued.certificate, issued.key)
+    authority.file.rename(tmp_path / "ca.crt")
+    (tmp_path / "token").write_text("first")
+    dialogue = Dialogue()
+    server = RawTestServer(dialogue.handle)
+    await server.start_server(ssl=tls)
+    monkeypatch.setenv("GSLB_SERVICE_ACCOUNT", str(tmp_path))
+    monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
+    monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(server.port))
+    monkeypatch.setattr(reflector, "RETRY_MIN_S", 0)
+
+    connection = client.KubernetesClient()
+    dialogue.reflector = reflector.Reflector(connection, HTTP_ROUTES, lambda: None)
+    task = asyncio.create_task(dialogue.reflector.run())
+    await dialogue.requests.get()
+    yield dialogue
+    task.cancel()
+    await asyncio.wait([task])
+    await connection.close()
+    await server.close()
+
+
+async def test_after_an_expired_watch_only_a_complete_list_replaces_the_objects(api):
+    await api.answer(page("old"))
+    await api.answer({"type": "ERROR", "object": {"code": 410}})
+    await api.answer(page("a", more="next"))
+    assert api.request.query["continue"] == "next"
+    await api.answer(status=410)
+    assert api.names() == ["old"] and api.reflector.problem
+    await api.answer(page("b", more="next"))
+    await api.answer(page("c"))
+    assert api.names() == ["b", "c"] and not api.reflector.problem
+
+
+async def test_a_watch_continues_after_its_bookmark_with_the_new_token(api, tmp_path):
+    await api.answer(page("a"))
+    (tmp_path / "token").write_text("second\n")
+    await api.answer(event("BOOKMARK", {"metadata": {}}))
+    assert api.request.query["resourceVersion"] == "2"
+    assert api.request.headers["Authorization"] == "Bearer second"
+
+
+async def test_a_malformed_object_hides_no_other_event(api):
+    await api.answer(page("a", "b"))
+    await api.answer(
+        event("ADDED", route("bad") | {"spec": 7}),
+        event("DELETED", route("a")),
+        event("MODIFIED", route("b", accepted="False")),
+        event("ADDED", route("large") | {"padding": "x" * (3 << 20)}),
+    )
+    assert api.names() == ["large"]
+
+
+@pytest.mark.parametrize("document", [[], {}, "text", {"items": [], "metadata": {}}])
+async def test_an_invalid_list_is_not_an_empty_one(api, document):
+    await api.answer(document)
+    assert "invalid response" in api.reflector.problem
+
+
+async def test_a_page_that_is_too_large_is_requested_in_parts(api, monkeypatch):
+    monkeypatch.setattr(client, "DOCUMENT_BYTES_MAX", 1000)
+    await api.answer(page(*"abcdef"))
+    assert int(api.request.query["limit"]) < client.PAGE_OBJECTS
+    assert api.names() == []
+
+
+async def test_a_missing_kind_is_empty_but_known_objects_outlast_a_restart(api):
+    await api.answer(status=404)
+    assert not api.reflector.problem
+    await api.answer(page("a"))
+    for _ in range(reflector.MISSING_LISTS):
+        assert api.names() == ["a"]
+        await api.answer(status=404)
+    assert api.names() == [] and not api.reflector.problem

@@ -1,0 +1,65 @@
+"""Kubernetes objects as JSON, for unit tests and for real API servers."""
+
+GATEWAY_GROUP = "gateway.networking.k8s.io"
+CREATED = "2026-01-01T00:00:00Z"
+
+
+def manifest(api, kind, name, namespace="shop", created=CREATED, **fields):
+    metadata = {"name": name, "namespace": namespace, "creationTimestamp": created}
+    metadata |= {key: fields.pop(key) for key in ("labels", "annotations") if key in fields}
+    return {"apiVersion": api, "kind": kind, "metadata": metadata, **fields}
+
+
+def host(name):
+    return name if "." in name else f"{name}.apps.example.com"
+
+
+def ingress(name, *services, hostname="", path="/", **fields):
+    paths = [
+        {
+            "path": f"{path}{service}",
+            "pathType": "Prefix",
+            "backend": {"service": {"name": service, "port": {"number": 80}}},
+        }
+        for service in services
+    ]
+    spec = {"rules": [{"host": host(hostname or name), "http": {"paths": paths}}]}
+    return manifest("networking.k8s.io/v1", "Ingress", name, spec=spec, **fields)
+
+
+def route(name, *backends, kind="HTTPRoute", accepted="True"):
+    gateway = {"name": "public"}
+    rule = {"backendRefs": [{"port": 80, **backend} for backend in backends]}
+    spec = {"parentRefs": [gateway], "hostnames": [host(name)], "rules": [rule]}
+    condition = {"type": "Accepted", "status": accepted, "lastTransitionTime": CREATED}
+    condition |= {"reason": "Test", "message": ""}
+    parent = {"parentRef": gateway, "controllerName": "example.com/test", "conditions": [condition]}
+    return manifest(f"{GATEWAY_GROUP}/v1", kind, name, spec=spec, status={"parents": [parent]})
+
+
+def service(name, spec=None, **fields):
+    ports = [{"name": "http", "port": 80, "targetPort": 8000}]
+    return manifest("v1", "Service", name, spec={"ports": ports, **(spec or {})}, **fields)
+
+
+def endpoint(address, *, pod="", serving=True, terminating=False):
+    ready = serving and not terminating
+    return {
+        "addresses": [address],
+        "conditions": {"ready": ready, "serving": serving, "terminating": terminating},
+        "targetRef": {"kind": "Pod", "name": pod or f"web-5d4f8c7b9-{address}"},
+        "zone": "zone-a",
+    }
+
+
+def endpoint_slice(name, *endpoints, ports=(("http", 8000),), family="IPv4", **fields):
+    return manifest(
+        "discovery.k8s.io/v1",
+        "EndpointSlice",
+        f"{name}-{family.lower()}",
+        labels={"kubernetes.io/service-name": name},
+        addressType=family,
+        ports=[{"name": port_name, "port": port} for port_name, port in ports],
+        endpoints=list(endpoints) or None,
+        **fields,
+    )

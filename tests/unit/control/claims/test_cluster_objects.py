@@ -1,0 +1,46 @@
+"""How the endpoints of a claim are counted."""
+
+from gslb.control.claims.cluster_objects import claims_of
+from gslb.kubernetes.objects import ENDPOINT_SLICES, HTTP_ROUTES, INGRESSES, SERVICES
+from tests.support.kubernetes_objects import endpoint, endpoint_slice, host, ingress, route, service
+
+KINDS = {"Ingress": INGRESSES, "HTTPRoute": HTTP_ROUTES, "Service": SERVICES}
+
+
+def claims(*sources, slices=()):
+    converted = [KINDS[source["kind"]].convert(source) for source in sources]
+    return list(claims_of(converted, map(ENDPOINT_SLICES.convert, slices)))
+
+
+def test_a_pod_counts_once_unless_it_terminates_or_is_in_another_namespace():
+    others = [endpoint("10.0.0.2", serving=False), endpoint("10.0.0.3", terminating=True)]
+    slices = [
+        endpoint_slice("web", endpoint("10.0.0.1", pod="a"), *others),
+        endpoint_slice("web", endpoint("fd00::1", pod="a"), family="IPv6"),
+        endpoint_slice("web", endpoint("10.0.0.4"), namespace="other"),
+    ]
+    assert claims(ingress("a", "web"), slices=slices) == [(host("a"), "shop", ((1, 2),))]
+
+
+def test_an_external_name_is_not_missing():
+    (claim,) = claims(ingress("a", "old", "missing"), service("old", {"type": "ExternalName"}))
+    assert claim.backends == ((1, 1), (0, 0))
+
+
+def test_a_route_whose_weights_are_all_zero_is_not_ready():
+    slices = [endpoint_slice("web", endpoint("10.0.0.1"))]
+    (claim,) = claims(route("a", {"name": "web", "weight": 0}), slices=slices)
+    assert claim.backends == ((0, 0),)
+
+
+def test_a_redirect_is_ready_but_does_not_hide_that_the_application_is_down():
+    redirect = route("a")
+    redirect["spec"]["rules"] = [{"filters": [{"type": "RequestRedirect"}]}]
+    assert [claim.backends for claim in claims(redirect)] == [()]
+    both = claims(redirect, route("a", {"name": "web"}))
+    assert [claim.backends for claim in both] == [(), ((0, 0),)]
+
+
+def test_the_oldest_claim_comes_first():
+    found = claims(ingress("a", "web"), ingress("b", "web", created="2020-01-01T00:00:00Z"))
+    assert [claim.host for claim in found] == [host("b"), host("a")]

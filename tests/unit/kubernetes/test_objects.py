@@ -1,0 +1,84 @@
+"""Which host names and backends of Kubernetes objects count."""
+
+import pytest
+
+from gslb.kubernetes.objects import ENDPOINT_SLICES, HTTP_ROUTES, INGRESSES, SERVICES, SOLVER_LABEL
+from tests.support.kubernetes_objects import endpoint_slice, host, ingress, route, service
+
+WEB = ("shop", "web")
+CHALLENGE = "/.well-known/acme-challenge/"
+
+
+def backends(kind, document):
+    ((_, found),) = kind.convert(document).hosts
+    return found
+
+
+def test_every_backend_of_an_ingress_counts_except_an_acme_solver():
+    document = ingress("a", "web", "api")
+    solver = ingress("a", "solver", path=CHALLENGE)
+    document["spec"]["rules"][0]["http"]["paths"] += solver["spec"]["rules"][0]["http"]["paths"]
+    assert backends(INGRESSES, document) == (WEB, ("shop", "api"))
+    assert INGRESSES.convert(solver) is None
+
+
+@pytest.mark.parametrize(
+    "metadata",
+    [
+        {"labels": {SOLVER_LABEL: "true"}},
+        {"annotations": {"gslb/ignore": "true"}},
+        {"deletionTimestamp": "2026"},
+    ],
+)
+def test_an_object_that_claims_nothing(metadata):
+    document = ingress("a", "web")
+    document["metadata"] |= metadata
+    assert INGRESSES.convert(document) is None
+
+
+@pytest.mark.parametrize(
+    ("backend", "expected"),
+    [
+        ({"service": {"name": "web", "port": {"number": 80}}}, WEB),
+        ({"service": {"name": "redirect", "port": {"name": "use-annotation"}}}, None),
+        ({"resource": {"kind": "Bucket", "name": "web"}}, None),
+    ],
+)
+def test_a_rule_without_paths_has_the_default_backend(backend, expected):
+    document = ingress("a")
+    document["spec"] = {"defaultBackend": backend, "rules": [{"host": host("a")}, {}]}
+    assert backends(INGRESSES, document) == (expected,)
+
+
+def test_the_backends_of_a_route():
+    document = route(
+        "a",
+        {"name": "web"},
+        {"name": "new", "weight": 0},
+        {"name": "api", "namespace": "other"},
+        {"name": "web", "kind": "ServiceImport"},
+    )
+    solver = {"matches": [{"path": {"value": CHALLENGE}}], "backendRefs": [{"name": "solver"}]}
+    document["spec"]["rules"].append(solver)
+    assert backends(HTTP_ROUTES, document) == (WEB, ("other", "api"), None)
+
+
+def test_a_route_counts_only_if_a_gateway_has_accepted_it():
+    new = route("a", {"name": "web"})
+    del new["status"]
+    mesh = route("a", {"name": "web"})
+    mesh["status"]["parents"][0]["parentRef"]["kind"] = "Service"
+    for document in (new, mesh, route("a", {"name": "web"}, accepted="False")):
+        assert HTTP_ROUTES.convert(document) is None
+
+
+def test_only_a_load_balancer_claims_the_names_in_its_annotation():
+    names = {"gslb/hostnames": "A.example.com., b.example.com,"}
+    source = SERVICES.convert(service("web", {"type": "LoadBalancer"}, annotations=names))
+    assert dict(source.hosts) == {"a.example.com": (WEB,), "b.example.com": (WEB,)}
+    assert SERVICES.convert(service("web", annotations=names)) is None
+
+
+def test_an_endpoint_without_conditions_is_ready():
+    item = ENDPOINT_SLICES.convert(endpoint_slice("web", {"addresses": ["10.0.0.1"]}))
+    assert item.endpoints == (("10.0.0.1", "10.0.0.1", "", True, False),)
