@@ -97,6 +97,7 @@ class Installation:
         digest = hashlib.sha256(ADMIN_TOKEN.encode()).hexdigest()
         shared.update("admin", operators={"test": {"token": f"sha256:{digest}"}})
         shared.add("reload", {"canary": "2s"})
+        (self._folder / "dnssec").mkdir()
         create_ring(KeyDirectory(self._folder / "dnssec"), ZONE)
 
         region = self.file("us-east.yaml")

@@ -72,7 +72,9 @@ def site(installed):
 
 
 def all_are_up(edge):
-    return {region["state"] for region in admin("/status", edge)["regions"].values()} == {"up"}
+    """Until a new edge has signed the zone, it answers with SERVFAIL."""
+    states = {region["state"] for region in admin("/status", edge)["regions"].values()}
+    return states == {"up"} and bool(query("shop", edge=edge).answer)
 
 
 def claims(region):
