@@ -282,8 +282,10 @@ def test_only_nodes_with_the_password_reach_redis(tmp_path):
 
 CHART = DEPLOY / "helm/gslb"
 EXAMPLE = DEPLOY / "helm/example"
-EVERYTHING = ("balancer.enabled=true,balancer.discoverNamespaces={shop},"
-    "edge.ports.https=8443,serviceMonitor.enabled=true")
+EVERYTHING = (
+    "balancer.enabled=true,balancer.discoverNamespaces={shop},"
+    "edge.ports.https=8443,serviceMonitor.enabled=true"
+)
 
 
 @cache
