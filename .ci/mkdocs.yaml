@@ -58,7 +58,6 @@ nav:
           - Run behind a load balancer: behind-a-balancer.md
           - Secure the admin API: admin.md
           - Follow a database primary: leader.md
-          - Names from Kubernetes: kubernetes.md
       - Operate:
           - Use the dashboard: dashboard.md
           - Check the status: status.md

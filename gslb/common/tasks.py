@@ -242,13 +242,19 @@ def watch(loop: asyncio.AbstractEventLoop) -> None:
 
     def on_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception")
-        if error is None or isinstance(error, OSError):  # such as a client that has disconnected
+        if error is None or _is_lost_connection(error, context):
             loop.default_exception_handler(context)
         else:
             # uvloop calls this in the context of the callback, so the failure goes to its node.
             record_failure(_first_gslb_function(error), error)
 
     loop.set_exception_handler(on_exception)
+
+
+def _is_lost_connection(error: BaseException, context: dict[str, Any]) -> bool:
+    # If a connection times out just as its TLS handshake ends, uvloop writes to the closed socket.
+    is_tls = context.get("message") == "Fatal error on SSL protocol"
+    return isinstance(error, OSError) or (is_tls and str(error).endswith("the handler is closed"))
 
 
 def _first_gslb_function(error: BaseException) -> str:

@@ -4,6 +4,7 @@ The tests share one installation, and run in the order of this file: the largest
 """
 
 import contextlib
+import json
 import os
 import re
 import signal
@@ -67,6 +68,8 @@ def site(installed):
         watchers_report(region, "^$")
     for edge in EDGES:
         until(lambda edge=edge: all_are_up(edge), 60, "all regions are up")
+    self_report = f"http://{BALANCER}:8080/.well-known/gslb"
+    until(lambda: json.loads(fetch(self_report))["share"] == 1, 60, "us-east takes all its clients")
     moves("shop", EU)
     return installed
 
@@ -127,6 +130,13 @@ def test_a_name_of_one_cluster_is_answered_and_signed_by_all_edges(site):
     moves("new", EU, "a deleted name")
 
 
+def test_a_dead_ingress_controller_is_noticed_although_the_pods_are_ready(site):
+    site.entries[EU].close()
+    moves("shop", US, "a dead ingress controller")
+    assert readiness("shop")[EU] == "all"
+    site.start_entry(EU)
+
+
 def test_clients_follow_ready_pods_and_then_go_to_the_virtual_machines(site):
     site.shops[EU].set_ready(is_ready=False)
     moves("shop", US, "unready pods")
@@ -137,13 +147,6 @@ def test_clients_follow_ready_pods_and_then_go_to_the_virtual_machines(site):
     for shop in site.shops.values():
         shop.set_ready(is_ready=True)
     moves("shop", EU, "ready pods")
-
-
-def test_a_dead_ingress_controller_is_noticed_although_the_pods_are_ready(site):
-    site.entries[EU].close()
-    moves("shop", US, "a dead ingress controller")
-    assert readiness("shop")[EU] == "all"
-    site.start_entry(EU)
 
 
 def test_every_kind_of_object_claims_names_also_if_the_gateway_api_comes_later(site):

@@ -186,3 +186,20 @@ def test_a_typo_in_the_name_takes_no_server_from_clients(cluster, resolver):
     # No request fails while the new pool's own lookups are running.
     assert set(responding_servers(cluster)) == {FIRST, SECOND}
     assert status(cluster)["configuration"]["refused"] == ""
+
+
+def test_a_config_map_is_reloaded_when_the_kubelet_has_switched_its_link(cluster, monkeypatch):
+    monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
+    file = cluster.file("dublin.yaml")
+    link = file.path.with_name("..data")
+    link.symlink_to("..1")
+    start_without_edge(cluster)
+    file.update(POOL, discover={"kubernetes": "shop/web"})
+    cluster.wait(3)
+    assert status(cluster)["discovery"] == {}
+
+    link.unlink()
+    link.symlink_to("..2")
+    cluster.wait(5)
+    assert "KUBERNETES_SERVICE_HOST" in status(cluster)["discovery"]["web"]["problem"]
+    assert cluster.get("dublin").body.decode() in {FIRST, SECOND, THIRD}

@@ -1,6 +1,8 @@
 """A timeout at the end of a TLS handshake, as with a distant Redis, is not a failure of gslb."""
 
 import asyncio
+import contextlib
+import socket
 import ssl
 
 import uvloop
@@ -17,25 +19,28 @@ def test_a_tls_connection_can_be_cancelled_at_any_step(tmp_path):
     client_tls = ssl.create_default_context(cafile=authority.file)
     background = tasks.BackgroundTasks()
 
-    async def main():
-        loop = asyncio.get_running_loop()
-        tasks.current_tasks.set(background)
-        tasks.watch(loop)
-        server = await loop.create_server(asyncio.Protocol, "127.0.0.1", 0, ssl=server_tls)
-        address = server.sockets[0].getsockname()
-        for steps in range(1, 20):
-            task = loop.create_task(
-                loop.create_connection(asyncio.Protocol, *address, ssl=client_tls)
-            )
-            for _ in range(steps):
+    async def cancel_after(steps):
+        """The server responds between two iterations of the loop, as if the client were busy."""
+        ours, theirs = socket.socketpair()
+        theirs.setblocking(False)
+        connecting = asyncio.get_running_loop().create_connection(
+            asyncio.Protocol, sock=ours, ssl=client_tls, server_hostname="127.0.0.1"
+        )
+        task = asyncio.create_task(connecting)
+        server = server_tls.wrap_socket(theirs, server_side=True, do_handshake_on_connect=False)
+        with server:
+            for step in range(20):
                 await asyncio.sleep(0)
-            task.cancel()
-            await asyncio.wait([task])
-            if not task.cancelled():
-                task.result()[0].abort()
-        server.close()
-        for _ in range(20):  # the server closes its connections
-            await asyncio.sleep(0)
+                with contextlib.suppress(OSError):
+                    server.do_handshake()
+                if step == steps and not task.cancel():
+                    task.result()[0].abort()
+
+    async def main():
+        tasks.current_tasks.set(background)
+        tasks.watch(asyncio.get_running_loop())
+        for steps in range(10):
+            await cancel_after(steps)
 
     uvloop.run(main())
     assert background.failures.recent() == ()

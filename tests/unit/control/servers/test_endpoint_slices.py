@@ -1,5 +1,7 @@
 """Pods as the servers of a pool."""
 
+import json
+
 import pytest
 from pydantic import ValidationError
 
@@ -14,7 +16,9 @@ FIRST = Server("10.0.0.1:8000", "10.0.0.1", 8000, zone="zone-a")
 
 
 def servers(*slices, **settings):
-    pool = PoolSection.model_validate({"discover": {"kubernetes": "shop/web", **settings}})
+    pool = PoolSection.model_validate_json(
+        json.dumps({"discover": {"kubernetes": "shop/web", **settings}})
+    )
     return servers_at_pods(pool.discovery, map(ENDPOINT_SLICES.convert, slices))
 
 
