@@ -187,7 +187,10 @@ class ControlPlane:
         return response.json()
 
     def store(self, objects):
-        """Writes objects directly to etcd. This is much faster, and works without the API server."""
+        """Writes objects directly to etcd. This is much faster than the API server.
+
+        That must be down: the objects of a transaction share a version, so a watch could skip some.
+        """
         for start in range(0, len(objects), TRANSACTION_OBJECTS):
             puts = []
             for item in objects[start : start + TRANSACTION_OBJECTS]:

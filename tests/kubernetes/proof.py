@@ -317,16 +317,18 @@ def cpu_s(pod):
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def measure(site, title):
+def measure(site, title, objects):
     """Measures a watcher of eu-west, also while it holds the old and the new list of everything."""
     cluster = site.clusters[EU]
     watcher = site.pods[EU, "watcher"][0]
     cluster.apply(ingress("measured", "measured"))
     site.clusters[US].apply(ingress("measured", "web"))
-    cluster.kill("api")
-    watchers_report(EU, ".")
-    cluster.start_api_server()
-    print(f"\n{title}: listed again after {watchers_report(EU, '^$'):.1f} s")
+    for new in (objects, []):
+        cluster.kill("api")
+        watchers_report(EU, ".")
+        cluster.store(new)
+        cluster.start_api_server()
+        print(f"\n{title}: listed after {watchers_report(EU, '^$'):.1f} s")
     moves("measured", US)
     for region in (EU, US) * 3:
         cluster.apply(endpoint_slice("measured", endpoint("10.9.0.1", serving=region == EU)))
@@ -348,9 +350,8 @@ def test_size_5000_names_and_50000_endpoints(site):
         for item in (ingress(name, name), service(name, headless), endpoint_slice(name, *pods)):
             item["metadata"]["namespace"] = f"team-{number % 2}"
             objects.append(item)
-    site.clusters[EU].store(objects)
-    until(lambda: claims(EU)["names"] == before + 5000, 120, "all names are claimed")
-    memory_mb, load = measure(site, "5,000 names")
+    memory_mb, load = measure(site, "5,000 names", objects)
+    assert claims(EU)["names"] == before + 5001  # with "measured"
     assert readiness("application-4999") == {EU: "all"}
     assert memory_mb < MEMORY_MAX_MB
     assert load < 0.02
@@ -359,12 +360,9 @@ def test_size_5000_names_and_50000_endpoints(site):
 def test_size_100000_ingresses_of_one_namespace_affect_no_other_name(site):
     cluster = site.clusters[EU]
     cluster.apply(manifest("v1", "Namespace", "team-x", ""))
-    cluster.store([ingress("older", "web", namespace="team-x", created="2025-01-01T00:00:00Z")])
-    cluster.store(
-        [ingress(f"flood-{number}", "web", namespace="team-x") for number in range(100_000)]
-    )
-    until(lambda: claims(EU)["omitted"], 120, "the limit is reported")
-    memory_mb, _ = measure(site, "100,000 more Ingresses")
+    objects = [ingress(f"flood-{number}", "web", namespace="team-x") for number in range(100_000)]
+    objects.append(ingress("older", "web", namespace="team-x", created="2025-01-01T00:00:00Z"))
+    memory_mb, _ = measure(site, "100,000 more Ingresses", objects)
     assert readiness("older") and readiness("shop")[EU] == "all"
     assert claims(EU)["omitted"].keys() == {"team-x"}
     assert "team-x has reached the limit" in site.pods[EU, "watcher"][0].log()

@@ -158,6 +158,13 @@ GUARDS = [
     # 4. An older state never replaces a newer one, an empty or half-read state never a good one.
     Guard(
         4,
+        "gslb/node/watcher.py",
+        "if problem:",
+        "if False:",
+        "tests/unit/node/test_watcher.py",
+    ),
+    Guard(
+        4,
         "gslb/control/sync/store_sync.py",
         "if last_order is not None and report.order <= last_order:",
         "if False:",

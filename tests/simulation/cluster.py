@@ -130,7 +130,7 @@ class Cluster:
         for name in self.topology.expand(*names) or self.nodes:
             directory = self.nodes[name].config_directory
             shutil.rmtree(directory, ignore_errors=True)
-            shutil.copytree(self._config_directory, directory)
+            shutil.copytree(self._config_directory, directory, symlinks=True)
 
     def _write_configuration(self) -> None:
         """Write a configuration in which everything that isn't an address has its default."""

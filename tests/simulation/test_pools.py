@@ -194,12 +194,15 @@ def test_a_config_map_is_reloaded_when_the_kubelet_has_switched_its_link(cluster
     link = file.path.with_name("..data")
     link.symlink_to("..1")
     start_without_edge(cluster)
+    cluster.wait(1)
     file.update(POOL, discover={"kubernetes": "shop/web"})
+    cluster.deploy()
     cluster.wait(3)
     assert status(cluster)["discovery"] == {}
 
     link.unlink()
     link.symlink_to("..2")
+    cluster.deploy()
     cluster.wait(5)
     assert "KUBERNETES_SERVICE_HOST" in status(cluster)["discovery"]["web"]["problem"]
     assert cluster.get("dublin").body.decode() in {FIRST, SECOND, THIRD}
