@@ -5,7 +5,8 @@ from itertools import product
 import pytest
 
 from gslb.model import Client, ClientNetwork, Location, Region, RegionStatus, Service, State, Status
-from gslb.model.steering import Readiness, RegionClaim
+from gslb.model.steering import ClaimReadiness, RegionClaim
+from gslb.steering.claims import status_for_claims
 from gslb.steering.engine import decide, views
 from gslb.steering.policies.fence import Fence
 
@@ -18,7 +19,7 @@ REGIONS = (
 
 def answer(readiness, states=("up", "up"), chain=(), family=4):
     pairs = zip("ab", readiness, strict=True)
-    claims = tuple(RegionClaim(name, Readiness(level)) for name, level in pairs if level)
+    claims = tuple(RegionClaim(name, ClaimReadiness(level)) for name, level in pairs if level)
     service = Service("*.test", REGIONS, chain, takes_claims=True).with_claims(claims)
     health = {name: RegionStatus(State(state)) for name, state in zip("ab", states, strict=True)}
     client_views = views(service, ClientNetwork(BERLIN))
@@ -43,7 +44,7 @@ def test_the_order_of_preference(readiness, states, expected):
 
 def test_there_is_always_an_answer_and_it_is_inside_the_fence():
     fence = Fence(countries={"DE": ("b",)})
-    for readiness in product((None, *Readiness), repeat=2):
+    for readiness in product((None, *ClaimReadiness), repeat=2):
         for states in product(State, repeat=2):
             assert answer(readiness, states)
             assert answer(readiness, states, (fence,)) == "b"
@@ -52,3 +53,9 @@ def test_there_is_always_an_answer_and_it_is_inside_the_fence():
 def test_ipv6_never_leads_to_a_region_without_the_name():
     assert answer((None, "all"), family=6) == ""
     assert answer(("none", "all"), family=6) == "a"
+
+
+def test_sessions_see_a_region_without_the_name_as_down():
+    service = Service("*.test", REGIONS, (), takes_claims=True).with_claims((RegionClaim("b"),))
+    status = status_for_claims(service, Status(regions=dict.fromkeys("ab", RegionStatus(State.UP))))
+    assert [status.of("*.test", region).state for region in "ab"] == [State.DOWN, State.UP]
