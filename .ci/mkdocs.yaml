@@ -49,13 +49,15 @@ nav:
       - Set up:
           - Set up a cluster: init.md
           - Deploy and upgrade: deploy.md
+          - Connect Kubernetes clusters: kubernetes.md
+          - Install with Helm: helm.md
+          - Run the Kubernetes watcher: watcher.md
           - Apply a change: apply.md
           - Migrate a domain: migration.md
           - Come from nginx, HAProxy or Traefik: coming-from.md
           - Run behind a load balancer: behind-a-balancer.md
           - Secure the admin API: admin.md
           - Follow a database primary: leader.md
-          - Names from Kubernetes: kubernetes.md
       - Operate:
           - Use the dashboard: dashboard.md
           - Check the status: status.md
@@ -66,7 +68,7 @@ nav:
           - Audit a name: audit.md
       - Manage servers:
           - Add and remove servers: registry.md
-          - Discover servers by DNS: discovery.md
+          - Discover servers: discovery.md
           - Scale automatically: scaling.md
       - Contribute: repository/CONTRIBUTING.md
       - Simulate a cluster: simulation.md
