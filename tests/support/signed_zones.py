@@ -111,7 +111,12 @@ class SignedEdge:
             World(self.plan, self.status), self.locator, local_counters(self.plan)
         )
         self.static = SignStatic(self.terms(), self.source).run({})
+        self.restart_signer()
         self.sign_dynamic()
+
+    def restart_signer(self) -> None:
+        self._open_zones = {}
+        OpenZone(self.source, self.static.chain).run(self._open_zones)
 
     def terms(self, previous: Signatures | None = None) -> SigningTerms:
         return SigningTerms(ZONE, self.keys, previous, self.now_s)
@@ -123,9 +128,8 @@ class SignedEdge:
     def sign_dynamic(self, **inputs: object) -> None:
         """`inputs` are fields of ContentInputs."""
         content = SignedPlan(self.plan).contents(ContentInputs({ZONE: self.keys}, **inputs))[ZONE]
-        open_zones = {}
-        OpenZone(self.source, self.static.chain).run(open_zones)
-        self.dynamic = SignDynamic(self.terms(), self.source.version, content).run(open_zones)
+        job = SignDynamic(self.terms(), self.source.version, content)
+        self.dynamic = job.run(self._open_zones)
         self._swap()
 
     def sign_combinations(self) -> None:

@@ -9,10 +9,10 @@ from __future__ import annotations
 import contextlib
 import os
 import stat
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from itertools import chain
-from typing import Protocol, TypeVar
+from typing import NamedTuple, Protocol, TypeVar
 
 import dns.exception
 import dns.rdata
@@ -25,12 +25,13 @@ from dns.rdatatype import RdataType
 
 from gslb.control.signing.combinations import ClientClasses, LimitedAnswers, partly_healthy_sets
 from gslb.control.signing.rrsets import DynamicRRsets, StaticRRsets, ZoneSource
-from gslb.control.signing.validity import is_reusable, new_signature
+from gslb.control.signing.validity import MARGIN_S, is_reusable, new_signature
 from gslb.edge.dns.dnssec.nsec import NsecChain, pack_chain
 from gslb.edge.dns.dnssec.signatures import (
     SIGNATURE_BYTES,
     Rrsig,
     SignatureTable,
+    pack_entries,
     pack_table,
     rrset_digest,
     signature_id,
@@ -63,7 +64,7 @@ _NAMES_AND_NUMBERS = frozenset(
 _ECDSA = ec.ECDSA(hashes.SHA256())
 
 # What a signer process remembers between jobs, by the version of the zone.
-OpenZones = dict[str, DynamicRRsets]
+OpenZones = dict[str, "DynamicSigner"]
 T_co = TypeVar("T_co", covariant=True)
 
 
@@ -111,7 +112,8 @@ class OpenZone:
     chain: SharedBytes
 
     def run(self, open_zones: OpenZones) -> None:
-        open_zones[self.source.version] = DynamicRRsets(self.source, NsecChain(self.chain.data))
+        rrsets = DynamicRRsets(self.source, NsecChain(self.chain.data))
+        open_zones[self.source.version] = DynamicSigner(rrsets)
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,9 +127,7 @@ class SignDynamic:
     def run(self, open_zones: OpenZones) -> DynamicSignatures | None:
         if self.version not in open_zones:
             return None
-        nsecs, rrsets = open_zones[self.version].of(self.content)
-        signatures = _sign_all(rrsets, self.terms)
-        return DynamicSignatures(self.content, SharedBytes(pack_chain(nsecs)), signatures)
+        return open_zones[self.version].sign(self.content, self.terms)
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,34 +148,90 @@ class SignCombinations:
         return _sign_all(rrsets, self.terms), sorted(limited.incomplete)
 
 
+class _TablePart(NamedTuple):
+    """Entries of a table, with their first expiry and their longest TTL."""
+
+    entries: list[bytes]
+    expires_s: int
+    max_ttl_s: int
+
+
+class DynamicSigner:
+    """Signs each content of an open zone, and skips the names that are as in the last one."""
+
+    def __init__(self, rrsets: DynamicRRsets) -> None:
+        self._rrsets = rrsets
+        self._keys: ZoneKeys | None = None
+        self._sets: Mapping[bytes, list[RRset]] = {}  # by owner, like the parts
+        self._parts: Mapping[bytes, _TablePart] = {}
+
+    def sign(self, content: DynamicContent, terms: SigningTerms) -> DynamicSignatures:
+        """Return the chain and all signatures. Raises SigningError."""
+        builder = _TableBuilder(terms)
+        nsecs, sets = self._rrsets.of(content)
+        previous = self._parts if terms.keys == self._keys else {}
+        parts = {}
+        for owner, rrsets in sets.items():
+            part = previous.get(owner)
+            if not part or part.expires_s - terms.now_s < MARGIN_S or self._sets[owner] != rrsets:
+                part = builder.sign(rrsets)
+            parts[owner] = part
+
+        self._keys = terms.keys
+        self._sets = sets
+        self._parts = parts
+        signatures = builder.join(parts.values())
+        return DynamicSignatures(content, SharedBytes(pack_chain(nsecs)), signatures)
+
+
+class _TableBuilder:
+    """Builds the table of one job. Raises SigningError if a key can't be used."""
+
+    def __init__(self, terms: SigningTerms) -> None:
+        self._terms = terms
+        self._origin = wire_name(terms.zone)
+        keys = (terms.keys.zone_key, *terms.keys.key_set_keys)
+        self._private_keys = {key: _load_private_key(key) for key in keys}
+        self._previous = SignatureTable(terms.previous.table.data if terms.previous else b"")
+
+    def sign(self, rrsets: Iterable[RRset]) -> _TablePart:
+        """Sign record sets. One that comes twice gets the longer TTL."""
+        terms = self._terms
+        keys = terms.keys
+        origin = self._origin
+        table: dict[bytes, Rrsig] = {}
+        for rrset in rrsets:
+            digest = rrset_digest(rrset)
+            is_key_set = rrset.type in KEY_TYPES and rrset.owner == origin
+            for key in keys.key_set_keys if is_key_set else (keys.zone_key,):
+                identifier = signature_id(digest, key.dnskey)
+                if identifier in table and table[identifier].original_ttl_s >= rrset.ttl_s:
+                    continue
+                signature = self._previous.get(identifier)
+                if signature is None or not is_reusable(signature, rrset.ttl_s, terms.now_s):
+                    fields = new_signature(identifier, rrset.ttl_s, key, terms.now_s)
+                    data = fields.rdata(rrset, origin, key.dnskey) + _canonical_form(rrset)
+                    signature = fields._replace(value=_sign(self._private_keys[key], data))
+                table[identifier] = signature
+
+        return _TablePart(
+            pack_entries(table.items()),
+            min((signature.expiration_s for signature in table.values()), default=NEVER_S),
+            max((signature.original_ttl_s for signature in table.values()), default=0),
+        )
+
+    def join(self, parts: Collection[_TablePart]) -> Signatures:
+        return Signatures(
+            SharedBytes(pack_table(chain.from_iterable(part.entries for part in parts))),
+            self._terms.keys.zone_key.dnskey,
+            expires_s=min(part.expires_s for part in parts),
+            max_ttl_s=max(part.max_ttl_s for part in parts),
+        )
+
+
 def _sign_all(rrsets: Iterable[RRset], terms: SigningTerms) -> Signatures:
-    """Build the table for these record sets. One that comes twice gets the longer TTL."""
-    keys = terms.keys
-    origin = wire_name(terms.zone)
-    private_keys = {key: _load_private_key(key) for key in (keys.zone_key, *keys.key_set_keys)}
-    previous = SignatureTable(terms.previous.table.data if terms.previous else b"")
-
-    table: dict[bytes, Rrsig] = {}
-    for rrset in rrsets:
-        digest = rrset_digest(rrset)
-        is_key_set = rrset.type in KEY_TYPES and rrset.owner == origin
-        for key in keys.key_set_keys if is_key_set else (keys.zone_key,):
-            identifier = signature_id(digest, key.dnskey)
-            if identifier in table and table[identifier].original_ttl_s >= rrset.ttl_s:
-                continue
-            signature = previous.get(identifier)
-            if signature is None or not is_reusable(signature, rrset.ttl_s, terms.now_s):
-                fields = new_signature(identifier, rrset.ttl_s, key, terms.now_s)
-                data = fields.rdata(rrset, origin, key.dnskey) + _canonical_form(rrset)
-                signature = fields._replace(value=_sign(private_keys[key], data))
-            table[identifier] = signature
-
-    return Signatures(
-        SharedBytes(pack_table(table.items())),
-        keys.zone_key.dnskey,
-        expires_s=min((signature.expiration_s for signature in table.values()), default=NEVER_S),
-        max_ttl_s=max((signature.original_ttl_s for signature in table.values()), default=0),
-    )
+    builder = _TableBuilder(terms)
+    return builder.join([builder.sign(rrsets)])
 
 
 def _sign(private_key: ec.EllipticCurvePrivateKey, data: bytes) -> bytes:

@@ -6,8 +6,10 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from itertools import pairwise
 
 from gslb.edge.dns.dnssec.nsec import Nsec, NsecChain, sort_key
@@ -22,6 +24,7 @@ from gslb.model.dnssec import DynamicContent
 from gslb.steering.engine import ADDRESSES_MAX, addresses_of_family, shared_addresses
 
 _ADDRESS_TYPES = {4: A, 6: AAAA}
+NAMES_CACHED = 65_536
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +85,7 @@ class DynamicRRsets:
     """Lists what has to be signed for each `DynamicContent` of one version of a zone.
 
     The work depends on the size of the content and the number of services, not on the static
-    records.
+    records. Claims cause thousands of wildcard copies, so the sets of unchanged ones are reused.
     """
 
     def __init__(self, source: ZoneSource, static_chain: NsecChain) -> None:
@@ -90,9 +93,14 @@ class DynamicRRsets:
         self._static_chain = static_chain
         self._zone = CompiledZone(source.zone, source.services)
         self._variable_records: VariableRecords | None = None
+        # The sets of each copy in the last content, after everything that they follow from.
+        self._copies: dict[bytes, tuple[object, list[RRset]]] = {}
+        self._sort_key = lru_cache(NAMES_CACHED)(sort_key)
+        self._nsec = lru_cache(NAMES_CACHED)(Nsec.of)
+        self._static_nsec = lru_cache(NAMES_CACHED)(self._find_static_nsec)
 
-    def of(self, content: DynamicContent) -> tuple[list[Nsec], list[RRset]]:
-        """Return the `DynamicSignatures.chain` for this content, and the record sets to sign."""
+    def of(self, content: DynamicContent) -> tuple[list[Nsec], dict[bytes, list[RRset]]]:
+        """Return the `DynamicSignatures.chain` for this content, and the sets to sign by owner."""
         zone = self._zone
         zone.update(content.updates)
         zone.key_sets = key_sets(zone.origin, content.keys)
@@ -100,43 +108,84 @@ class DynamicRRsets:
         changed_names = (zone.origin, *content.updates.names)
         changed = self._nodes(name for name in changed_names if zone.is_authoritative(name, NSEC))
         copies = dict(zone.wildcard_copies())
-        chain = self._extend_chain(changed | copies)
+        chain = self._extend_chain(changed, copies)
+        transferred = self._transferred_records(content)
 
-        rrsets: list[RRset] = []
-        for nsec in chain.values():
-            rrsets += _nsec_sets(zone, nsec, zone.node(nsec.owner) or EMPTY)
-        for name, node in (changed | copies).items():
-            rrsets += _plain_sets(zone, name, node)
+        rrsets: defaultdict[bytes, list[RRset]] = defaultdict(list)
+        for name in chain.keys() - copies.keys():
+            rrsets[name] += _nsec_sets(zone, chain[name], zone.node(name) or EMPTY)
+        for name, node in changed.items():
+            rrsets[name] += _plain_sets(zone, name, node)
+        for name, node in self._nodes((*zone.services, *zone.aliases)).items():
+            rrsets[name] += self._resolved_addresses(name, node, content)
+        for name in transferred.keys() - copies.keys():
+            nsec = chain.get(name) or self._static_nsec(name)
+            rrsets[name] += _transferred_sets(zone, name, nsec, transferred[name])
+
+        previous = self._copies
+        self._copies = {}
         for name, node in copies.items():
-            if service := self._source.service_at(node):
-                rrsets += configured_addresses(name, service)
-        for name, node in (self._nodes((*zone.services, *zone.aliases)) | copies).items():
-            rrsets += self._resolved_addresses(name, node, content)
-        rrsets += self._transferred_sets(content, chain)
+            if name not in chain:
+                continue  # an empty non-terminal
+            alias = node.rrsets.get(ALIAS)
+            resolved = alias and content.aliases.get(alias.owner)
+            inputs = (chain[name], node, transferred.get(name), resolved, content.addresses)
+            copy = previous.get(name)
+            if copy is None or copy[0] != inputs:
+                sets = self._copy_sets(chain[name], node, transferred.get(name), content)
+                copy = inputs, list(sets)
+            self._copies[name] = copy
+            rrsets[name] = copy[1]
         return list(chain.values()), rrsets
+
+    def _copy_sets(
+        self,
+        nsec: Nsec,
+        node: Node,
+        transferred: Mapping[int, RRset] | None,
+        content: DynamicContent,
+    ) -> Iterator[RRset]:
+        """Yield all sets of a wildcard's copy."""
+        name = nsec.owner
+        yield from _nsec_sets(self._zone, nsec, node)
+        yield from _plain_sets(self._zone, name, node)
+        if service := self._source.service_at(node):
+            yield from configured_addresses(name, service)
+        yield from self._resolved_addresses(name, node, content)
+        if transferred is not None:
+            yield from _transferred_sets(self._zone, name, nsec, transferred)
 
     def _nodes(self, names: Iterable[bytes]) -> dict[bytes, Node]:
         return {name: self._zone.get(name) or EMPTY for name in names}
 
-    def _static_nsec(self, name: bytes) -> Nsec:
+    def _find_static_nsec(self, name: bytes) -> Nsec:
         nsec = self._static_chain.at_or_before(sort_key(name))
         assert nsec is not None  # the chain starts at the origin
         return nsec
 
-    def _extend_chain(self, nodes: Mapping[bytes, Node]) -> dict[bytes, Nsec]:
+    def _extend_chain(
+        self, changed: Mapping[bytes, Node], copies: Mapping[bytes, Node]
+    ) -> dict[bytes, Nsec]:
         """Return the NSEC records of these names and of the static names before them, by owner."""
+        all_types = {name: _types(self._zone, name, node) for name, node in changed.items()}
+        by_node: dict[int, frozenset[int]] = {}  # the copies of a wildcard share their node
+        for name, node in copies.items():
+            if id(node) not in by_node:
+                by_node[id(node)] = _types(self._zone, name, node)
+            all_types[name] = by_node[id(node)]
+
         # The types of the names that lie between each static name and the next one.
-        gaps: dict[Nsec, dict[bytes, frozenset[int]]] = {}
-        for name, node in nodes.items():
-            if types := _types(self._zone, name, node):
-                static = self._static_nsec(name)
-                gaps.setdefault(static, {static.owner: static.types})[name] = types
+        gaps: defaultdict[Nsec, dict[bytes, frozenset[int]]] = defaultdict(dict)
+        for name, types in all_types.items():
+            if types:
+                gaps[self._static_nsec(name)][name] = types
 
         chain = {}
         for static, types_by_name in gaps.items():
-            names = sorted(types_by_name, key=sort_key)
+            types_by_name.setdefault(static.owner, static.types)
+            names = sorted(types_by_name, key=self._sort_key)
             for name, next_name in pairwise((*names, static.next_name)):
-                chain[name] = Nsec.of(name, next_name, types_by_name[name])
+                chain[name] = self._nsec(name, next_name, types_by_name[name])
         return chain
 
     def _resolved_addresses(
@@ -155,23 +204,24 @@ class DynamicRRsets:
                 current = replace(region, ipv4=resolved.ipv4, ipv6=resolved.ipv6)
                 yield from _region_addresses(name, service, current)
 
-    def _transferred_sets(
-        self, content: DynamicContent, chain: Mapping[bytes, Nsec]
-    ) -> Iterator[RRset]:
-        """Yield what secondaries get for the names whose records can change."""
+    def _transferred_records(self, content: DynamicContent) -> dict[bytes, dict[int, RRset]]:
+        """Return what secondaries get for the names whose records can change."""
         view = content.updates.view
         if view is None:
-            return
+            return {}
         if self._variable_records is None or self._variable_records.view != view:
             services = {service.name: service for service in self._source.steered_names.values()}
             self._variable_records = VariableRecords(view, services)
+        return dict(self._variable_records.of(self._zone))
 
-        zone = self._zone
-        for name, rrsets in self._variable_records.of(zone):
-            yield from _plain_sets(zone, name, Node(rrsets))
-            nsec = chain.get(name) or self._static_nsec(name)
-            if nsec.owner == name:
-                yield from _nsec_sets(zone, transferred_nsec(zone, nsec, rrsets.keys()), EMPTY)
+
+def _transferred_sets(
+    zone: CompiledZone, name: bytes, nsec: Nsec, rrsets: Mapping[int, RRset]
+) -> Iterator[RRset]:
+    """Yield the sets that secondaries get for a name. `nsec` is the record at or before it."""
+    yield from _plain_sets(zone, name, Node(rrsets))
+    if nsec.owner == name:
+        yield from _nsec_sets(zone, transferred_nsec(zone, nsec, rrsets.keys()), EMPTY)
 
 
 def _types(zone: CompiledZone, name: bytes, node: Node) -> frozenset[int]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
+from functools import cache
 from hashlib import blake2b
 from typing import NamedTuple
 
@@ -222,7 +223,7 @@ class CompiledZone:
     def _is_configured(self, name: bytes) -> bool:
         return name in self._image or name in self._service_names
 
-    def hidden_wildcard_names(self) -> list[bytes]:
+    def hidden_wildcard_names(self) -> dict[bytes, bytes]:
         """Return the names at which a transfer or a signed zone must have a copy of the wildcard.
 
         Secondaries and validators follow RFC 4592 strictly. For them, a dynamic record at
@@ -230,29 +231,41 @@ class CompiledZone:
         Copying the wildcard's records to names such as `www` and `*.www` gives them the same
         answers as `node`. Claimed names get such copies, too.
 
-        The caller skips the names that no wildcard covers.
+        Each comes with its closest configured ancestor, which may have no wildcard.
         """
-        claimed = {suffix for name in self.updates.claimed for suffix in suffixes(name)}
-        dynamic = sorted(
-            name for name in self._dynamic_names | claimed if name.endswith(self.origin)
-        )
-        names: list[bytes] = []
-        for name in dynamic:
-            if not self._is_configured(name):
-                names += (name, WILDCARD + name)
-        return [
-            name
-            for name in dict.fromkeys(names)
-            if len(name) <= NAME_BYTES_MAX and self.get(name) is None
-        ]
+        created: dict[bytes, bytes] = {}
+        is_configured = cache(self._is_configured)
+        for name in (*self.updates.names, *self.updates.claimed):
+            below = []
+            ancestor = name
+            while ancestor.endswith(self.origin) and not is_configured(ancestor):
+                below.append(ancestor)
+                ancestor = ancestor[1 + ancestor[0] :]
+            created.update(dict.fromkeys(below, ancestor))
+        return {
+            copy: created[name]
+            for name in sorted(created)
+            for copy in (name, WILDCARD + name)
+            if len(copy) <= NAME_BYTES_MAX and copy not in self.updates.names
+        }
 
     def wildcard_copies(self) -> Iterator[tuple[bytes, Node]]:
         """Yield the `hidden_wildcard_names` that exist, each with the node that answers for it."""
-        for name in self.hidden_wildcard_names():
-            if self.cut(name) is None and (wildcard := self.node(name)) is not None:
-                # A copy must not create a zone cut.
-                kinds = (kind for kind in wildcard.rrsets if kind not in {NS, DNAME})
-                yield name, Node({kind: wildcard.rrsets[kind] for kind in kinds}, wildcard.service)
+        # Thousands of names may copy one wildcard. Without one, only dynamic names exist.
+        copies: dict[tuple[bytes, bool], Node | None] = {}
+        for name, encloser in self.hidden_wildcard_names().items():
+            key = encloser, name in self._dynamic_names
+            if key not in copies:
+                copies[key] = self._wildcard_copy(name)
+            if (copy := copies[key]) is not None:
+                yield name, copy
+
+    def _wildcard_copy(self, name: bytes) -> Node | None:
+        if self.cut(name) is not None or (wildcard := self.node(name)) is None:
+            return None
+        # A copy must not create a zone cut.
+        kinds = (kind for kind in wildcard.rrsets if kind not in {NS, DNAME})
+        return Node({kind: wildcard.rrsets[kind] for kind in kinds}, wildcard.service)
 
     def is_authoritative(self, name: bytes, kind: int) -> bool:
         """Whether a record set is the zone's own data, which DNSSEC signs (RFC 4035 §2.2)."""

@@ -77,9 +77,14 @@ def signature_id(digest: bytes, dnskey: bytes) -> bytes:
     return digest + dnskey[-_KEY_BYTES:]
 
 
-def pack_table(signatures: Iterable[tuple[bytes, Rrsig]]) -> bytes:
-    """Encode pairs of a `signature_id` and a signature, for `SignatureTable`."""
-    entries = sorted(_ENTRY.pack(identifier, *signature) for identifier, signature in signatures)
+def pack_entries(signatures: Iterable[tuple[bytes, Rrsig]]) -> list[bytes]:
+    """Encode pairs of a `signature_id` and a signature, for `pack_table`."""
+    return [_ENTRY.pack(identifier, *signature) for identifier, signature in signatures]
+
+
+def pack_table(entries: Iterable[bytes]) -> bytes:
+    """Join entries, given in any order, for `SignatureTable`."""
+    entries = sorted(entries)
     index = array("Q", (int.from_bytes(entry[:_INDEX_BYTES], "big") for entry in entries))
     return b"".join((index.tobytes(), *entries))
 

@@ -14,6 +14,7 @@ from gslb.edge.dns.wire import ALIAS, RRset
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zones import EMPTY, CompiledZone, Node
 from gslb.model import SecondaryView, Service
+from gslb.model.steering import Claims
 
 STEERED_CACHED = 20_000
 
@@ -62,17 +63,24 @@ class VariableRecords:
 
     def _rrsets(self, name: bytes, node: Node) -> dict[int, RRset]:
         rrsets, service = self._resolve_alias(node) if ALIAS in node.rrsets else node
-        if service is not None and service.takes_claims:
+        if service is None:
+            sets = static_sets(name, rrsets, None, self._status)
+        else:
             owner = node.rrsets[ALIAS].owner if ALIAS in node.rrsets else name
-            claims = self.view.claims
-            service = service.with_claims(
-                claims.get(owner) or claims.get(wire_name(service.name), ())
-            )
-        key = service and (service.name, service.claims, *rrsets.values())
-        sets = self._steered.get(key) or static_sets(name, rrsets, service, self._status)
-        if service is not None and len(self._steered) < STEERED_CACHED:
-            self._steered[key] = sets
+            sets = self._steered_sets(name, rrsets, service, self.view.claims.get(owner, ()))
         return {kind: rrset.with_owner(name) for kind, rrset in sets.items()}
+
+    def _steered_sets(
+        self, name: bytes, rrsets: Mapping[int, RRset], service: Service, claims: Claims
+    ) -> dict[int, RRset]:
+        key = (service.name, claims, *rrsets.values())
+        sets = self._steered.get(key)
+        if sets is None:
+            claims = claims or self.view.claims.get(wire_name(service.name), ())
+            sets = static_sets(name, rrsets, service.with_claims(claims), self._status)
+            if len(self._steered) < STEERED_CACHED:
+                self._steered[key] = sets
+        return sets
 
     def _resolve_alias(self, node: Node) -> Node:
         """Return the node of an ALIAS record with its target's addresses, or its target service."""

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from gslb.edge.dns.dnssec.signatures import Rrsig, SignatureTable, pack_table, rrset_digest
+from gslb.edge.dns.dnssec.signatures import Rrsig, SignatureTable, pack_entries, pack_table, rrset_digest
 from gslb.edge.dns.wire import TXT, A, RRset
 
 
@@ -10,7 +10,7 @@ def test_a_table_tells_apart_ids_that_begin_alike():
     signatures = {
         number.to_bytes(24): Rrsig(number % 1000, 2, 1, bytes(64)) for number in (5, 1, 3 << 180)
     }
-    table = SignatureTable(pack_table(signatures.items()))
+    table = SignatureTable(pack_table(pack_entries(signatures.items())))
     assert {identifier: table.get(identifier) for identifier in signatures} == signatures
     assert table.get((2).to_bytes(24)) is None
     assert table.get(b"\xff" * 24) is None
