@@ -75,6 +75,7 @@ class Control:
         components.evidence_changed.connect(self.evaluator.evaluate)
         components.view_changed.connect(self._evaluate_soon.request)
         self._apply_plan()
+        self.evaluator.restore_claims()
         self.evaluator.restore_last_good()
 
         self._tasks = [

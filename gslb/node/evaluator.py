@@ -53,9 +53,6 @@ class StatusEvaluator:
     async def run(self) -> None:
         """Publish the first Status, and then evaluate at every tick."""
         if self._context.role == "edge":
-            # Otherwise the zones would be numbered and signed without the saved claims first.
-            claims = self._components.overrides.claims(self._components.claims.names)
-            self._components.updates.observe_claims(claims)
             await self._wait_for_first_round()
             await self._components.signing.wait_for_start()
         self.update_status(force=True)
@@ -243,6 +240,15 @@ class StatusEvaluator:
             self._publish(replace(old, aliases=aliases, addresses=addresses))
 
     # The last good state, which is saved across restarts
+
+    def restore_claims(self) -> None:
+        """Add the saved claims to the zones. Call this before any task of the components runs.
+
+        Otherwise the signer would drop the signatures of all claimed names, and make them again.
+        """
+        components = self._components
+        if self._context.role == "edge":
+            components.updates.observe_claims(components.overrides.claims(components.claims.names))
 
     def restore_last_good(self) -> None:
         """Load the last good states of regions and services, for a start without any evidence."""

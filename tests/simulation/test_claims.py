@@ -284,6 +284,19 @@ def test_a_claim_is_a_real_name_and_nothing_waits_for_the_signer(new_cluster, mo
     cluster.until(lambda: validated(cluster, NEW) == ("virginia", True), 8, poll_s=1)
 
 
+def test_a_restart_keeps_the_signatures_of_claimed_names(new_cluster):
+    cluster, _, _ = prepare(new_cluster)
+    sign(cluster)
+    run(cluster)
+    cluster.wait(WITHIN_S)
+    before = signed_query(IN_VIRGINIA, "A").answer
+    cluster.kill("edge-1")
+    cluster.start("edge-1")
+    cluster.wait(WITHIN_S)
+    assert validated(cluster, IN_VIRGINIA) == ("virginia", True)
+    assert signed_query(IN_VIRGINIA, "A").answer == before
+
+
 def transfer(cluster):
     """Return the serial, and the region of each name that has one address."""
     rrsets = []

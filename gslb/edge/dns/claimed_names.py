@@ -34,6 +34,7 @@ class ZoneClaims:
         self._claims: Mapping[str, Claims] = {}
         self.full_zones: set[str] = set()
         self._by_zone: dict[str, frozenset[bytes]] = {}
+        self._wire_names: dict[str, bytes] = {}  # kept, because encoding all names is slow
         self.configure({})
 
     def configure(self, zones: Mapping[str, Zone]) -> None:
@@ -67,7 +68,11 @@ class ZoneClaims:
 
     def _group(self) -> dict[str, frozenset[bytes]]:
         by_zone: dict[str, set[bytes]] = {}
-        for name in self._claims.keys() | self.for_secondaries.keys():
+        self._wire_names = {
+            name: self._wire_names.get(name) or wire_name(name)
+            for name in self._claims.keys() | self.for_secondaries.keys()
+        }
+        for name, wire in self._wire_names.items():
             origin = name
             while origin and origin not in self._zones:
                 origin = origin.partition(".")[2]
@@ -75,7 +80,7 @@ class ZoneClaims:
             if zone is None or not (zone.secondaries or zone.dnssec):
                 continue
             if name in (self.for_secondaries if zone.secondaries else self._claims):
-                by_zone.setdefault(origin, set()).add(wire_name(name))
+                by_zone.setdefault(origin, set()).add(wire)
         limited = {origin: self._limited(origin, names) for origin, names in by_zone.items()}
         self.full_zones = {origin for origin, names in by_zone.items() if names != limited[origin]}
         return limited

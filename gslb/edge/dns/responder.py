@@ -201,7 +201,9 @@ class Responder:
         if changes.is_renewed:
             self._reset_caches(world, self._steered_answers.locator)
         elif changes.names:
-            self._steered_answers.clear_all_answers()
+            if changes.affects_addresses:
+                self._steered_answers.clear_all_answers()
+            self._steered_answers.clear_denials()
             self._forget(changes.names)
         return bool(changes.names)
 

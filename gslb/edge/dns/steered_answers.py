@@ -271,6 +271,7 @@ class SteeredAnswers:
         self._world = world
         self._counters = counters
         self._steered: dict[Hashable, SteeredName] = {}
+        self._with_denials: set[SteeredName] = set()
         # Recent client subnets, as (steered name, address, family).
         self._recent_subnets = deque[tuple[SteeredName, int, int]](maxlen=SUBNETS_MAX)
         self._subnets_to_record = SUBNETS_MAX
@@ -309,6 +310,11 @@ class SteeredAnswers:
         """Drop all answers. The classes of clients stay cached."""
         for steered in self._steered.values():
             steered.clear_answers()
+
+    def clear_denials(self) -> None:
+        """Drop negative answers and errors, which depend on the serial and the NSEC chain."""
+        while self._with_denials:
+            self._with_denials.pop().clear_answers()
 
     # The methods from here to `_get_or_decide` run for each query that misses the responder's fast
     # path. They are dense on purpose, since each call or allocation costs throughput.
@@ -488,6 +494,8 @@ class SteeredAnswers:
         if steered.response.signed_owner is not None and response.rcode != SERVFAIL:
             response = with_signatures(steered.response, response, regions, decision)
             addresses = None
+        if response.authority or response.rcode == SERVFAIL:
+            self._with_denials.add(steered)
 
         region_label = region.name if region is not None else "other"
         cell = self._counters.index(

@@ -53,11 +53,13 @@ class SignatureChanges(NamedTuple):
 
     Attributes:
         is_renewed: Whether any answer may be.
-        names: Otherwise, those for these names, and all steered answers unless it is empty.
+        names: Otherwise, those for these names, and steered denials unless it is empty.
+        affects_addresses: Whether the steered answers with addresses are outdated, too.
     """
 
     is_renewed: bool
     names: set[bytes]
+    affects_addresses: bool
 
 
 EMPTY = Node({})
@@ -394,6 +396,7 @@ class Zones:
     def use_signatures(self, world: World) -> SignatureChanges:
         """Serve the signatures of `world`. Call `update` next, for the records that they cover."""
         is_renewed = False
+        affects_addresses = False
         names: set[bytes] = set()
         for name, zone in self._signed_zones.items():
             old = zone.signed
@@ -408,7 +411,14 @@ class Zones:
                 or old.dynamic.content.keys != new.dynamic.content.keys
             ):
                 is_renewed = True
-        return SignatureChanges(is_renewed, names)
+            elif (
+                old.static.combinations != new.static.combinations
+                or old.dynamic.content.addresses != new.dynamic.content.addresses
+                # Every renewal includes the signature that expires first.
+                or old.dynamic.signatures.expires_s < new.dynamic.signatures.expires_s
+            ):
+                affects_addresses = True
+        return SignatureChanges(is_renewed, names, affects_addresses)
 
     def set_claims(self, claims: Mapping[str, Claims]) -> set[bytes]:
         """Set `Status.claims`, and return the names whose claims have changed."""

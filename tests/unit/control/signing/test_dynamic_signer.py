@@ -6,6 +6,7 @@ import pytest
 
 from gslb.control.signing import jobs
 from gslb.control.signing.validity import DAY_S
+from gslb.edge.dns import steered_answers
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.model import RegionAddresses, SecondaryView
 from gslb.model.steering import State
@@ -33,6 +34,23 @@ def test_a_new_name_and_an_update_leave_the_other_claimed_names_alone(edge, monk
     assert len(owners) == 7  # four new names, the two before them, and the apex
     for name in ("n7.apps", "n50.apps", "n100.apps"):
         assert edge.addresses(name)
+
+
+def test_a_new_name_keeps_cached_addresses_but_no_old_denials_or_signatures(edge, monkeypatch):
+    edge.set_status(addresses={"us": RegionAddresses(US.ipv4, ())})
+    edge.sign_dynamic(updates=claimed(100))
+    addresses = edge.addresses("n7.apps")
+    denial = edge.validated("n7.apps", "AAAA").authority
+
+    edge.sign_dynamic(updates=claimed(101, "_acme-challenge.n8.apps"))
+    with monkeypatch.context() as patch:
+        patch.delattr(steered_answers, "decide")
+        assert edge.addresses("n7.apps") == addresses
+    assert edge.validated("n7.apps", "AAAA").authority[0] != denial[0]  # the serial
+
+    edge.now_s += 50 * DAY_S
+    edge.sign_dynamic(updates=claimed(101))
+    assert edge.addresses("n7.apps") == addresses
 
 
 def test_every_change_gives_the_same_result_as_in_a_new_signer(edge, tmp_path, monkeypatch):

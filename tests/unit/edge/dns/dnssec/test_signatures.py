@@ -2,7 +2,13 @@
 
 from dataclasses import replace
 
-from gslb.edge.dns.dnssec.signatures import Rrsig, SignatureTable, pack_entries, pack_table, rrset_digest
+from gslb.edge.dns.dnssec.signatures import (
+    Rrsig,
+    SignatureTable,
+    pack_entries,
+    pack_table,
+    rrset_digest,
+)
 from gslb.edge.dns.wire import TXT, A, RRset
 
 
