@@ -50,7 +50,7 @@ pytestmark = [
     pytest.mark.timeout(900),
 ]
 MEMORY_MAX_MB = 150
-IDLE_S = 30
+IDLE_S = 20
 
 
 @pytest.fixture(scope="module")
