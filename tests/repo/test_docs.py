@@ -253,7 +253,7 @@ def problems(folder: Path, file: str, content: str) -> list[str]:
         (folder / "regions/gslb.yaml").write_text(json.dumps(signed, default=str))
     (folder / "regions" / file).write_text(content)
     # the documents name them
-    for name in ("cluster", "new", "old", "certbot", "pagerduty", "provider"):
+    for name in ("cluster", "new", "old", "acme", "certbot", "pagerduty", "provider"):
         (folder / f"regions/{name}.key").write_text("0" * 64)
     (folder / "regions/slack.url").write_text("https://hooks.slack.com/services/T0/B0/x")
     try:

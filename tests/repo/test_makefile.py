@@ -40,6 +40,7 @@ TARGETS = {
     "apps",
     "testssl",
     "acme-faults",
+    "kubernetes",
     "test-all",
     "fresh",
     "oldest",
@@ -53,6 +54,7 @@ STAMPS = {
     ".cache/tools/.installed",
     ".cache/biome/.installed",
     ".cache/actionlint/.installed",
+    ".cache/kubernetes/.installed",
 }
 SCRIPTS = [".ci/run", ".ci/apt", ".ci/venv"]
 
