@@ -7,7 +7,7 @@ its original one, and the TTL of a steered answer varies.
 A table is one block of bytes that workers map:
 
     index    for each entry, its first 8 bytes as a uint64, for a binary search
-    entry    the digest of the record set, the last bytes of the public key, the `Signature`
+    entry    the digest of the record set, the last bytes of the public key, the `Rrsig`
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ import struct
 from array import array
 from bisect import bisect_left
 from collections.abc import Iterable
-from functools import lru_cache
 from hashlib import blake2b
 from typing import NamedTuple
 
@@ -25,7 +24,6 @@ from gslb.edge.dns.zone_image import count_labels
 from gslb.model.public_keys import ALGORITHM, key_tag
 
 SIGNATURE_BYTES = 64
-KEY_TAGS_CACHED = 1024
 
 _DIGEST_BYTES = 16
 _KEY_BYTES = 8  # a key tag has only two, so two keys of a zone may have the same one
@@ -37,7 +35,7 @@ _RRSIG_FIELDS = struct.Struct("!HBBIIIH")
 RRSIG_BYTES = _RRSIG_FIELDS.size + SIGNATURE_BYTES
 
 
-class Signature(NamedTuple):
+class Rrsig(NamedTuple):
     """The fields of an RRSIG record that don't follow from its record set and its key.
 
     Attributes:
@@ -66,7 +64,6 @@ class Signature(NamedTuple):
         return fields + origin + self.value
 
 
-@lru_cache(maxsize=KEY_TAGS_CACHED)
 def rrset_digest(rrset: RRset) -> bytes:
     """Return a digest of a set's owner, type and records, whatever their order and TTL."""
     parts = [rrset.owner, rrset.type.to_bytes(2, "big")]
@@ -80,7 +77,7 @@ def signature_id(digest: bytes, dnskey: bytes) -> bytes:
     return digest + dnskey[-_KEY_BYTES:]
 
 
-def pack_table(signatures: Iterable[tuple[bytes, Signature]]) -> bytes:
+def pack_table(signatures: Iterable[tuple[bytes, Rrsig]]) -> bytes:
     """Encode pairs of a `signature_id` and a signature, for `SignatureTable`."""
     entries = sorted(_ENTRY.pack(identifier, *signature) for identifier, signature in signatures)
     index = array("Q", (int.from_bytes(entry[:_INDEX_BYTES], "big") for entry in entries))
@@ -95,13 +92,13 @@ class SignatureTable:
         self._index = memoryview(data)[:index_bytes].cast("Q")
         self._entries = memoryview(data)[index_bytes:]
 
-    def get(self, identifier: bytes) -> Signature | None:
+    def get(self, identifier: bytes) -> Rrsig | None:
         """Return the signature with this `signature_id`, if there is one."""
         prefix = int.from_bytes(identifier[:_INDEX_BYTES], "big")
         position = bisect_left(self._index, prefix)
         while position < len(self._index) and self._index[position] == prefix:
             entry_id, *fields = _ENTRY.unpack_from(self._entries, position * _ENTRY.size)
             if entry_id == identifier:
-                return Signature(*fields)
+                return Rrsig(*fields)
             position += 1
         return None
