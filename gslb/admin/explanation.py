@@ -110,6 +110,9 @@ class Explanation:
         Mapping[str, Sequence[str]],
         doc("offline, for a service with a leader: the answer if each region is the leader"),
     ]
+    claim_note: Annotated[
+        str, doc("with `from: kubernetes`, whose claims apply to the queried name")
+    ] = ""
     worker_problems: Annotated[
         Sequence[str], doc("the problems of this node's workers, which may answer differently")
     ] = ()

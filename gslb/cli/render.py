@@ -88,6 +88,8 @@ def print_explanation(explanation: Explanation) -> None:
                 "regions know it only if it is among its `aliases`."
             )
         )
+    if explanation.claim_note:
+        console.print(escape(explanation.claim_note))
     origin = escape(_describe_client(explanation))
     client = escape(explanation.client)
     console.print(f"[bold]{escape(explanation.name)}[/] for {client}: {origin}\n")

@@ -188,6 +188,42 @@ def test_refused_claims_are_shown_until_a_reload_allows_them(new_cluster):
     assert not claims_status(cluster)["virginia"]["refused"]
 
 
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        ({"from": "kubernetes", "namespaces": ["shpo", "team-*"]}, "no longer has shop"),
+        ({}, "without `from: kubernetes`"),
+    ],
+)
+def test_a_change_that_refuses_claims_needs_confirmation(new_cluster, change, reason):
+    cluster, _, _ = prepare(new_cluster, namespaces=["team-a", "shop"])
+    run(cluster)
+    service = {"regions": cluster.topology.regions, "steering": ["failover"], **change}
+    cluster.file("gslb.yaml").set(f"services/{APPS}", service)
+    assert reason in " ".join(reload(cluster, exit_code=2).split())
+    cluster.kill("edge-1")
+    cluster.start("edge-1")
+    assert cluster.until(lambda: region_of(cluster, IN_VIRGINIA), 5) == "virginia"
+    reload(cluster, "--accept")
+    moves_to(cluster, "dublin", IN_VIRGINIA)
+
+
+def test_explain_says_whether_a_name_is_claimed(new_cluster):
+    cluster, _, _ = prepare(new_cluster)
+    run(cluster)
+    assert f"No region claims {NEW}" in cluster.output("explain", NEW, "--client", BERLIN)
+    assert explain(cluster, BERLIN, IN_VIRGINIA)["claim_note"].endswith("claims of virginia.")
+    assert explain(cluster, BERLIN)["claim_note"] == ""
+
+
+def test_a_name_is_not_drained_from_its_only_region_but_that_region_can_be(new_cluster):
+    cluster, _, _ = prepare(new_cluster)
+    run(cluster)
+    assert "no region left" in cluster.output("drain", f"{IN_VIRGINIA}@virginia", exit_code=2)
+    cluster.output("drain", "virginia")
+    assert region_of(cluster, IN_VIRGINIA) == "virginia"
+
+
 def test_an_override_applies_to_one_claimed_name(new_cluster):
     cluster, dublin, _ = prepare(new_cluster)
     run(cluster)

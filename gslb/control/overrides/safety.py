@@ -63,7 +63,7 @@ class SafetyCheck:
             self._check_configured_rules(proposed, target)
             or self._check_fences(proposed)
             or self._check_leaders(proposed, action)
-            or self._check_last_region(proposed)
+            or self._check_last_region(proposed, target)
         )
 
     def _check_configured_rules(self, proposed: Overrides, target: OverrideTarget) -> str:
@@ -121,13 +121,17 @@ class SafetyCheck:
                 return f"{region} may be {effect}: see gslb explain"
         return ""
 
-    def _check_last_region(self, proposed: Overrides) -> str:
+    def _check_last_region(self, proposed: Overrides, target: OverrideTarget) -> str:
         """Check that every service keeps a region.
 
         A service without any would fail open, and send clients to all of its regions again.
         """
         for service in self._services():
-            if service.home or follows_leader(service.chain) or len(service.regions) < 2:
+            if service.home or follows_leader(service.chain):
+                continue
+            # The configuration doesn't tell an operator that only one region claims a name.
+            is_claimed_target = service.takes_claims and service.name == target.service
+            if len(service.regions) < 2 and not is_claimed_target:
                 continue
             regions = [region.name for region in service.regions]
             if self._are_all_unavailable(self.current, regions, service.name):

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from gslb.config.schema.config import Config
 from gslb.control.certificates.changes import refuse_lost_certificates
+from gslb.control.plans.claim_changes import refuse_lost_claims
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import refuse_large_changes
 
@@ -22,5 +23,6 @@ async def check_clients(plans: Plans, config: Config, directory: Path) -> None:
     def compare() -> None:
         refuse_large_changes(plans.plan, config, directory, recent)
         refuse_lost_certificates(plans.plan, plans.compile_draft(config), directory)
+        refuse_lost_claims(plans.config, config, directory)
 
     await plans.in_thread(compare)

@@ -162,6 +162,22 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
         answers=answers,
         family_notes=_zone_notes(service, plan) or _family_notes(service),
         addresses_by_leader=by_leader,
+        claim_note=_claim_note(query_name, service, inputs),
+    )
+
+
+def _claim_note(name: str, service: Service, inputs: ExplainInput) -> str:
+    """Say whose claims apply. A name without any is answered too, which hides a mistake."""
+    if not service.takes_claims:
+        return ""
+    if inputs.offline:
+        return "Claims are not considered: only a running node knows them."
+    if service.claims:
+        regions = ", ".join(claim.region for claim in service.claims)
+        return f"{name} follows the claims of {regions}."
+    return (
+        f"No region claims {name}, so all regions count, even those without its pods. "
+        "`gslb status --node URL` lists refused claims."
     )
 
 
