@@ -28,7 +28,9 @@ CONNECT_S = 3.0
 WATCH_S = 10
 SILENCE_MAX_S = WATCH_S + 5.0
 PAGE_OBJECTS = 250
-DOCUMENT_BYTES_MAX = 8 << 20  # a page or an event; Kubernetes accepts objects of up to 3 MiB
+PAGE_BYTES_MAX = 8 << 20  # unless it has only one object
+# Kubernetes accepts objects of up to 3 MiB, and writes a character such as "<" as six bytes.
+OBJECT_BYTES_MAX = 20 << 20
 MESSAGE_BYTES_MAX = 4096
 
 
@@ -70,11 +72,12 @@ class KubernetesClient:
         while True:
             query = {"labelSelector": selector, "limit": str(page_objects), "continue": position}
             async with self._get(path, query) as response:
-                body = await _read(response, DOCUMENT_BYTES_MAX)
-                if len(body) > DOCUMENT_BYTES_MAX and page_objects > 1:
+                size_max = PAGE_BYTES_MAX if page_objects > 1 else OBJECT_BYTES_MAX
+                body = await _read(response, size_max)
+                if len(body) > size_max and page_objects > 1:
                     page_objects = max(1, page_objects // 4)
                     continue
-                if len(body) < DOCUMENT_BYTES_MAX // 4:
+                if len(body) < PAGE_BYTES_MAX // 4:
                     page_objects = min(2 * page_objects, PAGE_OBJECTS)
                 page = json.loads(body)
                 for item in page.pop("items") or ():
@@ -99,7 +102,7 @@ class KubernetesClient:
             "timeoutSeconds": str(WATCH_S),
         }
         async with self._get(path, query) as response:
-            while line := await response.content.readline(max_line_length=DOCUMENT_BYTES_MAX):
+            while line := await response.content.readline(max_line_length=OBJECT_BYTES_MAX):
                 event = json.loads(line)
                 item = event["object"]
                 if event["type"] == "ERROR":  # the response has already begun with the status 200

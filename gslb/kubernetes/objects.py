@@ -6,6 +6,7 @@ they are private. DNS answers contain only addresses from the configuration.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from sys import intern
@@ -23,6 +24,7 @@ GATEWAY_GROUP = "gateway.networking.k8s.io"
 ENTRIES_MAX = 20_000  # pairs of a host name and a backend
 ENDPOINTS_MAX = 200_000
 HOST_CHARACTERS_MAX = 255  # longer than any valid name
+_LABEL_VALUE = re.compile(r"[A-Za-z0-9._-]{1,63}")
 
 
 class ServiceName(NamedTuple):
@@ -68,9 +70,9 @@ class HostSource(KubernetesObject):
 
 
 class PodEndpoint(NamedTuple):
-    """One address of a pod. If it belongs to no pod, `pod` is the address, too."""
+    """One address of a pod. `pod` is the hash of its name, or else of the address."""
 
-    pod: str
+    pod: int
     address: str
     zone: str
     is_serving: bool
@@ -235,9 +237,11 @@ def _endpoint(endpoint: JsonObject) -> PodEndpoint:
     is_terminating = conditions.get("terminating", False)
     # `ready` respects publishNotReadyAddresses, but says nothing about a terminating pod.
     is_serving = conditions.get("serving" if is_terminating else "ready", True)
-    # Kubernetes doesn't limit the length of these two.
-    pod = endpoint.get("targetRef", {}).get("name", address)[:HOST_CHARACTERS_MAX]
-    zone = endpoint.get("zone", "")[:HOST_CHARACTERS_MAX]
+    # Kubernetes doesn't validate these two, so a tenant could fill the memory with them.
+    pod = hash(endpoint.get("targetRef", {}).get("name", address))
+    zone = endpoint.get("zone", "")
+    if not _LABEL_VALUE.fullmatch(zone):
+        zone = ""
     return PodEndpoint(pod, address, intern(zone), is_serving, is_terminating)
 
 

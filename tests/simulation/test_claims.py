@@ -320,3 +320,13 @@ def test_secondaries_get_the_claimed_names(new_cluster, is_signed):
     next_serial, after = transfer(cluster)
     assert next_serial > serial
     assert after == before | {IN_BOTH: "virginia", f"alias.{ZONE}": "virginia"}
+
+
+def test_claims_that_change_all_the_time_arrive_and_do_not_fill_redis(new_cluster):
+    cluster, _, virginia = prepare(new_cluster)
+    run(cluster)
+    for number in range(30):
+        virginia.claims = [claim(f"{each}.{NEW}") for each in range(number + 1)]
+        cluster.wait(0.5)
+    assert region_of(cluster, f"25.{NEW}") == "virginia"
+    assert len(cluster.programs["redis"].client().keys("*:claims:*")) < 10

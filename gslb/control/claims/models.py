@@ -40,7 +40,7 @@ class ClaimSummary(NamedTuple):
         backends_down: The number of backends without a ready endpoint.
     """
 
-    host: Annotated[str, StringConstraints(strict=True, max_length=255)]
+    host: Annotated[str, StringConstraints(strict=True, pattern=r"^[a-z0-9*._?-]{0,255}$")]
     namespace: Annotated[str, StringConstraints(strict=True, pattern=r"^[a-z0-9-]{1,63}$")]
     ready: Count
     total: Count

@@ -25,6 +25,9 @@ from gslb.store.signatures import Signer
 from gslb.store.store import WATCHER
 
 INTERVAL_S = 1.0  # between two reports while nothing changes
+# Nodes may still be fetching the last few versions. Older ones must not wait for their expiry: a
+# tenant can cause two versions of 2 MB each second, and a full Redis refuses all reports.
+VERSIONS_KEPT = 6
 
 log = logging.getLogger("gslb.state")
 
@@ -110,6 +113,7 @@ class ClaimPublisher:
 
     async def _keep_stored(self, store: ClaimStore, wakeup: asyncio.Event) -> None:
         """Store the claims when they change, and again when Redis has lost them."""
+        stored: list[str] = []  # digests, the oldest first
         while True:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(INTERVAL_S):
@@ -118,7 +122,11 @@ class ClaimPublisher:
             wakeup.clear()
             if self._encoded:
                 with contextlib.suppress(StoreUnavailable):  # StoreSync logs an outage
-                    await store.put(self._report.digest, self._encoded)
+                    digest = self._report.digest
+                    await store.put(digest, self._encoded)
+                    stored = [*(each for each in stored if each != digest), digest]
+                    if len(stored) > VERSIONS_KEPT:
+                        await store.remove(stored.pop(0))
             if has_changed:
                 self.sync.hurry()
 

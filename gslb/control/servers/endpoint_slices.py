@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from gslb.errors import KubernetesError
+from gslb.http.client_address import parse_address
 from gslb.kubernetes.objects import EndpointSlice
 from gslb.model import Discovery, Server
 from gslb.model.units import host_port
@@ -27,11 +28,11 @@ def servers_at_pods(rule: Discovery, slices: Iterable[EndpointSlice]) -> tuple[S
             f"of one ({names or 'none has a name'}), or set `port`"
         )
 
-    by_pod: dict[str, Server] = {}
+    by_pod: dict[int, Server] = {}
     for item in sorted(usable, key=lambda item: item.address_type):  # IPv4 is preferred
         port = _port(rule, item)
         for pod, address, zone, is_serving, is_terminating in item.endpoints:
-            if port and is_serving:
+            if port and is_serving and _is_pod_address(address):
                 name = host_port(address, port)
                 by_pod.setdefault(
                     pod, Server(name, address, port, zone=zone, draining=is_terminating)
@@ -47,6 +48,17 @@ def servers_at_pods(rule: Discovery, slices: Iterable[EndpointSlice]) -> tuple[S
     # With a weight, replaced pods would count as lost capacity, and a deploy would move clients.
     servers = [replace(server, weight=0) if server.draining else server for server in servers]
     return tuple(sorted(servers, key=lambda server: server.id))
+
+
+def _is_pod_address(text: str) -> bool:
+    """Whether a pod can have this address. Tenants can write their own EndpointSlices.
+
+    Kubernetes checks this, too, but it accepts 0177.0.0.1, which getaddrinfo reads as 127.0.0.1.
+    """
+    address = parse_address(text)
+    if address is None or address.is_unspecified:
+        return False
+    return not (address.is_loopback or address.is_link_local or address.is_multicast)
 
 
 def _port(rule: Discovery, item: EndpointSlice) -> int:

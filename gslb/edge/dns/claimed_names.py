@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from gslb.edge.dns.wire import suffixes
 from gslb.edge.dns.zone_builder import wire_name
+from gslb.edge.dns.zone_image import count_labels
 from gslb.edge.dns.zones import NO_UPDATES
 from gslb.model import Zone, ZoneUpdates
 from gslb.model.steering import Claims
@@ -86,7 +87,8 @@ class ZoneClaims:
             return frozenset(names)
         kept = names.intersection(self._by_zone.get(origin, ()))
         with_ancestors = {suffix for name in kept for suffix in suffixes(name)}
-        for name in sorted(names - kept):
+        # Deep names come last, because a few thousand of them would use up the limit.
+        for name in sorted(names - kept, key=lambda name: (count_labels(name), name)):
             with_ancestors.update(suffixes(name))
             if len(with_ancestors) > SIGNED_NAMES_MAX:
                 break

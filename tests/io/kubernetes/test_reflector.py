@@ -111,7 +111,7 @@ async def test_an_invalid_list_is_not_an_empty_one(api, document):
 
 
 async def test_a_page_that_is_too_large_is_requested_in_parts(api, monkeypatch):
-    monkeypatch.setattr(client, "DOCUMENT_BYTES_MAX", 1000)
+    monkeypatch.setattr(client, "PAGE_BYTES_MAX", 1000)
     await api.answer(page(*"abcdef"))
     assert int(api.request.query["limit"]) < client.PAGE_OBJECTS
     assert api.names() == []
@@ -125,3 +125,12 @@ async def test_a_missing_kind_is_empty_but_known_objects_outlast_a_restart(api):
         assert api.names() == ["a"]
         await api.answer(status=404)
     assert api.names() == [] and not api.reflector.problem
+
+
+async def test_an_object_that_grows_sixfold_as_json_does_not_stop_the_watch(api):
+    large = route("large") | {"padding": "\1" * (3 << 19)}  # as much as etcd stores
+    while api.names() == []:
+        await api.answer(page() | {"items": [large]})
+        assert "invalid" not in api.reflector.problem
+    await api.answer(event("DELETED", large))
+    assert api.names() == []

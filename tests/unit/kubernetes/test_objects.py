@@ -1,9 +1,11 @@
 """Which host names and backends of Kubernetes objects count."""
 
+import pickle
+
 import pytest
 
 from gslb.kubernetes.objects import ENDPOINT_SLICES, HTTP_ROUTES, INGRESSES, SERVICES, SOLVER_LABEL
-from tests.support.kubernetes_objects import endpoint_slice, host, ingress, route, service
+from tests.support.kubernetes_objects import endpoint, endpoint_slice, host, ingress, route, service
 
 WEB = ("shop", "web")
 CHALLENGE = "/.well-known/acme-challenge/"
@@ -81,4 +83,16 @@ def test_only_a_load_balancer_claims_the_names_in_its_annotation():
 
 def test_an_endpoint_without_conditions_is_ready():
     item = ENDPOINT_SLICES.convert(endpoint_slice("web", {"addresses": ["10.0.0.1"]}))
-    assert item.endpoints == (("10.0.0.1", "10.0.0.1", "", True, False),)
+    assert item.endpoints[0][1:] == ("10.0.0.1", "", True, False)
+
+
+def test_the_free_texts_of_an_endpoint_take_no_memory():
+    bloated = endpoint("10.0.0.1", pod="😀" * 255) | {"zone": "😈" * 63}
+    item = ENDPOINT_SLICES.convert(endpoint_slice("web", bloated))
+    assert len(pickle.dumps(item.endpoints)) < 150
+
+
+def test_the_longest_zone_is_kept():
+    zone = "Zone_1.a-".ljust(63, "b")
+    item = ENDPOINT_SLICES.convert(endpoint_slice("web", endpoint("10.0.0.1") | {"zone": zone}))
+    assert item.endpoints[0].zone == zone

@@ -44,3 +44,8 @@ def test_hostile_data_is_unreadable(data):
 def test_invalid_claims_and_those_beyond_the_limit_are_dropped():
     assert len(decode_claims(encoded(b'["a","see http://x",1,1,0]', b"7", ROW)).claims) == 1
     assert len(decode_claims(encoded(*[ROW] * (CLAIMS_MAX + 1))).claims) == CLAIMS_MAX
+
+
+def test_a_host_that_no_watcher_writes_is_dropped():
+    """Refusing 10,000 international names would occupy the control process for 40 s."""
+    assert len(decode_claims(encoded('["例.example.com","shop",1,1,0]'.encode(), ROW)).claims) == 1

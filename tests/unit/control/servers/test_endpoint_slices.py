@@ -66,3 +66,19 @@ def test_the_number_of_pods_is_limited():
 def test_invalid_settings(settings, message):
     with pytest.raises(ValidationError, match=message):
         servers(**settings)
+
+
+@pytest.mark.parametrize(
+    "address",
+    [
+        "0177.0.0.1",  # 177.0.0.1 for Kubernetes, but 127.0.0.1 for getaddrinfo
+        "127.0.0.1",
+        "::ffff:127.0.0.1",
+        "::",
+        "169.254.169.254",
+        "224.0.0.1",
+        "localhost",
+    ],
+)
+def test_an_address_that_no_pod_can_have_is_left_out(address):
+    assert servers(endpoint_slice("web", endpoint(address), endpoint("10.0.0.1"))) == (FIRST,)
