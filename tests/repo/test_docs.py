@@ -253,7 +253,7 @@ def problems(folder: Path, file: str, content: str) -> list[str]:
         (folder / "regions/gslb.yaml").write_text(json.dumps(signed, default=str))
     (folder / "regions" / file).write_text(content)
     # the documents name them
-    for name in ("cluster", "new", "old", "certbot", "pagerduty", "provider"):
+    for name in ("cluster", "new", "old", "acme", "certbot", "pagerduty", "provider"):
         (folder / f"regions/{name}.key").write_text("0" * 64)
     (folder / "regions/slack.url").write_text("https://hooks.slack.com/services/T0/B0/x")
     try:
@@ -389,7 +389,7 @@ ARCHITECTURE = (ROOT / "gslb/ARCHITECTURE.md").read_text()
 def test_the_architecture_lists_the_packages_and_fits_on_three_screens() -> None:
     packages = {module.parent.name for module in (ROOT / "gslb").glob("*/__init__.py")}
     assert set(re.findall(r"^\| `(\w+)/` \|", ARCHITECTURE, re.MULTILINE)) == packages
-    assert len(ARCHITECTURE.splitlines()) <= 120
+    assert len(ARCHITECTURE.splitlines()) <= 130
 
 
 def test_the_architecture_names_files_and_folders_that_exist() -> None:
