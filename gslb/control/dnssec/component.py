@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol
 
+from gslb.balancer.own_address import is_loopback
 from gslb.common.events import emit
 from gslb.common.json_documents import to_json
 from gslb.common.resolver.client import NoReply, system_resolvers
@@ -192,9 +193,12 @@ class DnssecKeys(Component):
         zones = self._plans.config.zones
         for zone in self._progress.keys() - zones.keys():
             del self._progress[zone]
+        # A demo or a test on loopback must not query the real parent of a zone like example.com.
+        is_local = all(is_loopback(split_host_port(one)[0]) for one in self._context.dns_listen)
         self._query_at = {
             zone: self._query_at.get(zone, now if section.dnssec else now + IDLE_QUERY_INTERVAL_S)
             for zone, section in zones.items()
+            if section.dnssec or not is_local
         }
         due = [zone for zone, at in self._query_at.items() if at <= now]
         return sorted(due, key=self._query_at.__getitem__)
