@@ -187,6 +187,8 @@ class Cluster:
             shutil.copy(self._folder / f"{region}.yaml", other._folder)
         shared = other._shared()
         shared["zones"]["example.com"] |= zone
+        # With the host's resolver, the edge would ask the real servers of .com for a DS record.
+        shared.setdefault("probe", {})["resolvers"] = [f"127.0.0.1:{free_port()}"]
         other._write("gslb", shared)
         if zone.get("dnssec"):
             command = [self._program, "dnssec", "init", "example.com", "--config", other._folder]
