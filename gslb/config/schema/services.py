@@ -11,6 +11,7 @@ from typing import Annotated, Any, Literal, TypeVar
 from annotated_types import MaxLen, MinLen
 from pydantic import AfterValidator, Field, PlainValidator, Strict, model_validator
 
+from gslb.common.patterns import WILDCARDS_MAX
 from gslb.config.schema import plugins
 from gslb.config.schema.match import HostPattern
 from gslb.config.schema.region import ADDRESSES_MAX, Check
@@ -54,6 +55,11 @@ NamespacePattern = Annotated[
         re.compile(r"[a-z0-9*-]{1,63}").fullmatch,
         "is not the name of a namespace",
         "write shop, or a pattern such as team-*",
+    ),
+    fitting(
+        lambda pattern: pattern.count("*") <= WILDCARDS_MAX,
+        f"has more than {WILDCARDS_MAX} wildcards",
+        "one * stands for any number of characters",
     ),
     Hint("namespace"),
 ]
