@@ -46,6 +46,7 @@ NOT_DRIVEN = {
     "gslb.edge.dns.dnssec.signatures.Rrsig.rdata": "it writes our own signature",
     "gslb.edge.dns.dnssec.signatures.SignatureTable.get": "it looks up a digest",
     "gslb.edge.dns.dnssec.signatures.pack_table": "it writes our own signatures",
+    "gslb.edge.dns.dnssec.signatures.pack_entries": "it writes our own signatures",
     "gslb.edge.dns.dnssec.signatures.signature_id": "it joins a digest and a key",
     "gslb.edge.dns.query_cache.QueryCache.add": "it copies parts of what parse_query has read",
     "gslb.edge.dns.wire.RRset.with_owner": "it keeps what it is given",
