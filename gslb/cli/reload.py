@@ -217,7 +217,10 @@ def _reload(name: str, url: str, path: str, **query: str) -> JsonObject:
                 if not error.was_connected:
                     raise
                 time.sleep(0.1)
-    message = f"no result after {RELOAD_MAX_S:g} s; the node may still be reloading: see its log"
+    message = (
+        f"no result after {RELOAD_MAX_S:g} s, but the reload isn't cancelled: signing a large zone "
+        "can take minutes. See the node's log, or wait for it with `gslb reload`"
+    )
     raise client.NodeUnreachable(message, was_connected=True)
 
 

@@ -129,6 +129,19 @@ def test_the_command_waits_for_the_outcome_also_of_a_new_control(box, monkeypatc
         slow.finish()
 
 
+def test_a_reload_goes_on_when_the_command_gives_up(box, monkeypatch, capsys):
+    monkeypatch.setattr(reload, "RELOAD_MAX_S", 2.0)
+    with running(box.cluster(), "edge-1"):
+        until(lambda: box.region_of() == "ap-south", 20, "answers")
+        slow, code = reload_slowly(
+            box, "eu-west", lambda: reload.reload_nodes(box.config, node=box.admin, as_json=True)
+        )
+        assert code == 2
+        assert "the reload isn't cancelled" in capsys.readouterr().out
+        slow.finish()
+        until(lambda: box.region_of() == "eu-west", 20, "the new files")
+
+
 def hup(cluster):
     """Sends it as systemd does, only to the first process."""
     cluster.members["edge-1"].process.send_signal(signal.SIGHUP)
