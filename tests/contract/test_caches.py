@@ -17,7 +17,7 @@ from gslb.balancer.pool import PoolState
 from gslb.balancer.sessions.session import unseal
 from gslb.balancer.sessions.stickiness import ENTRIES_MAX, StickTable
 from gslb.edge.dns.answers import heads
-from gslb.edge.dns.steered_answers import _pack_address
+from gslb.edge.dns.wire import pack_address
 from gslb.http.client_address import ADDRESS_CHARS_MAX, client_key, parse_address
 from gslb.http.cookies import without_cookie
 from gslb.http.request import Request
@@ -38,7 +38,7 @@ CONFIGURED = {
     "gslb.http.cookies._set",
     "gslb.http.request._field",
     "gslb.steering.hashing.name64",
-    "gslb.steering.engine._addresses_of_family",
+    "gslb.steering.engine.addresses_of_family",
     "gslb.steering.geo.named_networks._build_table",
     "gslb.steering.geo.centroids._rows",
     "gslb.steering.geo.centroids.table",
@@ -47,6 +47,11 @@ CONFIGURED = {
     "gslb.config.compile.fingerprints._compared_fields",
     "gslb.admin.static_files._files",
     "gslb.edge.dns.records.type_number",
+    "gslb.edge.dns.dnssec.nsec._encode_bitmap",
+    "gslb.edge.dns.dnssec.nsec._decode_bitmap",
+    "gslb.model.public_keys.key_tag",
+    "gslb.control.claims.admission._claim",
+    "gslb.control.signing.cache._header_adapter",
     "gslb.http.chunked._one_small_chunk",
     "gslb.control.acme.models.digest_of",
     "gslb.config.files.bundle.manifest_of",
@@ -88,7 +93,7 @@ BY_CLIENTS = {
         request(b"", ipv6(n)), b""
     ),
     "gslb.balancer.algorithms.ip_hash._octets_of_ipv6": lambda n: octets_of(ipv6(n)),
-    "gslb.edge.dns.steered_answers._pack_address": lambda n: _pack_address(ipv6(n).decode()),
+    "gslb.edge.dns.wire.pack_address": lambda n: pack_address(ipv6(n).decode()),
     "gslb.http.client_address.client_key": lambda n: client_key(ipv6(n)),
     "gslb.http.client_address._parse_address": addresses,
     "gslb.edge.dns.answers.heads": lambda n: heads(n, n, n, n),
