@@ -228,3 +228,17 @@ def test_an_update_that_needs_too_many_copies_of_a_wildcard_is_refused(new_clust
         update.add(f"_acme-challenge.a.b.c.d.e.f.{host}", 60, "TXT", "token")
         assert exchange("edge-1", update.to_wire()).rcode() == rcode
     assert add_challenge("token") == dns.rcode.NOERROR
+
+
+@pytest.mark.slow
+def test_a_large_zone_that_was_edited_is_served_while_it_is_signed_at_a_start(
+    new_cluster, monkeypatch
+):
+    monkeypatch.setattr("gslb.control.plans.start_config.SIGNED_AT_START_BYTES_MAX", 0)
+    cluster = start_signed(new_cluster)
+    cluster.file("gslb.yaml").update(f"zones/{ZONE}", records=[MAIL])
+    cluster.deploy()
+    monkeypatch.setattr("tests.simulation.signer.JOB_S", 3)
+    restart(cluster)
+    assert validated(NEAREST)
+    cluster.until(lambda: validated(f"mail.{ZONE}"), within_s=30)

@@ -24,6 +24,9 @@ from gslb.runtime.context import NodeOptions
 from gslb.runtime.handover import Inherited
 from gslb.store.directory import StateDirectory
 
+# The image of about 3,000 records. An edge signs these before it begins to answer.
+SIGNED_AT_START_BYTES_MAX = 200_000
+
 log = logging.getLogger("gslb.parent")
 
 
@@ -162,14 +165,27 @@ class Starter:
         return StateDirectory(Path(path), self._state_name, inherited.lock_of)
 
 
+def _must_be_signed_first(zone: str, old: Config, new: Config) -> bool:
+    """Return whether a start with `new` could leave a zone without signatures, unlike a reload."""
+    if not new.zones[zone].dnssec:
+        return False
+    if not old.zones[zone].dnssec:
+        return True  # its keys may be unusable
+
+    def signed_parts(config: Config) -> object:
+        return config.zones[zone], config.zone_images[zone], config.services, config.regions
+
+    is_large = len(new.zone_images[zone].data) > SIGNED_AT_START_BYTES_MAX
+    return is_large and signed_parts(old) != signed_parts(new)
+
+
 def _needs_confirmation(old: Config, new: Config, node: NodeOptions, state: StateDirectory) -> bool:
     """Return whether a reload may refuse `new`.
 
     A child process compares the configurations, because the supervisor must stay small.
     """
-    # Without usable keys, a zone that is newly signed would answer SERVFAIL.
     kept_zones = old.zones.keys() & new.zones.keys() if node.role == "edge" else ()
-    if any(new.zones[zone].dnssec and not old.zones[zone].dnssec for zone in kept_zones):
+    if any(_must_be_signed_first(zone, old, new) for zone in kept_zones):
         return True
     pid = os.fork()
     if pid:
