@@ -59,6 +59,7 @@ from gslb.admin.responses import (
     Readiness,
     SignedIn,
     SignedOut,
+    Startup,
 )
 from gslb.balancer.own_address import is_loopback
 from gslb.common.json_documents import JsonObject
@@ -104,6 +105,9 @@ class NodeView(Protocol):
 
     def health(self) -> Readiness:
         """Return whether the node is serving."""
+
+    def startup(self) -> Startup:
+        """Return whether the node has all that it needs for correct answers."""
 
     def explain(self, name: str, client: str, without: str = "") -> Explanation:
         """Explain the answer that a client gets for the service `name`.
@@ -333,6 +337,9 @@ class AdminApi:
             "/healthz", "Whether this node is ready: 200 or 503", self._report_health
         )
         api.get_unversioned(
+            "/readyz", "Whether it also has its signatures and claims", self._report_startup
+        )
+        api.get_unversioned(
             "/metrics", "Prometheus metrics", self._serve_metrics, media="text/plain"
         )
         api.get(OPENAPI, "The OpenAPI document", lambda: openapi.document(api.registered))
@@ -386,6 +393,10 @@ class AdminApi:
     def _report_health(self) -> Reply[Readiness]:
         readiness = self._node.health()
         return Reply(readiness, 200 if readiness.ok else 503)
+
+    def _report_startup(self) -> Reply[Startup]:
+        startup = self._node.startup()
+        return Reply(startup, 200 if startup.ok else 503)
 
     def _explain(self, query: ExplainQuery) -> Explanation:
         return self._node.explain(query.name, query.client, query.without)

@@ -1,6 +1,6 @@
 """Authentication and authorization for the admin API.
 
-`/healthz`, `/version` and the dashboard's static files are open to anyone who can reach the
+`/healthz`, `/readyz`, `/version` and the dashboard's files are open to anyone who can reach the
 address. Clients on this host may read everything. All other requests need a token or the node's
 Unix socket, because every account on this host, and every client of a proxy on it, can reach the
 TCP address.
@@ -34,7 +34,7 @@ COOKIE = "__Host-gslb"
 SESSION = "/session"  # signs in and out
 # The prefix of the dashboard's static files. The dashboard itself is at /.
 DASHBOARD_PREFIX = "/page/"
-OPEN_PATHS = frozenset({"/healthz", "/version"})
+OPEN_PATHS = frozenset({"/healthz", "/readyz", "/version"})
 METRICS = "/metrics"
 STREAM = "/stream"  # lasts as long as a dashboard is open
 READING = frozenset({"GET", "HEAD"})  # the methods that change nothing

@@ -64,6 +64,14 @@ class Readiness:
 
 
 @dataclass(frozen=True, slots=True)
+class Startup:
+    """Whether a node has all that it needs for correct answers."""
+
+    ok: bool
+    waiting_for: Annotated[Sequence[str], doc("what it still lacks")]
+
+
+@dataclass(frozen=True, slots=True)
 class AdminSocket:
     """The Unix socket of a node's admin API."""
 

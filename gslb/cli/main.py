@@ -184,6 +184,12 @@ def region(**options: Any) -> int:
     default=platform.node,
     help="A name that is unique among the region's watchers [default: the host name].",
 )
+@click.option(
+    "--readiness-port",
+    type=click.IntRange(1, 65535),
+    metavar="PORT",
+    help="Serve /readyz on this port, for a readiness probe [default: no port is opened].",
+)
 def watcher(**options: Any) -> int:
     """Run a Kubernetes watcher: it reports a cluster's host names to the edges.
 

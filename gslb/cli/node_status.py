@@ -141,6 +141,9 @@ def _claim_rows(status: ClaimsStatus) -> _Rows:
         for claim in claims.refused:
             text = f"namespace {claim.namespace} in {region}: {claim.reason}"
             yield f"claim {quoted(claim.host)}", "[yellow]refused[/]", text
+        for namespace in claims.full_namespaces:
+            text = f"it has too many objects in {region}: the newest are ignored"
+            yield f"namespace {escape(namespace)}", "[yellow]full[/]", text
 
 
 def _override_rows(status: _Sections) -> _Rows:

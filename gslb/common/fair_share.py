@@ -8,7 +8,7 @@ the most.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Generic, NamedTuple, TypeVar
 
 # A client may hold this many times what is still free. Alone, it gets 8/9 of the resource, so there
@@ -31,6 +31,17 @@ T = TypeVar("T")
 def exceeds_share(held: int, free: int) -> bool:
     """Return whether a client with ``held`` units must be denied one of the ``free`` ones."""
     return held >= HELD_PER_FREE * free
+
+
+def max_min_shares(demands: Mapping[str, int], capacity: int) -> dict[str, int]:
+    """Divide ``capacity`` by max-min fairness: only the largest demands are cut, and equally."""
+    shares = {}
+    smallest_first = sorted(demands, key=lambda name: (demands[name], name))
+    for position, name in enumerate(smallest_first):
+        equal_share = capacity // (len(demands) - position)
+        shares[name] = min(demands[name], equal_share)
+        capacity -= shares[name]
+    return shares
 
 
 class Evictable(NamedTuple, Generic[T]):

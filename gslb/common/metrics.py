@@ -674,6 +674,19 @@ _ALL = (
     _control(
         "gslb_discovery_servers", "gauge", "Servers of the pool that were discovered.", ("pool",)
     ),
+    _control(
+        "gslb_claims",
+        "gauge",
+        "Names that a Kubernetes region claims.",
+        ("region", "state"),
+        ("ready", "unready", "refused"),
+    ),
+    _control(
+        "gslb_watchers_up",
+        "gauge",
+        "Watchers of a Kubernetes region that report, and can read their cluster.",
+        ("region",),
+    ),
     _control("gslb_dns_update_records", "gauge", "Names that have records from dynamic updates."),
     _control(
         "gslb_dnssec_signature_expiry_seconds",

@@ -61,8 +61,12 @@ class KubernetesClient:
     async def close(self) -> None:
         await self._session.close()
 
-    async def list(self, path: str, selector: str, on_object: Callable[[JsonObject], None]) -> str:
-        """Pass each object with the labels of `selector` on, and return the version of the list.
+    async def list(
+        self, path: str, selectors: Mapping[str, str], on_object: Callable[[JsonObject], None]
+    ) -> str:
+        """Pass each object on, and return the version of the list.
+
+        `selectors` may have a `labelSelector` and a `fieldSelector`.
 
         Raises:
             KubernetesError: The list is incomplete.
@@ -70,7 +74,7 @@ class KubernetesClient:
         page_objects = PAGE_OBJECTS
         position = ""
         while True:
-            query = {"labelSelector": selector, "limit": str(page_objects), "continue": position}
+            query = {**selectors, "limit": str(page_objects), "continue": position}
             async with self._get(path, query) as response:
                 size_max = PAGE_BYTES_MAX if page_objects > 1 else OBJECT_BYTES_MAX
                 body = await _read(response, size_max)
@@ -87,7 +91,11 @@ class KubernetesClient:
                     return str(page["metadata"]["resourceVersion"])
 
     async def watch(
-        self, path: str, selector: str, version: str, on_event: Callable[[str, JsonObject], None]
+        self,
+        path: str,
+        selectors: Mapping[str, str],
+        version: str,
+        on_event: Callable[[str, JsonObject], None],
     ) -> str:
         """Pass the changes after `version` on for WATCH_S, and return the version after them.
 
@@ -95,7 +103,7 @@ class KubernetesClient:
             KubernetesError: With the status 410 if the server has forgotten `version`.
         """
         query = {
-            "labelSelector": selector,
+            **selectors,
             "watch": "true",
             "resourceVersion": version,
             "allowWatchBookmarks": "true",

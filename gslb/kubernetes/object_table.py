@@ -21,7 +21,6 @@ class ObjectTable(Generic[T]):
 
     Attributes:
         truncated: The namespaces of which objects are missing.
-        needs_list: Whether missing objects may fit by now.
     """
 
     def __init__(self, size_max: int) -> None:
@@ -29,7 +28,12 @@ class ObjectTable(Generic[T]):
         self._namespaces: dict[str, dict[str, T]] = {}
         self._sizes: Counter[str] = Counter()
         self.truncated: set[str] = set()
-        self.needs_list = False
+        self._with_room: set[str] = set()
+
+    @property
+    def needs_list(self) -> bool:
+        """Whether missing objects may fit by now."""
+        return bool(self._with_room)
 
     def __iter__(self) -> Iterator[T]:
         for objects in self._namespaces.values():
@@ -54,7 +58,7 @@ class ObjectTable(Generic[T]):
         fits = self._sizes[item.namespace] + growth <= self._size_max
         was_truncated = item.namespace in self.truncated
         if old and (not fits or (growth < 0 and was_truncated)):
-            self.needs_list = True
+            self._with_room.add(item.namespace)
         if not fits:
             self.truncated.add(item.namespace)
             return not was_truncated
@@ -64,8 +68,18 @@ class ObjectTable(Generic[T]):
     def remove(self, namespace: str, name: str) -> bool:
         """Remove an object, and return whether the table has changed."""
         if namespace in self.truncated:
-            self.needs_list = True
+            self._with_room.add(namespace)
         return self._discard(namespace, name)
+
+    def split_off(self, namespace: str) -> ObjectTable[T]:
+        """Move the objects of a truncated namespace into a new table."""
+        table: ObjectTable[T] = ObjectTable(self._size_max)
+        table._namespaces[namespace] = self._namespaces.pop(namespace, {})
+        table._sizes[namespace] = self._sizes.pop(namespace, 0)
+        table.truncated.add(namespace)
+        self.truncated.remove(namespace)
+        self._with_room.discard(namespace)
+        return table
 
     def _store(self, item: T) -> None:
         self._discard(item.namespace, item.name)

@@ -52,6 +52,7 @@ class Reflector(Generic[T]):
         self._on_change = on_change
         self._path = kind.path(namespace)
         self._selector = selector
+        self._excluded: set[str] = set()  # namespaces
         self._retry_s = RETRY_MIN_S
         self._missing_lists = 0
         self.objects: ObjectTable[T] = ObjectTable(kind.size_max)
@@ -67,6 +68,17 @@ class Reflector(Generic[T]):
                 await asyncio.sleep(self._retry_s)
                 self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)
 
+    def split_off(self, namespace: str) -> Reflector[T]:
+        """Stop following a truncated namespace, and return a reflector that has its objects."""
+        other = Reflector(self._client, self.kind, self._on_change, namespace, self._selector)
+        other.objects = self.objects.split_off(namespace)
+        self._excluded.add(namespace)
+        return other
+
+    def _selectors(self) -> dict[str, str]:
+        fields = (f"metadata.namespace!={namespace}" for namespace in sorted(self._excluded))
+        return {"labelSelector": self._selector, "fieldSelector": ",".join(fields)}
+
     async def list(self) -> str:
         """Replace all objects, and return their version. Raises KubernetesError."""
         objects: ObjectTable[T] = ObjectTable(self.kind.size_max)
@@ -75,7 +87,7 @@ class Reflector(Generic[T]):
             if (item := self._convert(document)) is not None:
                 objects.add_listed(item)
 
-        version = await self._client.list(self._path, self._selector, add)
+        version = await self._client.list(self._path, self._selectors(), add)
         objects.end_list()
         self.objects = objects
         self.problem = ""
@@ -88,14 +100,16 @@ class Reflector(Generic[T]):
         relist_at = time.monotonic() + RELIST_S
         while not self.objects.needs_list or time.monotonic() < relist_at:
             next_at = time.monotonic() + RETRY_MIN_S  # a server that stops ends watches at once
-            version = await self._client.watch(self._path, self._selector, version, self._apply)
+            version = await self._client.watch(self._path, self._selectors(), version, self._apply)
             self._retry_s = RETRY_MIN_S
             await asyncio.sleep(next_at - time.monotonic())
 
     def _apply(self, event: str, document: JsonObject) -> None:
+        metadata = document["metadata"]
+        if metadata["namespace"] in self._excluded:  # since this watch has begun
+            return
         item = None if event == "DELETED" else self._convert(document)
         if item is None:
-            metadata = document["metadata"]
             has_changed = self.objects.remove(metadata["namespace"], metadata["name"])
         else:
             has_changed = self.objects.put(item)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Hashable, Mapping
+from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import ClassVar, NamedTuple, Protocol
@@ -116,6 +117,8 @@ class RegionClaim(NamedTuple):
 
 # All claims for one name. They don't contain the name, so names share their cached decisions.
 Claims = tuple[RegionClaim, ...]
+# The Kubernetes namespaces that claim each name. A name with only `static_claims` is missing.
+NamespacesByName = Mapping[str, AbstractSet[str]]
 
 
 def host_of(name: str) -> str:

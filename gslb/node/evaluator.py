@@ -149,6 +149,7 @@ class StatusEvaluator:
             geo_missing=components.plans.config.geo.database is not None and plan.geo is None,
         )
         is_isolated = components.regions.health.isolated
+        components.updates.observe_claims(status.claims, components.claims.namespaces)
         components.updates.observe(
             status, components.regions.names.known, now, is_isolated=is_isolated
         )
@@ -248,7 +249,8 @@ class StatusEvaluator:
         """
         components = self._components
         if self._context.role == "edge":
-            components.updates.observe_claims(components.overrides.claims(components.claims.names))
+            claims = components.overrides.claims(components.claims.names)
+            components.updates.observe_claims(claims, components.claims.namespaces)
 
     def restore_last_good(self) -> None:
         """Load the last good states of regions and services, for a start without any evidence."""

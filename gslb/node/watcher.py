@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import os
 import signal
 from itertools import chain
 from pathlib import Path
 from typing import Any
+
+from aiohttp import web
 
 from gslb.common import logs
 from gslb.common.tasks import keep_running
@@ -19,8 +22,9 @@ from gslb.control.claims.cluster_objects import claims_of
 from gslb.control.claims.publisher import ClaimPublisher
 from gslb.errors import GslbError, NodeError, UnknownName
 from gslb.kubernetes.client import KubernetesClient
+from gslb.kubernetes.cluster_reflector import ClusterReflector
 from gslb.kubernetes.objects import ENDPOINT_SLICES, HOST_SOURCES
-from gslb.kubernetes.reflector import NOT_LISTED, Reflector
+from gslb.kubernetes.reflector import NOT_LISTED
 from gslb.runtime.context import CLUSTER_KEY, CommandLineSettings
 
 PUBLISH_INTERVAL_S = 0.5  # changes within this time are published together
@@ -35,9 +39,9 @@ class ClusterWatcher:
     def __init__(self, client: KubernetesClient, publisher: ClaimPublisher) -> None:
         self._publisher = publisher
         self._changed = asyncio.Event()
-        self._sources = [Reflector(client, kind, self._changed.set) for kind in HOST_SOURCES]
-        self._slices = Reflector(client, ENDPOINT_SLICES, self._changed.set)
-        self.reflectors: list[Reflector[Any]] = [*self._sources, self._slices]
+        self._sources = [ClusterReflector(client, kind, self._changed.set) for kind in HOST_SOURCES]
+        self._slices = ClusterReflector(client, ENDPOINT_SLICES, self._changed.set)
+        self.reflectors: list[ClusterReflector[Any]] = [*self._sources, self._slices]
         self._problem = NOT_LISTED
 
     async def run(self) -> None:
@@ -56,8 +60,15 @@ class ClusterWatcher:
             self._publisher.report_error(problem)
             return
         self._log_limits()
-        sources = chain.from_iterable(reflector.objects for reflector in self._sources)
-        self._publisher.publish(claims_of(sources, self._slices.objects))
+        claims = claims_of(chain.from_iterable(self._sources), self._slices)
+        truncated = {name for reflector in self.reflectors for name in reflector.truncated}
+        self._publisher.publish(claims, truncated)
+
+    def waiting_for(self) -> str:
+        """Return why this replica can't replace another one, or ""."""
+        if self._problem:
+            return self._problem
+        return "" if self._publisher.sync.is_shared else "no Redis server is reachable"
 
     def _log_change(self, problem: str) -> None:
         if problem and problem != self._problem:
@@ -69,7 +80,7 @@ class ClusterWatcher:
     def _log_limits(self) -> None:
         for reflector in self.reflectors:
             kind = reflector.kind
-            for namespace in reflector.objects.truncated:
+            for namespace in reflector.truncated:
                 if not logs.is_repeat("truncated", kind.plural, namespace):
                     log.warning(
                         "namespace %s has reached the limit of %d entries in %s: ignoring the newest",
@@ -118,7 +129,7 @@ class _WatcherConfig:
         return CommandLineSettings(cluster_key=os.environ.get(CLUSTER_KEY, "")).apply_to(config)
 
 
-def run_watcher(directory: Path, region: str, node_id: str) -> int:
+def run_watcher(directory: Path, region: str, node_id: str, readiness_port: int | None) -> int:
     """Run until SIGTERM or SIGINT, and return the exit code. Raises GslbError if it can't start."""
     config = _WatcherConfig(directory, region)
     node_log = logs.NodeLog()
@@ -126,33 +137,57 @@ def run_watcher(directory: Path, region: str, node_id: str) -> int:
     logs.install(node_log)
     if region not in config.first.watched_regions:
         log.warning("no service with `from: kubernetes` uses the claims of %s yet", region)
-    asyncio.run(_run(config, region, node_id))
+    asyncio.run(_run(config, region, node_id, readiness_port))
     return 0
 
 
-async def _run(config: _WatcherConfig, region: str, node_id: str) -> None:
+async def _serve_readiness(watcher: ClusterWatcher, port: int) -> web.AppRunner:
+    """Answer `GET /readyz` on all addresses. Raises NodeError."""
+
+    async def report(_: web.Request) -> web.Response:
+        reason = watcher.waiting_for()
+        return web.Response(status=503 if reason else 200, text=f"{reason or 'ok'}\n")
+
+    application = web.Application()
+    application.router.add_get("/readyz", report)
+    runner = web.AppRunner(application, access_log=None, shutdown_timeout=0)
+    await runner.setup()
+    try:
+        await web.TCPSite(runner, port=port).start()
+    except OSError as error:
+        raise NodeError(f"--readiness-port {port}: {error.strerror}") from None
+    return runner
+
+
+async def _run(
+    config: _WatcherConfig, region: str, node_id: str, readiness_port: int | None
+) -> None:
     stopped = asyncio.Event()
     loop = asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGTERM, stopped.set)
     loop.add_signal_handler(signal.SIGINT, stopped.set)
     loop.add_signal_handler(signal.SIGHUP, config.request_reload)
 
-    publisher = ClaimPublisher(config.first, region, node_id)
-    client = KubernetesClient()
-    watcher = ClusterWatcher(client, publisher)
-    tasks = [
-        keep_running("the publisher", publisher.run),
-        keep_running("the claims", watcher.run),
-        keep_running("reloads", lambda: config.follow(publisher)),
-        *(
-            keep_running(f"the watch of {each.kind.plural}", each.run)
-            for each in watcher.reflectors
-        ),
-    ]
-    await stopped.wait()
+    async with contextlib.AsyncExitStack() as stack:
+        publisher = ClaimPublisher(config.first, region, node_id)
+        stack.push_async_callback(publisher.close)
+        client = KubernetesClient()
+        stack.push_async_callback(client.close)
+        watcher = ClusterWatcher(client, publisher)
+        if readiness_port:
+            runner = await _serve_readiness(watcher, readiness_port)
+            stack.push_async_callback(runner.cleanup)
 
-    for task in tasks:
-        task.cancel()
-    await asyncio.wait(tasks)
-    await client.close()
-    await publisher.close()
+        tasks = [
+            keep_running("the publisher", publisher.run),
+            keep_running("the claims", watcher.run),
+            keep_running("reloads", lambda: config.follow(publisher)),
+        ]
+        for reflector in watcher.reflectors:
+            tasks.append(keep_running(f"the watch of {reflector.kind.plural}", reflector.run))
+            stack.push_async_callback(reflector.close)
+        await stopped.wait()
+
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)

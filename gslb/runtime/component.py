@@ -51,6 +51,10 @@ class Component:
     async def stop(self) -> None:
         """Release resources, after `run` was cancelled."""
 
+    def waiting_for(self) -> str:
+        """Return what a starting node still lacks for correct answers, or "". This must end."""
+        return ""
+
     # Among nodes
 
     def report(self) -> Mapping[str, object]:

@@ -1,6 +1,7 @@
 """Does the work of a kubelet, which can't run here, for the pods that the real controllers create."""
 
 import base64
+import contextlib
 import itertools
 import os
 import re
@@ -8,6 +9,7 @@ import shlex
 import shutil
 import sys
 import threading
+from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from socketserver import TCPServer
@@ -56,6 +58,16 @@ class ChartPod:
 
     def kill(self):
         self._cluster.kill(self.name)
+
+    def passes(self, probe):
+        """Sends an HTTP probe of the pod, such as its readinessProbe."""
+        (container,) = self._spec["containers"]
+        request = container[probe]["httpGet"]
+        ports = {port["name"]: port["containerPort"] for port in container["ports"]}
+        connection = HTTPConnection(self.address, ports[request["port"]], timeout=10)
+        with contextlib.closing(connection):
+            connection.request("GET", request["path"])
+            return connection.getresponse().status == 200
 
     def start(self):
         (container,) = self._spec["containers"]

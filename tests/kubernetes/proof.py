@@ -4,6 +4,7 @@ The tests share one installation, and run in the order of this file: the largest
 """
 
 import contextlib
+import itertools
 import json
 import os
 import re
@@ -16,6 +17,7 @@ import pytest
 from gslb.errors import KubernetesError
 from gslb.kubernetes.client import KubernetesClient
 from gslb.kubernetes.objects import INGRESSES, SOLVER_LABEL
+from gslb.kubernetes.reflector import RELIST_S
 from tests.kubernetes.control_plane import TOKEN, etcd_key
 from tests.kubernetes.installation import (
     BALANCER,
@@ -66,6 +68,12 @@ def site(installed):
     """The installation, when all is well."""
     for region in (EU, US):
         watchers_report(region, "^$")
+    for region in (EU, US):
+        for pod in installed.pods[region, "watcher"]:
+            until(lambda pod=pod: pod.passes("readinessProbe"), 60, f"{pod.name} is ready")
+        for pod in installed.pods[region, "edge"]:
+            until(lambda pod=pod: pod.passes("startupProbe"), 60, f"{pod.name} has started")
+            assert query("shop", edge=pod.address).answer
     for edge in EDGES:
         until(lambda edge=edge: all_are_up(edge), 60, "all regions are up")
     self_report = f"http://{BALANCER}:8080/.well-known/gslb"
@@ -96,6 +104,7 @@ def moves(name, region, event=""):
     took_s = until(lambda: regions_of(name) == {region}, 60, f"{name} is answered with {region}")
     if event:
         print(f"\n{event}: {took_s:.2f} s")
+    return took_s
 
 
 def readiness(name):
@@ -257,6 +266,7 @@ def test_nothing_changes_without_rights_or_with_a_revoked_token(site):
         role = "clusterrole/gslb:gslb:us-east-watcher"
         cluster.run("kubectl", "patch", role, "--type=json", without_slices)
         watchers_report(US, "endpointslices: status 403")
+        assert not any(watcher.passes("readinessProbe") for watcher in site.pods[US, "watcher"])
         cluster.apply(ingress("later", "web"))
         cluster.run("kubectl", "delete", role, "serviceaccount/us-east-watcher")
         watchers_report(US, "status 401")
@@ -364,6 +374,32 @@ def test_size_100000_ingresses_of_one_namespace_affect_no_other_name(site):
     objects.append(ingress("older", "web", namespace="team-x", created="2025-01-01T00:00:00Z"))
     memory_mb, _ = measure(site, "100,000 more Ingresses", objects)
     assert readiness("older") and readiness("shop")[EU] == "all"
-    assert claims(EU)["omitted"].keys() == {"team-x"}
+    assert claims(EU)["full_namespaces"] == ["team-x"]
     assert "team-x has reached the limit" in site.pods[EU, "watcher"][0].log()
     assert memory_mb < MEMORY_MAX_MB
+
+
+def test_size_no_name_waits_while_the_flooded_namespace_is_listed_again(site):
+    """A deletion makes room for an ignored object, which only a list can find."""
+    cluster = site.clusters[EU]
+    cluster.delete(ingress("older", "web", namespace="team-x"))
+    regions = itertools.cycle((EU, US))
+    times_s = []
+    deadline = time.monotonic() + 2 * RELIST_S
+    while time.monotonic() < deadline:
+        region = next(regions)
+        cluster.apply(endpoint_slice("measured", endpoint("10.9.0.1", serving=region == EU)))
+        times_s.append(moves("measured", region))
+    print(f"\nduring that list: {len(times_s)} changes of readiness, at most {max(times_s):.2f} s")
+    assert not readiness("older")
+
+    site.clusters[US].apply(ingress("after-flood", "web"))
+    moves("after-flood", US, "a new name")
+    took_s = until(lambda: is_real_name("after-flood"), 60, "it is in the NSEC chain")
+    print(f"it is in the NSEC chain after another {took_s:.2f} s")
+
+
+def is_real_name(name):
+    """Whether the answers of both edges are signed for this name, and not for its wildcard."""
+    labels = host(name).count(".") + 1
+    return all(query(name, edge=edge).answer[-1][0].labels == labels for edge in EDGES)

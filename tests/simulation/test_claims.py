@@ -1,5 +1,7 @@
 """Names that clusters claim, from the watcher's publisher through Redis to the answers."""
 
+import asyncio
+import json
 import socket
 import time
 
@@ -8,11 +10,14 @@ import pytest
 
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.control.claims.codec import encode_claims, summarize
+from gslb.control.claims.component import FIRST_CLAIMS_S
 from gslb.control.claims.models import Backend
+from gslb.control.signing.jobs import SignStatic
 from gslb.edge.dns.claimed_names import BATCH_S
 from gslb.errors import SigningError
+from gslb.tools.demo.clients import get
 from gslb.tools.dnssec_keys import create_ring
-from tests.simulation.cluster import DNS_PORT, address
+from tests.simulation.cluster import DNS_PORT, address, admin_url
 from tests.simulation.compromised_host import use_node_keys
 from tests.simulation.helpers import (
     BERLIN,
@@ -188,6 +193,52 @@ def test_refused_claims_are_shown_until_a_reload_allows_them(new_cluster):
     assert not claims_status(cluster)["virginia"]["refused"]
 
 
+def test_a_name_that_two_namespaces_claim_is_reported_until_a_service_settles_it(new_cluster):
+    cluster, dublin, _ = prepare(new_cluster)
+    run(cluster)
+    assert cluster.problems() == set()
+    dublin.claims = [claim(IN_BOTH), claim(IN_VIRGINIA, namespace="team-x")]
+    cluster.until(lambda: cluster.problems() == {("claims_conflict", APPS)}, 5)
+    [listed] = cluster.api(f"/claims?search={IN_VIRGINIA}")["names"]
+    assert listed["namespaces"] == ["shop", "team-x"]
+
+    service = {"regions": cluster.topology.regions, "from": "kubernetes", "namespaces": ["shop"]}
+    cluster.file("gslb.yaml").update("services", **{IN_VIRGINIA: service})
+    reload(cluster)
+    moves_to(cluster, "virginia", IN_VIRGINIA)
+    cluster.until(lambda: cluster.problems() == {("claims_refused", "dublin")}, 5)
+    assert cluster.metric('gslb_claims{region="dublin",state="refused"}') == 1
+    assert cluster.metric('gslb_claims{region="virginia",state="ready"}') == 2
+    assert cluster.metric('gslb_watchers_up{region="dublin"}') == 1
+
+
+def waiting_for(cluster):
+    """Return what `/readyz` of the edge lists, or None if it doesn't respond yet."""
+    try:
+        with cluster.on("edge-1") as node:
+            response = get(f"{admin_url(node)}/readyz")
+    except OSError:
+        return None
+    lacking = json.loads(response.body)["waiting_for"]
+    assert response.status == (503 if lacking else 200)
+    return lacking
+
+
+def test_a_new_edge_is_ready_when_it_has_the_claims(new_cluster):
+    cluster, _, _ = prepare(new_cluster)
+    cluster.start()
+    cluster.until(lambda: waiting_for(cluster) == [], 5, poll_s=0.01)
+    assert region_of(cluster, IN_VIRGINIA) == "virginia"
+
+
+def test_a_new_edge_waits_only_some_seconds_for_a_watcher(new_cluster):
+    cluster, _, virginia = prepare(new_cluster)
+    virginia.error = "403 Forbidden"
+    start(cluster)
+    cluster.until(lambda: waiting_for(cluster) == ["the claims of virginia"], 5)
+    cluster.until(lambda: waiting_for(cluster) == [], FIRST_CLAIMS_S)
+
+
 @pytest.mark.parametrize(
     ("change", "reason"),
     [
@@ -257,18 +308,19 @@ def test_a_region_that_has_lost_most_endpoints_gives_up_a_share_of_that_name(new
 
 
 @pytest.mark.slow
-def test_100_000_ingresses_of_one_namespace_leave_room_for_5000_other_names(new_cluster):
+def test_100_000_ingresses_of_one_namespace_leave_room_for_10_000_other_names(new_cluster):
     cluster, _, virginia = prepare(new_cluster)
     virginia.claims = [
         *(claim(f"x{number}.apps.{ZONE}", namespace="flood") for number in range(100_000)),
-        *(claim(f"n{number}.apps.{ZONE}") for number in range(5000)),
+        *(claim(f"n{number}.apps.{ZONE}") for number in range(10_000)),
     ]
     run(cluster)
-    assert claims_status(cluster)["virginia"]["omitted"] == {"flood": 95_000}
-    for label in ("n0", "n4999", "x0"):
+    assert claims_status(cluster)["virginia"]["full_namespaces"] == ["flood"]
+    for label in ("n0", "n9999", "x0"):
         assert region_of(cluster, f"{label}.apps.{ZONE}") == "virginia"
     assert ("claims_refused", "virginia") in cluster.problems()
-    assert cluster.logged("watcher-2", "limit of 10000 claims: omitting the newest of flood")
+    assert cluster.logged("watcher-2", "is reached: omitting the newest of flood")
+    assert "namespace flood" in node_report(cluster)
 
 
 # DNSSEC and secondaries
@@ -318,6 +370,27 @@ def test_a_claim_is_a_real_name_and_nothing_waits_for_the_signer(new_cluster, mo
     cluster.until(lambda: validated(cluster, NEW) == ("virginia", False), WITHIN_S)
     monkeypatch.undo()
     cluster.until(lambda: validated(cluster, NEW) == ("virginia", True), 8, poll_s=1)
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_new_edge_is_not_ready_while_it_signs(new_cluster, monkeypatch, fails):
+    cluster, _, _ = prepare(new_cluster)
+    sign(cluster)
+    run_job = InlineSigner.run
+
+    async def run_slowly(signer, job):
+        if isinstance(job, SignStatic):
+            await asyncio.sleep(20)
+            if fails:
+                raise SigningError("the signer has crashed")
+        return await run_job(signer, job)
+
+    monkeypatch.setattr(InlineSigner, "run", run_slowly)
+    cluster.start()
+    cluster.wait(15)
+    assert waiting_for(cluster) == [f"the signatures of {ZONE}"]
+    cluster.until(lambda: waiting_for(cluster) == [], 10)
+    assert bool(signed_query(IN_VIRGINIA, "A").answer) != fails
 
 
 def test_a_restart_keeps_the_signatures_of_claimed_names(new_cluster):

@@ -364,6 +364,10 @@ class RulesSection(Section):
         AlertRule(for_s=60.0),
         description="a Kubernetes cluster claims names that it may not claim, or too many",
     )
+    claims_conflict: AlertRule = Field(
+        AlertRule(for_s=60.0),
+        description="several Kubernetes namespaces claim the same name",
+    )
     dnssec_ds: AlertRule = Field(
         AlertRule(level="page"),
         description="the parent zone has DS records for a zone, but none matches a key of an edge",

@@ -74,6 +74,7 @@ def notes(config: Config) -> list[str]:
         *_note_missing_geo(config),
         *_note_missing_families(config, plan),
         *_note_wildcard_urls(config),
+        *_note_open_claims(config),
         *region_notes(config),
         *forwarding_notes(config),
         *frontdoor_timeout_notes(config),
@@ -113,6 +114,15 @@ def _note_unused_dnssec_keys(config: Config) -> Iterator[str]:
             yield (
                 f"{zone} has a DNSSEC key, but not `dnssec: true`. Edges that sign it refuse this "
                 f"configuration until `gslb dnssec unsign {zone}` has finished"
+            )
+
+
+def _note_open_claims(config: Config) -> Iterator[str]:
+    for name, service in config.services.items():
+        if service.source and "namespaces" not in service.model_fields_set:
+            yield (
+                f"{name} has no `namespaces`, so whoever can create an Ingress in any namespace can "
+                'attract its clients. List the namespaces, or write ["*"] if all are trusted'
             )
 
 

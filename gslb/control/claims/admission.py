@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass, field
 from functools import lru_cache
 
 from gslb.common.patterns import wildcard_matcher
@@ -13,7 +14,7 @@ from gslb.control.claims.models import ClaimSummary, RefusedClaim
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zones import EMPTY, Zones
 from gslb.model import Plan, Service
-from gslb.model.steering import ClaimReadiness, Claims, RegionClaim
+from gslb.model.steering import ClaimReadiness, Claims, NamespacesByName, RegionClaim
 from gslb.model.types import host_name
 
 # In a signed zone, each label below the wildcard costs two names with all their signatures.
@@ -26,10 +27,17 @@ CLAIMS_CACHED = 4096
 
 @dataclass(frozen=True, slots=True)
 class Admitted:
-    """The claims of one region: the accepted ones by name, and the refused ones."""
+    """The claims of one region.
 
-    names: Mapping[str, RegionClaim]
-    refused: tuple[RefusedClaim, ...]
+    Attributes:
+        names: The accepted claims, by name.
+        namespaces: Those that have made them, by name.
+        refused: The other claims.
+    """
+
+    names: Mapping[str, RegionClaim] = field(default_factory=dict)
+    namespaces: NamespacesByName = field(default_factory=dict)
+    refused: tuple[RefusedClaim, ...] = ()
 
 
 class Admission:
@@ -49,6 +57,7 @@ class Admission:
         previous = self._verdicts.get(region, {})
         verdicts = self._verdicts[region] = {}
         names: dict[str, RegionClaim] = {}
+        namespaces: dict[str, set[str]] = {}
         refused = []
         for host, namespace, ready, total, backends_down in claims:
             key = host, namespace
@@ -59,7 +68,8 @@ class Admission:
             elif verdict:
                 claim = _claim(region, _readiness(ready, backends_down), _share(ready, total))
                 names[verdict] = _both(names[verdict], claim) if verdict in names else claim
-        return Admitted(names, tuple(refused))
+                namespaces.setdefault(verdict, set()).add(namespace)
+        return Admitted(names, namespaces, tuple(refused))
 
     def _judge(self, region: str, host: str, namespace: str) -> str | RefusedClaim:
         """Return the name for which a claim counts, "" if it is ignored, or the refusal."""
@@ -127,6 +137,31 @@ class Admission:
         # Equal claims become one object, which the messages to workers contain only once.
         distinct: dict[Claims, Claims] = {}
         return {name: distinct.setdefault(claims, claims) for name, claims in by_name.items()}
+
+    def conflicts(self, namespaces: NamespacesByName) -> dict[str, dict[str, list[str]]]:
+        """Return the names that several namespaces claim, with these namespaces, by service.
+
+        Nothing in a cluster shows reliably who was first: a host can be added to an old object.
+        So only the configuration can settle a conflict, with a service for that name.
+        """
+        by_service: dict[str, dict[str, list[str]]] = {}
+        for name, claimants in namespaces.items():
+            if len(claimants) == 1:
+                continue
+            service = self._plan.service_of(name)
+            is_intended = name == service and claimants <= set(self._sections[service].namespaces)
+            if not is_intended:
+                by_service.setdefault(service, {})[name] = sorted(claimants)
+        return by_service
+
+
+def merge_namespaces(regions: Iterable[Admitted]) -> NamespacesByName:
+    """Return the namespaces that claim each name in any region."""
+    merged: dict[str, AbstractSet[str]] = {}
+    for admitted in regions:
+        for name, namespaces in admitted.namespaces.items():
+            merged[name] = merged[name] | namespaces if name in merged else namespaces
+    return merged
 
 
 def _readiness(ready: int, backends_down: int) -> ClaimReadiness:

@@ -5,50 +5,57 @@ from __future__ import annotations
 import json
 import re
 import zlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 from itertools import islice
 from typing import Annotated
 
+from gslb.common.fair_share import max_min_shares
 from gslb.common.json_documents import json_fields
-from gslb.common.report_fields import NAME_MAX, Count, Entries, Label, ReportType, Row
+from gslb.common.report_fields import NAME_MAX, Entries, Label, ReportType, Row
 from gslb.control.claims.models import Backend, Claim, ClaimSummary
 
-CLAIMS_MAX = 10_000  # of one region
-ENCODED_MAX_BYTES = 4 << 20  # enough for CLAIMS_MAX of the longest names, even uncompressed
-OMITTED_NAMESPACES_MAX = 10
+NAMESPACE_CLAIMS_MAX = 10_000
+# Of one region. A namespace that floods leaves the other half to the rest.
+CLAIMS_MAX = 2 * NAMESPACE_CLAIMS_MAX
+ENCODED_MAX_BYTES = 8 << 20  # enough for CLAIMS_MAX of the longest names, even uncompressed
+FULL_NAMESPACES_MAX = 10
 _VALUES_MAX = 10 * CLAIMS_MAX
 _NOT_IN_HOST_NAMES = re.compile(r"[^a-z0-9*._-]")
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterClaims:
-    """The claims of one cluster. `omitted` counts those beyond CLAIMS_MAX, by namespace."""
+    """The claims of one cluster. Of the `full_namespaces`, the newest objects are ignored."""
 
     claims: Annotated[tuple[Row[ClaimSummary], ...], Entries(CLAIMS_MAX)]
-    omitted: Annotated[Mapping[Label, Count], Entries(OMITTED_NAMESPACES_MAX)]
+    full_namespaces: Annotated[tuple[Label, ...], Entries(FULL_NAMESPACES_MAX)] = ()
 
 
 _CLUSTER_CLAIMS: ReportType[ClusterClaims | None] = ReportType(ClusterClaims, default=None)
 
 
-def summarize(claims: Iterable[Claim]) -> ClusterClaims:
-    """Merge the claims for each name. At the limit, the largest namespaces lose their last."""
+def summarize(claims: Iterable[Claim], truncated: Iterable[str] = ()) -> ClusterClaims:
+    """Merge the claims for each name. At a limit, the largest namespaces lose their last ones.
+
+    Args:
+        claims: All claims of a cluster, the oldest first.
+        truncated: The namespaces of which the watcher has not kept all objects.
+    """
     by_namespace: dict[str, dict[str, list[Backend]]] = {}
     for host, namespace, backends in claims:
         by_namespace.setdefault(namespace, {}).setdefault(host.lower(), []).extend(backends)
 
+    demands = {name: min(len(hosts), NAMESPACE_CLAIMS_MAX) for name, hosts in by_namespace.items()}
     summaries: list[ClaimSummary] = []
-    omitted = []
-    smallest_first = sorted(by_namespace, key=lambda name: (len(by_namespace[name]), name))
-    for position, namespace in enumerate(smallest_first):
+    full = set(truncated)
+    for namespace, share in max_min_shares(demands, CLAIMS_MAX).items():
         hosts = by_namespace[namespace]
-        room = (CLAIMS_MAX - len(summaries)) // (len(smallest_first) - position)
-        summaries += (_summary(host, namespace, hosts[host]) for host in islice(hosts, room))
-        if len(hosts) > room:
-            omitted.append((namespace, len(hosts) - room))
-    return ClusterClaims(tuple(sorted(summaries)), dict(omitted[-OMITTED_NAMESPACES_MAX:]))
+        summaries += (_summary(host, namespace, hosts[host]) for host in islice(hosts, share))
+        if len(hosts) > share:
+            full.add(namespace)
+    return ClusterClaims(tuple(sorted(summaries)), tuple(sorted(full)[:FULL_NAMESPACES_MAX]))
 
 
 def _summary(host: str, namespace: str, backends: Sequence[Backend]) -> ClaimSummary:

@@ -16,7 +16,8 @@ from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import ClaimsQuery
 from gslb.common.json_documents import JsonObject
 from gslb.common.tasks import keep_running
-from gslb.control.claims.admission import Admission, Admitted
+from gslb.common.text import some_names
+from gslb.control.claims.admission import Admission, Admitted, merge_namespaces
 from gslb.control.claims.codec import ENCODED_MAX_BYTES, ClusterClaims, decode_claims, digest_of
 from gslb.control.claims.models import (
     WATCHER_REPORT,
@@ -26,7 +27,7 @@ from gslb.control.claims.models import (
     ClaimsStatus,
     RegionClaims,
 )
-from gslb.control.claims.problems import claims_refused, watcher_down
+from gslb.control.claims.problems import claims_conflict, claims_refused, watcher_down
 from gslb.control.claims.watchers import SILENT_S, Watchers
 from gslb.control.plans.component import Plans
 from gslb.control.sync.component import ReportSync
@@ -34,7 +35,7 @@ from gslb.errors import StoreUnavailable
 from gslb.model import Plan, Status
 from gslb.model.identifiers import NodeId
 from gslb.model.problems import Problem
-from gslb.model.steering import ClaimReadiness, Claims
+from gslb.model.steering import ClaimReadiness, Claims, NamespacesByName
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.store.replay import FRESHNESS
@@ -49,6 +50,8 @@ CHECK_INTERVAL_S = 0.25
 PAUSE_RATIO = 4
 PAUSE_MAX_S = 1.0
 REFUSED_SHOWN_MAX = 20
+# A new node is ready after this time even without claims: Redis or a watcher may be down.
+FIRST_CLAIMS_S = 10.0
 
 
 @dataclass(slots=True)
@@ -62,8 +65,8 @@ class _Cluster:
     watchers: Watchers = field(default_factory=Watchers)
     encoded: bytes = b""
     digest: str = ""
-    claims: ClusterClaims = field(default_factory=lambda: ClusterClaims((), {}))
-    admitted: Admitted = field(default_factory=lambda: Admitted({}, ()))
+    claims: ClusterClaims = field(default_factory=lambda: ClusterClaims(()))
+    admitted: Admitted = field(default_factory=Admitted)
     current_at: float = math.inf
 
     def load(self, encoded: bytes) -> bool:
@@ -88,6 +91,7 @@ class ClaimSync(Component):
 
     Attributes:
         names: The accepted claims by name, without overrides. It is replaced when they change.
+        namespaces: Those that have made these claims.
     """
 
     def __init__(
@@ -99,6 +103,8 @@ class ClaimSync(Component):
         evaluate: Callable[[], None],
     ) -> None:
         self.names: Mapping[str, Claims] = {}
+        self.namespaces: NamespacesByName = {}
+        self._conflicts: list[Problem] = []
         self._context = context
         self._plans = plans
         self._sync = store.sync
@@ -108,7 +114,8 @@ class ClaimSync(Component):
         self._clusters: dict[str, _Cluster] = {}  # by region
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._stores: list[ClaimStore] = []
-        self._store_down_at = time.monotonic()
+        self._started_at = time.monotonic()
+        self._store_down_at = self._started_at
         store.watcher_reported.connect(self._receive_report)
         context.directory.restore("claims", self._restore)
 
@@ -142,6 +149,16 @@ class ClaimSync(Component):
         names = self._admission.merge(admitted)
         if names != self.names:
             self.names = names
+        self.namespaces = merge_namespaces(admitted.values())
+        conflicts = self._admission.conflicts(self.namespaces)
+        self._conflicts = [claims_conflict(*each) for each in conflicts.items()]
+
+    def waiting_for(self) -> str:
+        """Without saved claims, names may get regions that don't serve them."""
+        missing = [region for region, cluster in self._clusters.items() if not cluster.digest]
+        if missing and time.monotonic() - self._started_at < FIRST_CLAIMS_S:
+            return f"the claims of {some_names(missing)}"
+        return ""
 
     async def stop(self) -> None:
         for task in self._tasks.values():
@@ -209,10 +226,19 @@ class ClaimSync(Component):
             if snapshot.now - self._store_down_at > SILENT_S:
                 yield from watcher_down(region, claims)
             yield from claims_refused(region, claims)
+        yield from self._conflicts
 
     def describe(self) -> ClaimsStatus:
         now = time.monotonic()
         return ClaimsStatus({name: _describe(each, now) for name, each in self._clusters.items()})
+
+    def gauge(self, put: Callable[..., None]) -> None:
+        for region, claims in self.describe().claims.items():
+            put("gslb_claims", claims.names - claims.unready, region=region, state="ready")
+            put("gslb_claims", claims.unready, region=region, state="unready")
+            put("gslb_claims", claims.refused_count, region=region, state="refused")
+            working = sum(not error for error in claims.watchers.values())
+            put("gslb_watchers_up", working, region=region)
 
     def add_routes(self, api: Operations) -> None:
         api.get("/claims", "The names that Kubernetes clusters claim", self._list_names)
@@ -227,7 +253,11 @@ class ClaimSync(Component):
         ]
         names.sort(key=lambda name: (not any(claim.reason for claim in claims[name]), name))
         rows = [
-            ClaimedName(name, [ClaimingRegion(*claim) for claim in claims[name]])
+            ClaimedName(
+                name,
+                [ClaimingRegion(*claim) for claim in claims[name]],
+                sorted(self.namespaces.get(name, ())),
+            )
             for name in names[: query.limit]
         ]
         return ClaimedNames(len(names), rows)
@@ -242,5 +272,5 @@ def _describe(cluster: _Cluster, now: float) -> RegionClaims:
         is_outdated=now - cluster.current_at > SILENT_S,
         refused_count=len(admitted.refused),
         refused=admitted.refused[:REFUSED_SHOWN_MAX],
-        omitted=cluster.claims.omitted,
+        full_namespaces=cluster.claims.full_namespaces,
     )

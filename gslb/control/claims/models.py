@@ -90,7 +90,9 @@ class RegionClaims:
     is_outdated: Annotated[bool, doc("they announce claims that this node can't read")]
     refused_count: int
     refused: Annotated[Sequence[RefusedClaim], doc("the first 20")]
-    omitted: Annotated[Mapping[str, int], doc("the claims beyond the limit, by namespace")]
+    full_namespaces: Annotated[
+        Sequence[str], doc("those whose newest objects are ignored because of a limit")
+    ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +119,7 @@ class ClaimedName:
 
     name: str
     regions: Sequence[ClaimingRegion]
+    namespaces: Annotated[Sequence[str], doc("those that claim it, in any region")]
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,11 +1,10 @@
-"""Watchers that don't work, and claims that don't count."""
+"""Watchers that don't work, claims that don't count, and names that several teams claim."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 
 from gslb.common.text import counted, quoted, some_names
-from gslb.control.claims.codec import CLAIMS_MAX
 from gslb.control.claims.models import RegionClaims
 from gslb.model.problems import Problem
 
@@ -33,10 +32,18 @@ def claims_refused(region: str, claims: RegionClaims) -> Iterator[Problem]:
             f"{counted(claims.refused_count, 'refused claim')}, such as {quoted(first.host)} of "
             f"the namespace {first.namespace}: {first.reason}"
         )
-    if claims.omitted:
+    if claims.full_namespaces:
         texts.append(
-            f"more than the limit of {CLAIMS_MAX:,} claims: the newest of "
-            f"{some_names(claims.omitted)} are omitted"
+            f"too many objects in {some_names(claims.full_namespaces)}: the newest are ignored"
         )
     if texts:
         yield Problem("claims_refused", region, f"region {region} has {'; and '.join(texts)}")
+
+
+def claims_conflict(service: str, conflicts: Mapping[str, Sequence[str]]) -> Problem:
+    """Report the names of a service that several namespaces claim. `conflicts` has those by name."""
+    name = min(conflicts)
+    text = f"the namespaces {some_names(conflicts[name])} claim {name}, and share its clients"
+    if len(conflicts) > 1:
+        text += f"; {len(conflicts):,} names of {service} have such a conflict"
+    return Problem("claims_conflict", service, text)

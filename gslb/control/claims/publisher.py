@@ -7,6 +7,7 @@ import contextlib
 import logging
 import time
 from collections.abc import Iterable
+from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from functools import partial
 
@@ -15,7 +16,13 @@ from gslb.common.logs import is_repeat
 from gslb.common.tasks import keep_running
 from gslb.common.text import some_names
 from gslb.config.schema.config import Config
-from gslb.control.claims.codec import CLAIMS_MAX, digest_of, encode_claims, summarize
+from gslb.control.claims.codec import (
+    CLAIMS_MAX,
+    NAMESPACE_CLAIMS_MAX,
+    digest_of,
+    encode_claims,
+    summarize,
+)
 from gslb.control.claims.models import ERROR_MAX, WATCHER_REPORT, Claim, WatcherReport
 from gslb.control.sync.store_sync import LocalNode, StoreSync, open_store
 from gslb.errors import StoreUnavailable
@@ -74,14 +81,17 @@ class ClaimPublisher:
             node_key=config.secrets.node,
         )
 
-    def publish(self, claims: Iterable[Claim]) -> None:
-        """Replace all claims, and clear the error. Pass the oldest first: they keep their place."""
-        summary = summarize(claims)
-        if summary.omitted and not is_repeat("too many claims"):
+    def publish(self, claims: Iterable[Claim], truncated: AbstractSet[str] = frozenset()) -> None:
+        """Replace all claims, and clear the error. See `summarize` for the arguments."""
+        summary = summarize(claims, truncated)
+        omitted = [namespace for namespace in summary.full_namespaces if namespace not in truncated]
+        if omitted and not is_repeat("too many claims"):
             log.warning(
-                "the cluster has reached the limit of %d claims: omitting the newest of %s",
+                "the limit of %d claims for a namespace, or of %d for the cluster, is reached: "
+                "omitting the newest of %s",
+                NAMESPACE_CLAIMS_MAX,
                 CLAIMS_MAX,
-                some_names(list(summary.omitted)),
+                some_names(omitted),
             )
         encoded = encode_claims(summary)
         if encoded == self._encoded:

@@ -38,6 +38,7 @@ EDGE_RULES = frozenset(
         "service_down",
         "watcher_down",
         "claims_refused",
+        "claims_conflict",
         "fence_down",
         "no_leader",
         "several_leaders",

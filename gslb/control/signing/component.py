@@ -272,6 +272,13 @@ class ZoneSigning(Component):
                 async with asyncio.timeout(START_WAIT_S):
                     await self._has_started.wait()
 
+    def waiting_for(self) -> str:
+        unsigned = [name for name, zone in self._zones.items() if not zone.tables]
+        # A zone that can't be signed must not keep the edge from serving the others.
+        if unsigned and not self._has_started.is_set():
+            return f"the signatures of {some_names(unsigned)}"
+        return ""
+
     def with_signatures(self, status: Status) -> Status:
         """Add the signatures to a Status, and hold back the updates that aren't signed yet."""
         if not (self._zones or self._next_zones or status.signatures):
@@ -351,6 +358,14 @@ class ZoneSigning(Component):
     def has_room_for(self, zone: str, names: Iterable[bytes]) -> bool:
         """Whether a zone may have dynamic records at all these names: see wildcard_copies.py."""
         return zone not in self._zones or self._zones[zone].copy_costs.allows(names)
+
+    def signed_claims(self) -> dict[str, frozenset[bytes]]:
+        """Return the claimed names that are signed, by zone."""
+        return {
+            name: zone.dynamic.content.updates.claimed
+            for name, zone in self._zones.items()
+            if zone.dynamic is not None
+        }
 
     def transfer_digests(self) -> dict[str, int]:
         """Return a number for each zone that changes when secondaries must fetch it again.

@@ -14,7 +14,7 @@ from typing import Literal, get_type_hints
 from gslb import __version__
 from gslb.admin.explanation import Explanation
 from gslb.admin.reload_responses import ReloadPreview, ReloadResult, RestartAccepted
-from gslb.admin.responses import Readiness
+from gslb.admin.responses import Readiness, Startup
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.common.metrics import Labels
@@ -247,6 +247,13 @@ class AdminView:
         """Return whether this node is serving: it is if every worker is ready."""
         ready = [process.ready for process in self._processes() if process.role == "worker"]
         return Readiness(ok=bool(ready) and all(ready), workers=len(ready), ready=sum(ready))
+
+    def startup(self) -> Startup:
+        """Return whether this node is serving, and has its signatures and claims."""
+        missing = [component.waiting_for() for component in self._components]
+        if not self.health().ok:
+            missing.append("its workers")
+        return Startup(ok=not any(missing), waiting_for=[each for each in missing if each])
 
     # Metrics
 

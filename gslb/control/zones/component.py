@@ -51,7 +51,7 @@ from gslb.edge.dns.updates.tsig import BADTIME
 from gslb.edge.dns.wire import NOERROR, RCODES, REFUSED, SERVFAIL, TXT, encode_name
 from gslb.errors import NodeError, WireError
 from gslb.model import Plan, Status, UpdateKey, Zone, ZoneUpdates
-from gslb.model.steering import Claims
+from gslb.model.steering import Claims, NamespacesByName
 from gslb.model.units import host_port
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -232,17 +232,19 @@ class UpdateControl(Component):
         # Force a rebuild, so that the next Status has the serials of the new zones.
         self._zones_expire_ms = 0
 
-    def observe_claims(self, claims: Mapping[str, Claims]) -> None:
+    def observe_claims(self, claims: Mapping[str, Claims], namespaces: NamespacesByName) -> None:
         """Update the claimed names of the zones that are signed or have secondaries."""
-        were_full = self._claims.full_zones
-        if self._claims.observe(claims, self._context.unix_s()):
+        were_full = self._claims.full_namespaces
+        signed = self._signing.signed_claims()
+        if self._claims.observe(claims, namespaces, signed, self._context.unix_s()):
             self._zones_expire_ms = 0
-        for zone in self._claims.full_zones - were_full:
+        for zone, namespace in self._claims.full_namespaces - were_full:
             log.warning(
-                "%s has reached the limit of %d signed claims: further names keep the signatures "
-                "of their wildcard",
+                "%s has reached the limit of %d signed claims: further names of %s keep the "
+                "signatures of their wildcard",
                 zone,
                 SIGNED_NAMES_MAX,
+                namespace,
             )
 
     def has_serials(self) -> bool:
@@ -260,7 +262,7 @@ class UpdateControl(Component):
     def observe(
         self, status: Status, names: Mapping[str, ResolvedName], now: float, *, is_isolated: bool
     ) -> None:
-        """Update the claimed names, and the inputs of zone transfers.
+        """Update the inputs of zone transfers. Call `observe_claims` first.
 
         Args:
             status: The next Status, with its health states and the addresses of ALIAS targets.
@@ -268,7 +270,6 @@ class UpdateControl(Component):
             now: The time in seconds.
             is_isolated: Whether this edge is isolated; see `Agreement.offer`.
         """
-        self.observe_claims(status.claims)
         if not self._views.zones:
             return
 

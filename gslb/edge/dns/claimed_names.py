@@ -6,20 +6,28 @@ resolvers would answer it from the cached wildcard as long as an NSEC record den
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
+from gslb.common.fair_share import max_min_shares
 from gslb.edge.dns.wire import suffixes
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zone_image import count_labels
 from gslb.edge.dns.zones import NO_UPDATES
 from gslb.model import Zone, ZoneUpdates
-from gslb.model.steering import Claims
+from gslb.model.steering import Claims, NamespacesByName
 
 # Each change costs a transfer, so secondaries get the changes of claims at this interval.
 BATCH_S = 10
 # Each dynamic update waits while the signer goes through the claimed names and their ancestors.
-SIGNED_NAMES_MAX = 12_000
+SIGNED_NAMES_MAX = 20_000
+# The signer gets this many new names at a time, so that updates and the names of other namespaces
+# don't wait for thousands.
+NEW_NAMES_MAX = 500
+_STATIC = ("static_claims",)  # in place of a namespace
+
+# Names in wire form, by namespace. A name is listed under each namespace that claims it.
+_Names = dict[str, list[bytes]]
 
 
 class ZoneClaims:
@@ -27,15 +35,18 @@ class ZoneClaims:
 
     Attributes:
         for_secondaries: The claims of the last batch. Secondaries can't apply shares.
-        full_zones: The zones that have reached SIGNED_NAMES_MAX.
+        full_namespaces: The pairs of a zone and a namespace that SIGNED_NAMES_MAX has cut.
     """
 
     def __init__(self) -> None:
         self.for_secondaries: Mapping[str, Claims] = {}
+        self.full_namespaces: set[tuple[str, str]] = set()
         self._claims: Mapping[str, Claims] = {}
-        self.full_zones: set[str] = set()
-        self._by_zone: dict[str, frozenset[bytes]] = {}
+        self._namespaces: NamespacesByName = {}
+        self._signed: Mapping[str, frozenset[bytes]] = {}
         self._wire_names: dict[str, bytes] = {}  # kept, because encoding all names is slow
+        self._wanted: dict[str, _Names] = {}  # by zone
+        self._by_zone: dict[str, frozenset[bytes]] = {}
         self.configure({})
 
     def configure(self, zones: Mapping[str, Zone]) -> None:
@@ -44,11 +55,26 @@ class ZoneClaims:
         self._has_secondaries = any(zone.secondaries for zone in zones.values())
         self._is_signed = any(zone.dnssec for zone in zones.values())
         self._batch = -1
-        self._by_zone = self._group()
+        self._choose_names()
+        self._advance()
 
-    def observe(self, claims: Mapping[str, Claims], unix_s: float) -> bool:
-        """Take note of the current claims, and return whether a zone may have changed."""
+    def observe(
+        self,
+        claims: Mapping[str, Claims],
+        namespaces: NamespacesByName,
+        signed: Mapping[str, frozenset[bytes]],
+        unix_s: float,
+    ) -> bool:
+        """Take note of the current claims, and return whether a zone may have changed.
+
+        Args:
+            claims: As in `Status.claims`.
+            namespaces: Those that have made the claims.
+            signed: The claimed names that the signer has finished, by zone.
+            unix_s: The time of day.
+        """
         has_changed = False
+        self._namespaces = namespaces
         if self._is_signed and claims is not self._claims:
             has_changed = claims.keys() != self._claims.keys()
             self._claims = claims
@@ -63,12 +89,27 @@ class ZoneClaims:
                 self.for_secondaries = current
                 has_changed = True
 
+        has_signer_finished = signed != self._signed
+        self._signed = signed
         if has_changed:
-            self._by_zone = self._group()
+            self._choose_names()
+        if has_changed or has_signer_finished:
+            has_changed |= self._advance()
         return has_changed
 
-    def _group(self) -> dict[str, frozenset[bytes]]:
-        by_zone: dict[str, set[bytes]] = {}
+    def _choose_names(self) -> None:
+        """Decide which names each zone should have in the end."""
+        self._wanted = self._group()
+        self.full_namespaces = set()
+        for origin, names in self._wanted.items():
+            if self._zones[origin].secondaries:  # they can answer only for real names
+                continue
+            kept = _within_limit(names, wire_name(origin), self._signed.get(origin, frozenset()))
+            self._wanted[origin] = kept
+            self.full_namespaces |= {(origin, each) for each in names if kept[each] != names[each]}
+
+    def _group(self) -> dict[str, _Names]:
+        by_zone: dict[str, _Names] = {}
         self._wire_names = {
             name: self._wire_names.get(name) or wire_name(name)
             for name in self._claims.keys() | self.for_secondaries.keys()
@@ -81,24 +122,22 @@ class ZoneClaims:
             if zone is None or not (zone.secondaries or zone.dnssec):
                 continue
             if name in (self.for_secondaries if zone.secondaries else self._claims):
-                by_zone.setdefault(origin, set()).add(wire)
-        limited = {origin: self._limited(origin, names) for origin, names in by_zone.items()}
-        self.full_zones = {origin for origin, names in by_zone.items() if names != limited[origin]}
-        return limited
+                for namespace in self._namespaces.get(name, _STATIC):
+                    by_zone.setdefault(origin, {}).setdefault(namespace, []).append(wire)
+        return by_zone
 
-    def _limited(self, origin: str, names: set[bytes]) -> frozenset[bytes]:
-        """Apply SIGNED_NAMES_MAX. The names that are signed already keep their place."""
-        if self._zones[origin].secondaries:  # they can answer only for real names
-            return frozenset(names)
-        kept = names.intersection(self._by_zone.get(origin, ()))
-        with_ancestors = {suffix for name in kept for suffix in suffixes(name)}
-        # Deep names come last, because a few thousand of them would use up the limit.
-        for name in sorted(names - kept, key=lambda name: (count_labels(name), name)):
-            with_ancestors.update(suffixes(name))
-            if len(with_ancestors) > SIGNED_NAMES_MAX:
-                break
-            kept.add(name)
-        return frozenset(kept)
+    def _advance(self) -> bool:
+        """Give each zone its next names, and return whether any zone has changed."""
+        by_zone = {}
+        for origin, names in self._wanted.items():
+            if self._zones[origin].secondaries:  # edges with the same serial have the same names
+                by_zone[origin] = frozenset().union(*names.values())
+            else:
+                by_zone[origin] = _next_to_sign(names, self._signed.get(origin, frozenset()))
+        has_changed = by_zone != self._by_zone
+        if has_changed:
+            self._by_zone = by_zone
+        return has_changed
 
     def add_to(self, updates: Mapping[str, ZoneUpdates]) -> dict[str, ZoneUpdates]:
         """Return `updates` with the claimed names of each zone."""
@@ -106,6 +145,47 @@ class ZoneClaims:
         for origin, names in self._by_zone.items():
             with_names[origin] = replace(updates.get(origin, NO_UPDATES), claimed=names)
         return with_names
+
+
+def _within_limit(names: _Names, origin: bytes, signed: frozenset[bytes]) -> _Names:
+    """Divide SIGNED_NAMES_MAX among the namespaces. Within one, signed names keep their place."""
+    demands = {namespace: len(_with_ancestors(each, origin)) for namespace, each in names.items()}
+    kept = dict(names)
+    for namespace, share in max_min_shares(demands, SIGNED_NAMES_MAX).items():
+        if share < demands[namespace]:
+            # Deep names come last, because each one uses more of the share.
+            ranked = sorted(
+                names[namespace], key=lambda name: (name not in signed, count_labels(name), name)
+            )
+            kept[namespace] = list(_first_names(ranked, origin, share))
+    return kept
+
+
+def _first_names(names: Iterable[bytes], origin: bytes, share: int) -> Iterator[bytes]:
+    """Yield names as long as they and their ancestors are at most `share`."""
+    used: set[bytes] = set()
+    for name in names:
+        used |= _with_ancestors((name,), origin)
+        if len(used) > share:
+            return
+        yield name
+
+
+def _with_ancestors(names: Iterable[bytes], origin: bytes) -> set[bytes]:
+    return {suffix for name in names for suffix in suffixes(name) if len(suffix) > len(origin)}
+
+
+def _next_to_sign(names: _Names, signed: frozenset[bytes]) -> frozenset[bytes]:
+    """Return the names that are signed already, and a share of NEW_NAMES_MAX for each namespace."""
+    chosen: set[bytes] = set()
+    unsigned = {}
+    for namespace, each in names.items():
+        chosen |= signed.intersection(each)
+        unsigned[namespace] = sorted(name for name in each if name not in signed)
+    demands = {namespace: len(each) for namespace, each in unsigned.items()}
+    for namespace, share in max_min_shares(demands, NEW_NAMES_MAX).items():
+        chosen.update(unsigned[namespace][:share])
+    return frozenset(chosen)
 
 
 def _without_shares(claims: Claims) -> Claims:

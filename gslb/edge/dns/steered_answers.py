@@ -49,8 +49,11 @@ from gslb.steering.hashing import UNIT_BITS, client_unit
 # The limit on cached source addresses, hash units and /16 networks, for all services together.
 CLIENTS_MAX = 100_000
 # The limit on SteeredName objects. There is one for each combination of a service, an address
-# family, a CNAME chain that leads to the service, and the DO bit.
-STEERED_MAX = 16_384
+# family, a CNAME chain that leads to the service, and the DO bit. Each claimed name in a signed
+# zone has its own, and there can be 20,000 with two families.
+STEERED_MAX = 49_152
+# The limit on their answers, of which each name has one for each class of clients.
+ANSWERS_MAX = 250_000
 
 # A sample of recent clients takes this many from each kind of cache, and from this many names, so
 # that it needs less than a millisecond.
@@ -162,6 +165,8 @@ class SteeredName:
     Args:
         response: The result of `resolve`, which has the records that precede the addresses.
         name: The name in the question, in wire form and lower case.
+        sibling: An instance that is steered in the same way. They share `keys`, `blocks` and
+            `hashed`, so that a resolver is cached once for thousands of signed names.
 
     Attributes:
         ready: Maps a cache key to its answer. The key is the client's class, or a pair of the class
@@ -191,7 +196,7 @@ class SteeredName:
         "table",
     )
 
-    def __init__(self, response: Response, name: bytes) -> None:
+    def __init__(self, response: Response, name: bytes, sibling: SteeredName | None = None) -> None:
         assert response.steered is not None
         self.service, self.family, self.owner = response.steered
         self.response = response
@@ -199,11 +204,11 @@ class SteeredName:
         self._rotation_count = 0
         self.longest = self._longest_answer_bytes()
 
-        self.keys: dict[str, Hashable] = {}
-        self.blocks: dict[bytes, tuple[int, bytes]] = {}
+        self.keys: dict[str, Hashable] = sibling.keys if sibling else {}
+        self.blocks: dict[bytes, tuple[int, bytes]] = sibling.blocks if sibling else {}
+        self.hashed: set[int] = sibling.hashed if sibling else set()
         self.ready: dict[Hashable, CachedAnswer] = {}
         self.rotations: dict[Hashable, list[CachedAnswer]] = {}
-        self.hashed: set[int] = set()
         self.table: ClassTable | None = None
 
     def _longest_answer_bytes(self) -> int:
@@ -271,6 +276,8 @@ class SteeredAnswers:
         self._world = world
         self._counters = counters
         self._steered: dict[Hashable, SteeredName] = {}
+        self._siblings: dict[Hashable, SteeredName] = {}  # the first for each way of steering
+        self._answer_count = 0
         self._with_denials: set[SteeredName] = set()
         # Recent client subnets, as (steered name, address, family).
         self._recent_subnets = deque[tuple[SteeredName, int, int]](maxlen=SUBNETS_MAX)
@@ -308,6 +315,7 @@ class SteeredAnswers:
 
     def clear_all_answers(self) -> None:
         """Drop all answers. The classes of clients stay cached."""
+        self._answer_count = 0
         for steered in self._steered.values():
             steered.clear_answers()
 
@@ -344,7 +352,8 @@ class SteeredAnswers:
         key = steering, len(name), cname_chain, dnssec, response.signed_owner
         steered = self._steered.get(key)
         if steered is None:
-            steered = self._steered[key] = SteeredName(response, name)
+            steered = self._steered[key] = SteeredName(response, name, self._siblings.get(steering))
+            self._siblings.setdefault(steering, steered)
         return steered
 
     def by_client(
@@ -448,6 +457,7 @@ class SteeredAnswers:
 
         if answer is None:
             self.prepare()
+            self._count_answer()
             unit = client_unit(address, family)
             decision = decide(service, views, Client(unit), steered.family, self._world.status, now)
             self.valid_until = min(self.valid_until, decision.valid_until)
@@ -522,7 +532,7 @@ class SteeredAnswers:
         Returns:
             The hash units of the networks, by the name of the service.
         """
-        names = tuple(_sample(self._steered.values(), position, SAMPLED_NAMES_MAX))
+        names = tuple(_sample(self._siblings.values(), position, SAMPLED_NAMES_MAX))
         networks: dict[str, set[int]] = {}
         for steered in names:
             units = networks.setdefault(steered.service.name, set())
@@ -550,7 +560,7 @@ class SteeredAnswers:
         queries, and they would be missing from the sample.
         """
         self._subnets_to_record = SUBNETS_MAX
-        for steered in self._steered.values():
+        for steered in self._siblings.values():
             self.clients -= len(steered.blocks)
             steered.blocks.clear()
 
@@ -564,7 +574,15 @@ class SteeredAnswers:
         if self.clients > CLIENTS_MAX:
             self._counters.add(self._counters.index("gslb_dns_cache_evictions_total"), self.clients)
             self.clients = 1
-            for steered in self._steered.values():
+            for steered in self._siblings.values():
                 steered.keys.clear()
                 steered.blocks.clear()
-                steered.clear_answers()
+            self.clear_all_answers()
+
+    def _count_answer(self) -> None:
+        """Count one more cached answer. At the limit, all answers are dropped."""
+        if self._answer_count >= ANSWERS_MAX:
+            evictions = self._counters.index("gslb_dns_cache_evictions_total")
+            self._counters.add(evictions, self._answer_count)
+            self.clear_all_answers()
+        self._answer_count += 1

@@ -26,7 +26,7 @@ from gslb.admin import operators, unix_socket
 from gslb.admin import server as admin_server
 from gslb.admin.api import make_app
 from gslb.admin.reload_responses import ReloadPreview
-from gslb.admin.responses import Readiness
+from gslb.admin.responses import Readiness, Startup
 from gslb.admin.server import AdminServer
 from gslb.common.json_documents import to_json
 from gslb.control.status import dashboard_feed as page_feed
@@ -65,6 +65,9 @@ class Node:
 
     def health(self):
         return Readiness(self.ok, workers=1, ready=int(self.ok))
+
+    def startup(self):
+        return Startup(self.ok, [] if self.ok else ["its workers"])
 
     def explain(self, name, client, without=""):
         if name != "www.example.com":
@@ -201,6 +204,7 @@ async def test_only_health_metrics_and_version_have_paths_without_v1(own):
     assert [route for route in routes if " /v1/" not in route] == [
         "GET /healthz",
         "GET /metrics",
+        "GET /readyz",
         "GET /version",
     ]
     assert (await said(own, "/status"))[0] == 404
@@ -504,7 +508,7 @@ def from_afar(monkeypatch):
 
 async def test_without_a_token_only_this_host_is_served(api, monkeypatch):
     from_afar(monkeypatch)
-    for path in ("/healthz", "/version"):
+    for path in ("/healthz", "/readyz", "/version"):
         assert (await said(api, path))[0] == 200
     requests = {
         "/v1/status": "GET",

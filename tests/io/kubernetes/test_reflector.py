@@ -3,19 +3,22 @@
 import asyncio
 import json
 import ssl
+from dataclasses import replace
 
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from gslb.kubernetes import client, reflector
+from gslb.kubernetes import client, cluster_reflector, reflector
 from gslb.kubernetes.objects import HTTP_ROUTES
 from tests.support.certificates import Authority
 from tests.support.kubernetes_objects import route
 
+KIND = replace(HTTP_ROUTES, size_max=4)
+
 
 class Dialogue:
-    """A reflector whose requests the test answers one by one. `request` is the waiting one."""
+    """The requests for one path, which the test answers one by one. `request` is the waiting one."""
 
     def __init__(self):
         self.requests = asyncio.Queue()
@@ -31,7 +34,7 @@ class Dialogue:
         self.request = await self.requests.get()
 
     def names(self):
-        return [item.name for item in self.reflector.objects]
+        return [item.name for item in self.reflector]
 
 
 def page(*names, more=""):
@@ -55,7 +58,12 @@ async def api(tmp_path, monkeypatch):
     authority.file.rename(tmp_path / "ca.crt")
     (tmp_path / "token").write_text("first")
     dialogue = Dialogue()
-    server = RawTestServer(dialogue.handle)
+    dialogue.flood = Dialogue()
+
+    async def handle(request):
+        return await (dialogue.flood if "/flood/" in request.path else dialogue).handle(request)
+
+    server = RawTestServer(handle)
     await server.start_server(ssl=tls)
     monkeypatch.setenv("GSLB_SERVICE_ACCOUNT", str(tmp_path))
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
@@ -63,12 +71,13 @@ async def api(tmp_path, monkeypatch):
     monkeypatch.setattr(reflector, "RETRY_MIN_S", 0)
 
     connection = client.KubernetesClient()
-    dialogue.reflector = reflector.Reflector(connection, HTTP_ROUTES, lambda: None)
+    dialogue.reflector = cluster_reflector.ClusterReflector(connection, KIND, lambda: None)
     task = asyncio.create_task(dialogue.reflector.run())
     await dialogue.requests.get()
     yield dialogue
     task.cancel()
     await asyncio.wait([task])
+    await dialogue.reflector.close()
     await connection.close()
     await server.close()
 
@@ -134,3 +143,46 @@ async def test_an_object_that_grows_sixfold_as_json_does_not_stop_the_watch(api)
         assert "invalid" not in api.reflector.problem
     await api.answer(event("DELETED", large))
     assert api.names() == []
+
+
+def routes_of(namespace, count):
+    routes = [route(f"{namespace}-{number}") for number in range(count)]
+    for each in routes:
+        each["metadata"]["namespace"] = namespace
+    return routes
+
+
+@pytest.mark.parametrize("is_listed", [True, False])
+async def test_no_other_namespace_waits_for_the_lists_of_one_that_floods(
+    api, monkeypatch, is_listed
+):
+    monkeypatch.setattr(reflector, "RELIST_S", 0)
+    flood = routes_of("flood", 6)
+    oldest = [f"flood-{number}" for number in range(4)]
+    if is_listed:
+        await api.answer(page() | {"items": flood})
+    else:
+        await api.answer(page())
+        await api.answer(*(event("ADDED", each) for each in flood), event("DELETED", flood[0]))
+    await api.flood.requests.get()  # its own list, which takes long
+
+    assert api.request.query["fieldSelector"] == "metadata.namespace!=flood"
+    await api.answer(event("ADDED", route("a")))
+    assert "watch" in api.request.query
+    assert api.names() == ["a", *oldest]
+
+    await api.answer(status=500)
+    assert api.request.query["fieldSelector"] == "metadata.namespace!=flood"
+    await api.answer(page("b"))
+    assert api.names() == ["b", *oldest]
+    assert (api.reflector.problem, api.reflector.truncated) == ("", {"flood"})
+
+    await api.flood.answer(page() | {"items": flood[4:]})
+    assert (api.names(), api.reflector.truncated) == (["b", "flood-4", "flood-5"], set())
+
+
+async def test_only_so_many_namespaces_are_isolated(api, monkeypatch):
+    monkeypatch.setattr(cluster_reflector, "ISOLATED_MAX", 1)
+    await api.answer(page() | {"items": routes_of("flood", 5) + routes_of("other", 5)})
+    assert api.request.query["fieldSelector"] == "metadata.namespace!=flood"
+    assert (len(api.names()), api.reflector.truncated) == (8, {"flood", "other"})

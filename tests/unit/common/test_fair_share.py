@@ -9,6 +9,7 @@ from gslb.common.fair_share import (
     Evictable,
     Progress,
     eviction_order,
+    max_min_shares,
 )
 
 
@@ -64,3 +65,18 @@ def test_a_stalled_client_recovers():
     assert (progress.moved_at, progress.stalls_at) == (0.0, GRACE_S)
     progress.observe(8_000, 51.0)
     assert progress.moved_at == 51.0 < progress.stalls_at
+
+
+@pytest.mark.parametrize(
+    ("demands", "shares"),
+    [
+        ((1, 9), (1, 9)),
+        ((2, 100), (2, 8)),
+        ((100, 1, 50), (5, 1, 4)),
+        ((0, 100), (0, 10)),
+    ],
+)
+def test_only_the_largest_demands_are_cut(demands, shares):
+    assert max_min_shares(dict(zip("abc", demands, strict=False)), 10) == dict(
+        zip("abc", shares, strict=False)
+    )

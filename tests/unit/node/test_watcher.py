@@ -8,14 +8,23 @@ from gslb.node.watcher import ClusterWatcher
 def test_claims_are_published_only_while_every_kind_is_current():
     published = []
     errors = []
-    publisher = SimpleNamespace(publish=published.append, report_error=errors.append)
+    publisher = SimpleNamespace(
+        publish=lambda *arguments: published.append(arguments),
+        report_error=errors.append,
+        sync=SimpleNamespace(is_shared=False),
+    )
     watcher = ClusterWatcher(None, publisher)
     for reflector in watcher.reflectors:
         watcher._publish()
-        reflector.problem = ""
+        assert "first list" in watcher.waiting_for()
+        reflector._shared.problem = ""
     assert not published
 
     watcher._publish()
-    watcher.reflectors[0].problem = "status 403"
+    assert "Redis" in watcher.waiting_for()
+    publisher.sync.is_shared = True
+    assert watcher.waiting_for() == ""
+
+    watcher.reflectors[0]._shared.problem = "status 403"
     watcher._publish()
-    assert (len(published), errors[-1]) == (1, "status 403")
+    assert (len(published), errors[-1], watcher.waiting_for()) == (1, "status 403", "status 403")

@@ -54,9 +54,9 @@ spec:
           # Only the startup probe uses the control process: a stall there affects no client.
           # The supervisor replaces hung workers, so there is no liveness probe.
           startupProbe:
-            httpGet: {path: /healthz, port: admin, scheme: {{ $.Values.adminScheme }}}
+            httpGet: {path: /readyz, port: admin, scheme: {{ $.Values.adminScheme }}}
             periodSeconds: 1
-            failureThreshold: 120
+            failureThreshold: 900  # a new edge may have a million records to sign
           readinessProbe: {tcpSocket: {port: {{ $mainPort }}}, periodSeconds: 2, failureThreshold: 2}
           # A node refuses new clients as soon as it stops, so the load balancer must remove it first.
           lifecycle: {preStop: {exec: {command: [sleep, "10"]}}}

@@ -7,7 +7,7 @@ kind: Deployment
 metadata: {{- include "gslb.metadata" $this | nindent 2 }}
 spec:
   replicas: {{ .Values.watcher.replicas }}
-  minReadySeconds: 20  # a new replica reads the cluster before an old one stops
+  minReadySeconds: 5  # the nodes accept a new replica's reports before an old one stops
   selector:
     matchLabels: {{- include "gslb.selector" $this | nindent 6 }}
   template:
@@ -19,7 +19,16 @@ spec:
       containers:
         - name: gslb
           image: {{ include "gslb.image" $this }}
-          args: [watcher, --region={{ .Values.region }}, --node-id=$(POD_NAME), --config=/etc/gslb]
+          args:
+            - watcher
+            - --region={{ .Values.region }}
+            - --node-id=$(POD_NAME)
+            - --config=/etc/gslb
+            - --readiness-port=9470
+          ports:
+            - {name: probe, containerPort: 9470, protocol: TCP}
+          # Ready means that it has read the cluster and reaches Redis. A restart would repair neither.
+          readinessProbe: {httpGet: {path: /readyz, port: probe}, periodSeconds: 5, timeoutSeconds: 5}
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
           {{- include "gslb.container" $this | nindent 10 }}

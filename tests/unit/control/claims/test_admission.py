@@ -3,7 +3,8 @@
 import pytest
 
 from gslb.config.compile.plan import compile_plan
-from gslb.control.claims.admission import Admission
+from gslb.config.validate.notes import notes
+from gslb.control.claims.admission import Admission, merge_namespaces
 from gslb.control.claims.codec import summarize
 from gslb.control.claims.models import Backend, Claim
 from tests.support.config_files import changed, loaded, problems
@@ -14,6 +15,7 @@ SERVICES = """services:
   "*.vm.example.com":
     {regions: [west, east], from: kubernetes, static_claims: {east: ["*.vm.example.com"]}}
   pay.example.com: {regions: [west], from: kubernetes, namespaces: [pay], aliases: [pay.test]}
+  both.example.com: {regions: [west, east], from: kubernetes, namespaces: [blue, green, team-*]}
 """
 SHOP = "shop.example.com"
 
@@ -88,6 +90,34 @@ def test_every_backend_counts(admission, namespaces, backends, expected):
     claims = (Claim(SHOP, namespace, (Backend(*backend),)) for namespace, backend in pairs)
     claim = admit(admission, *claims).names[SHOP]
     assert (claim.readiness, claim.share) == expected
+
+
+@pytest.mark.parametrize(
+    ("host", "west", "east", "service"),
+    [
+        (SHOP, "team-a", "team-a", None),
+        (SHOP, "team-a", "team-b", "*.example.com"),
+        (SHOP, "team-a", "refused", None),
+        ("both.example.com", "blue", "green", None),
+        ("both.example.com", "blue", "team-a", "both.example.com"),
+    ],
+)
+def test_a_name_of_two_namespaces_is_a_conflict_unless_its_own_service_lists_both(
+    admission, host, west, east, service
+):
+    regions = [
+        admit(admission, Claim(host, west, ())),
+        admit(admission, Claim(host, east, ()), region="east"),
+    ]
+    expected = {service: {host: [west, east]}} if service else {}
+    assert admission.conflicts(merge_namespaces(regions)) == expected
+
+
+def test_check_notes_the_services_that_every_namespace_may_claim(tmp_path):
+    trusting = '  all.example.com: {regions: [west], from: kubernetes, namespaces: ["*"]}\n'
+    config = loaded(tmp_path, with_services(SERVICES + trusting))
+    noted = [note.split()[0] for note in notes(config) if "`namespaces`" in note]
+    assert noted == ["*.east.example.com", "*.vm.example.com"]
 
 
 def test_a_static_wildcard_joins_the_claimed_names_of_its_service(admission):

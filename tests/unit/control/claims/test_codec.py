@@ -1,12 +1,14 @@
 """The limits on encoded claims."""
 
 import zlib
+from collections import Counter
 
 import pytest
 
 from gslb.control.claims.codec import (
     CLAIMS_MAX,
     ENCODED_MAX_BYTES,
+    NAMESPACE_CLAIMS_MAX,
     decode_claims,
     encode_claims,
     summarize,
@@ -17,7 +19,7 @@ ROW = b'["a.example.com","shop",1,1,0]'
 
 
 def encoded(*rows):
-    return zlib.compress(b'{"omitted":{},"claims":[%b]}' % b",".join(rows))
+    return zlib.compress(b'{"claims":[%b]}' % b",".join(rows))
 
 
 def test_the_largest_cluster_fits():
@@ -27,6 +29,36 @@ def test_the_largest_cluster_fits():
     assert decode_claims(encode_claims(claims)) == claims
 
 
+def names_of(namespace, count):
+    return [Claim(f"{number}.{namespace}.test", namespace, ()) for number in range(count)]
+
+
+def counts(summary):
+    return Counter(claim.namespace for claim in summary.claims)
+
+
+@pytest.mark.parametrize("others", [{"shop": 10_000}, {"shop": 8000, "pay": 1999, "wiki": 1}])
+def test_a_flood_takes_nothing_from_the_other_namespaces(others):
+    claims = names_of("flood", 30_000)
+    for namespace, count in others.items():
+        claims += names_of(namespace, count)
+    summary = summarize(claims)
+    assert counts(summary) == {"flood": NAMESPACE_CLAIMS_MAX, **others}
+    assert summary.full_namespaces == ("flood",)
+
+
+def test_several_floods_share_what_the_others_leave():
+    floods = [claim for name in "abc" for claim in names_of(name, 10_000)]
+    summary = summarize(floods + names_of("shop", 5000))
+    assert counts(summary) == dict.fromkeys(("a", "b", "c", "shop"), 5000)
+    assert summary.full_namespaces == ("a", "b", "c")
+
+
+def test_the_nodes_learn_of_a_namespace_that_the_watcher_has_truncated():
+    encoded_claims = encode_claims(summarize(names_of("shop", 1), truncated={"shop"}))
+    assert decode_claims(encoded_claims).full_namespaces == ("shop",)
+
+
 @pytest.mark.parametrize(
     "data",
     [
@@ -34,7 +66,7 @@ def test_the_largest_cluster_fits():
         pytest.param(zlib.compress(b"{}"), id="no claims"),
         pytest.param(zlib.compress(b"[" * 50_000), id="nested"),
         pytest.param(encoded(b" " * ENCODED_MAX_BYTES), id="bomb"),
-        pytest.param(encoded(*[b"[]"] * 100_000), id="many values"),
+        pytest.param(encoded(*[b"[]"] * 200_000), id="many values"),
     ],
 )
 def test_hostile_data_is_unreadable(data):

@@ -18,6 +18,6 @@ from gslb.control.claims.problems import watcher_down
 def test_the_cause(watchers, is_outdated, causes):
     counts = {"names": 1, "unready": 0, "refused_count": 0}
     claims = RegionClaims(
-        watchers=watchers, is_outdated=is_outdated, refused=(), omitted={}, **counts
+        watchers=watchers, is_outdated=is_outdated, refused=(), full_namespaces=(), **counts
     )
     assert [problem.text.partition(": ")[2] for problem in watcher_down("eu", claims)] == causes

@@ -246,3 +246,11 @@ def test_a_cname_answers_where_it_may_stand(tools):
         ("www.example.com.", "A", "192.0.2.70")
     ]
     assert answer_for("example.com", "example.com") == [("example.com.", "A", "192.0.2.70")]
+
+
+def test_the_number_of_answers_is_limited(case, monkeypatch):
+    monkeypatch.setattr(steered_answers, "ANSWERS_MAX", 2)
+    answers = [case.of(f"{first}.0.0.0")[0] for first in (4, 5, 6)]
+    assert len(set(map(id, answers))) == 3
+    assert list(case.steered.ready.values()) == answers[2:]
+    assert case.made.counters.read("gslb_dns_cache_evictions_total") == 2

@@ -4,13 +4,16 @@ from dataclasses import replace
 
 import pytest
 
+from gslb.edge.dns import steered_answers
 from gslb.edge.dns.answers import SignedOwner
+from gslb.edge.dns.claimed_names import SIGNED_NAMES_MAX
 from gslb.edge.dns.steered_signatures import dnssec_bytes_max
 from gslb.edge.dns.zone_builder import wire_name
-from gslb.model import RegionAddresses, RegionStatus, State, WhenAllDown
+from gslb.model import RegionAddresses, RegionStatus, State, WhenAllDown, ZoneUpdates
+from gslb.model.steering import RegionClaim
 from gslb.steering.policies.limit import Limit
 from gslb.steering.policies.weighted import Weighted
-from tests.support.signed_zones import EU, US, WWW, SignedEdge, region, texts
+from tests.support.signed_zones import EU, US, WWW, ZONE, SignedEdge, region, texts
 
 DOWN = RegionStatus(State.DOWN)
 NAMED = replace(WWW, regions=(region("lb", names=("lb.test",)),))
@@ -29,6 +32,27 @@ def test_a_failover_needs_no_signer(tmp_path):
 
     edge.set_status(regions={"eu": DOWN, "us": DOWN})
     assert edge.addresses() == list(service.fallback)
+
+
+def test_many_resolvers_of_many_claimed_names_stay_cached(tmp_path, monkeypatch):
+    """Each signed name has its own answers, but a resolver counts only once for all of them."""
+    assert steered_answers.STEERED_MAX > 2 * SIGNED_NAMES_MAX
+    monkeypatch.setattr(steered_answers, "CLIENTS_MAX", 20)
+    edge = SignedEdge(tmp_path, services=[replace(WWW, name=f"*.{ZONE}", takes_claims=True)])
+    regions = {f"n{number}": (EU, US)[number % 2] for number in range(10)}
+    claims = {f"{name}.{ZONE}": (RegionClaim(each.name),) for name, each in regions.items()}
+    edge.set_status(claims=claims)
+    edge.sign_dynamic(updates={ZONE: ZoneUpdates(claimed=frozenset(map(wire_name, claims)))})
+    edge.set_status(updates={ZONE: edge.dynamic.content.updates})
+
+    def ask_all():
+        for name, claimant in regions.items():
+            for number in range(10):
+                assert edge.addresses(name, f"10.0.{number}.1") == list(claimant.ipv4)
+
+    ask_all()
+    monkeypatch.setattr(steered_answers, "decide", lambda *_: pytest.fail("decided again"))
+    ask_all()
 
 
 def test_an_unhealthy_address_leaves_at_once(tmp_path):
