@@ -313,7 +313,7 @@ async def test_an_expired_watch_is_an_error(site, tmp_path, monkeypatch):
     cluster.start_api_server()  # it knows no events from before its start
     client = KubernetesClient()
     with pytest.raises(KubernetesError, match="status 410"):
-        await client.watch(INGRESSES.path(""), "", "2", print)
+        await client.watch(INGRESSES.path(""), {}, "2", print)
     await client.close()
 
 
