@@ -2,7 +2,7 @@
 
 Listing 100,000 objects takes a minute, during which a reflector applies no change. A namespace that
 exceeds its limit must be listed again and again, to find the objects that fit by now. So it gets a
-reflector of its own, and the lists and watches for all others leave it out.
+reflector of its own, until the next list of all namespaces.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from gslb.kubernetes.client import KubernetesClient
 from gslb.kubernetes.objects import ObjectKind, T
 from gslb.kubernetes.reflector import Reflector
 
-ISOLATED_MAX = 16  # namespaces; each one needs a connection until the watcher is restarted
+ISOLATED_MAX = 16  # namespaces; each one needs a connection
 
 
 class ClusterReflector(Generic[T]):
@@ -28,10 +28,11 @@ class ClusterReflector(Generic[T]):
         self.kind = kind
         self._on_change = on_change
         self._shared = Reflector(client, kind, self._changed)
-        self._isolated: dict[Reflector[T], asyncio.Task[None]] = {}
+        self._isolated: dict[str, Reflector[T]] = {}  # by namespace
+        self._tasks: list[asyncio.Task[None]] = []
 
     def __iter__(self) -> Iterator[T]:
-        for reflector in (self._shared, *self._isolated):
+        for reflector in (self._shared, *self._isolated.values()):
             yield from reflector.objects
 
     @property
@@ -43,22 +44,34 @@ class ClusterReflector(Generic[T]):
     def truncated(self) -> set[str]:
         """The namespaces of which objects are missing."""
         return self._shared.objects.truncated.union(
-            *(reflector.objects.truncated for reflector in self._isolated)
+            *(reflector.objects.truncated for reflector in self._isolated.values())
         )
 
     async def run(self) -> None:
-        """Follow the objects until cancelled. Then call `close`."""
-        await self._shared.run()
-
-    async def close(self) -> None:
-        for task in self._isolated.values():
-            task.cancel()
-        await asyncio.gather(*self._isolated.values(), return_exceptions=True)
+        """Follow the objects until cancelled."""
+        try:
+            await self._shared.run()
+        finally:
+            self._stop_isolated()
 
     def _changed(self) -> None:
-        room = ISOLATED_MAX - len(self._isolated)
-        for namespace in sorted(self._shared.objects.truncated)[:room]:
-            reflector = self._shared.split_off(namespace)
-            title = f"the watch of {self.kind.plural} in {namespace}"
-            self._isolated[reflector] = keep_running(title, reflector.run)
+        shared = self._shared
+        if not shared.excluded:  # its new list has their objects
+            self._isolated.clear()
+        # After a failure, their lists would only slow down the one that everybody waits for.
+        if shared.problem or not shared.excluded:
+            self._stop_isolated()
+        if not shared.problem:
+            room = ISOLATED_MAX - len(self._isolated)
+            for namespace in sorted(shared.objects.truncated)[:room]:
+                self._isolate(namespace)
         self._on_change()
+
+    def _isolate(self, namespace: str) -> None:
+        reflector = self._isolated[namespace] = self._shared.split_off(namespace)
+        title = f"the watch of {self.kind.plural} in {namespace}"
+        self._tasks.append(keep_running(title, reflector.run))
+
+    def _stop_isolated(self) -> None:
+        while self._tasks:
+            self._tasks.pop().cancel()

@@ -78,6 +78,7 @@ class ObjectTable(Generic[T]):
         table._sizes[namespace] = self._sizes.pop(namespace, 0)
         table.truncated.add(namespace)
         self.truncated.remove(namespace)
+        table._with_room = self._with_room & {namespace}
         self._with_room.discard(namespace)
         return table
 

@@ -26,7 +26,7 @@ RELIST_S = 60.0  # between two lists that only look for objects beyond a namespa
 # A server that is starting may not know its custom resources yet. A kind that had objects counts as
 # uninstalled only after so many lists in a row have found it missing, which takes about a minute.
 MISSING_LISTS = 10
-NOT_LISTED = "the first list is not complete yet"
+NOT_LISTED = "the list of objects is not complete yet"
 
 log = logging.getLogger("gslb.kubernetes")
 
@@ -37,6 +37,7 @@ class Reflector(Generic[T]):
     Attributes:
         objects: The last known objects.
         problem: Why they may be outdated; "" if they are current.
+        excluded: The namespaces that it doesn't follow until its next list: see `split_off`.
     """
 
     def __init__(
@@ -52,61 +53,70 @@ class Reflector(Generic[T]):
         self._on_change = on_change
         self._path = kind.path(namespace)
         self._selector = selector
-        self._excluded: set[str] = set()  # namespaces
+        self._version = ""  # from which the next watch begins; "" if a list is needed
         self._retry_s = RETRY_MIN_S
         self._missing_lists = 0
         self.objects: ObjectTable[T] = ObjectTable(kind.size_max)
         self.problem = NOT_LISTED
+        self.excluded: set[str] = set()
 
     async def run(self) -> None:
         """Keep `objects` and `problem` current until cancelled."""
         while True:
             try:
-                await self._watch(await self.list())
+                if not self._version:
+                    await self.list()
+                await self._watch()
             except KubernetesError as error:
                 self._record_failure(error)
                 await asyncio.sleep(self._retry_s)
                 self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)
+            finally:
+                self._version = ""
 
     def split_off(self, namespace: str) -> Reflector[T]:
-        """Stop following a truncated namespace, and return a reflector that has its objects."""
+        """Stop following a truncated namespace, and return a reflector that continues with it."""
         other = Reflector(self._client, self.kind, self._on_change, namespace, self._selector)
         other.objects = self.objects.split_off(namespace)
-        self._excluded.add(namespace)
+        other._version = self._version
+        self.excluded.add(namespace)
         return other
 
-    def _selectors(self) -> dict[str, str]:
-        fields = (f"metadata.namespace!={namespace}" for namespace in sorted(self._excluded))
-        return {"labelSelector": self._selector, "fieldSelector": ",".join(fields)}
-
-    async def list(self) -> str:
-        """Replace all objects, and return their version. Raises KubernetesError."""
+    async def list(self) -> None:
+        """Replace all objects. Raises KubernetesError."""
         objects: ObjectTable[T] = ObjectTable(self.kind.size_max)
 
         def add(document: JsonObject) -> None:
+            if self.problem:  # the last error is over, but a list may take a minute
+                self._set_problem(NOT_LISTED)
             if (item := self._convert(document)) is not None:
                 objects.add_listed(item)
 
-        version = await self._client.list(self._path, self._selectors(), add)
+        # It excludes no namespace: the server would be silent while it skips 100,000 objects.
+        self._version = await self._client.list(self._path, {"labelSelector": self._selector}, add)
         objects.end_list()
         self.objects = objects
+        self.excluded = set()
         self.problem = ""
         self._missing_lists = 0
         self._on_change()
-        return version
 
-    async def _watch(self, version: str) -> None:
+    async def _watch(self) -> None:
         """Apply changes until a new list is needed."""
         relist_at = time.monotonic() + RELIST_S
         while not self.objects.needs_list or time.monotonic() < relist_at:
             next_at = time.monotonic() + RETRY_MIN_S  # a server that stops ends watches at once
-            version = await self._client.watch(self._path, self._selectors(), version, self._apply)
+            fields = (f"metadata.namespace!={namespace}" for namespace in sorted(self.excluded))
+            selectors = {"labelSelector": self._selector, "fieldSelector": ",".join(fields)}
+            self._version = await self._client.watch(
+                self._path, selectors, self._version, self._apply
+            )
             self._retry_s = RETRY_MIN_S
             await asyncio.sleep(next_at - time.monotonic())
 
     def _apply(self, event: str, document: JsonObject) -> None:
         metadata = document["metadata"]
-        if metadata["namespace"] in self._excluded:  # since this watch has begun
+        if metadata["namespace"] in self.excluded:  # since this watch has begun
             return
         item = None if event == "DELETED" else self._convert(document)
         if item is None:
@@ -131,9 +141,14 @@ class Reflector(Generic[T]):
         problem = str(error)
         is_missing = self.kind.is_optional and error.status == HTTPStatus.NOT_FOUND
         self._missing_lists = self._missing_lists + 1 if is_missing else 0
-        if is_missing and (self._missing_lists >= MISSING_LISTS or not any(self.objects)):
+        has_objects = any(self.objects) or bool(self.excluded)
+        if is_missing and (self._missing_lists >= MISSING_LISTS or not has_objects):
             self.objects = ObjectTable(self.kind.size_max)
+            self.excluded = set()
             problem = ""
+        self._set_problem(problem)
+
+    def _set_problem(self, problem: str) -> None:
         if problem != self.problem:
             self.problem = problem
             self._on_change()

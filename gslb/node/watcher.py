@@ -182,10 +182,11 @@ async def _run(
             keep_running("the publisher", publisher.run),
             keep_running("the claims", watcher.run),
             keep_running("reloads", lambda: config.follow(publisher)),
+            *(
+                keep_running(f"the watch of {each.kind.plural}", each.run)
+                for each in watcher.reflectors
+            ),
         ]
-        for reflector in watcher.reflectors:
-            tasks.append(keep_running(f"the watch of {reflector.kind.plural}", reflector.run))
-            stack.push_async_callback(reflector.close)
         await stopped.wait()
 
         for task in tasks:

@@ -244,6 +244,7 @@ async function claimSection(service, client) {
   };
   const columns = [
     ["Name", link, "wrap"],
+    ["Namespaces", (row) => row.namespaces.join(", "), "text"],
     ["Regions", (row) => row.regions.map(claimText).join("; "), "text"],
   ];
   const content = total

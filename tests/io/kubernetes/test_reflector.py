@@ -77,7 +77,6 @@ async def api(tmp_path, monkeypatch):
     yield dialogue
     task.cancel()
     await asyncio.wait([task])
-    await dialogue.reflector.close()
     await connection.close()
     await server.close()
 
@@ -164,21 +163,29 @@ async def test_no_other_namespace_waits_for_the_lists_of_one_that_floods(
     else:
         await api.answer(page())
         await api.answer(*(event("ADDED", each) for each in flood), event("DELETED", flood[0]))
-    await api.flood.requests.get()  # its own list, which takes long
+    assert "watch" in (await api.flood.requests.get()).query
+    await api.flood.answer(event("DELETED", flood[0]))
+    assert "limit" in api.flood.request.query  # its own list, which takes long
 
     assert api.request.query["fieldSelector"] == "metadata.namespace!=flood"
     await api.answer(event("ADDED", route("a")))
     assert "watch" in api.request.query
-    assert api.names() == ["a", *oldest]
-
-    await api.answer(status=500)
-    assert api.request.query["fieldSelector"] == "metadata.namespace!=flood"
-    await api.answer(page("b"))
-    assert api.names() == ["b", *oldest]
+    assert api.names() == ["a", *oldest[1:]]
     assert (api.reflector.problem, api.reflector.truncated) == ("", {"flood"})
 
     await api.flood.answer(page() | {"items": flood[4:]})
-    assert (api.names(), api.reflector.truncated) == (["b", "flood-4", "flood-5"], set())
+    assert (api.names(), api.reflector.truncated) == (["a", "flood-4", "flood-5"], set())
+
+
+async def test_the_next_list_of_all_namespaces_ends_an_isolation(api):
+    await api.answer(page() | {"items": routes_of("flood", 5)})
+    await api.answer(status=404)
+    assert len(api.names()) == 4 and "404" in api.reflector.problem
+    assert "fieldSelector" not in api.request.query
+    await api.answer(page("a", more="next"))
+    assert api.reflector.problem == reflector.NOT_LISTED
+    await api.answer(page() | {"items": routes_of("flood", 1)})
+    assert (api.names(), api.request.query["fieldSelector"]) == (["a", "flood-0"], "")
 
 
 async def test_only_so_many_namespaces_are_isolated(api, monkeypatch):

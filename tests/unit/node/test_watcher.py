@@ -16,7 +16,7 @@ def test_claims_are_published_only_while_every_kind_is_current():
     watcher = ClusterWatcher(None, publisher)
     for reflector in watcher.reflectors:
         watcher._publish()
-        assert "first list" in watcher.waiting_for()
+        assert "not complete" in watcher.waiting_for()
         reflector._shared.problem = ""
     assert not published
 
