@@ -140,3 +140,16 @@ tests:
         exp_alerts:
           - exp_labels: {instance: r1, severity: critical}
             exp_annotations: {summary: "r1 has requests that no region can serve"}
+
+  - name: watchers are down only if no node sees one
+    interval: 1m
+    input_series:
+      - {series: 'gslb_watchers_up{instance="e1",region="eu"}', values: "0x5"}
+      - {series: 'gslb_watchers_up{instance="e1",region="us"}', values: "0x5"}
+      - {series: 'gslb_watchers_up{instance="e2",region="us"}', values: "2x5"}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: GslbWatchersDown
+        exp_alerts:
+          - exp_labels: {region: eu, severity: critical}
+            exp_annotations: {summary: "no watcher reads the cluster of eu; its names don't follow their pods"}

@@ -106,6 +106,11 @@ groups:
         for: 15s
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} reaches no region and uses the last known good state"}
+      - alert: GslbWatchersDown
+        expr: max by (region) (gslb_watchers_up) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "no watcher reads the cluster of {{ $labels.region }}; its names don't follow their pods"}
       - alert: GslbStateStale
         expr: gslb_state_stale == 1
         for: 1m

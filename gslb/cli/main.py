@@ -29,6 +29,7 @@ MODULES = {  # the module of each command
     "audit": "delegation",
     "certificates": "certificates",
     "check": "node",
+    "claims": "claims",
     "completion": "completion",
     "delegation": "delegation",
     "demo": "demo",

@@ -33,7 +33,7 @@ from gslb.control.nodes.models import NodeMonitorStatus, NodeStatus, WorkerStatu
 from gslb.control.overrides.models import DrainStatus, OverridesStatus
 from gslb.control.plans.models import PlanStatus
 from gslb.control.rollout.models import RolloutStatus
-from gslb.control.servers.responses import RegistryEntry, RegistryStatus
+from gslb.control.servers.responses import DiscoveryStatus, RegistryEntry, RegistryStatus
 from gslb.control.sync.models import StoreEndpointStatus, StoreStatus
 from gslb.health.overrides import ActiveOverride
 
@@ -57,6 +57,7 @@ class _Sections:
     claims: ClaimsStatus
     capacity: CapacityShareSection
     servers: ServerHealthSection
+    discovery: DiscoveryStatus
     registry: RegistryStatus
     breakers: BreakersSection
     certificates: CertificatesStatus
@@ -84,6 +85,7 @@ def print_node_statuses(responses: Responses[NodeStatus]) -> None:
             *_override_rows(status),
             *_health_rows(status),
             *_claim_rows(status.claims),
+            *_discovery_rows(status.discovery),
             *_server_rows(status),
             *_breaker_rows(status.breakers),
             *_registry_rows(status.registry),
@@ -143,7 +145,7 @@ def _claim_rows(status: ClaimsStatus) -> _Rows:
             yield f"claim {quoted(claim.host)}", "[yellow]refused[/]", text
         for namespace in claims.full_namespaces:
             text = f"it has too many objects in {region}: the newest are ignored"
-            yield f"namespace {escape(namespace)}", "[yellow]full[/]", text
+            yield f"namespace {namespace}", "[yellow]full[/]", text
 
 
 def _override_rows(status: _Sections) -> _Rows:
@@ -189,6 +191,12 @@ def _health_rows(status: _Sections) -> _Rows:
     if capacity.reason:
         reason = f"of its clients can be served: {capacity.reason}"
         yield "share", f"[yellow]{capacity.share:.0%}[/]", reason
+
+
+def _discovery_rows(status: DiscoveryStatus) -> _Rows:
+    for pool, discovery in status.discovery.items():
+        if discovery.problem:
+            yield f"discovery of {pool}", "[yellow]fails[/]", discovery.problem
 
 
 def _server_rows(status: _Sections) -> _Rows:

@@ -129,6 +129,9 @@ def plan(
         proposed = answers(new.plan, new.locator, len(active.countries), common, active.recent)
         changes = compare(active, proposed)
 
+    if any(service.source for service in new.config.services.values()):
+        new_notes.append("names that clusters claim are not compared here, but by each reload")
+
     addresses = [
         (region, address) for region, change in changes.addresses.items() for address in change.new
     ]

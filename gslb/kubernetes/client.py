@@ -37,6 +37,9 @@ MESSAGE_BYTES_MAX = 4096
 class KubernetesClient:
     """The API server that the environment names, as it does in every pod. Call `close` at the end.
 
+    Attributes:
+        authority: The CA certificates that were used last, as PEM.
+
     Raises:
         KubernetesError: If the environment names none.
     """
@@ -51,7 +54,7 @@ class KubernetesClient:
             )
         self._url = f"https://{host_port(host, int(port))}"
         self._account = Path(os.environ.get("GSLB_SERVICE_ACCOUNT", ACCOUNT_DIRECTORY))
-        self._authority = ""
+        self.authority = ""
         self._tls: ssl.SSLContext | None = None
         self._session = aiohttp.ClientSession(
             timeout=aiohttp.ClientTimeout(connect=CONNECT_S, sock_read=SILENCE_MAX_S),
@@ -145,16 +148,16 @@ class KubernetesClient:
     def _credentials(self) -> tuple[str, ssl.SSLContext]:
         """Read the token and the CA. The kubelet replaces both while the pod runs."""
         authority = (self._account / "ca.crt").read_text()
-        if self._tls is None or authority != self._authority:
+        if self._tls is None or authority != self.authority:
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             tls.load_verify_locations(cadata=authority)
             self._tls = tls
-            self._authority = authority
+            self.authority = authority
         return (self._account / "token").read_text().strip(), self._tls
 
     def _refusal(self, path: str, status: int, message: str) -> KubernetesError:
         if status == HTTPStatus.FORBIDDEN:
-            message = "allow the service account to list and watch these objects"
+            message = "allow the service account to list and watch these objects: see docs/helm.md"
         return KubernetesError(f"{self._url}{path}: status {status}: {message}", status)
 
 

@@ -128,7 +128,7 @@ def _identity(document: JsonObject) -> tuple[str, str, str]:
 def _source(document: JsonObject, hosts: Iterable[tuple[str, Backends]]) -> HostSource | None:
     metadata = document["metadata"]
     is_solver = SOLVER_LABEL in metadata.get("labels", {})
-    is_ignored = metadata.get("annotations", {}).get(IGNORE_ANNOTATION) == "true"
+    is_ignored = metadata.get("annotations", {}).get(IGNORE_ANNOTATION, "").lower() == "true"
     # Controllers take down the route of an object that is being deleted, and then its finalizer.
     if is_solver or is_ignored or "deletionTimestamp" in metadata:
         return None

@@ -37,6 +37,7 @@ class ClusterWatcher:
     """Publishes the claims of a cluster while all kinds of objects are current, else the reason."""
 
     def __init__(self, client: KubernetesClient, publisher: ClaimPublisher) -> None:
+        self._client = client
         self._publisher = publisher
         self._changed = asyncio.Event()
         self._sources = [ClusterReflector(client, kind, self._changed.set) for kind in HOST_SOURCES]
@@ -62,6 +63,7 @@ class ClusterWatcher:
         self._log_limits()
         claims = claims_of(chain.from_iterable(self._sources), self._slices)
         truncated = {name for reflector in self.reflectors for name in reflector.truncated}
+        self._publisher.identify(self._client.authority)
         self._publisher.publish(claims, truncated)
 
     def waiting_for(self) -> str:

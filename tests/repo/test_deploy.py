@@ -284,7 +284,9 @@ CHART = DEPLOY / "helm/gslb"
 EXAMPLE = DEPLOY / "helm/example"
 EVERYTHING = (
     "balancer.enabled=true,balancer.discoverNamespaces={shop},"
-    "edge.ports.https=8443,serviceMonitor.enabled=true"
+    "edge.ports.https=8443,serviceMonitor.enabled=true,"
+    "priorityClassName=high,podAnnotations.team=dns,"
+    "edge.service.loadBalancerIP=192.0.2.53,edge.service.loadBalancerClass=example.com/lb"
 )
 
 
@@ -356,6 +358,16 @@ def test_the_chart_and_the_example_configuration_agree():
     ports = yaml(CHART / "values.yaml")["edge"]["ports"]
     assert ports["dns"] == port(config.edge.dns.listen[0])
     assert ports["admin"] == port(config.edge.admin.listen)
+
+
+@pytest.mark.needs("helm")
+def test_the_values_for_providers_reach_the_pods_and_the_service():
+    for workload in of_kind("StatefulSet", "Deployment"):
+        pod = workload["spec"]["template"]
+        assert pod["spec"]["priorityClassName"] == "high"
+        assert pod["metadata"]["annotations"] == {"team": "dns"}
+    (fixed,) = (each["spec"] for each in of_kind("Service") if "loadBalancerIP" in each["spec"])
+    assert (fixed["loadBalancerIP"], fixed["loadBalancerClass"]) == ("192.0.2.53", "example.com/lb")
 
 
 @pytest.mark.needs("helm")

@@ -48,9 +48,9 @@ POINTERS = [
 ]
 
 
-def prepare(new_cluster, *, has_nodes=False, region_count=2, **service):
+def prepare(new_cluster, *, has_nodes=False, region_count=2, edge_count=1, **service):
     """Return a cluster that isn't started, and the watchers of dublin and virginia."""
-    cluster = new_cluster(servers_per_region=1, region_count=region_count)
+    cluster = new_cluster(servers_per_region=1, region_count=region_count, edge_count=edge_count)
     configure(cluster)
     regions = cluster.topology.regions
     for region in () if has_nodes else regions:
@@ -239,24 +239,86 @@ def test_a_new_edge_waits_only_some_seconds_for_a_watcher(new_cluster):
     cluster.until(lambda: waiting_for(cluster) == [], FIRST_CLAIMS_S)
 
 
+def test_a_new_edge_gets_the_claims_of_a_region_without_watchers_from_another_edge(new_cluster):
+    cluster, _, virginia = prepare(new_cluster, edge_count=2)
+    cluster.start(*(name for name in cluster.programs if name != "edge-2"))
+    cluster.until(lambda: region_of(cluster, IN_VIRGINIA) == "virginia", 10)
+    virginia.kill()
+    cluster.wait(30)
+    cluster.kill("redis")
+    cluster.start("redis")
+    cluster.start("edge-2")
+    cluster.until(lambda: cluster.resolve(IN_VIRGINIA, edge="edge-2") == ["virginia"], 8)
+
+
+def test_two_clusters_with_the_same_region_are_reported(new_cluster):
+    cluster, _, _ = prepare(new_cluster)
+    add_watcher(cluster, "dublin", claim(IN_BOTH))
+    run(cluster)
+    assert cluster.problems() == set()
+    copied = add_watcher(cluster, "dublin", claim(IN_BOTH))
+    copied.authority = "the CA of another cluster"
+    copied.start()
+    cluster.until(lambda: cluster.problems() == {("watchers_differ", "dublin")}, 5)
+
+
+def test_a_name_without_a_ready_endpoint_anywhere_is_reported(new_cluster):
+    cluster, dublin, virginia = prepare(new_cluster, namespaces=["shop"])
+    dublin.claims = [claim(IN_BOTH, UNREADY)]
+    run(cluster)
+    assert cluster.problems() == set()
+    virginia.claims = [claim(IN_BOTH), claim(IN_VIRGINIA, UNREADY), claim(NEW, namespace="other")]
+    cluster.until(lambda: ("claims_unready", APPS) in cluster.problems(), 5)
+    assert {problem.command for problem in cluster.status().problems} == {"gslb claims"}
+
+    def listed(*arguments, **options):
+        return " ".join(cluster.output("claims", *arguments, **options).split())
+
+    assert f"{IN_VIRGINIA} shop virginia: this name has no ready endpoint" in listed()
+    assert "2 names, 1 refusal; --limit shows more" in listed("--limit", "1")
+    assert f"{NEW} other virginia: refused: the `namespaces`" in listed("NEW")
+    assert listed("nothing", exit_code=1) == "0 names, 0 refusals"
+
+
+SHOP = {"from": "kubernetes", "namespaces": ["shop"]}
+HIDING = {"name": f"_acme-challenge.{IN_VIRGINIA}.", "type": "TXT", "data": "token"}
+
+
 @pytest.mark.parametrize(
-    ("change", "reason"),
+    ("services", "records", "reason"),
     [
-        ({"from": "kubernetes", "namespaces": ["shpo", "team-*"]}, "no longer has shop"),
-        ({}, "without `from: kubernetes`"),
+        ({APPS: SHOP | {"namespaces": ["shpo"]}}, [], "the namespace shop would be refused"),
+        ({APPS: {}}, [], "doesn't have `from: kubernetes`"),
+        ({IN_VIRGINIA: SHOP | {"namespaces": ["shpo"]}}, [], "1 name would lose all claims"),
+        ({}, [HIDING], "other records of the zone hide it"),
     ],
 )
-def test_a_change_that_refuses_claims_needs_confirmation(new_cluster, change, reason):
+def test_a_change_that_takes_all_claims_from_a_name_needs_confirmation(
+    new_cluster, services, records, reason
+):
     cluster, _, _ = prepare(new_cluster, namespaces=["team-a", "shop"])
     run(cluster)
-    service = {"regions": cluster.topology.regions, "steering": ["failover"], **change}
-    cluster.file("gslb.yaml").set(f"services/{APPS}", service)
+    for name, settings in services.items():
+        service = {"regions": cluster.topology.regions, "steering": ["failover"], **settings}
+        cluster.file("gslb.yaml").update("services", **{name: service})
+    cluster.file("gslb.yaml").update(f"zones/{ZONE}", records=POINTERS + records)
     assert reason in " ".join(reload(cluster, exit_code=2).split())
     cluster.kill("edge-1")
     cluster.start("edge-1")
     assert cluster.until(lambda: region_of(cluster, IN_VIRGINIA), 5) == "virginia"
     reload(cluster, "--accept")
-    moves_to(cluster, "dublin", IN_VIRGINIA)
+    assert cluster.api(f"/claims?search={IN_VIRGINIA}")["total"] == 0
+
+
+def test_only_a_change_that_affects_a_claimed_name_needs_confirmation(new_cluster):
+    static_claims = {"mumbai": [NEW, IN_BOTH]}
+    cluster, _, _ = prepare(new_cluster, region_count=3, static_claims=static_claims)
+    run(cluster)
+    settings = cluster.file("gslb.yaml")
+    settings.update(f"services/{APPS}", namespaces=["shop"], static_claims={"mumbai": [NEW]})
+    reload(cluster)
+    settings.update(f"services/{APPS}", static_claims={"mumbai": [f"x{NEW}"]})
+    assert f"{NEW}: no region would claim it" in " ".join(reload(cluster, exit_code=2).split())
 
 
 def test_explain_says_whether_a_name_is_claimed(new_cluster):
@@ -279,6 +341,7 @@ def test_an_override_applies_to_one_claimed_name(new_cluster):
     cluster, dublin, _ = prepare(new_cluster)
     run(cluster)
     assert "unknown target" in cluster.output("drain", f"{NEW}@dublin", exit_code=1)
+    assert "log in again" in cluster.output("drain", f"{IN_BOTH}@dublin", "--dry-run")
     cluster.output("drain", f"{IN_BOTH}@dublin")
     assert (region_of(cluster), region_of(cluster, NEW)) == ("virginia", "dublin")
     assert "no region left" in cluster.output("drain", f"{IN_BOTH}@virginia", exit_code=2)

@@ -31,6 +31,7 @@ class Watcher(Program):
         super().__init__(host)
         self.claims: Sequence[Claim] = ()
         self.error = ""
+        self.authority = "the CA of the cluster"
         self._region = region
         self._keys_of = keys_of
 
@@ -38,6 +39,7 @@ class Watcher(Program):
         while self._keys_of._context is None:
             await asyncio.sleep(POLL_S)
         publisher = ClaimPublisher(self._keys_of._context.config, self._region, self.host.name)
+        publisher.identify(self.authority)
         running = asyncio.create_task(publisher.run())
         published = None
         while not running.done():

@@ -98,6 +98,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             "states": {service: "d"},
             "failures": [[service, regions[0], "status 503"]],
         },
+        "kept_claims": {regions[0]: "0a" * 32},
         "key_rings": ["0a1b2c3d"],
         "name_servers": [["ns1.example.com", "192.0.2.53", "UDP", "no answer", "edge-1"]],
         "configuration": {"version": "0a1b", "since_ms": now_ms, "problem": "", "refused": ""},

@@ -13,6 +13,10 @@ image:
 configMap: gslb  # gslb.yaml and the files of all regions
 secret: gslb  # the files that they name, such as cluster.key
 
+# For all pods.
+priorityClassName: ""
+podAnnotations: {}
+
 watcher:
   enabled: true
   replicas: 2
@@ -27,8 +31,9 @@ edge:
   secret: ""  # more files for /etc/gslb, such as the edges' node.key
   dnssecSecret: ""  # the files of `gslb dnssec`; they appear in /etc/gslb/dnssec
   # The `listen` ports of the configuration. The Service maps 53, 80 and 443 to them. 0: not used.
+  # Before you change `dns` or `storage` later, read "Upgrades" in docs/helm.md.
   ports: {dns: 5300, http: 0, https: 0, admin: 9470}
-  service: {type: LoadBalancer, annotations: {}, sourceRanges: []}
+  service: {type: LoadBalancer, annotations: {}, sourceRanges: [], loadBalancerIP: "", loadBalancerClass: ""}
   storage: {size: 1Gi, className: ""}
   resources: {requests: {cpu: 500m, memory: 256Mi}, limits: {memory: 1Gi}}
   nodeSelector: {}
@@ -41,7 +46,7 @@ balancer:
   secret: ""  # more files for /etc/gslb, such as the region's node.key and certificates
   discoverNamespaces: []  # the namespaces of the Services in `discover: {kubernetes: …}`
   ports: {http: 8080, https: 0, admin: 9470}
-  service: {type: LoadBalancer, annotations: {}, sourceRanges: []}
+  service: {type: LoadBalancer, annotations: {}, sourceRanges: [], loadBalancerIP: "", loadBalancerClass: ""}
   storage: {size: 1Gi, className: ""}
   resources: {requests: {cpu: 500m, memory: 256Mi}, limits: {memory: 1Gi}}
   nodeSelector: {}
@@ -52,7 +57,7 @@ redis:
   enabled: false
   image: redis:7.4.8-alpine
   tlsSecret: ""  # of the type kubernetes.io/tls; required unless the Service's type is ClusterIP
-  service: {type: ClusterIP, annotations: {}, sourceRanges: []}
+  service: {type: ClusterIP, annotations: {}, sourceRanges: [], loadBalancerIP: "", loadBalancerClass: ""}
   maxMemory: 128mb
   resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 256Mi}}
   nodeSelector: {}

@@ -360,6 +360,14 @@ class RulesSection(Section):
         AlertRule(for_s=60.0, level="page"),
         description="no watcher of a Kubernetes region reports, or none can read its cluster",
     )
+    watchers_differ: AlertRule = Field(
+        AlertRule(for_s=300.0),
+        description="the watchers of one region read different Kubernetes clusters",
+    )
+    claims_unready: AlertRule = Field(
+        AlertRule(for_s=300.0),
+        description="a claimed name has no ready endpoint in any region",
+    )
     claims_refused: AlertRule = Field(
         AlertRule(for_s=60.0),
         description="a Kubernetes cluster claims names that it may not claim, or too many",

@@ -52,6 +52,10 @@ class Admission:
         # The results of `_judge` for the last claims of each region, by host and namespace.
         self._verdicts: dict[str, dict[tuple[str, str], str | RefusedClaim]] = {}
 
+    def current_name(self, region: str) -> str:
+        """Return the name of a region that may have been renamed."""
+        return self._plan.former.get(region, region)
+
     def admit(self, region: str, claims: Iterable[ClaimSummary]) -> Admitted:
         """Sort the claims of a region. Those for the names of other name servers are ignored."""
         previous = self._verdicts.get(region, {})
@@ -78,17 +82,17 @@ class Admission:
             name = f"*.{plain}" if host.startswith("*.") else plain
             zone = self._zones.find(wire_name(name))
         except ValueError:
-            return RefusedClaim(host, namespace, "it is not a valid host name")
+            return RefusedClaim(region, host, namespace, "it is not a valid host name")
 
         service = self._plan.services.get(self._plan.service_of(name))
         if service is None:
-            return RefusedClaim(host, namespace, "no service matches it") if zone else ""
+            return RefusedClaim(region, host, namespace, "no service matches it") if zone else ""
         if service.home:
             return ""  # the name of a region, which its Ingresses list for redirected clients
         if not service.is_wildcard:
             name = service.name  # the host may be an alias
         reason = self._check_owner(service, region, namespace) or self._check_name(service, name)
-        return RefusedClaim(host, namespace, reason) if reason else name
+        return RefusedClaim(region, host, namespace, reason) if reason else name
 
     def _check_owner(self, service: Service, region: str, namespace: str) -> str:
         section = self._sections.get(service.name)
@@ -152,6 +156,14 @@ class Admission:
             is_intended = name == service and claimants <= set(self._sections[service].namespaces)
             if not is_intended:
                 by_service.setdefault(service, {})[name] = sorted(claimants)
+        return by_service
+
+    def unready(self, names: Mapping[str, Claims]) -> dict[str, list[str]]:
+        """Return the names that have no ready endpoint in any region, by service."""
+        by_service: dict[str, list[str]] = {}
+        for name, claims in names.items():
+            if all(claim.readiness is ClaimReadiness.NONE for claim in claims):
+                by_service.setdefault(self._plan.service_of(name), []).append(name)
         return by_service
 
 

@@ -7,7 +7,7 @@ import contextlib
 import math
 import time
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING
@@ -20,6 +20,7 @@ from gslb.common.text import some_names
 from gslb.control.claims.admission import Admission, Admitted, merge_namespaces
 from gslb.control.claims.codec import ENCODED_MAX_BYTES, ClusterClaims, decode_claims, digest_of
 from gslb.control.claims.models import (
+    KEPT_CLAIMS,
     WATCHER_REPORT,
     ClaimedName,
     ClaimedNames,
@@ -27,17 +28,24 @@ from gslb.control.claims.models import (
     ClaimsStatus,
     RegionClaims,
 )
-from gslb.control.claims.problems import claims_conflict, claims_refused, watcher_down
+from gslb.control.claims.problems import (
+    claims_conflict,
+    claims_refused,
+    claims_unready,
+    watcher_down,
+    watchers_differ,
+)
 from gslb.control.claims.watchers import SILENT_S, Watchers
 from gslb.control.plans.component import Plans
 from gslb.control.sync.component import ReportSync
 from gslb.errors import StoreUnavailable
 from gslb.model import Plan, Status
-from gslb.model.identifiers import NodeId
+from gslb.model.identifiers import NodeId, is_region_node
 from gslb.model.problems import Problem
 from gslb.model.steering import ClaimReadiness, Claims, NamespacesByName
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
+from gslb.store.directory import StateDirectory
 from gslb.store.replay import FRESHNESS
 from gslb.store.store import Report
 
@@ -50,6 +58,7 @@ CHECK_INTERVAL_S = 0.25
 PAUSE_RATIO = 4
 PAUSE_MAX_S = 1.0
 REFUSED_SHOWN_MAX = 20
+KEEP_INTERVAL_S = 1.0  # how often an edge checks that Redis has the claims of a silent region
 # A new node is ready after this time even without claims: Redis or a watcher may be down.
 FIRST_CLAIMS_S = 10.0
 
@@ -60,6 +69,7 @@ class _Cluster:
 
     Attributes:
         current_at: When they were last known to be the wanted ones.
+        offered: The digest of those that an edge keeps in Redis, or "".
     """
 
     watchers: Watchers = field(default_factory=Watchers)
@@ -68,6 +78,12 @@ class _Cluster:
     claims: ClusterClaims = field(default_factory=lambda: ClusterClaims(()))
     admitted: Admitted = field(default_factory=Admitted)
     current_at: float = math.inf
+    offered: str = ""
+
+    def wanted(self, now: float) -> str:
+        """Return the digest of the claims to use; "" to keep the current ones."""
+        # Nothing shows whether the claims of an edge are newer, so they only replace none at all.
+        return self.watchers.wanted(now) or ("" if self.digest else self.offered)
 
     def load(self, encoded: bytes) -> bool:
         """Replace the claims, and return True, unless the new ones are unreadable."""
@@ -77,6 +93,22 @@ class _Cluster:
             self.digest = digest_of(encoded)
             self.claims = claims
         return claims is not None
+
+
+def _load_saved(directory: StateDirectory) -> dict[str, _Cluster]:
+    clusters: dict[str, _Cluster] = {}
+
+    def restore(saved: JsonObject) -> None:
+        for region, text in saved.items():
+            clusters.setdefault(region, _Cluster()).load(b64decode(text))
+
+    directory.restore("claims", restore)
+    return clusters
+
+
+def saved_claims(directory: StateDirectory) -> dict[str, ClusterClaims]:
+    """Return the last claims of each region that a node has received."""
+    return {region: cluster.claims for region, cluster in _load_saved(directory).items()}
 
 
 class ClaimSync(Component):
@@ -104,24 +136,19 @@ class ClaimSync(Component):
     ) -> None:
         self.names: Mapping[str, Claims] = {}
         self.namespaces: NamespacesByName = {}
-        self._conflicts: list[Problem] = []
+        self._name_problems: list[Problem] = []
         self._context = context
         self._plans = plans
         self._sync = store.sync
         self._status = status
         self._evaluate = evaluate
         self._admission = Admission(Plan("", 0, {}, {}, {}), {})
-        self._clusters: dict[str, _Cluster] = {}  # by region
+        self._clusters = _load_saved(context.directory)  # by region
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._stores: list[ClaimStore] = []
         self._started_at = time.monotonic()
         self._store_down_at = self._started_at
         store.watcher_reported.connect(self._receive_report)
-        context.directory.restore("claims", self._restore)
-
-    def _restore(self, saved: JsonObject) -> None:
-        for region, text in saved.items():
-            self._clusters.setdefault(region, _Cluster()).load(b64decode(text))
 
     def _save(self) -> None:
         saved = {name: b64encode(each.encoded).decode() for name, each in self._clusters.items()}
@@ -151,7 +178,10 @@ class ClaimSync(Component):
             self.names = names
         self.namespaces = merge_namespaces(admitted.values())
         conflicts = self._admission.conflicts(self.namespaces)
-        self._conflicts = [claims_conflict(*each) for each in conflicts.items()]
+        self._name_problems = [
+            *(claims_conflict(*each) for each in conflicts.items()),
+            *(claims_unready(*each) for each in self._admission.unready(names).items()),
+        ]
 
     def waiting_for(self) -> str:
         """Without saved claims, names may get regions that don't serve them."""
@@ -179,7 +209,7 @@ class ClaimSync(Component):
         """Fetch a region's claims whenever its watchers announce new ones."""
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
-            wanted = cluster.watchers.wanted(time.monotonic())
+            wanted = cluster.wanted(time.monotonic())
             if wanted in {"", cluster.digest}:
                 cluster.current_at = time.monotonic()
                 continue
@@ -214,6 +244,37 @@ class ClaimSync(Component):
         up = {endpoint.endpoint for endpoint in self._sync.endpoints() if endpoint.up}
         return [store for store in self._stores if store.endpoint in up]
 
+    # From edges to new nodes, while a region has no working watcher
+
+    def _kept(self) -> dict[str, _Cluster]:
+        if self._context.role != "edge":
+            return {}
+        now = time.monotonic()
+        return {
+            region: cluster
+            for region, cluster in self._clusters.items()
+            if cluster.digest and all(cluster.watchers.errors(now).values())
+        }
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(KEEP_INTERVAL_S)
+            for cluster in self._kept().values():
+                for store in self._stores_up():
+                    with contextlib.suppress(StoreUnavailable):
+                        await store.put(cluster.digest, cluster.encoded)
+
+    def report(self) -> Mapping[str, object]:
+        digests = {region: cluster.digest for region, cluster in self._kept().items()}
+        return {KEPT_CLAIMS.name: digests} if digests else {}
+
+    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
+        for report in reports:
+            if not is_region_node(report.node):
+                for region, digest in report.get(KEPT_CLAIMS).items():
+                    if region in self._clusters:
+                        self._clusters[region].offered = digest
+
     # For operators
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
@@ -226,7 +287,9 @@ class ClaimSync(Component):
             if snapshot.now - self._store_down_at > SILENT_S:
                 yield from watcher_down(region, claims)
             yield from claims_refused(region, claims)
-        yield from self._conflicts
+        for region, cluster in self._clusters.items():
+            yield from watchers_differ(region, cluster.watchers.in_different_clusters(snapshot.now))
+        yield from self._name_problems
 
     def describe(self) -> ClaimsStatus:
         now = time.monotonic()
@@ -246,11 +309,11 @@ class ClaimSync(Component):
     def _list_names(self, query: ClaimsQuery) -> ClaimedNames:
         plan = self._plans.plan
         claims = self._status().claims
-        names = [
-            name
-            for name in claims
-            if query.search in name and query.service in {"", plan.service_of(name)}
-        ]
+
+        def matches(name: str) -> bool:
+            return query.search in name and query.service in {"", plan.service_of(name)}
+
+        names = list(filter(matches, claims))
         names.sort(key=lambda name: (not any(claim.reason for claim in claims[name]), name))
         rows = [
             ClaimedName(
@@ -260,7 +323,13 @@ class ClaimSync(Component):
             )
             for name in names[: query.limit]
         ]
-        return ClaimedNames(len(names), rows)
+        refused = [
+            claim
+            for cluster in self._clusters.values()
+            for claim in cluster.admitted.refused
+            if matches(claim.host)
+        ]
+        return ClaimedNames(len(names), rows, len(refused), refused[: query.limit])
 
 
 def _describe(cluster: _Cluster, now: float) -> RegionClaims:
@@ -269,6 +338,7 @@ def _describe(cluster: _Cluster, now: float) -> RegionClaims:
         names=len(admitted.names),
         unready=sum(claim.readiness is ClaimReadiness.NONE for claim in admitted.names.values()),
         watchers=cluster.watchers.errors(now),
+        is_missing=not cluster.digest,
         is_outdated=now - cluster.current_at > SILENT_S,
         refused_count=len(admitted.refused),
         refused=admitted.refused[:REFUSED_SHOWN_MAX],

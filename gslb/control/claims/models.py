@@ -8,12 +8,15 @@ from typing import Annotated, NamedTuple
 
 from pydantic import StringConstraints
 
-from gslb.common.report_fields import Count, Displayed, ReportField
+from gslb.common.report_fields import Count, Displayed, Entries, Name, ReportField, declare_field
 from gslb.model.keys import doc
+from gslb.model.regions import REGIONS_MAX
 from gslb.model.steering import ClaimReadiness, State
 from gslb.store.replay import ClockReading
 
 ERROR_MAX = 300  # characters
+
+Digest = Annotated[str, StringConstraints(strict=True, pattern=r"^([0-9a-f]{64})?$")]
 
 
 class Backend(NamedTuple):
@@ -55,16 +58,26 @@ class WatcherReport:
         digest: Of the encoded claims; "" until the watcher has read its cluster.
         changed_at_s: When they last changed, on the watcher's monotonic clock.
         error: Why the claims may be outdated, or "".
+        authority: The digest of the API server's CA certificate, which identifies its cluster.
     """
 
-    digest: Annotated[str, StringConstraints(strict=True, pattern=r"^([0-9a-f]{64})?$")] = ""
+    digest: Digest = ""
     changed_at_s: ClockReading = 0.0
     error: Annotated[str, Displayed(ERROR_MAX)] = ""
+    authority: Digest = ""
 
 
 # It isn't declared, because it is not a field of the reports of nodes.
 WATCHER_REPORT: ReportField[WatcherReport | None] = ReportField(
     "claims", WatcherReport, default=None
+)
+
+# For each region without a working watcher, the claims that an edge keeps in Redis for new nodes.
+KEPT_CLAIMS: ReportField[Mapping[str, str]] = declare_field(
+    "kept_claims",
+    Annotated[Mapping[Name, Digest], Entries(REGIONS_MAX)],
+    default={},
+    from_any_region=False,
 )
 
 
@@ -75,6 +88,7 @@ WATCHER_REPORT: ReportField[WatcherReport | None] = ReportField(
 class RefusedClaim:
     """A claim that the configuration doesn't allow."""
 
+    region: str
     host: str
     namespace: str
     reason: str
@@ -87,6 +101,7 @@ class RegionClaims:
     names: Annotated[int, doc("the number of accepted names")]
     unready: Annotated[int, doc("how many of them have no ready endpoint")]
     watchers: Annotated[Mapping[str, str], doc("those that report, each with its error, if any")]
+    is_missing: Annotated[bool, doc("this node has never received them")]
     is_outdated: Annotated[bool, doc("they announce claims that this node can't read")]
     refused_count: int
     refused: Annotated[Sequence[RefusedClaim], doc("the first 20")]
@@ -128,3 +143,5 @@ class ClaimedNames:
 
     total: Annotated[int, doc("the number of matching names, regardless of `limit`")]
     names: Annotated[Sequence[ClaimedName], doc("those with a `reason` first")]
+    refused_total: int
+    refused: Annotated[Sequence[RefusedClaim], doc("the matching claims that don't count")]

@@ -1,4 +1,4 @@
-"""Watchers that don't work, claims that don't count, and names that several teams claim."""
+"""Watchers that don't work, claims that don't count, and claimed names that are in trouble."""
 
 from __future__ import annotations
 
@@ -20,7 +20,17 @@ def watcher_down(region: str, claims: RegionClaims) -> Iterator[Problem]:
         cause = "the current ones can't be read from Redis"
     else:
         return
-    yield Problem("watcher_down", region, f"region {region} keeps its last claims: {cause}")
+    if claims.is_missing:
+        yield Problem("watcher_down", region, f"the claims of region {region} are unknown: {cause}")
+    else:
+        yield Problem("watcher_down", region, f"region {region} keeps its last claims: {cause}")
+
+
+def watchers_differ(region: str, watchers: Sequence[str]) -> Iterator[Problem]:
+    """Report a region whose name two clusters use. `watchers` has one of each, or none."""
+    if watchers:
+        text = f"the watchers {some_names(watchers)} read different clusters for region {region}"
+        yield Problem("watchers_differ", region, text)
 
 
 def claims_refused(region: str, claims: RegionClaims) -> Iterator[Problem]:
@@ -47,3 +57,9 @@ def claims_conflict(service: str, conflicts: Mapping[str, Sequence[str]]) -> Pro
     if len(conflicts) > 1:
         text += f"; {len(conflicts):,} names of {service} have such a conflict"
     return Problem("claims_conflict", service, text)
+
+
+def claims_unready(service: str, names: Sequence[str]) -> Problem:
+    """Report the names of a service that have no ready endpoint in any region."""
+    text = f"no region has a ready endpoint for {some_names(sorted(names))}"
+    return Problem("claims_unready", service, text)

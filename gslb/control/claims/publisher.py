@@ -98,9 +98,15 @@ class ClaimPublisher:
             self._report = replace(self._report, error="")
             return
         self._encoded = encoded
-        self._report = WatcherReport(digest_of(encoded), time.monotonic())
+        self._report = replace(
+            self._report, digest=digest_of(encoded), changed_at_s=time.monotonic(), error=""
+        )
         for wakeup in self._wakeups.values():
             wakeup.set()
+
+    def identify(self, authority: str) -> None:
+        """Tell the nodes which cluster the claims are from, by the text of its CA certificate."""
+        self._report = replace(self._report, authority=digest_of(authority.encode()))
 
     def report_error(self, error: str) -> None:
         """Tell the nodes why the cluster can't be read. They keep the claims that they have."""

@@ -25,6 +25,7 @@ class _Replica:
     received_at: float = -math.inf
     error: str = ""
     digest: str = ""
+    authority: str = ""
     changed_at: float = -math.inf
     healthy_at: float = -math.inf
 
@@ -50,6 +51,7 @@ class Watchers:
             if report.digest != replica.digest or changed_at < replica.changed_at:
                 replica.changed_at = changed_at
             replica.digest = report.digest
+            replica.authority = report.authority
             replica.healthy_at = now
 
     def wanted(self, now: float) -> str:
@@ -58,6 +60,12 @@ class Watchers:
         newest = max(recent, key=lambda replica: replica.changed_at, default=_Replica())
         working = (self._replicas[node] for node, error in self.errors(now).items() if not error)
         return newest.digest if any(each.digest == newest.digest for each in working) else ""
+
+    def in_different_clusters(self, now: float) -> list[str]:
+        """Return one working replica of each cluster if there are several, and otherwise none."""
+        working = (node for node, error in self.errors(now).items() if not error)
+        by_authority = {self._replicas[node].authority: node for node in working}
+        return list(by_authority.values()) if len(by_authority) > 1 else []
 
     def errors(self, now: float) -> dict[str, str]:
         """Return the replicas that report, each with its error or ""."""

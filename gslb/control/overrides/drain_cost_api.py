@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import DrainCostQuery
@@ -16,6 +16,7 @@ from gslb.control.plans.plan_comparison import locator_of
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import matches, parse_target
 from gslb.model import OverrideTarget, Plan, service_key
+from gslb.model.steering import Claims
 from gslb.runtime.component import Component
 from gslb.runtime.publisher import Publisher
 
@@ -44,7 +45,7 @@ class DrainCosts(Component):
         plan = self._plans.plan
         rules = _session_rules(self._plans.config)
         status = with_own_region(plan, self._publisher.status)
-        drained = _drained_pairs(plan, target)
+        drained = _drained_pairs(plan, status.claims, target)
         recent = self._plans.recent.networks()
         if not drained and not target.pool:
             raise ChangeRefused(
@@ -61,17 +62,30 @@ class DrainCosts(Component):
             return await asyncio.to_thread(find) if drained else []
 
 
-def _drained_pairs(plan: Plan, target: OverrideTarget) -> frozenset[str]:
-    """Return what an override of this target drains, as `service@region`."""
+def _drained_pairs(
+    plan: Plan, claims: Mapping[str, Claims], target: OverrideTarget
+) -> frozenset[str]:
+    """Return what an override of this target drains, as `service@region`.
+
+    A claimed name counts as its service.
+    """
     pattern = str(target)
     pairs = {
         service_key(name, region.name): region.name
         for name, service in plan.services.items()
         for region in service.regions
     }
-    return frozenset(
+    drained = {
         pair for pair, region in pairs.items() if matches(pattern, region) or matches(pattern, pair)
-    )
+    }
+    if target.service:
+        drained.update(
+            service_key(plan.service_of(name), claim.region)
+            for name, each in claims.items()
+            for claim in each
+            if matches(pattern, service_key(name, claim.region))
+        )
+    return frozenset(drained)
 
 
 def _session_rules(config: Config) -> dict[str, SessionRule]:

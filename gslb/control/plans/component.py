@@ -91,6 +91,7 @@ class Plans(Component):
         self, context: NodeContext, publisher: Publisher, on_plan: Callable[[], None]
     ) -> None:
         self._context = context
+        self.state_directory = context.directory
         self._publisher = publisher
         self._on_plan = on_plan
         self._header = context.scoreboard.rows[0].header

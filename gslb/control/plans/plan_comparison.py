@@ -18,7 +18,6 @@ from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
 from gslb.control.comparison.answers import Recent, answers, sample_size
 from gslb.control.comparison.comparison import Comparison, compare_plans
-from gslb.control.plans.claim_changes import refuse_lost_claims
 from gslb.control.plans.geo_database_copy import FILES
 from gslb.control.plans.recent_networks import saved_clients
 from gslb.edge.dns.aliases import unproven_aliases, unproven_services
@@ -84,7 +83,6 @@ def refuse_at_start(old: Config, new: Config, directory: Path, state: StateDirec
     This is `refuse_large_changes` for a node that has no Plan yet. It uses the GeoIP databases and
     the recent clients that are saved in the node's state directory.
     """
-    refuse_lost_claims(old, new, directory)
     copies = {}
     for kind, path in ((Database, old.geo.database), (AsnDatabase, old.geo.asn_database)):
         copy = state.path / FILES[kind]

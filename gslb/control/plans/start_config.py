@@ -179,6 +179,13 @@ def _must_be_signed_first(zone: str, old: Config, new: Config) -> bool:
     return is_large and signed_parts(old) != signed_parts(new)
 
 
+def _may_lose_claims(old: Config, new: Config) -> bool:
+    """Return whether a reload must compare the claims that each configuration admits."""
+    if not any(service.source for service in old.services.values()):
+        return False
+    return (old.services, old.zone_images) != (new.services, new.zone_images)
+
+
 def _needs_confirmation(old: Config, new: Config, node: NodeOptions, state: StateDirectory) -> bool:
     """Return whether a reload may refuse `new`.
 
@@ -186,6 +193,8 @@ def _needs_confirmation(old: Config, new: Config, node: NodeOptions, state: Stat
     """
     kept_zones = old.zones.keys() & new.zones.keys() if node.role == "edge" else ()
     if any(_must_be_signed_first(zone, old, new) for zone in kept_zones):
+        return True
+    if _may_lose_claims(old, new):
         return True
     pid = os.fork()
     if pid:

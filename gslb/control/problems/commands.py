@@ -20,6 +20,7 @@ from gslb.model.identifiers import NodeId, OverrideTarget
 
 _OVERRIDE_RULES = frozenset({"override_forgotten", "forced_up", "failback_pending"})
 _OUTLIER_RULES = frozenset({"server_slow", "server_failing"})
+_CLAIM_RULES = frozenset({"claims_refused", "claims_conflict", "claims_unready"})
 # These commands query the region's own node, so they are suggested only there.
 _REGION_COMMANDS = {
     "servers_down": "servers",
@@ -87,6 +88,8 @@ class CommandBuilder:
 
     def _inspection(self, problem: ClusterProblem) -> list[str]:
         """Return the arguments of a command that only shows more about the component."""
+        if problem.rule in _CLAIM_RULES:
+            return ["claims"]
         config = self.config
         own_name = NodeId.parse(self.node).name
         name = OverrideTarget.parse(problem.component.partition(" ")[0]).region

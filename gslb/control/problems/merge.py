@@ -37,6 +37,8 @@ EDGE_RULES = frozenset(
         "address_down",
         "service_down",
         "watcher_down",
+        "watchers_differ",
+        "claims_unready",
         "claims_refused",
         "claims_conflict",
         "fence_down",

@@ -6,7 +6,9 @@ from pathlib import Path
 
 from gslb.config.schema.config import Config
 from gslb.control.certificates.changes import refuse_lost_certificates
-from gslb.control.plans.claim_changes import refuse_lost_claims
+from gslb.control.claims.admission import Admission
+from gslb.control.claims.changes import refuse_lost_claims
+from gslb.control.claims.component import saved_claims
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import refuse_large_changes
 
@@ -15,14 +17,17 @@ async def check_clients(plans: Plans, config: Config, directory: Path) -> None:
     """Compare `config` with the current Plan, in a thread.
 
     Raises:
-        ConfigError: It changes too much for clients, or takes the certificate from one of their
-            hosts. An operator must confirm it.
+        ConfigError: It changes too much for clients, or takes the certificate or the claims from
+            one of their hosts. An operator must confirm it.
     """
     recent = plans.recent.sample()
 
     def compare() -> None:
         refuse_large_changes(plans.plan, config, directory, recent)
-        refuse_lost_certificates(plans.plan, plans.compile_draft(config), directory)
-        refuse_lost_claims(plans.config, config, directory)
+        draft = plans.compile_draft(config)
+        refuse_lost_certificates(plans.plan, draft, directory)
+        old = Admission(plans.plan, plans.config.services)
+        new = Admission(draft, config.services)
+        refuse_lost_claims(old, new, saved_claims(plans.state_directory), directory)
 
     await plans.in_thread(compare)

@@ -10,10 +10,11 @@ def test_claims_are_published_only_while_every_kind_is_current():
     errors = []
     publisher = SimpleNamespace(
         publish=lambda *arguments: published.append(arguments),
+        identify=lambda _: None,
         report_error=errors.append,
         sync=SimpleNamespace(is_shared=False),
     )
-    watcher = ClusterWatcher(None, publisher)
+    watcher = ClusterWatcher(SimpleNamespace(authority=""), publisher)
     for reflector in watcher.reflectors:
         watcher._publish()
         assert "not complete" in watcher.waiting_for()

@@ -32,6 +32,9 @@ imagePullSecrets:
   - name: {{ quote . }}
   {{- end }}
 {{- end }}
+{{- with .root.Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
 nodeSelector: {{ toJson .own.nodeSelector }}
 tolerations: {{ toJson .own.tolerations }}
 topologySpreadConstraints:
@@ -77,6 +80,12 @@ spec:
   {{- end }}
   {{- if eq .own.service.type "LoadBalancer" }}
   loadBalancerSourceRanges: {{ toJson .own.service.sourceRanges }}
+  {{- with .own.service.loadBalancerIP }}
+  loadBalancerIP: {{ quote . }}
+  {{- end }}
+  {{- with .own.service.loadBalancerClass }}
+  loadBalancerClass: {{ quote . }}
+  {{- end }}
   {{- end }}
   selector: {{- include "gslb.selector" . | nindent 4 }}
 {{- end }}

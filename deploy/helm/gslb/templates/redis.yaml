@@ -17,6 +17,7 @@ spec:
   template:
     metadata:
       labels: {{- include "gslb.selector" $this | nindent 8 }}
+      annotations: {{ toJson .Values.podAnnotations }}
     spec:
       {{- include "gslb.pod" $this | nindent 6 }}
       automountServiceAccountToken: false

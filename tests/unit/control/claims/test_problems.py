@@ -16,7 +16,7 @@ from gslb.control.claims.problems import watcher_down
     ],
 )
 def test_the_cause(watchers, is_outdated, causes):
-    counts = {"names": 1, "unready": 0, "refused_count": 0}
+    counts = {"names": 1, "unready": 0, "refused_count": 0, "is_missing": False}
     claims = RegionClaims(
         watchers=watchers, is_outdated=is_outdated, refused=(), full_namespaces=(), **counts
     )

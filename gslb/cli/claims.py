@@ -1,0 +1,68 @@
+"""``gslb claims``, for services with `from: kubernetes`."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+import click
+
+from gslb.admin import client
+from gslb.cli import render
+from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, node_urls, show
+from gslb.cli.options import node_options
+from gslb.cli.terminal import escape
+from gslb.common.text import counted, quoted
+from gslb.control.claims.models import ClaimedNames, ClaimingRegion
+
+
+@click.command()
+@click.argument("search", default="", metavar="[TEXT]")
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 10_000),
+    default=50,
+    show_default=True,
+    help="The maximum number of names.",
+)
+@node_options
+def claims(search: str, limit: int, directory: Path, node: str | None, as_json: bool) -> int:
+    """List the names that Kubernetes clusters claim, and the refused claims.
+
+    Names with a problem come first. With TEXT, only names that contain it are listed. Exits with 1
+    if there are none.
+    """
+    urls = list(node_urls(directory, node, as_json=as_json).values())
+    response = _request(urls, search.lower(), limit)
+    show(response, _print_claims, as_json=as_json)
+    return EXIT_OK if response.total or response.refused_total else EXIT_FAILURE
+
+
+def _request(urls: list[str], search: str, limit: int) -> ClaimedNames:
+    """Query the first node that responds. Raises GslbError."""
+    for url in urls:
+        with contextlib.suppress(client.NodeUnreachable):
+            return client.request(url, "/claims", ClaimedNames, search=search, limit=str(limit))
+    raise client.NodeUnreachable(f"no node responds at {', '.join(urls)}: name one with --node")
+
+
+def _print_claims(response: ClaimedNames) -> None:
+    rows = render.table("name", "namespaces", "regions")
+    for name in response.names:
+        regions = "\n".join(map(_region_text, name.regions))
+        rows.add_row(escape(name.name), escape(", ".join(name.namespaces)), regions)
+    for claim in response.refused:
+        refusal = f"{escape(claim.region)}: [yellow]refused[/]: {escape(claim.reason)}"
+        rows.add_row(escape(quoted(claim.host)), escape(claim.namespace), refusal)
+    if rows.row_count:
+        render.console.print(rows)
+
+    summary = f"{counted(response.total, 'name')}, {counted(response.refused_total, 'refusal')}"
+    if rows.row_count < response.total + response.refused_total:
+        summary += "; --limit shows more"
+    render.console.print(summary)
+
+
+def _region_text(claim: ClaimingRegion) -> str:
+    state = f"[yellow]{escape(claim.reason)}[/]" if claim.reason else "[green]ready[/]"
+    return f"{escape(claim.region)}: {state}"
