@@ -6,7 +6,6 @@ CONTRIBUTING.md explains why this uses no client library.
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import ssl
 from collections.abc import AsyncIterator, Callable, Mapping
@@ -19,6 +18,7 @@ from aiohttp.http import HttpProcessingError
 from gslb import __version__
 from gslb.common.json_documents import JsonObject
 from gslb.errors import KubernetesError
+from gslb.kubernetes.documents import parse_document
 from gslb.model.units import host_port
 
 ACCOUNT_DIRECTORY = "/var/run/secrets/kubernetes.io/serviceaccount"
@@ -86,7 +86,7 @@ class KubernetesClient:
                     continue
                 if len(body) < PAGE_BYTES_MAX // 4:
                     page_objects = min(2 * page_objects, PAGE_OBJECTS)
-                page = json.loads(body)
+                page = parse_document(body)
                 for item in page.pop("items") or ():
                     on_object(item)
                 position = page["metadata"].get("continue")
@@ -114,7 +114,7 @@ class KubernetesClient:
         }
         async with self._get(path, query) as response:
             while line := await response.content.readline(max_line_length=OBJECT_BYTES_MAX):
-                event = json.loads(line)
+                event = parse_document(line)
                 item = event["object"]
                 if event["type"] == "ERROR":  # the response has already begun with the status 200
                     raise self._refusal(path, item["code"], item.get("message", ""))
@@ -142,7 +142,7 @@ class KubernetesClient:
             raise KubernetesError(f"{url}: the API server doesn't respond") from None
         except (aiohttp.ClientError, HttpProcessingError, OSError) as error:
             raise KubernetesError(f"{url}: {error}") from None
-        except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
+        except (ValueError, LookupError, TypeError, AttributeError) as error:
             raise KubernetesError(f"{url}: invalid response: {error}") from None
 
     def _credentials(self) -> tuple[str, ssl.SSLContext]:
@@ -172,6 +172,6 @@ async def _read(response: aiohttp.ClientResponse, size_max: int) -> bytearray:
 async def _message(response: aiohttp.ClientResponse) -> str:
     """Return the server's explanation of an error."""
     try:
-        return str(json.loads(await _read(response, MESSAGE_BYTES_MAX))["message"])
+        return str(parse_document(await _read(response, MESSAGE_BYTES_MAX))["message"])
     except (ValueError, KeyError, TypeError):
         return response.reason or ""

@@ -40,6 +40,10 @@ class ClusterReflector(Generic[T]):
         """Why the objects may be outdated, or "". Nobody waits for an isolated namespace."""
         return self._shared.problem
 
+    def isolated_problems(self) -> dict[str, str]:
+        """Return why the objects of isolated namespaces may be outdated, by namespace."""
+        return {name: each.problem for name, each in self._isolated.items() if each.problem}
+
     @property
     def truncated(self) -> set[str]:
         """The namespaces of which objects are missing."""

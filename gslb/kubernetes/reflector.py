@@ -78,6 +78,7 @@ class Reflector(Generic[T]):
         """Stop following a truncated namespace, and return a reflector that continues with it."""
         other = Reflector(self._client, self.kind, self._on_change, namespace, self._selector)
         other.objects = self.objects.split_off(namespace)
+        other.problem = ""
         other._version = self._version
         self.excluded.add(namespace)
         return other

@@ -7,12 +7,14 @@ import contextlib
 import logging
 import os
 import signal
+import socket
 from itertools import chain
 from pathlib import Path
 from typing import Any
 
 from aiohttp import web
 
+from gslb.admin.server import AdminServer
 from gslb.common import logs
 from gslb.common.tasks import keep_running
 from gslb.config.files.texts import volume_version
@@ -90,6 +92,9 @@ class ClusterWatcher:
                         kind.size_max,
                         kind.plural,
                     )
+            for namespace, problem in reflector.isolated_problems().items():
+                if not logs.is_repeat("isolated", kind.plural, namespace):
+                    log.warning("can't read the namespace %s", namespace, extra={"reason": problem})
 
 
 class _WatcherConfig:
@@ -143,22 +148,24 @@ def run_watcher(directory: Path, region: str, node_id: str, readiness_port: int 
     return 0
 
 
-async def _serve_readiness(watcher: ClusterWatcher, port: int) -> web.AppRunner:
-    """Answer `GET /readyz` on all addresses. Raises NodeError."""
+async def _serve_readiness(watcher: ClusterWatcher, port: int) -> AdminServer:
+    """Answer `GET /readyz` on all addresses, which every pod can reach. Raises NodeError."""
 
     async def report(_: web.Request) -> web.Response:
         reason = watcher.waiting_for()
         return web.Response(status=503 if reason else 200, text=f"{reason or 'ok'}\n")
 
-    application = web.Application()
-    application.router.add_get("/readyz", report)
-    runner = web.AppRunner(application, access_log=None, shutdown_timeout=0)
-    await runner.setup()
+    has_ipv6 = socket.has_dualstack_ipv6()
+    family = socket.AF_INET6 if has_ipv6 else socket.AF_INET
     try:
-        await web.TCPSite(runner, port=port).start()
+        sock = socket.create_server(("", port), family=family, dualstack_ipv6=has_ipv6)
     except OSError as error:
         raise NodeError(f"--readiness-port {port}: {error.strerror}") from None
-    return runner
+    application = web.Application()
+    application.router.add_get("/readyz", report)
+    server = AdminServer(application, sock)
+    await server.start()
+    return server
 
 
 async def _run(
@@ -177,8 +184,8 @@ async def _run(
         stack.push_async_callback(client.close)
         watcher = ClusterWatcher(client, publisher)
         if readiness_port:
-            runner = await _serve_readiness(watcher, readiness_port)
-            stack.push_async_callback(runner.cleanup)
+            server = await _serve_readiness(watcher, readiness_port)
+            stack.push_async_callback(server.close)
 
         tasks = [
             keep_running("the publisher", publisher.run),

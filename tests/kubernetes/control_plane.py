@@ -144,6 +144,18 @@ class ControlPlane:
                 path = f"{_path(item)}{part}?fieldManager=test&force=true"
                 self.request("PATCH", path, {**item, "metadata": metadata}, "apply-patch+yaml")
 
+    def create_with_fields(self, item, fields):
+        """Creates an object whose `managedFields` contain these bytes."""
+        entry = {"manager": "test", "operation": "Update", "apiVersion": item["apiVersion"]}
+        entry |= {"fieldsType": "FieldsV1", "fieldsV1": "FIELDS"}
+        metadata = {**item["metadata"], "managedFields": [entry]}
+        body = json.dumps({**item, "metadata": metadata}).encode().replace(b'"FIELDS"', fields)
+        headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
+        url = self.url + _path(item).rpartition("/")[0]
+        response = self._session.post(url, data=body, headers=headers, timeout=60)
+        assert response.ok, response.text
+        return response.content
+
     def delete(self, *objects):
         for item in objects:
             self.request("DELETE", f"{_path(item)}?gracePeriodSeconds=0")

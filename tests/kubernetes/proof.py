@@ -9,6 +9,7 @@ import json
 import os
 import re
 import signal
+import socket
 import time
 from pathlib import Path
 
@@ -35,6 +36,7 @@ from tests.kubernetes.installation import (
 from tests.support.background_load import Load
 from tests.support.kubernetes_objects import (
     GATEWAY_GROUP,
+    UNREADABLE_FIELDS,
     endpoint,
     endpoint_slice,
     host,
@@ -191,6 +193,27 @@ def test_bad_claims_are_refused_and_affect_no_other_name(site):
     until(lambda: claims(US)["refused_count"] == 5, 20, "five refusals")
     moves("valid", US)
     assert regions_of("stolen") == regions_of("shop") == {EU}
+
+
+def test_an_object_that_python_cannot_parse_hides_no_other(site):
+    """They stay, so the later tests also find them in their lists."""
+    for name in ("encoding", "nesting"):
+        fields = UNREADABLE_FIELDS[name]
+        assert fields in site.clusters[US].create_with_fields(ingress(name, "web"), fields)
+        moves(name, US)
+
+
+def test_a_flood_of_requests_neither_fills_a_watcher_nor_fails_its_probe(site):
+    watcher = site.pods[US, "watcher"][0]
+    before_mb = peak_memory_mb(watcher)
+    head = b"GET /readyz HTTP/1.1\r\n" + b"".join(b"A%d: %08000d\r\n" % (n, 0) for n in range(120))
+    with contextlib.ExitStack() as stack:
+        for _ in range(300):
+            connection = stack.enter_context(socket.create_connection((watcher.address, 9470), 10))
+            with contextlib.suppress(ConnectionError):
+                connection.sendall(head)
+        assert watcher.passes("readinessProbe")
+    assert peak_memory_mb(watcher) < before_mb + 200
 
 
 def pool_servers():

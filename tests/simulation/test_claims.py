@@ -13,6 +13,7 @@ from gslb.control.claims.codec import encode_claims, summarize
 from gslb.control.claims.component import FIRST_CLAIMS_S
 from gslb.control.claims.models import Backend
 from gslb.control.signing.jobs import SignStatic
+from gslb.edge.dns import claimed_names
 from gslb.edge.dns.claimed_names import BATCH_S
 from gslb.errors import SigningError
 from gslb.tools.demo.clients import get
@@ -454,6 +455,19 @@ def test_a_new_edge_is_not_ready_while_it_signs(new_cluster, monkeypatch, fails)
     assert waiting_for(cluster) == [f"the signatures of {ZONE}"]
     cluster.until(lambda: waiting_for(cluster) == [], 10)
     assert bool(signed_query(IN_VIRGINIA, "A").answer) != fails
+
+
+def test_names_beyond_the_limit_of_the_chain_are_reported_and_stay_valid(new_cluster, monkeypatch):
+    monkeypatch.setattr(claimed_names, "SIGNATURES_MAX", 25)  # one name and its parent
+    cluster, _, _ = prepare(new_cluster)
+    sign(cluster)
+    run(cluster)
+    cluster.until(lambda: cluster.problems() == {("claims_refused", ZONE)}, 5)
+    cluster.wait(WITHIN_S)
+    regions, are_real = zip(
+        *(validated(cluster, each) for each in (IN_BOTH, IN_VIRGINIA)), strict=True
+    )
+    assert (regions, sorted(are_real)) == (("dublin", "virginia"), [False, True])
 
 
 def test_a_restart_keeps_the_signatures_of_claimed_names(new_cluster):

@@ -2,6 +2,12 @@
 
 GATEWAY_GROUP = "gateway.networking.k8s.io"
 CREATED = "2026-01-01T00:00:00Z"
+# An API server accepts these as `fieldsV1`, and returns them as they are. `json.loads` doesn't.
+UNREADABLE_FIELDS = {
+    "encoding": b'{"f:\xff":{}}',
+    "nesting": b'{"f:a":' * 3000 + b"{}" + b"}" * 3000,
+    "number": b'{"f:a":' + b"9" * 5000 + b"}",
+}
 
 
 def manifest(api, kind, name, namespace="shop", created=CREATED, **fields):

@@ -82,6 +82,7 @@ from gslb.http.request_head import CHUNKED, HEAD_BYTES_MAX, PLAIN_REQUEST, parse
 from gslb.http.response_head import PLAIN_RESPONSE, RESPONSE_HEAD_BYTES_MAX, parse_response
 from gslb.http.variables import HeaderTemplate, RequestVariables
 from gslb.http.websocket import frames_end
+from gslb.kubernetes.documents import parse_document
 from gslb.model import (
     AccessRule,
     Balancer,
@@ -430,7 +431,13 @@ def read_claims(data: bytes) -> None:
     decode_claims(encoded)
 
 
+def read_kubernetes_document(data: bytes) -> None:
+    with contextlib.suppress(ValueError):
+        parse_document(data)
+
+
 READERS = {
+    "kubernetes": Reader(read_kubernetes_document, 65_536, (b'{"items":[{"a":"b\\"","c":1}]}',)),
     "request": Reader(read_request, HEAD_BYTES_MAX, heads(REQUESTS)),
     "response": Reader(read_response, RESPONSE_HEAD_BYTES_MAX, (*heads(RESPONSES), ODD_RESPONSE)),
     "chunks": Reader(

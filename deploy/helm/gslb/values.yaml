@@ -21,7 +21,7 @@ watcher:
   enabled: true
   replicas: 2
   secret: ""  # more files for /etc/gslb, such as the region's node.key
-  resources: {requests: {cpu: 50m, memory: 160Mi}, limits: {memory: 512Mi}}
+  resources: {requests: {cpu: 50m, memory: 160Mi}, limits: {memory: 1Gi}}
   nodeSelector: {}
   tolerations: []
 

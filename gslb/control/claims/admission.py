@@ -49,6 +49,10 @@ class Admission:
         self._zones = Zones((), ())
         if self._sections:
             self._zones = Zones(plan.zones.values(), plan.services.values())
+        known_names = (*plan.services, *plan.aliases, *plan.zones)
+        self._labels_read = LABELS_MAX + max(
+            (each.count(".") + 1 for each in known_names), default=0
+        )
         # The results of `_judge` for the last claims of each region, by host and namespace.
         self._verdicts: dict[str, dict[tuple[str, str], str | RefusedClaim]] = {}
 
@@ -77,9 +81,12 @@ class Admission:
 
     def _judge(self, region: str, host: str, namespace: str) -> str | RefusedClaim:
         """Return the name for which a claim counts, "" if it is ignored, or the refusal."""
+        # Further labels can't change the verdict, and 10,000 hosts with 120 would take seconds.
+        labels = host.removesuffix(".").rsplit(".", self._labels_read)
+        tail = host if len(labels) <= self._labels_read else ".".join(labels[1:])
         try:
-            plain = host_name(host.removeprefix("*."))
-            name = f"*.{plain}" if host.startswith("*.") else plain
+            plain = host_name(tail.removeprefix("*."))
+            name = f"*.{plain}" if tail.startswith("*.") else plain
             zone = self._zones.find(wire_name(name))
         except ValueError:
             return RefusedClaim(region, host, namespace, "it is not a valid host name")

@@ -63,3 +63,12 @@ def claims_unready(service: str, names: Sequence[str]) -> Problem:
     """Report the names of a service that have no ready endpoint in any region."""
     text = f"no region has a ready endpoint for {some_names(sorted(names))}"
     return Problem("claims_unready", service, text)
+
+
+def claims_not_in_zone(zone: str, namespaces: Sequence[str]) -> Problem:
+    """Report the namespaces that have reached a limit of edge/dns/claimed_names.py."""
+    text = (
+        f"zone {zone} has no room for all names of {some_names(namespaces)}: secondaries and "
+        "validating resolvers may give the wildcard's answer for the rest"
+    )
+    return Problem("claims_refused", zone, text)

@@ -47,6 +47,7 @@ from gslb.control.signing.rrsets import ZoneSource
 from gslb.control.signing.signer_process import SignerProcess
 from gslb.control.signing.validity import DAY_S, is_due, keys_after
 from gslb.control.signing.wildcard_copies import CopyCosts
+from gslb.edge.dns.claimed_names import SignedClaims
 from gslb.errors import ConfigError, ConfigProblem, SigningError
 from gslb.model import Plan, Status, ZoneUpdates
 from gslb.model.dnssec import (
@@ -359,12 +360,14 @@ class ZoneSigning(Component):
         """Whether a zone may have dynamic records at all these names: see wildcard_copies.py."""
         return zone not in self._zones or self._zones[zone].copy_costs.allows(names)
 
-    def signed_claims(self) -> dict[str, frozenset[bytes]]:
+    def signed_claims(self) -> dict[str, SignedClaims]:
         """Return the claimed names that are signed, by zone."""
         return {
-            name: zone.dynamic.content.updates.claimed
+            name: SignedClaims(
+                zone.dynamic.content.updates.claimed if zone.dynamic else frozenset(),
+                zone.copy_costs.per_claimed_name,
+            )
             for name, zone in self._zones.items()
-            if zone.dynamic is not None
         }
 
     def transfer_digests(self) -> dict[str, int]:

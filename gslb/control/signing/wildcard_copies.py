@@ -7,7 +7,7 @@ Without a limit, one update key could make the signer take minutes for every lat
 from __future__ import annotations
 
 from collections.abc import Iterable
-from functools import cache, lru_cache
+from functools import cache, cached_property, lru_cache
 
 from gslb.control.signing.rrsets import ZoneSource, configured_addresses
 from gslb.edge.dns.updates.records import RECORDS_MAX
@@ -32,6 +32,12 @@ class CopyCosts:
     def allows(self, names: Iterable[bytes]) -> bool:
         """Whether all these names may have dynamic records at the same time."""
         return sum(map(self._of_name, names)) <= COPY_SIGNATURES_MAX
+
+    @cached_property
+    def per_claimed_name(self) -> int:
+        """The signatures for a name that a cluster claims, and for the wildcard below that."""
+        owners = (owner for owner, each in self._source.services.items() if each.takes_claims)
+        return 2 * max(map(self._of_copy, owners), default=1)
 
     def _count_for_name(self, name: bytes) -> int:
         for new_labels, ancestor in enumerate(suffixes(name)):

@@ -17,7 +17,7 @@ import logging
 import math
 import secrets
 import time
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Any, NamedTuple
 
@@ -27,13 +27,14 @@ from gslb.common.resolver.client import query_over_tcp
 from gslb.common.resolver.names import ResolvedName
 from gslb.common.tasks import run_once
 from gslb.config.compile.certificate_names import CHALLENGE_LABEL
+from gslb.control.claims.problems import claims_not_in_zone
 from gslb.control.plans.component import Plans
 from gslb.control.signing.component import ZoneSigning
 from gslb.control.signing.wildcard_copies import COPY_SIGNATURES_MAX
 from gslb.control.zones.models import SERIALS, TRANSFERS, UPDATE_RECEIPTS, UPDATES, SavedZones
 from gslb.control.zones.notifier import Notifier
 from gslb.control.zones.update_queue import Outcome, UpdateQueue
-from gslb.edge.dns.claimed_names import SIGNED_NAMES_MAX, ZoneClaims
+from gslb.edge.dns.claimed_names import ZoneClaims
 from gslb.edge.dns.transfers.agreement import Agreement, decode, encode
 from gslb.edge.dns.transfers.damper import AliasTarget, Damper, TransferInputs
 from gslb.edge.dns.transfers.secondary_views import SecondaryViews
@@ -51,9 +52,10 @@ from gslb.edge.dns.updates.tsig import BADTIME
 from gslb.edge.dns.wire import NOERROR, RCODES, REFUSED, SERVFAIL, TXT, encode_name
 from gslb.errors import NodeError, WireError
 from gslb.model import Plan, Status, UpdateKey, Zone, ZoneUpdates
+from gslb.model.problems import Problem
 from gslb.model.steering import Claims, NamespacesByName
 from gslb.model.units import host_port
-from gslb.runtime.component import Component
+from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import DnsUpdate, DnsUpdateAnswer, LostUpdates
 from gslb.runtime.publisher import Publisher
@@ -234,18 +236,13 @@ class UpdateControl(Component):
 
     def observe_claims(self, claims: Mapping[str, Claims], namespaces: NamespacesByName) -> None:
         """Update the claimed names of the zones that are signed or have secondaries."""
-        were_full = self._claims.full_namespaces
         signed = self._signing.signed_claims()
         if self._claims.observe(claims, namespaces, signed, self._context.unix_s()):
             self._zones_expire_ms = 0
-        for zone, namespace in self._claims.full_namespaces - were_full:
-            log.warning(
-                "%s has reached the limit of %d signed claims: further names of %s keep the "
-                "signatures of their wildcard",
-                zone,
-                SIGNED_NAMES_MAX,
-                namespace,
-            )
+
+    def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        for zone, namespaces in self._claims.full_namespaces.items():
+            yield claims_not_in_zone(zone, namespaces)
 
     def has_serials(self) -> bool:
         """Whether the serials of all zones are known, from disk or from another edge.

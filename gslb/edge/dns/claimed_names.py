@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
+from typing import NamedTuple
 
 from gslb.common.fair_share import max_min_shares
 from gslb.edge.dns.wire import suffixes
@@ -19,15 +20,31 @@ from gslb.model.steering import Claims, NamespacesByName
 
 # Each change costs a transfer, so secondaries get the changes of claims at this interval.
 BATCH_S = 10
-# Each dynamic update waits while the signer goes through the claimed names and their ancestors.
-SIGNED_NAMES_MAX = 20_000
+# Each dynamic update waits while the signer goes through all claimed names. These limits are for one
+# zone, and include the names between a claimed name and its wildcard.
+NAMES_MAX = 20_000
+NAMESPACE_NAMES_MAX = 10_000
+SIGNATURES_MAX = 300_000  # they take the signer 1 s for each change, and 300 MB
 # The signer gets this many new names at a time, so that updates and the names of other namespaces
 # don't wait for thousands.
 NEW_NAMES_MAX = 500
+NEW_NAMES_PER_BATCH = 1000  # the same for a zone with secondaries
+# A new edge takes all names at once in its first batches, so that it never transfers only a part.
+FIRST_BATCHES = 3
 _STATIC = ("static_claims",)  # in place of a namespace
 
 # Names in wire form, by namespace. A name is listed under each namespace that claims it.
 _Names = dict[str, list[bytes]]
+
+
+class SignedClaims(NamedTuple):
+    """The claimed names of a zone that the signer has finished, and the cost of a name."""
+
+    names: frozenset[bytes] = frozenset()
+    signatures_per_name: int = 1
+
+
+_UNSIGNED = SignedClaims()
 
 
 class ZoneClaims:
@@ -35,18 +52,19 @@ class ZoneClaims:
 
     Attributes:
         for_secondaries: The claims of the last batch. Secondaries can't apply shares.
-        full_namespaces: The pairs of a zone and a namespace that SIGNED_NAMES_MAX has cut.
+        full_namespaces: Those that a limit has cut, by zone.
     """
 
     def __init__(self) -> None:
         self.for_secondaries: Mapping[str, Claims] = {}
-        self.full_namespaces: set[tuple[str, str]] = set()
+        self.full_namespaces: dict[str, list[str]] = {}
         self._claims: Mapping[str, Claims] = {}
         self._namespaces: NamespacesByName = {}
-        self._signed: Mapping[str, frozenset[bytes]] = {}
+        self._signed: Mapping[str, SignedClaims] = {}
         self._wire_names: dict[str, bytes] = {}  # kept, because encoding all names is slow
         self._wanted: dict[str, _Names] = {}  # by zone
         self._by_zone: dict[str, frozenset[bytes]] = {}
+        self._batch_count = 0
         self.configure({})
 
     def configure(self, zones: Mapping[str, Zone]) -> None:
@@ -56,13 +74,13 @@ class ZoneClaims:
         self._is_signed = any(zone.dnssec for zone in zones.values())
         self._batch = -1
         self._choose_names()
-        self._advance()
+        self._advance(is_new_batch=True)
 
     def observe(
         self,
         claims: Mapping[str, Claims],
         namespaces: NamespacesByName,
-        signed: Mapping[str, frozenset[bytes]],
+        signed: Mapping[str, SignedClaims],
         unix_s: float,
     ) -> bool:
         """Take note of the current claims, and return whether a zone may have changed.
@@ -70,7 +88,7 @@ class ZoneClaims:
         Args:
             claims: As in `Status.claims`.
             namespaces: Those that have made the claims.
-            signed: The claimed names that the signer has finished, by zone.
+            signed: For each signed zone.
             unix_s: The time of day.
         """
         has_changed = False
@@ -81,32 +99,37 @@ class ZoneClaims:
 
         # By the time of day, all edges make the same batches, and so share their serials.
         batch = int(unix_s // BATCH_S)
-        if self._has_secondaries and batch != self._batch:
+        is_new_batch = self._has_secondaries and batch != self._batch
+        if is_new_batch:
             self._batch = batch
+            self._batch_count += 1
             reduced = {each: _without_shares(each) for each in set(claims.values())}
             current = {name: reduced[each] for name, each in claims.items()}
             if current != self.for_secondaries:
                 self.for_secondaries = current
                 has_changed = True
 
-        has_signer_finished = signed != self._signed
+        previous = self._signed
         self._signed = signed
-        if has_changed:
+        if has_changed or _costs(signed) != _costs(previous):
             self._choose_names()
-        if has_changed or has_signer_finished:
-            has_changed |= self._advance()
+        if has_changed or is_new_batch or signed != previous:
+            has_changed |= self._advance(is_new_batch=is_new_batch)
         return has_changed
 
     def _choose_names(self) -> None:
         """Decide which names each zone should have in the end."""
         self._wanted = self._group()
-        self.full_namespaces = set()
+        self.full_namespaces = {}
         for origin, names in self._wanted.items():
-            if self._zones[origin].secondaries:  # they can answer only for real names
-                continue
-            kept = _within_limit(names, wire_name(origin), self._signed.get(origin, frozenset()))
+            signed = self._signed.get(origin, _UNSIGNED)
+            names_max = min(NAMES_MAX, SIGNATURES_MAX // signed.signatures_per_name)
+            # For secondaries, all edges must choose the same names, whatever each one has signed.
+            preferred = frozenset() if self._zones[origin].secondaries else signed.names
+            kept = _within_limit(names, wire_name(origin), names_max, preferred)
             self._wanted[origin] = kept
-            self.full_namespaces |= {(origin, each) for each in names if kept[each] != names[each]}
+            if full := sorted(each for each in names if len(kept[each]) < len(names[each])):
+                self.full_namespaces[origin] = full
 
     def _group(self) -> dict[str, _Names]:
         by_zone: dict[str, _Names] = {}
@@ -126,14 +149,19 @@ class ZoneClaims:
                     by_zone.setdefault(origin, {}).setdefault(namespace, []).append(wire)
         return by_zone
 
-    def _advance(self) -> bool:
+    def _advance(self, *, is_new_batch: bool) -> bool:
         """Give each zone its next names, and return whether any zone has changed."""
         by_zone = {}
         for origin, names in self._wanted.items():
-            if self._zones[origin].secondaries:  # edges with the same serial have the same names
-                by_zone[origin] = frozenset().union(*names.values())
+            signed = self._signed.get(origin, _UNSIGNED).names
+            if not self._zones[origin].secondaries:
+                by_zone[origin] = _next_to_sign(names, signed, NEW_NAMES_MAX)
+            elif not is_new_batch:
+                by_zone[origin] = self._by_zone.get(origin, frozenset())
+            elif origin in self._signed and self._batch_count > FIRST_BATCHES:
+                by_zone[origin] = _next_to_sign(names, signed, NEW_NAMES_PER_BATCH)
             else:
-                by_zone[origin] = _next_to_sign(names, self._signed.get(origin, frozenset()))
+                by_zone[origin] = frozenset().union(*names.values())
         has_changed = by_zone != self._by_zone
         if has_changed:
             self._by_zone = by_zone
@@ -147,15 +175,22 @@ class ZoneClaims:
         return with_names
 
 
-def _within_limit(names: _Names, origin: bytes, signed: frozenset[bytes]) -> _Names:
-    """Divide SIGNED_NAMES_MAX among the namespaces. Within one, signed names keep their place."""
+def _costs(signed: Mapping[str, SignedClaims]) -> dict[str, int]:
+    return {origin: each.signatures_per_name for origin, each in signed.items()}
+
+
+def _within_limit(
+    names: _Names, origin: bytes, names_max: int, preferred: frozenset[bytes]
+) -> _Names:
+    """Divide `names_max` among the namespaces. Within one, the `preferred` names come first."""
     demands = {namespace: len(_with_ancestors(each, origin)) for namespace, each in names.items()}
+    allowed = {namespace: min(count, NAMESPACE_NAMES_MAX) for namespace, count in demands.items()}
     kept = dict(names)
-    for namespace, share in max_min_shares(demands, SIGNED_NAMES_MAX).items():
+    for namespace, share in max_min_shares(allowed, names_max).items():
         if share < demands[namespace]:
             # Deep names come last, because each one uses more of the share.
             ranked = sorted(
-                names[namespace], key=lambda name: (name not in signed, count_labels(name), name)
+                names[namespace], key=lambda name: (name not in preferred, count_labels(name), name)
             )
             kept[namespace] = list(_first_names(ranked, origin, share))
     return kept
@@ -175,15 +210,15 @@ def _with_ancestors(names: Iterable[bytes], origin: bytes) -> set[bytes]:
     return {suffix for name in names for suffix in suffixes(name) if len(suffix) > len(origin)}
 
 
-def _next_to_sign(names: _Names, signed: frozenset[bytes]) -> frozenset[bytes]:
-    """Return the names that are signed already, and a share of NEW_NAMES_MAX for each namespace."""
+def _next_to_sign(names: _Names, signed: frozenset[bytes], new_max: int) -> frozenset[bytes]:
+    """Return the names that are signed already, and a share of `new_max` for each namespace."""
     chosen: set[bytes] = set()
     unsigned = {}
     for namespace, each in names.items():
         chosen |= signed.intersection(each)
         unsigned[namespace] = sorted(name for name in each if name not in signed)
     demands = {namespace: len(each) for namespace, each in unsigned.items()}
-    for namespace, share in max_min_shares(demands, NEW_NAMES_MAX).items():
+    for namespace, share in max_min_shares(demands, new_max).items():
         chosen.update(unsigned[namespace][:share])
     return frozenset(chosen)
 

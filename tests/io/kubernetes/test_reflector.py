@@ -173,6 +173,9 @@ async def test_no_other_namespace_waits_for_the_lists_of_one_that_floods(
     assert api.names() == ["a", *oldest[1:]]
     assert (api.reflector.problem, api.reflector.truncated) == ("", {"flood"})
 
+    assert api.reflector.isolated_problems() == {}
+    await api.flood.answer(status=500)
+    assert (api.reflector.problem, list(api.reflector.isolated_problems())) == ("", ["flood"])
     await api.flood.answer(page() | {"items": flood[4:]})
     assert (api.names(), api.reflector.truncated) == (["a", "flood-4", "flood-5"], set())
 

@@ -39,6 +39,15 @@ spec:
 ---
 {{ include "gslb.disruptionBudget" $this }}
 ---
+# Nobody connects to a watcher, except for the kubelet, which no policy affects.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {{- include "gslb.metadata" $this | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "gslb.selector" $this | nindent 6 }}
+  policyTypes: [Ingress]
+---
 {{ include "gslb.serviceAccount" $this }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -50,6 +50,7 @@ def admit(admission, *claims, region="west"):
         ("a.mail.example.com", "other records"),
         ("*.a.example.com", "a service of its own"),
         ("a.b.c.d.example.com", "more than 3 labels"),
+        pytest.param("a." * 115 + "vm.example.com", "more than 3 labels", id="deep"),
     ],
 )
 def test_a_refused_claim_affects_no_other(admission, host, reason):
@@ -111,6 +112,17 @@ def test_a_name_of_two_namespaces_is_a_conflict_unless_its_own_service_lists_bot
     ]
     expected = {service: {host: [west, east]}} if service else {}
     assert admission.conflicts(merge_namespaces(regions)) == expected
+
+
+def test_only_the_last_labels_of_a_deep_host_are_examined(admission, monkeypatch):
+    """With all labels, a tenant could occupy the control process for seconds with each change."""
+    examined = []
+    monkeypatch.setattr(
+        "gslb.control.claims.admission.host_name", lambda name: examined.append(name) or name
+    )
+    admitted = admit(admission, Claim("a." * 120 + "other.test", "evil", ()))
+    assert (admitted.names, admitted.refused) == ({}, ())
+    assert [name.count(".") < 10 for name in examined] == [True]
 
 
 def test_check_notes_the_services_that_every_namespace_may_claim(tmp_path):

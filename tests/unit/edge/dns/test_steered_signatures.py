@@ -6,7 +6,7 @@ import pytest
 
 from gslb.edge.dns import steered_answers
 from gslb.edge.dns.answers import SignedOwner
-from gslb.edge.dns.claimed_names import SIGNED_NAMES_MAX
+from gslb.edge.dns.claimed_names import NAMES_MAX
 from gslb.edge.dns.steered_signatures import dnssec_bytes_max
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.model import RegionAddresses, RegionStatus, State, WhenAllDown, ZoneUpdates
@@ -36,7 +36,7 @@ def test_a_failover_needs_no_signer(tmp_path):
 
 def test_many_resolvers_of_many_claimed_names_stay_cached(tmp_path, monkeypatch):
     """Each signed name has its own answers, but a resolver counts only once for all of them."""
-    assert steered_answers.STEERED_MAX > 2 * SIGNED_NAMES_MAX
+    assert steered_answers.STEERED_MAX > 2 * NAMES_MAX
     monkeypatch.setattr(steered_answers, "CLIENTS_MAX", 20)
     edge = SignedEdge(tmp_path, services=[replace(WWW, name=f"*.{ZONE}", takes_claims=True)])
     regions = {f"n{number}": (EU, US)[number % 2] for number in range(10)}
