@@ -17,6 +17,7 @@ from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, to_json
 from gslb.control.monitors.models import SavedRegions, SavedServices
 from gslb.model import RegionStatus, State, Status
+from gslb.model.steering import Claims
 from gslb.node.components import Components
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
@@ -149,7 +150,7 @@ class StatusEvaluator:
             geo_missing=components.plans.config.geo.database is not None and plan.geo is None,
         )
         is_isolated = components.regions.health.isolated
-        components.updates.observe_claims(status.claims, components.claims.namespaces)
+        self._observe_claims(status.claims)
         components.updates.observe(
             status, components.regions.names.known, now, is_isolated=is_isolated
         )
@@ -159,6 +160,12 @@ class StatusEvaluator:
         is_region = self._context.role == "region"
         components.drain.update(drain_reason if is_region else "", now, sessions_end_in_s)
         return status, drain_reason
+
+    def _observe_claims(self, claims: Mapping[str, Claims]) -> None:
+        sync = self._components.claims
+        self._components.updates.observe_claims(
+            claims, sync.namespaces, are_awaited=bool(sync.waiting_for())
+        )
 
     def _evaluate_regions(
         self, now: float
@@ -249,8 +256,7 @@ class StatusEvaluator:
         """
         components = self._components
         if self._context.role == "edge":
-            claims = components.overrides.claims(components.claims.names)
-            components.updates.observe_claims(claims, components.claims.namespaces)
+            self._observe_claims(components.overrides.claims(components.claims.names))
 
     def restore_last_good(self) -> None:
         """Load the last good states of regions and services, for a start without any evidence."""

@@ -20,7 +20,7 @@ from gslb.common.tasks import keep_running
 from gslb.config.files.texts import volume_version
 from gslb.config.load import load
 from gslb.config.schema.config import Config
-from gslb.control.claims.cluster_objects import claims_of
+from gslb.control.claims.cluster_objects import EndpointCounter, claims_of
 from gslb.control.claims.publisher import ClaimPublisher
 from gslb.errors import GslbError, NodeError, UnknownName
 from gslb.kubernetes.client import KubernetesClient
@@ -46,6 +46,8 @@ class ClusterWatcher:
         self._slices = ClusterReflector(client, ENDPOINT_SLICES, self._changed.set)
         self.reflectors: list[ClusterReflector[Any]] = [*self._sources, self._slices]
         self._problem = NOT_LISTED
+        self._counter = EndpointCounter()
+        self._published: object = None  # the inputs of the last claims
 
     async def run(self) -> None:
         """Publish until cancelled. The caller runs the `reflectors`."""
@@ -61,12 +63,17 @@ class ClusterWatcher:
         self._log_change(problem)
         if problem:
             self._publisher.report_error(problem)
+            self._published = None
             return
         self._log_limits()
-        claims = claims_of(chain.from_iterable(self._sources), self._slices)
-        truncated = {name for reflector in self.reflectors for name in reflector.truncated}
         self._publisher.identify(self._client.authority)
-        self._publisher.publish(claims, truncated)
+
+        sources = list(chain.from_iterable(self._sources))
+        counts = self._counter.count(self._slices)
+        truncated = {name for reflector in self.reflectors for name in reflector.truncated}
+        if (sources, counts, truncated) != self._published:
+            self._published = sources, counts, truncated
+            self._publisher.publish(claims_of(sources, counts), truncated)
 
     def waiting_for(self) -> str:
         """Return why this replica can't replace another one, or ""."""

@@ -9,6 +9,7 @@ import dns.message
 import pytest
 
 from gslb.config.files.key_directory import KeyDirectory
+from gslb.control.claims.admission import Admission
 from gslb.control.claims.codec import encode_claims, summarize
 from gslb.control.claims.component import FIRST_CLAIMS_S
 from gslb.control.claims.models import Backend
@@ -484,7 +485,7 @@ def test_a_restart_keeps_the_signatures_of_claimed_names(new_cluster):
 
 
 def transfer(cluster):
-    """Return the serial, and the region of each name that has one address."""
+    """Return the serial, and the region of each name that has one address; None after an error."""
     rrsets = []
     with socket.socket() as sock:
         sock.settimeout(5)
@@ -492,7 +493,10 @@ def transfer(cluster):
         sock.sendall(dns.message.make_query(ZONE, "AXFR").to_wire(prepend_length=True))
         while len(texts(rrsets, "SOA")) < 2:
             size = int.from_bytes(sock.recv(2))
-            rrsets += dns.message.from_wire(sock.recv(size), one_rr_per_rrset=True).answer
+            response = dns.message.from_wire(sock.recv(size), one_rr_per_rrset=True)
+            if response.rcode():
+                return None
+            rrsets += response.answer
     regions = {
         rrset.name.to_text(omit_final_dot=True): cluster.region_at(text)
         for rrset in rrsets
@@ -519,6 +523,35 @@ def test_secondaries_get_the_claimed_names(new_cluster, is_signed):
     next_serial, after = transfer(cluster)
     assert next_serial > serial
     assert after == before | {IN_BOTH: "virginia", f"alias.{ZONE}": "virginia"}
+
+
+@pytest.mark.parametrize("is_signed", [False, True])
+def test_a_new_edge_transfers_no_zone_that_lacks_the_claimed_names(new_cluster, is_signed):
+    cluster, _, virginia = prepare(new_cluster)
+    secondaries = [{"addresses": [address("clients")]}]
+    cluster.file("gslb.yaml").update(f"zones/{ZONE}", secondaries=secondaries)
+    if is_signed:
+        sign(cluster)
+    virginia.error = "it is still starting"
+    cluster.start()
+    cluster.wait(5)
+    assert region_of(cluster) == "dublin"
+    assert transfer(cluster) is None
+    virginia.error = ""
+    _, regions = cluster.until(lambda: transfer(cluster), WITHIN_S)
+    assert regions[IN_VIRGINIA] == "virginia"
+
+
+def test_a_change_of_a_pool_does_not_admit_all_claims_again(new_cluster, monkeypatch):
+    cluster, _, _ = prepare(new_cluster, has_nodes=True)
+    run(cluster)
+    cluster.wait(WITHIN_S)
+    before = cluster.api("/status", on="dublin-a")["plan_generation"]
+    admitted = []
+    monkeypatch.setattr(Admission, "admit", lambda *arguments: admitted.append(arguments))
+    cluster.output("weight", "dublin/web/dublin-web-1", "50%", on="dublin-a")
+    cluster.until(lambda: cluster.api("/status", on="dublin-a")["plan_generation"] > before, 2)
+    assert admitted == []
 
 
 def test_claims_that_change_all_the_time_arrive_and_do_not_fill_redis(new_cluster):

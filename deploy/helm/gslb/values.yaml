@@ -21,7 +21,7 @@ watcher:
   enabled: true
   replicas: 2
   secret: ""  # more files for /etc/gslb, such as the region's node.key
-  resources: {requests: {cpu: 50m, memory: 160Mi}, limits: {memory: 1Gi}}
+  resources: {requests: {cpu: 100m, memory: 160Mi}, limits: {memory: 1Gi}}
   nodeSelector: {}
   tolerations: []
 
@@ -35,7 +35,8 @@ edge:
   ports: {dns: 5300, http: 0, https: 0, admin: 9470}
   service: {type: LoadBalancer, annotations: {}, sourceRanges: [], loadBalancerIP: "", loadBalancerClass: ""}
   storage: {size: 1Gi, className: ""}
-  resources: {requests: {cpu: 500m, memory: 256Mi}, limits: {memory: 1Gi}}
+  # With 5,000 signed names, an edge uses 450 MiB, or 750 MiB if they have 24 regions.
+  resources: {requests: {cpu: 500m, memory: 512Mi}, limits: {memory: 2Gi}}
   nodeSelector: {}
   tolerations: []
 

@@ -2,41 +2,62 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from functools import cache
+from collections.abc import Iterable, Iterator, Mapping
 
+from gslb.control.claims.admission import FULL_SHARE_RATIO
 from gslb.control.claims.models import Backend, Claim
-from gslb.kubernetes.objects import EndpointSlice, HostSource, ServiceName
+from gslb.kubernetes.objects import EndpointSlice, HostSource
 
-_ALWAYS_READY = Backend(1, 1)  # Kubernetes knows nothing about its health
-_MISSING = Backend(0, 0)
+_READY = Backend(1, 1)
+_UNREADY = Backend(0, 0)
+
+_Service = tuple[str, str]  # its namespace and its name
 
 
-def claims_of(sources: Iterable[HostSource], slices: Iterable[EndpointSlice]) -> Iterator[Claim]:
+class EndpointCounter:
+    """Counts the endpoints of all Services, but each time only of those whose slices have changed."""
+
+    def __init__(self) -> None:
+        self._slices: dict[_Service, list[EndpointSlice]] = {}
+        self._backends: dict[_Service, Backend] = {}
+
+    def count(self, slices: Iterable[EndpointSlice]) -> dict[_Service, Backend]:
+        """Return the backend for each Service that has a slice."""
+        by_service: dict[_Service, list[EndpointSlice]] = {}
+        for item in slices:
+            by_service.setdefault((item.namespace, item.service), []).append(item)
+        self._backends = {
+            service: self._backends[service] if own == self._slices.get(service) else _count(own)
+            for service, own in by_service.items()
+        }
+        self._slices = by_service
+        return self._backends
+
+
+def _count(slices: Iterable[EndpointSlice]) -> Backend:
+    """Count each pod once, although it is in a slice of each address family.
+
+    Numbers that don't affect steering are left out, so that a rolling deploy changes no claim.
+    """
+    staying = [each for item in slices for each in item.endpoints if not each.is_terminating]
+    ready = len({endpoint.pod for endpoint in staying if endpoint.is_serving})
+    total = len({endpoint.pod for endpoint in staying})
+    if not ready:
+        return _UNREADY
+    return _READY if ready >= total * FULL_SHARE_RATIO else Backend(ready, total)
+
+
+def claims_of(sources: Iterable[HostSource], counts: Mapping[_Service, Backend]) -> Iterator[Claim]:
     """Yield a claim for each host name of each source, the oldest first."""
     by_age = sorted(sources, key=lambda source: (source.created, source.namespace, source.name))
-    external = {(source.namespace, source.name) for source in by_age if source.is_external}
-    by_service: dict[tuple[str, str], list[EndpointSlice]] = {}
-    for item in slices:
-        by_service.setdefault((item.namespace, item.service), []).append(item)
-
-    @cache
-    def backend(service: ServiceName) -> Backend:
-        if service in external:
-            return _ALWAYS_READY
-        return _count(by_service.get(service, ()))
+    # Kubernetes knows nothing about the health of an ExternalName.
+    external = {(source.namespace, source.name): _READY for source in by_age if source.is_external}
+    known = {**counts, **external}
 
     for source in by_age:
         for host, services in source.hosts:
             # Only Services count: a redirect to HTTPS must not make a dead name partly ready.
-            backends = tuple(backend(service) for service in services if service)
+            backends = tuple(known.get(service, _UNREADY) for service in services if service)
             if not services:  # all weights are 0, so the route answers with errors
-                backends = (_MISSING,)
+                backends = (_UNREADY,)
             yield Claim(host, source.namespace, backends)
-
-
-def _count(slices: Iterable[EndpointSlice]) -> Backend:
-    """Count each pod once, although it is in a slice of each address family."""
-    staying = [each for item in slices for each in item.endpoints if not each.is_terminating]
-    ready = {endpoint.pod for endpoint in staying if endpoint.is_serving}
-    return Backend(len(ready), len({endpoint.pod for endpoint in staying}))

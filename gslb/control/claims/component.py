@@ -17,6 +17,7 @@ from gslb.admin.request_schema import ClaimsQuery
 from gslb.common.json_documents import JsonObject
 from gslb.common.tasks import keep_running
 from gslb.common.text import some_names
+from gslb.config.schema.config import Config
 from gslb.control.claims.admission import Admission, Admitted, merge_namespaces
 from gslb.control.claims.codec import ENCODED_MAX_BYTES, ClusterClaims, decode_claims, digest_of
 from gslb.control.claims.models import (
@@ -142,6 +143,7 @@ class ClaimSync(Component):
         self._sync = store.sync
         self._status = status
         self._evaluate = evaluate
+        self._config: Config | None = None
         self._admission = Admission(Plan("", 0, {}, {}, {}), {})
         self._clusters = _load_saved(context.directory)  # by region
         self._tasks: dict[str, asyncio.Task[None]] = {}
@@ -156,6 +158,9 @@ class ClaimSync(Component):
 
     def configure(self, plan: Plan) -> None:
         config = self._plans.config
+        if config is self._config:  # every change of a pool makes a Plan, but affects no claim
+            return
+        self._config = config
         self._admission = Admission(plan, config.services)
         known = self._clusters
         self._clusters = {

@@ -20,7 +20,10 @@ Digest = Annotated[str, StringConstraints(strict=True, pattern=r"^([0-9a-f]{64})
 
 
 class Backend(NamedTuple):
-    """The endpoints of one Service. `total` includes the ready ones, but none that terminate."""
+    """The endpoints of one Service. `total` includes the ready ones, but none that terminate.
+
+    A watcher reports 1 of 1 for every Service that has enough ready endpoints for all its clients.
+    """
 
     ready: int
     total: int

@@ -162,6 +162,7 @@ class UpdateControl(Component):
 
         self._views = SecondaryViews(Plan("", 0, {}, {}, {}))
         self._claims = ZoneClaims()
+        self._awaits_claims = False
         self._damper = Damper(TransferInputs())
         self._agreement = Agreement(context.node, int(context.unix_s()))
 
@@ -234,8 +235,18 @@ class UpdateControl(Component):
         # Force a rebuild, so that the next Status has the serials of the new zones.
         self._zones_expire_ms = 0
 
-    def observe_claims(self, claims: Mapping[str, Claims], namespaces: NamespacesByName) -> None:
-        """Update the claimed names of the zones that are signed or have secondaries."""
+    def observe_claims(
+        self, claims: Mapping[str, Claims], namespaces: NamespacesByName, *, are_awaited: bool
+    ) -> None:
+        """Update the claimed names of the zones that are signed or have secondaries.
+
+        While a new edge waits for its first claims, it transfers no zone: secondaries would lose
+        all claimed names.
+        """
+        if are_awaited != self._awaits_claims:
+            self._awaits_claims = are_awaited
+            self._claims.take_all()
+            self._zones_expire_ms = 0
         signed = self._signing.signed_claims()
         if self._claims.observe(claims, namespaces, signed, self._context.unix_s()):
             self._zones_expire_ms = 0
@@ -310,7 +321,7 @@ class UpdateControl(Component):
         zones, self._zones_expire_ms = self._records.zones(now_ms)
         zones = self._claims.add_to(zones)
 
-        if self._views.zones:
+        if self._views.zones and not self._awaits_claims:
             self._views.set_claims(self._claims.for_secondaries)
             zones = self._views.add_to(
                 zones, self._agreement.agreed(), self._resolved_names, self._signing_digests

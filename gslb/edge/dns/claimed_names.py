@@ -29,8 +29,6 @@ SIGNATURES_MAX = 300_000  # they take the signer 1 s for each change, and 300 MB
 # don't wait for thousands.
 NEW_NAMES_MAX = 500
 NEW_NAMES_PER_BATCH = 1000  # the same for a zone with secondaries
-# A new edge takes all names at once in its first batches, so that it never transfers only a part.
-FIRST_BATCHES = 3
 _STATIC = ("static_claims",)  # in place of a namespace
 
 # Names in wire form, by namespace. A name is listed under each namespace that claims it.
@@ -64,7 +62,7 @@ class ZoneClaims:
         self._wire_names: dict[str, bytes] = {}  # kept, because encoding all names is slow
         self._wanted: dict[str, _Names] = {}  # by zone
         self._by_zone: dict[str, frozenset[bytes]] = {}
-        self._batch_count = 0
+        self._takes_all = True
         self.configure({})
 
     def configure(self, zones: Mapping[str, Zone]) -> None:
@@ -102,7 +100,6 @@ class ZoneClaims:
         is_new_batch = self._has_secondaries and batch != self._batch
         if is_new_batch:
             self._batch = batch
-            self._batch_count += 1
             reduced = {each: _without_shares(each) for each in set(claims.values())}
             current = {name: reduced[each] for name, each in claims.items()}
             if current != self.for_secondaries:
@@ -115,7 +112,13 @@ class ZoneClaims:
             self._choose_names()
         if has_changed or is_new_batch or signed != previous:
             has_changed |= self._advance(is_new_batch=is_new_batch)
+        self._takes_all = False
         return has_changed
+
+    def take_all(self) -> None:
+        """Give secondaries all names of the next `observe` at once, as a new edge must."""
+        self._batch = -1
+        self._takes_all = True
 
     def _choose_names(self) -> None:
         """Decide which names each zone should have in the end."""
@@ -158,7 +161,7 @@ class ZoneClaims:
                 by_zone[origin] = _next_to_sign(names, signed, NEW_NAMES_MAX)
             elif not is_new_batch:
                 by_zone[origin] = self._by_zone.get(origin, frozenset())
-            elif origin in self._signed and self._batch_count > FIRST_BATCHES:
+            elif origin in self._signed and not self._takes_all:
                 by_zone[origin] = _next_to_sign(names, signed, NEW_NAMES_PER_BATCH)
             else:
                 by_zone[origin] = frozenset().union(*names.values())

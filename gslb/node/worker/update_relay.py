@@ -37,7 +37,7 @@ LOG_LINES = TokenBucket(0.1, 20)  # the rate of log lines about refused packets
 
 _TRANSFER_REFUSAL_REASONS = {
     REFUSED: "AXFR over UDP, or too many transfers are pending",
-    SERVFAIL: "the first lookup of a host name in the zone has not ended",
+    SERVFAIL: "the zone still waits for a lookup, for claims or for signatures",
 }
 
 Transfer = Callable[[SignedRequest, str, str, SendAnswer], int]  # see ZoneTransfers.answer

@@ -29,3 +29,8 @@ def test_claims_are_published_only_while_every_kind_is_current():
     watcher.reflectors[0]._shared.problem = "status 403"
     watcher._publish()
     assert (len(published), errors[-1], watcher.waiting_for()) == (1, "status 403", "status 403")
+
+    watcher.reflectors[0]._shared.problem = ""
+    watcher._publish()  # the same claims, which clear the error
+    watcher._publish()
+    assert len(published) == 2

@@ -1,6 +1,6 @@
 """How the endpoints of a claim are counted."""
 
-from gslb.control.claims.cluster_objects import claims_of
+from gslb.control.claims.cluster_objects import EndpointCounter, claims_of
 from gslb.kubernetes.objects import ENDPOINT_SLICES, HTTP_ROUTES, INGRESSES, SERVICES
 from tests.support.kubernetes_objects import endpoint, endpoint_slice, host, ingress, route, service
 
@@ -9,17 +9,32 @@ KINDS = {"Ingress": INGRESSES, "HTTPRoute": HTTP_ROUTES, "Service": SERVICES}
 
 def claims(*sources, slices=()):
     converted = [KINDS[source["kind"]].convert(source) for source in sources]
-    return list(claims_of(converted, map(ENDPOINT_SLICES.convert, slices)))
+    counts = EndpointCounter().count(map(ENDPOINT_SLICES.convert, slices))
+    return list(claims_of(converted, counts))
 
 
 def test_a_pod_counts_once_unless_it_terminates_or_is_in_another_namespace():
     others = [endpoint("10.0.0.2", serving=False), endpoint("10.0.0.3", terminating=True)]
+    others.append(endpoint("10.0.0.5", serving=False))
     slices = [
         endpoint_slice("web", endpoint("10.0.0.1", pod="a"), *others),
         endpoint_slice("web", endpoint("fd00::1", pod="a"), family="IPv6"),
         endpoint_slice("web", endpoint("10.0.0.4"), namespace="other"),
     ]
-    assert claims(ingress("a", "web"), slices=slices) == [(host("a"), "shop", ((1, 2),))]
+    assert claims(ingress("a", "web"), slices=slices) == [(host("a"), "shop", ((1, 3),))]
+
+
+def test_only_counts_that_affect_steering_differ():
+    counter = EndpointCounter()
+
+    def count(ready, total):
+        pods = [endpoint(f"10.0.0.{number}", serving=number < ready) for number in range(total)]
+        return counter.count([ENDPOINT_SLICES.convert(endpoint_slice("web", *pods))])["shop", "web"]
+
+    assert count(10, 10) == count(9, 12) == count(5, 10) == (1, 1)
+    assert count(4, 10) == count(4, 10) == (4, 10)
+    assert count(0, 10) == count(0, 3) == (0, 0)
+    assert counter.count([]) == {}
 
 
 def test_an_external_name_is_not_missing():
