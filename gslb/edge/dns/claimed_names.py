@@ -157,12 +157,14 @@ class ZoneClaims:
         by_zone = {}
         for origin, names in self._wanted.items():
             signed = self._signed.get(origin, _UNSIGNED).names
+            current = self._by_zone.get(origin, frozenset())
             if not self._zones[origin].secondaries:
                 by_zone[origin] = _next_to_sign(names, signed, NEW_NAMES_MAX)
             elif not is_new_batch:
-                by_zone[origin] = self._by_zone.get(origin, frozenset())
+                by_zone[origin] = current
             elif origin in self._signed and not self._takes_all:
-                by_zone[origin] = _next_to_sign(names, signed, NEW_NAMES_PER_BATCH)
+                # The signer may still be working on the last batch.
+                by_zone[origin] = _next_to_sign(names, signed | current, NEW_NAMES_PER_BATCH)
             else:
                 by_zone[origin] = frozenset().union(*names.values())
         has_changed = by_zone != self._by_zone

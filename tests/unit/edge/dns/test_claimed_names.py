@@ -101,6 +101,7 @@ def test_secondaries_get_all_names_from_a_new_edge_and_further_ones_in_batches()
     chain.sign()
     chain.claims.take_all()
     chain.claim(shop=shop)
+    chain.claim(shop=shop)  # the next batch begins before the signer has finished
     assert not chain.sign()
     assert chain.signed == wire_names(shop)
 
