@@ -63,7 +63,9 @@ class ClusterWatcher:
         self._log_change(problem)
         if problem:
             self._publisher.report_error(problem)
+            # Both would keep the old objects in memory beside those of the next list.
             self._published = None
+            self._counter = EndpointCounter()
             return
         self._log_limits()
         self._publisher.identify(self._client.authority)
