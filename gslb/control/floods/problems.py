@@ -34,11 +34,13 @@ class FloodDetector:
         of_known = sum(report.dropped_known for report in reports)
         of_unknown = sum(report.dropped_unknown for report in reports)
         if of_known or of_unknown or any(report.is_flooded for report in reports):
-            text = (
-                f"{self._node} is flooded with DNS queries: in {WINDOW_S:.0f} s it dropped "
-                f"{of_unknown:,} from unknown sources and {of_known:,} from known resolvers "
-                f"({counted(known, 'network')})"
-            )
+            effect = "it has dropped none, but may send those without a cached answer to TCP"
+            if of_known or of_unknown:
+                effect = (
+                    f"in {WINDOW_S:.0f} s it dropped {of_unknown:,} from unknown sources and "
+                    f"{of_known:,} from known resolvers ({counted(known, 'network')})"
+                )
+            text = f"{self._node} is flooded with DNS queries: {effect}"
             if suspended:
                 text += f"; suspended for flooding: {some_names(map(network_text, suspended))}"
             yield Problem("dns_flood", self._node, text)

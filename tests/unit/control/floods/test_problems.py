@@ -16,6 +16,13 @@ def test_a_flood_is_reported_with_its_losses_until_it_is_over():
     assert not list(detector.problems(12, [], 12.0))
 
 
+def test_a_flood_without_losses_is_reported_with_its_effect():
+    detector = FloodDetector("edge-1")
+    detector.add(SourceReport(is_flooded=True), 0.0)
+    [problem] = detector.problems(12, [], 1.0)
+    assert problem.text.endswith("dropped none, but may send those without a cached answer to TCP")
+
+
 def test_a_few_limited_responses_are_no_problem():
     detector = FloodDetector("edge-1")
     report = SourceReport(limited=60, last_limited=b"\x20\x01\x0d\xb8\0\1")
