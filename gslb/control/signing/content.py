@@ -6,8 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from gslb.control.signing.rrsets import ZoneSource
-from gslb.edge.dns.answers import resolve
-from gslb.edge.dns.wire import AAAA, CLASS_IN, NOERROR, A
+from gslb.edge.dns.aliases import follow_alias
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zone_image import Sets
 from gslb.edge.dns.zones import NO_UPDATES, Zones
@@ -84,15 +83,9 @@ class SignedPlan:
         return contents
 
     def _alias_records(self, zone: Zone) -> dict[bytes, Sets]:
-        records: dict[bytes, Sets] = {}
-        for owner, _ in zone.aliases:
-            responses = [resolve(self._zones, owner, kind, CLASS_IN) for kind in (A, AAAA)]
-            if any(response.rcode != NOERROR or response.steered for response in responses):
-                continue
-            records[owner] = {
-                rrset.type: (rrset.ttl_s, rrset.rdatas)
-                for response in responses
-                for rrset in response.answer
-                if rrset.type in {A, AAAA}
-            }
-        return records
+        answers = {owner: follow_alias(self._zones, owner) for owner, _ in zone.aliases}
+        return {
+            owner: answer.sets
+            for owner, answer in answers.items()
+            if answer.service is None and not answer.has_failed
+        }

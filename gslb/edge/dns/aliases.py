@@ -1,4 +1,4 @@
-"""Finds the ALIAS targets and host names that must resolve before a new Plan is used.
+"""Follows ALIAS records, and finds the names that must resolve before a new Plan is used.
 
 The addresses of an ALIAS record, or of a region with host names as its targets, come from DNS
 lookups. The configuration alone doesn't prove that there are any, so such names are called
@@ -10,7 +10,8 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from gslb.edge.dns.answers import resolve
-from gslb.edge.dns.wire import AAAA, CLASS_IN, A, name_text
+from gslb.edge.dns.wire import AAAA, CLASS_IN, NOERROR, A, name_text
+from gslb.edge.dns.zone_image import Sets
 from gslb.edge.dns.zones import Zones
 from gslb.model import Plan, Service
 
@@ -30,9 +31,29 @@ class NewAlias(NamedTuple):
     is_outside: bool
 
 
+class AliasAnswer(NamedTuple):
+    """Where an ALIAS record leads: to the address records in `sets`, or to a service."""
+
+    sets: Sets
+    service: Service | None
+    has_failed: bool
+
+
 def alias_targets(plan: Plan) -> set[str]:
     """Return the ALIAS targets outside our zones, whose addresses have to be resolved."""
     return set(_zones_if_aliased(plan).external_targets.values())
+
+
+def follow_alias(zones: Zones, owner: bytes) -> AliasAnswer:
+    """Look up the addresses of an ALIAS record, as queries for A and AAAA would."""
+    responses = [resolve(zones, owner, kind, CLASS_IN) for kind in (A, AAAA)]
+    steered = responses[0].steered
+    rrsets = (rrset for response in responses for rrset in response.answer)
+    return AliasAnswer(
+        {rrset.type: (rrset.ttl_s, rrset.rdatas) for rrset in rrsets if rrset.type in {A, AAAA}},
+        service=steered[0] if steered else None,
+        has_failed=any(response.rcode != NOERROR for response in responses),
+    )
 
 
 def unproven_aliases(old: Plan, new: Plan) -> list[NewAlias]:

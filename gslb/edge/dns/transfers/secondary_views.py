@@ -11,11 +11,9 @@ from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 
-from gslb.edge.dns.answers import resolve
+from gslb.edge.dns.aliases import follow_alias
 from gslb.edge.dns.transfers.damper import TransferInputs
-from gslb.edge.dns.wire import AAAA, CLASS_IN, A
 from gslb.edge.dns.zone_builder import wire_name
-from gslb.edge.dns.zone_image import Sets
 from gslb.edge.dns.zones import Zones
 from gslb.model import Plan, SecondaryView, Service, Zone, ZoneUpdates
 from gslb.model.identifiers import service_key
@@ -88,7 +86,9 @@ class SecondaryViews:
         self, zone: Zone, inputs: TransferInputs, looked_up: AbstractSet[str]
     ) -> SecondaryView | None:
         """Return the view of a zone, or None if it needs a host name that wasn't looked up yet."""
-        records, aliased = self._follow_aliases(zone)
+        answers = {owner: follow_alias(self._all_zones, owner) for owner, _ in zone.aliases}
+        records = {owner: answer.sets for owner, answer in answers.items()}
+        aliased = {owner: answer.service for owner, answer in answers.items() if answer.service}
         services = (
             *self._all_zones.by_origin[wire_name(zone.origin)].services.values(),
             *aliased.values(),
@@ -144,20 +144,3 @@ class SecondaryViews:
         if service.name not in self._service_digests:
             self._service_digests[service.name] = zlib.crc32(repr(service).encode())
         return self._service_digests[service.name]
-
-    def _follow_aliases(self, zone: Zone) -> tuple[dict[bytes, Sets], dict[bytes, Service]]:
-        """Return the addresses of the ALIAS records and the services they lead to, by owner."""
-        records: dict[bytes, Sets] = {}
-        services = {}
-        for owner, _ in zone.aliases:
-            responses = [resolve(self._all_zones, owner, kind, CLASS_IN) for kind in (A, AAAA)]
-            if steered := responses[0].steered:
-                service, _, _ = steered
-                services[owner] = service
-            rrsets = (rrset for response in responses for rrset in response.answer)
-            records[owner] = {
-                rrset.type: (rrset.ttl_s, rrset.rdatas)
-                for rrset in rrsets
-                if rrset.type in {A, AAAA}
-            }
-        return records, services

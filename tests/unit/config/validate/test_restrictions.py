@@ -120,6 +120,14 @@ def test_an_alias_that_secondaries_would_answer_is_reported_where_it_is_written(
     assert "its ALIAS leads to www.example.com" in problem.message
 
 
+def test_an_alias_that_secondaries_would_answer_is_found_without_ipv4(tmp_path):
+    service = FENCE + "\n    addresses: {west: ['2001:db8::1'], east: ['2001:db8::2']}"
+    alias = "    records: [{name: shop, type: ALIAS, data: www.example.com.}]\n"
+    elsewhere = EAST.replace("example.net", "example.org")
+    (message,) = messages(tmp_path, service, other_zone=SECONDARIES + alias, east=elsewhere)
+    assert "its ALIAS leads to www.example.com" in message
+
+
 def test_a_note_says_that_a_fence_binds_other_services_with_the_same_url(tmp_path):
     def about_fences(service):
         return [note for note in notes(loaded(tmp_path, files(service))) if "fence" in note]

@@ -139,6 +139,15 @@ def test_an_alias_has_the_addresses_of_its_target():
     }
 
 
+def test_an_alias_has_the_addresses_of_a_service_without_ipv4():
+    region = Region("eu", Location(0.0, 0.0), (), ("2001:db8::1",), "")
+    service = Service("www.example.com", (region,), (Nearest(),))
+    zone_transfer = transfer([Record("example.com", "ALIAS", 60, "www")], services=[service])
+    records = read(zone_transfer.messages([service]))
+    addresses = {name: data.to_text() for name, kind, _, data in records if kind == "AAAA"}
+    assert addresses == {"example.com.": "2001:db8::1", "www.example.com.": "2001:db8::1"}
+
+
 @pytest.mark.parametrize(
     ("kind", "data"), [("A", "192.0.2.9"), ("ALIAS", "elsewhere.example.net.")]
 )
