@@ -402,14 +402,17 @@ def parsed() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--only", default=",".join(GROUPS), help="comma-separated of: %(default)s")
+    selection = parser.add_mutually_exclusive_group()  # `--against` has its own rows: see `--row`
+    selection.add_argument(
+        "--only", default=",".join(GROUPS), help="comma-separated of: %(default)s"
+    )
     parser.add_argument("--seconds", type=int, default=3, help="of each run (%(default)s)")
     parser.add_argument(
         "--pdns",
         action="store_true",
         help="also PowerDNS Lua (needs pdns-server, pdns-backend-geoip)",
     )
-    parser.add_argument(
+    selection.add_argument(
         "--against", type=Path, metavar="FOLDER", help="compare with the gslb in another checkout"
     )
     parser.add_argument(

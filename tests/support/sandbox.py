@@ -9,6 +9,7 @@ Workers apply a change a moment after their control process has reported it. `Sa
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import http.client
 import itertools
@@ -86,6 +87,13 @@ def _reserve(port: int) -> None:
     _reserved.append(name)
     if len(_reserved) > _RESERVED_MAX:
         _reserved.popleft().close()
+
+
+@atexit.register
+def _release_ports() -> None:
+    """Python would otherwise warn about each reservation, with thousands of lines after the tests."""
+    while _reserved:
+        _reserved.pop().close()
 
 
 def patience() -> float:
