@@ -42,6 +42,7 @@ NOT_DRIVEN = {
     "gslb.control.signing.combinations.partly_healthy_sets": "it reads our own zones",
     "gslb.control.signing.rrsets.configured_addresses": "it reads our own zones",
     "gslb.control.signing.validity.new_signature": "it reads four bytes of a digest",
+    "gslb.edge.dns.aliases.follow_alias": "it reads our own zones",
     "gslb.edge.dns.dnssec.nsec.Nsec.of": "it joins names of our own zones",
     "gslb.edge.dns.dnssec.signatures.Rrsig.rdata": "it writes our own signature",
     "gslb.edge.dns.dnssec.signatures.SignatureTable.get": "it looks up a digest",

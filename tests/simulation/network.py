@@ -98,6 +98,7 @@ class Network:
                 # The number will be used again, so the event loop must forget it.
                 loop._remove_reader(sock.fileno())
                 loop._remove_writer(sock.fileno())
+                loop._transports.pop(sock.fileno(), None)
                 sock.close()
 
 
