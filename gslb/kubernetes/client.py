@@ -19,6 +19,7 @@ from gslb import __version__
 from gslb.common.json_documents import JsonObject
 from gslb.errors import KubernetesError
 from gslb.kubernetes.documents import parse_document
+from gslb.kubernetes.protobuf_events import LENGTH_BYTES, METADATA_TYPE, namespace_of
 from gslb.model.units import host_port
 
 ACCOUNT_DIRECTORY = "/var/run/secrets/kubernetes.io/serviceaccount"
@@ -123,15 +124,28 @@ class KubernetesClient:
                 version = item["metadata"]["resourceVersion"]
         return version
 
+    async def next_namespace(self, path: str, selectors: Mapping[str, str], version: str) -> str:
+        """Return the namespace of the first change after `version`, or "". Raises KubernetesError.
+
+        Unlike `watch`, this also works for an object that the server can't send as JSON.
+        """
+        query = {**selectors, "watch": "true", "resourceVersion": version, "timeoutSeconds": "1"}
+        async with self._get(path, query, METADATA_TYPE) as response:
+            try:
+                size = int.from_bytes(await response.content.readexactly(LENGTH_BYTES), "big")
+                return namespace_of(await response.content.readexactly(min(size, OBJECT_BYTES_MAX)))
+            except EOFError:
+                return ""
+
     @contextlib.asynccontextmanager
     async def _get(
-        self, path: str, query: Mapping[str, str]
+        self, path: str, query: Mapping[str, str], media_type: str = "application/json"
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Send a request. Any failure, also while its body is parsed, is a KubernetesError."""
         url = self._url + path
         try:
             token, tls = self._credentials()
-            headers = {"Authorization": f"Bearer {token}"}
+            headers = {"Authorization": f"Bearer {token}", "Accept": media_type}
             async with self._session.get(
                 url, params=query, headers=headers, ssl=tls, allow_redirects=False
             ) as response:

@@ -2,7 +2,8 @@
 
 Listing 100,000 objects takes a minute, during which a reflector applies no change. A namespace that
 exceeds its limit must be listed again and again, to find the objects that fit by now. So it gets a
-reflector of its own, until the next list of all namespaces.
+reflector of its own, until the next list of all namespaces. So does a namespace with an object that
+the API server can list, but can't send in a watch, because its `managedFields` are nested too deeply.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ class ClusterReflector(Generic[T]):
     ) -> None:
         self.kind = kind
         self._on_change = on_change
-        self._shared = Reflector(client, kind, self._changed)
+        self._shared = Reflector(client, kind, self._changed, isolate=self._isolate)
         self._isolated: dict[str, Reflector[T]] = {}  # by namespace
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -66,12 +67,13 @@ class ClusterReflector(Generic[T]):
         if shared.problem or not shared.excluded:
             self._stop_isolated()
         if not shared.problem:
-            room = ISOLATED_MAX - len(self._isolated)
-            for namespace in sorted(shared.objects.truncated)[:room]:
+            for namespace in sorted(shared.objects.truncated):
                 self._isolate(namespace)
         self._on_change()
 
     def _isolate(self, namespace: str) -> None:
+        if len(self._isolated) >= ISOLATED_MAX:
+            return
         reflector = self._isolated[namespace] = self._shared.split_off(namespace)
         title = f"the watch of {self.kind.plural} in {namespace}"
         self._tasks.append(keep_running(title, reflector.run))

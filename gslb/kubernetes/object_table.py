@@ -72,12 +72,12 @@ class ObjectTable(Generic[T]):
         return self._discard(namespace, name)
 
     def split_off(self, namespace: str) -> ObjectTable[T]:
-        """Move the objects of a truncated namespace into a new table."""
+        """Move the objects of a namespace into a new table."""
         table: ObjectTable[T] = ObjectTable(self._size_max)
         table._namespaces[namespace] = self._namespaces.pop(namespace, {})
         table._sizes[namespace] = self._sizes.pop(namespace, 0)
-        table.truncated.add(namespace)
-        self.truncated.remove(namespace)
+        table.truncated = self.truncated & {namespace}
+        self.truncated.discard(namespace)
         table._with_room = self._with_room & {namespace}
         self._with_room.discard(namespace)
         return table

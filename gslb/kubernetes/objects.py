@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from sys import intern
+from functools import lru_cache
 from typing import Generic, NamedTuple, TypeVar
 
 from gslb.common.json_documents import JsonObject
@@ -24,6 +24,7 @@ GATEWAY_GROUP = "gateway.networking.k8s.io"
 ENTRIES_MAX = 20_000  # pairs of a host name and a backend
 ENDPOINTS_MAX = 200_000
 HOST_CHARACTERS_MAX = 255  # longer than any valid name
+STRINGS_CACHED = 4096
 _LABEL_VALUE = re.compile(r"[A-Za-z0-9._-]{1,63}")
 
 
@@ -34,6 +35,8 @@ class ServiceName(NamedTuple):
     name: str
 
 
+# Stands for a backend that a gateway can't use. No Service has this name, so it is never ready.
+UNRESOLVED = ServiceName("", "")
 # None is a backend other than a Service, such as a bucket. It has no endpoints to count.
 Backends = tuple[ServiceName | None, ...]
 
@@ -59,10 +62,12 @@ class HostSource(KubernetesObject):
     Attributes:
         hosts: Its host names, which may be invalid, each with its backends.
         is_external: Whether it is a Service of type ExternalName.
+        is_rejected: Whether it is a route that no gateway has accepted.
     """
 
     hosts: tuple[tuple[str, Backends], ...]
     is_external: bool = False
+    is_rejected: bool = False
 
     @property
     def size(self) -> int:
@@ -120,12 +125,20 @@ class ObjectKind(Generic[T]):
         return f"{self.api}{scope}/{self.plural}"
 
 
+@lru_cache(maxsize=STRINGS_CACHED)
+def _shared(text: str) -> str:
+    """Return an earlier copy of a string. Python 3.12 would never free one from `sys.intern`."""
+    return text
+
+
 def _identity(document: JsonObject) -> tuple[str, str, str]:
     metadata = document["metadata"]
-    return intern(metadata["namespace"]), metadata["name"], intern(metadata["creationTimestamp"])
+    return _shared(metadata["namespace"]), metadata["name"], _shared(metadata["creationTimestamp"])
 
 
-def _source(document: JsonObject, hosts: Iterable[tuple[str, Backends]]) -> HostSource | None:
+def _source(
+    document: JsonObject, hosts: Iterable[tuple[str, Backends]], *, is_rejected: bool = False
+) -> HostSource | None:
     metadata = document["metadata"]
     is_solver = SOLVER_LABEL in metadata.get("labels", {})
     is_ignored = metadata.get("annotations", {}).get(IGNORE_ANNOTATION, "").lower() == "true"
@@ -137,7 +150,7 @@ def _source(document: JsonObject, hosts: Iterable[tuple[str, Backends]]) -> Host
         for host, backends in hosts
         if host
     )
-    return HostSource(*_identity(document), named) if named else None
+    return HostSource(*_identity(document), named, is_rejected=is_rejected) if named else None
 
 
 def _from_ingress(document: JsonObject) -> HostSource | None:
@@ -169,19 +182,40 @@ def _from_route(document: JsonObject) -> HostSource | None:
     namespace, _, _ = _identity(document)
     spec = document["spec"]
     rules = [rule for rule in spec.get("rules", ()) if not _is_challenge(rule)]
-    if not rules or not _is_attached(document):
+    gateways = _gateway_conditions(document)
+    if not rules or not gateways:
         return None
     backends: list[ServiceName | None] = []
     for rule in rules:
         if rule.get("filters") and not rule.get("backendRefs"):  # such as a redirect
             backends.append(None)
-        backends += [
-            _route_backend(namespace, reference)
-            for reference in rule.get("backendRefs", ())
-            if reference.get("weight") != 0
-        ]
+        backends += [_route_backend(namespace, reference) for reference in _used_references(rule)]
+
+    accepting = [each for each in gateways if each.get("Accepted") == "True"]
+    if accepting and all(each.get("ResolvedRefs") == "False" for each in accepting):
+        backends = _with_unresolved(backends, spec["rules"])
     unique = tuple(dict.fromkeys(backends))
-    return _source(document, [(host, unique) for host in spec.get("hostnames", ())])
+    hosts = [(host, unique) for host in spec.get("hostnames", ())]
+    return _source(document, hosts, is_rejected=not accepting)
+
+
+def _used_references(rule: JsonObject) -> list[JsonObject]:
+    return [reference for reference in rule.get("backendRefs", ()) if reference.get("weight") != 0]
+
+
+def _with_unresolved(
+    backends: list[ServiceName | None], rules: list[JsonObject]
+) -> list[ServiceName | None]:
+    """Account for a reference that a gateway can't resolve. The status doesn't say which it is."""
+    targets = set()
+    for rule in rules:
+        references = rule.get("backendRefs", [])
+        filters = (each for owner in (rule, *references) for each in owner.get("filters", ()))
+        has_mirror = any("requestMirror" in each for each in filters)
+        if has_mirror or _is_challenge(rule) or references != _used_references(rule):
+            return backends  # it may be one that serves no client
+        targets |= {(each.get("namespace"), each["name"], each.get("port")) for each in references}
+    return [UNRESOLVED] if len(targets) == 1 else [*backends, UNRESOLVED]
 
 
 def _is_challenge(rule: JsonObject) -> bool:
@@ -189,20 +223,31 @@ def _is_challenge(rule: JsonObject) -> bool:
     return all(path.startswith(CHALLENGE_PATH) for path in paths)
 
 
-def _is_attached(route: JsonObject) -> bool:
-    """Return whether a gateway has accepted the route. A Service as the parent means a mesh."""
-    return any(
-        condition["type"] == "Accepted" and condition["status"] == "True"
-        for parent in route.get("status", {}).get("parents", ())
-        if parent["parentRef"].get("kind") != "Service"
-        for condition in parent.get("conditions", ())
+def _gateway_conditions(route: JsonObject) -> list[dict[str, str]]:
+    """Return the conditions of a route at each of its gateways, as their status by type.
+
+    A Service as the parent means a mesh. A controller may leave the status of a former parent.
+    """
+
+    def identify(parent: JsonObject) -> tuple[str, str, str]:
+        namespace = parent.get("namespace", route["metadata"]["namespace"])
+        return parent.get("kind", "Gateway"), namespace, parent["name"]
+
+    parents = (
+        each for each in route["spec"].get("parentRefs", ()) if each.get("kind") != "Service"
     )
+    gateways = set(map(identify, parents))
+    return [
+        {condition["type"]: condition["status"] for condition in status.get("conditions", ())}
+        for status in route.get("status", {}).get("parents", ())
+        if identify(status["parentRef"]) in gateways
+    ]
 
 
 def _route_backend(namespace: str, reference: JsonObject) -> ServiceName | None:
     if reference.get("group") or reference.get("kind", "Service") != "Service":
         return None
-    return ServiceName(intern(reference.get("namespace", namespace)), intern(reference["name"]))
+    return ServiceName(_shared(reference.get("namespace", namespace)), _shared(reference["name"]))
 
 
 def _from_service(document: JsonObject) -> HostSource | None:
@@ -222,12 +267,12 @@ def _from_slice(document: JsonObject) -> EndpointSlice | None:
     if service is None:
         return None
     ports = tuple(
-        (intern(port.get("name", "")), port["port"])
+        (_shared(port.get("name", "")), port["port"])
         for port in document.get("ports") or ()
         if port.get("port") and port.get("protocol", "TCP") == "TCP"
     )
     endpoints = tuple(_endpoint(endpoint) for endpoint in document.get("endpoints") or ())
-    address_type = intern(document["addressType"])
+    address_type = _shared(document["addressType"])
     return EndpointSlice(*_identity(document), service, address_type, ports, endpoints)
 
 
@@ -242,7 +287,7 @@ def _endpoint(endpoint: JsonObject) -> PodEndpoint:
     zone = endpoint.get("zone", "")
     if not _LABEL_VALUE.fullmatch(zone):
         zone = ""
-    return PodEndpoint(pod, address, intern(zone), is_serving, is_terminating)
+    return PodEndpoint(pod, address, _shared(zone), is_serving, is_terminating)
 
 
 INGRESSES = ObjectKind("/apis/networking.k8s.io/v1", "ingresses", _from_ingress)

@@ -9,14 +9,14 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from typing import Generic
 
 from gslb.common.json_documents import JsonObject
 from gslb.common.logs import is_repeat
 from gslb.errors import KubernetesError
-from gslb.kubernetes.client import KubernetesClient
+from gslb.kubernetes.client import WATCH_S, KubernetesClient
 from gslb.kubernetes.object_table import ObjectTable
 from gslb.kubernetes.objects import ObjectKind, T
 
@@ -26,6 +26,9 @@ RELIST_S = 60.0  # between two lists that only look for objects beyond a namespa
 # A server that is starting may not know its custom resources yet. A kind that had objects counts as
 # uninstalled only after so many lists in a row have found it missing, which takes about a minute.
 MISSING_LISTS = 10
+# A server that can't encode an event ends the watch without an error, at every attempt. One that
+# shuts down does so only once.
+STALLED_WATCHES = 2
 NOT_LISTED = "the list of objects is not complete yet"
 
 log = logging.getLogger("gslb.kubernetes")
@@ -33,6 +36,9 @@ log = logging.getLogger("gslb.kubernetes")
 
 class Reflector(Generic[T]):
     """Follows the objects of one kind, in one namespace or in all.
+
+    Args:
+        isolate: Is called with a namespace that stalls the watch, and may `split_off` it.
 
     Attributes:
         objects: The last known objects.
@@ -47,12 +53,14 @@ class Reflector(Generic[T]):
         on_change: Callable[[], None],
         namespace: str = "",
         selector: str = "",
+        isolate: Callable[[str], None] | None = None,
     ) -> None:
         self._client = client
         self.kind = kind
         self._on_change = on_change
         self._path = kind.path(namespace)
         self._selector = selector
+        self._isolate = isolate
         self._version = ""  # from which the next watch begins; "" if a list is needed
         self._retry_s = RETRY_MIN_S
         self._missing_lists = 0
@@ -75,7 +83,7 @@ class Reflector(Generic[T]):
                 self._version = ""
 
     def split_off(self, namespace: str) -> Reflector[T]:
-        """Stop following a truncated namespace, and return a reflector that continues with it."""
+        """Stop following a namespace, and return a reflector that continues with it."""
         other = Reflector(self._client, self.kind, self._on_change, namespace, self._selector)
         other.objects = self.objects.split_off(namespace)
         other.problem = ""
@@ -105,15 +113,42 @@ class Reflector(Generic[T]):
     async def _watch(self) -> None:
         """Apply changes until a new list is needed."""
         relist_at = time.monotonic() + RELIST_S
+        stalled_watches = 0
         while not self.objects.needs_list or time.monotonic() < relist_at:
-            next_at = time.monotonic() + RETRY_MIN_S  # a server that stops ends watches at once
+            started_at = time.monotonic()
             fields = (f"metadata.namespace!={namespace}" for namespace in sorted(self.excluded))
             selectors = {"labelSelector": self._selector, "fieldSelector": ",".join(fields)}
-            self._version = await self._client.watch(
-                self._path, selectors, self._version, self._apply
-            )
+            version = await self._client.watch(self._path, selectors, self._version, self._apply)
+            has_stalled = version == self._version and time.monotonic() < started_at + WATCH_S / 2
+            self._version = version
             self._retry_s = RETRY_MIN_S
-            await asyncio.sleep(next_at - time.monotonic())
+
+            stalled_watches = stalled_watches + 1 if has_stalled else 0
+            if stalled_watches < STALLED_WATCHES:
+                await asyncio.sleep(started_at + RETRY_MIN_S - time.monotonic())
+            elif await self._exclude_next_change(selectors):
+                stalled_watches = 0
+            else:
+                self._log_stall()
+                return
+
+    async def _exclude_next_change(self, selectors: Mapping[str, str]) -> bool:
+        """Try to isolate the namespace that stalls the watch, and return whether that worked."""
+        if self._isolate is None:
+            return False
+        namespace = await self._client.next_namespace(self._path, selectors, self._version)
+        if not namespace or namespace in self.excluded:
+            return False
+        self._isolate(namespace)
+        return namespace in self.excluded
+
+    def _log_stall(self) -> None:
+        if not is_repeat("stalled", self._path):
+            log.warning(
+                "the API server ends each watch of %s at once; listing the objects instead",
+                self._path,
+                extra={"remedy": "look for `unable to encode watch object` in its log"},
+            )
 
     def _apply(self, event: str, document: JsonObject) -> None:
         metadata = document["metadata"]

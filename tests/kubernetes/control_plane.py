@@ -9,7 +9,12 @@ import uuid
 import requests
 
 from tests.support.certificates import Authority
-from tests.support.kubernetes_objects import GATEWAY_GROUP, manifest
+from tests.support.kubernetes_objects import (
+    GATEWAY_GROUP,
+    manifest,
+    protobuf_field,
+    protobuf_object,
+)
 from tests.support.network import end_group
 from tests.support.sandbox import until
 
@@ -155,6 +160,29 @@ class ControlPlane:
         response = self._session.post(url, data=body, headers=headers, timeout=60)
         assert response.ok, response.text
         return response.content
+
+    def create_unwatchable_slice(self, namespace, name):
+        """Creates an EndpointSlice that the server can't send in a watch as JSON."""
+        api = "discovery.k8s.io/v1"
+        nested = b'{"f:a":' * 9998 + b"{}" + b"}" * 9998
+        entry = {
+            1: b"test",
+            2: b"Update",
+            3: api.encode(),
+            6: b"FieldsV1",
+            7: protobuf_field(1, nested),
+        }
+        fields = b"".join(protobuf_field(*each) for each in entry.items())
+        metadata = protobuf_field(1, name.encode()) + protobuf_field(17, fields)
+        message = protobuf_field(1, metadata) + protobuf_field(4, b"IPv4")
+        headers = {
+            "Authorization": f"Bearer {TOKEN}",
+            "Content-Type": "application/vnd.kubernetes.protobuf",
+        }
+        url = f"{self.url}/apis/{api}/namespaces/{namespace}/endpointslices"
+        body = protobuf_object(api, "EndpointSlice", message)
+        response = self._session.post(url, data=body, headers=headers, timeout=60)
+        assert nested in response.content, response.text
 
     def delete(self, *objects):
         for item in objects:

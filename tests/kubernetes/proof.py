@@ -167,6 +167,7 @@ def test_every_kind_of_object_claims_names_also_if_the_gateway_api_comes_later(s
     balanced = {"type": "LoadBalancer", "selector": {"app": "web"}}
     cluster.apply(
         route("rejected", {"name": "web"}, accepted="False"),
+        route("unresolved", {"name": "web"}, resolved="False"),
         route("canary", {"name": "web"}, {"name": "missing", "weight": 0}),
         route("grpc", {"name": "web"}, kind="GRPCRoute"),
         ingress("solver", "missing", hostname="shop", labels={SOLVER_LABEL: "true"}),
@@ -176,7 +177,7 @@ def test_every_kind_of_object_claims_names_also_if_the_gateway_api_comes_later(s
         service("mqtt", balanced, annotations={"gslb/hostnames": host("mqtt")}),
     )
     wanted = dict.fromkeys(("canary", "grpc", "shop", "external", "mqtt"), "all")
-    wanted |= {"partial": "some", "rejected": None}
+    wanted |= {"partial": "some", "rejected": None, "unresolved": "none"}
     until(lambda: {name: readiness(name).get(EU) for name in wanted} == wanted, 30, "all claims")
     assert regions_of("partial") == {EU}
     site.clusters[US].apply(ingress("partial", "web"))
@@ -201,6 +202,17 @@ def test_an_object_that_python_cannot_parse_hides_no_other(site):
         fields = UNREADABLE_FIELDS[name]
         assert fields in site.clusters[US].create_with_fields(ingress(name, "web"), fields)
         moves(name, US)
+
+
+def test_an_object_that_the_api_server_cannot_send_delays_no_other_namespace(site):
+    cluster = site.clusters[EU]
+    cluster.create_unwatchable_slice("default", "nested")
+    site.shops[EU].set_ready(is_ready=False)
+    moves("shop", US, "unready pods after an object that stalls the watch")
+    for pod in site.pods[EU, "watcher"]:
+        until(lambda pod=pod: "namespaces/default/endpointslices at" in pod.log(), 20, "a warning")
+    site.shops[EU].set_ready(is_ready=True)
+    moves("shop", EU)
 
 
 def test_a_flood_of_requests_neither_fills_a_watcher_nor_fails_its_probe(site):

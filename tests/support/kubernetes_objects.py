@@ -33,13 +33,20 @@ def ingress(name, *services, hostname="", path="/", **fields):
     return manifest("networking.k8s.io/v1", "Ingress", name, spec=spec, **fields)
 
 
-def route(name, *backends, kind="HTTPRoute", accepted="True"):
+def route(name, *backends, kind="HTTPRoute", accepted="True", resolved="True"):
     gateway = {"name": "public"}
     rule = {"backendRefs": [{"port": 80, **backend} for backend in backends]}
     spec = {"parentRefs": [gateway], "hostnames": [host(name)], "rules": [rule]}
-    condition = {"type": "Accepted", "status": accepted, "lastTransitionTime": CREATED}
-    condition |= {"reason": "Test", "message": ""}
-    parent = {"parentRef": gateway, "controllerName": "example.com/test", "conditions": [condition]}
+    details = {"lastTransitionTime": CREATED, "reason": "Test", "message": ""}
+    conditions = [
+        {"type": "Accepted", "status": accepted, **details},
+        {"type": "ResolvedRefs", "status": resolved, **details},
+    ]
+    parent = {
+        "parentRef": {**gateway},
+        "controllerName": "example.com/test",
+        "conditions": conditions,
+    }
     return manifest(f"{GATEWAY_GROUP}/v1", kind, name, spec=spec, status={"parents": [parent]})
 
 
@@ -69,3 +76,24 @@ def endpoint_slice(name, *endpoints, ports=(("http", 8000),), family="IPv4", **f
         endpoints=list(endpoints) or None,
         **fields,
     )
+
+
+def protobuf_field(number, value):
+    """Encodes a string or a message."""
+    length = len(value)
+    encoded = [number << 3 | 2] if number < 16 else [number << 3 & 0x7F | 0x82, number >> 4]
+    while length > 0x7F:
+        encoded.append(length & 0x7F | 0x80)
+        length >>= 7
+    return bytes([*encoded, length]) + value
+
+
+def protobuf_object(api, kind, message):
+    type_meta = protobuf_field(1, api.encode()) + protobuf_field(2, kind.encode())
+    return b"k8s\0" + protobuf_field(1, type_meta) + protobuf_field(2, message)
+
+
+def protobuf_event(namespace):
+    metadata = protobuf_field(1, b"n" * 200) + protobuf_field(3, namespace.encode())
+    item = protobuf_object("meta.k8s.io/v1", "PartialObjectMetadata", protobuf_field(1, metadata))
+    return protobuf_field(1, b"ADDED") + protobuf_field(2, protobuf_field(1, item))

@@ -83,6 +83,7 @@ from gslb.http.response_head import PLAIN_RESPONSE, RESPONSE_HEAD_BYTES_MAX, par
 from gslb.http.variables import HeaderTemplate, RequestVariables
 from gslb.http.websocket import frames_end
 from gslb.kubernetes.documents import parse_document
+from gslb.kubernetes.protobuf_events import namespace_of
 from gslb.model import (
     AccessRule,
     Balancer,
@@ -98,6 +99,7 @@ from gslb.model import (
 from gslb.store import store
 from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
+from tests.support.kubernetes_objects import protobuf_event
 
 
 class Reader(NamedTuple):
@@ -436,8 +438,16 @@ def read_kubernetes_document(data: bytes) -> None:
         parse_document(data)
 
 
+def read_kubernetes_event(data: bytes) -> None:
+    with contextlib.suppress(ValueError):
+        namespace_of(data)
+
+
 READERS = {
-    "kubernetes": Reader(read_kubernetes_document, 65_536, (b'{"items":[{"a":"b\\"","c":1}]}',)),
+    "kubernetes": Reader(
+        read_kubernetes_document, 65_536, (b'[{"a":"b\\"","managedFields":[{"c":{}}]}]',)
+    ),
+    "kubernetes event": Reader(read_kubernetes_event, 65_536, (protobuf_event("shop"),)),
     "request": Reader(read_request, HEAD_BYTES_MAX, heads(REQUESTS)),
     "response": Reader(read_response, RESPONSE_HEAD_BYTES_MAX, (*heads(RESPONSES), ODD_RESPONSE)),
     "chunks": Reader(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from gslb.control.claims.admission import FULL_SHARE_RATIO
 from gslb.control.claims.models import Backend, Claim
@@ -53,11 +53,26 @@ def claims_of(sources: Iterable[HostSource], counts: Mapping[_Service, Backend])
     # Kubernetes knows nothing about the health of an ExternalName.
     external = {(source.namespace, source.name): _READY for source in by_age if source.is_external}
     known = {**counts, **external}
+    rejected_hosts = _hosts_with_only_rejected_services(by_age)
 
     for source in by_age:
-        for host, services in source.hosts:
+        for host, services in () if source.is_rejected else source.hosts:
             # Only Services count: a redirect to HTTPS must not make a dead name partly ready.
             backends = tuple(known.get(service, _UNREADY) for service in services if service)
-            if not services:  # all weights are 0, so the route answers with errors
+            # If all weights are 0, the route answers with errors.
+            if not services or (source.namespace, host) in rejected_hosts:
                 backends = (_UNREADY,)
             yield Claim(host, source.namespace, backends)
+
+
+def _hosts_with_only_rejected_services(sources: Sequence[HostSource]) -> set[tuple[str, str]]:
+    """Return the namespaces and hosts for which at most a redirect works, and no application."""
+
+    def with_services(source: HostSource) -> Iterator[tuple[str, str]]:
+        return ((source.namespace, host) for host, services in source.hosts if any(services))
+
+    hosts = {host for source in sources if source.is_rejected for host in with_services(source)}
+    for source in sources if hosts else ():
+        if not source.is_rejected:
+            hosts.difference_update(with_services(source))
+    return hosts

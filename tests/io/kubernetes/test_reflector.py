@@ -12,7 +12,7 @@ from aiohttp.test_utils import RawTestServer
 from gslb.kubernetes import client, cluster_reflector, reflector
 from gslb.kubernetes.objects import HTTP_ROUTES
 from tests.support.certificates import Authority
-from tests.support.kubernetes_objects import route
+from tests.support.kubernetes_objects import protobuf_event, route
 
 KIND = replace(HTTP_ROUTES, size_max=4)
 
@@ -30,7 +30,10 @@ class Dialogue:
 
     async def answer(self, *documents, status=200):
         text = "".join(json.dumps(document) + "\n" for document in documents)
-        self._responses.put_nowait(web.Response(status=status, text=text))
+        await self.answer_with(text.encode(), status)
+
+    async def answer_with(self, body, status=200):
+        self._responses.put_nowait(web.Response(status=status, body=body))
         self.request = await self.requests.get()
 
     def names(self):
@@ -106,7 +109,7 @@ async def test_a_malformed_object_hides_no_other_event(api):
     await api.answer(
         event("ADDED", route("bad") | {"spec": 7}),
         event("DELETED", route("a")),
-        event("MODIFIED", route("b", accepted="False")),
+        event("MODIFIED", route("b") | {"status": {}}),
         event("ADDED", route("large") | {"padding": "x" * (3 << 20)}),
     )
     assert api.names() == ["large"]
@@ -196,3 +199,49 @@ async def test_only_so_many_namespaces_are_isolated(api, monkeypatch):
     await api.answer(page() | {"items": routes_of("flood", 5) + routes_of("other", 5)})
     assert api.request.query["fieldSelector"] == "metadata.namespace!=flood"
     assert (len(api.names()), api.reflector.truncated) == (8, {"flood", "other"})
+
+
+async def stall(dialogue):
+    for _ in range(reflector.STALLED_WATCHES):
+        assert dialogue.request.headers["Accept"] == "application/json"
+        await dialogue.answer()
+
+
+def framed(message):
+    return len(message).to_bytes(4, "big") + message
+
+
+async def test_a_namespace_that_stalls_the_watch_is_isolated_and_listed(api, caplog):
+    await api.answer(page() | {"items": [route("a"), *routes_of("flood", 1)]})
+    await stall(api)
+    assert api.request.query["resourceVersion"] == "1"
+    await api.answer_with(framed(protobuf_event("flood")))
+    assert api.request.query["fieldSelector"] == "metadata.namespace!=flood"
+    await api.answer(event("ADDED", route("b")))
+    assert (api.names(), api.reflector.truncated) == (["a", "b", "flood-0"], set())
+
+    api.flood.request = await api.flood.requests.get()
+    await stall(api.flood)
+    await api.flood.answer(page() | {"items": routes_of("flood", 2)})
+    assert api.names() == ["a", "b", "flood-0", "flood-1"]
+    assert "ends each watch of /apis/gateway.networking.k8s.io/v1/namespaces/flood/" in caplog.text
+
+
+@pytest.mark.parametrize(
+    "response", [b"", framed(protobuf_event("flood"))], ids=["none", "no room"]
+)
+async def test_a_stalled_watch_otherwise_leads_to_a_new_list(api, monkeypatch, response):
+    monkeypatch.setattr(cluster_reflector, "ISOLATED_MAX", 0)
+    await api.answer(page("a"))
+    await stall(api)
+    await api.answer_with(response)
+    await api.answer(page("b"))
+    assert api.names() == ["b"]
+
+
+async def test_watches_that_end_on_time_have_not_stalled(api, monkeypatch):
+    monkeypatch.setattr(reflector, "WATCH_S", 0)
+    await api.answer(page("a"))
+    await stall(api)
+    await stall(api)
+    assert "watch" in api.request.query

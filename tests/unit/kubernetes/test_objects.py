@@ -4,7 +4,14 @@ import pickle
 
 import pytest
 
-from gslb.kubernetes.objects import ENDPOINT_SLICES, HTTP_ROUTES, INGRESSES, SERVICES, SOLVER_LABEL
+from gslb.kubernetes.objects import (
+    ENDPOINT_SLICES,
+    HTTP_ROUTES,
+    INGRESSES,
+    SERVICES,
+    SOLVER_LABEL,
+    UNRESOLVED,
+)
 from tests.support.kubernetes_objects import endpoint, endpoint_slice, host, ingress, route, service
 
 WEB = ("shop", "web")
@@ -70,8 +77,42 @@ def test_a_route_counts_only_if_a_gateway_has_accepted_it():
     del new["status"]
     mesh = route("a", {"name": "web"})
     mesh["status"]["parents"][0]["parentRef"]["kind"] = "Service"
-    for document in (new, mesh, route("a", {"name": "web"}, accepted="False")):
+    mesh["spec"]["parentRefs"][0]["kind"] = "Service"
+    for document in (new, mesh):
         assert HTTP_ROUTES.convert(document) is None
+    assert HTTP_ROUTES.convert(route("a", {"name": "web"}, accepted="False")).is_rejected
+
+
+@pytest.mark.parametrize(
+    ("parents", "counts"),
+    [
+        ([], False),
+        ([{"name": "other"}], False),
+        ([{"name": "public", "namespace": "other"}], False),
+        ([{"name": "public", "namespace": "shop", "kind": "Gateway", "sectionName": "tls"}], True),
+    ],
+)
+def test_the_status_of_a_former_gateway_does_not_count(parents, counts):
+    document = route("a", {"name": "web"})
+    document["spec"]["parentRefs"] = parents
+    assert bool(HTTP_ROUTES.convert(document)) == counts
+
+
+MIRROR = {"filters": [{"type": "RequestMirror", "requestMirror": {"backendRef": {"name": "gone"}}}]}
+
+
+@pytest.mark.parametrize(
+    ("references", "expected"),
+    [
+        ([{"name": "web"}], (UNRESOLVED,)),
+        ([{"name": "web", "kind": "Unknown"}], (UNRESOLVED,)),
+        ([{"name": "web"}, {"name": "web", "port": 81}], (WEB, UNRESOLVED)),
+        ([{"name": "web"}, {"name": "gone", "weight": 0}], (WEB,)),
+        ([{"name": "web", **MIRROR}], (WEB,)),
+    ],
+)
+def test_a_backend_that_the_gateway_cannot_resolve_is_not_ready(references, expected):
+    assert backends(HTTP_ROUTES, route("a", *references, resolved="False")) == expected
 
 
 def test_only_a_load_balancer_claims_the_names_in_its_annotation():

@@ -56,6 +56,20 @@ def test_a_redirect_is_ready_but_does_not_hide_that_the_application_is_down():
     assert [claim.backends for claim in both] == [(), ((0, 0),)]
 
 
+def test_a_rejected_route_counts_only_if_a_redirect_would_hide_it():
+    slices = [endpoint_slice("web", endpoint("10.0.0.1"))]
+    rejected = route("a", {"name": "web"}, accepted="False")
+    redirect = route("a")
+    redirect["spec"]["rules"] = [{"filters": [{"type": "RequestRedirect"}]}]
+
+    def backends(*sources):
+        return [claim.backends for claim in claims(*sources, slices=slices)]
+
+    assert backends(rejected) == []
+    assert backends(rejected, redirect) == [((0, 0),)]
+    assert backends(rejected, redirect, ingress("a", "web")) == [(), ((1, 1),)]
+
+
 def test_the_oldest_claim_comes_first():
     found = claims(ingress("a", "web"), ingress("b", "web", created="2020-01-01T00:00:00Z"))
     assert [claim.host for claim in found] == [host("b"), host("a")]
