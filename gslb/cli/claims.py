@@ -12,7 +12,7 @@ from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, node_urls, show
 from gslb.cli.options import node_options
 from gslb.cli.terminal import escape
-from gslb.common.text import counted, quoted
+from gslb.common.text import counted, quoted, some_names
 from gslb.control.claims.models import ClaimedNames, ClaimingRegion
 
 
@@ -29,8 +29,8 @@ from gslb.control.claims.models import ClaimedNames, ClaimingRegion
 def claims(search: str, limit: int, directory: Path, node: str | None, as_json: bool) -> int:
     """List the names that Kubernetes clusters claim, and the refused claims.
 
-    Names with a problem come first. With TEXT, only names that contain it are listed. Exits with 1
-    if there are none.
+    Names with a problem come first. With TEXT, only names that contain it are listed, and the
+    wildcards that cover it. Exits with 1 if there are none.
     """
     urls = list(node_urls(directory, node, as_json=as_json).values())
     response = _request(urls, search.lower(), limit)
@@ -61,6 +61,9 @@ def _print_claims(response: ClaimedNames) -> None:
     if rows.row_count < response.total + response.refused_total:
         summary += "; --limit shows more"
     render.console.print(summary)
+    if response.stale_regions:
+        regions = escape(some_names(response.stale_regions))
+        render.console.print(f"[yellow]The claims of {regions} may be outdated: see `gslb status`.")
 
 
 def _region_text(claim: ClaimingRegion) -> str:

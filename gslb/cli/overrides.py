@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import shlex
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -27,13 +27,13 @@ from gslb.cli.answers import (
 from gslb.cli.options import duration, node_options, together
 from gslb.cli.terminal import escape, new_console
 from gslb.common.json_documents import json_fields
+from gslb.common.text import some_names
 from gslb.config.schema.config import Config
 from gslb.control.nodes.models import NodeStatus
 from gslb.control.overrides.models import (
     DrainCost,
     DrainReport,
     DrainStatus,
-    LostLogins,
     OverrideList,
 )
 from gslb.control.sync.models import StoreStatus
@@ -84,7 +84,11 @@ override_options = together(
         "they end]."
     ),
 )
-@click.option("--dry-run", is_flag=True, help="Only report who would have to log in again.")
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Only report who would have to log in again, and which names can't move.",
+)
 @override_options
 def drain(**options: Any) -> int:
     """Send no new clients to TARGET.
@@ -187,10 +191,10 @@ def _override(
         move_sessions = action == "down" or bool(body.get("sessions_until"))
         cost_node, cost = _drain_cost(urls, target, move_sessions=move_sessions, required=dry_run)
     if dry_run:
-        show({cost_node: cost}, lambda _: _print_dry_run(cost.lost_logins), as_json=as_json)
+        show({cost_node: cost}, lambda _: _print_dry_run(cost), as_json=as_json)
         return EXIT_OK
     if not as_json:
-        _print_cost(cost.lost_logins)
+        _print_cost(cost)
 
     body["author"] = body.get("author") or client.operator()
     responses, refusing = _send(urls, body, skip_unaware=not node)
@@ -304,15 +308,19 @@ def _drain_cost(
     return "", DrainCost(())
 
 
-def _print_dry_run(losses: Sequence[LostLogins]) -> None:
-    if losses:
-        _print_cost(losses)
-    else:
+def _print_dry_run(cost: DrainCost) -> None:
+    _print_cost(cost)
+    if not cost.lost_logins:
         click.echo("no user is expected to have to log in again")
 
 
-def _print_cost(losses: Sequence[LostLogins]) -> None:
-    """Print who will have to log in again."""
+def _print_cost(cost: DrainCost) -> None:
+    """Print which names can't move, and who will have to log in again."""
+    if cost.stranded_names:
+        click.echo(
+            f"no other region can serve {some_names(cost.stranded_names)}; see `gslb claims`"
+        )
+    losses = cost.lost_logins
     for loss in losses:
         users = "its users"
         if loss.networks:

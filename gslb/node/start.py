@@ -21,7 +21,7 @@ from gslb.config.compile.plan import compile_plan, edge_settings, geo_source, re
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.config.load import load
 from gslb.control.dnssec.rings import keep_signed
-from gslb.control.plans.start_config import StartConfig, Starter
+from gslb.control.rollout.start_config import StartConfig, Starter
 from gslb.errors import NodeError
 from gslb.model import Listener
 from gslb.node.supervisor.supervisor import Supervisor

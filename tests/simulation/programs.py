@@ -15,7 +15,7 @@ from aiohttp import web
 
 from gslb.admin.operators import fingerprint
 from gslb.config.files.zone_cache import ZoneCache
-from gslb.control.plans.start_config import Starter
+from gslb.control.rollout.start_config import Starter
 from gslb.model.identifiers import NodeId
 from gslb.node.control import Control
 from gslb.node.start import open_node

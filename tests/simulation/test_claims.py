@@ -282,6 +282,51 @@ def test_a_name_without_a_ready_endpoint_anywhere_is_reported(new_cluster):
     assert listed("nothing", exit_code=1) == "0 names, 0 refusals"
 
 
+def test_the_list_of_claims_shows_covering_wildcards_and_stale_regions(new_cluster):
+    cluster, _, virginia = prepare(new_cluster)
+    virginia.claims = [claim(IN_BOTH), claim(f"*.{NEW}")]
+    run(cluster)
+    assert cluster.output("claims", f"a.{NEW}").endswith("0 names, 1 refusal\n")
+    virginia.kill()
+    cluster.wait(15)
+    assert "The claims of virginia may be outdated" in cluster.output("claims")
+
+
+def rename_virginia(cluster):
+    cluster.file("virginia.yaml").update("", region="ohio", was="virginia")
+    cluster.file("gslb.yaml").replace_text("virginia", "ohio")
+    reload(cluster)
+
+
+def test_the_saved_claims_follow_a_renamed_region(new_cluster):
+    cluster, _, virginia = prepare(new_cluster, namespaces=["shop", "team-b"])
+    virginia.claims = [claim(IN_BOTH), claim(NEW, namespace="team-b")]
+    run(cluster)
+    virginia.kill()
+    rename_virginia(cluster)
+    cluster.file("virginia.yaml").remove("was")
+    reload(cluster)
+    cluster.kill("edge-1")
+    cluster.start("edge-1")
+    cluster.until(lambda: waiting_for(cluster) == [], 5)
+    assert claims_status(cluster)["ohio"]["names"] == 2
+    cluster.file("gslb.yaml").update(f"services/{APPS}", namespaces=["shop"])
+    assert "would lose all claims" in " ".join(reload(cluster, exit_code=2).split())
+
+
+def test_a_restart_applies_a_configuration_that_keeps_all_claims(new_cluster):
+    cluster, _, _ = prepare(new_cluster)
+    run(cluster)
+    settings = cluster.file("gslb.yaml")
+    settings.update("edge", frontdoor={"listen": ["0.0.0.0:8088"]})
+    settings.update(f"zones/{ZONE}", records=[*POINTERS, {"name": "a", "type": "TXT", "data": "b"}])
+    cluster.deploy("edge-1")
+    cluster.kill("edge-1")
+    cluster.start("edge-1")
+    cluster.wait(30)
+    assert cluster.problems() == set()
+
+
 SHOP = {"from": "kubernetes", "namespaces": ["shop"]}
 HIDING = {"name": f"_acme-challenge.{IN_VIRGINIA}.", "type": "TXT", "data": "token"}
 
@@ -335,8 +380,20 @@ def test_a_name_is_not_drained_from_its_only_region_but_that_region_can_be(new_c
     cluster, _, _ = prepare(new_cluster)
     run(cluster)
     assert "no region left" in cluster.output("drain", f"{IN_VIRGINIA}@virginia", exit_code=2)
-    cluster.output("drain", "virginia")
+    assert f"no other region can serve {IN_VIRGINIA};" in cluster.output("drain", "virginia")
     assert region_of(cluster, IN_VIRGINIA) == "virginia"
+
+
+def test_a_standby_without_endpoints_does_not_block_the_drain_of_a_region(new_cluster):
+    cluster, _, virginia = prepare(new_cluster)
+    virginia.claims = [claim(IN_BOTH, UNREADY)]
+    run(cluster)
+    assert "no other region" not in cluster.output("drain", "virginia", "--dry-run")
+    assert f"can serve {IN_BOTH};" in cluster.output("drain", "dublin", "--dry-run")
+    assert "no region left" in cluster.output("drain", f"{IN_BOTH}@dublin", exit_code=2)
+    assert "no region left" in cluster.output("force", "down", "dublin", exit_code=2)
+    cluster.output("drain", "dublin")
+    assert (region_of(cluster), region_of(cluster, NEW)) == ("dublin", "virginia")
 
 
 def test_an_override_applies_to_one_claimed_name(new_cluster):
@@ -346,13 +403,13 @@ def test_an_override_applies_to_one_claimed_name(new_cluster):
     assert "log in again" in cluster.output("drain", f"{IN_BOTH}@dublin", "--dry-run")
     cluster.output("drain", f"{IN_BOTH}@dublin")
     assert (region_of(cluster), region_of(cluster, NEW)) == ("virginia", "dublin")
+    assert "dublin: an override sets it to draining" in " ".join(cluster.output("claims").split())
     assert "no region left" in cluster.output("drain", f"{IN_BOTH}@virginia", exit_code=2)
     cluster.output("undrain", f"{IN_BOTH}@dublin")
     assert region_of(cluster) == "dublin"
 
     dublin.claims = [claim(IN_BOTH, UNREADY)]
     moves_to(cluster, "virginia")
-    assert f"{IN_BOTH} would have no region" in cluster.output("drain", "virginia", exit_code=2)
     cluster.output("force", "up", f"{IN_BOTH}@dublin")
     assert region_of(cluster) == "dublin"
     cluster.output("weight", f"{IN_BOTH}@dublin", "0%")

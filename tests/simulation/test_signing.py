@@ -234,7 +234,7 @@ def test_an_update_that_needs_too_many_copies_of_a_wildcard_is_refused(new_clust
 def test_a_large_zone_that_was_edited_is_served_while_it_is_signed_at_a_start(
     new_cluster, monkeypatch
 ):
-    monkeypatch.setattr("gslb.control.plans.start_config.SIGNED_AT_START_BYTES_MAX", 0)
+    monkeypatch.setattr("gslb.control.rollout.start_config.SIGNED_AT_START_BYTES_MAX", 0)
     cluster = start_signed(new_cluster)
     cluster.file("gslb.yaml").update(f"zones/{ZONE}", records=[MAIL])
     cluster.deploy()

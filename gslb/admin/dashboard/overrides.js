@@ -126,6 +126,12 @@ function logoutEffect({ region, networks, reason }) {
   return effect("ticket", `Users of ${region} may have to log in again${extent}: ${reason}.`);
 }
 
+function strandedEffect({ stranded_names: names }) {
+  if (!names.length) return null;
+  const others = names.length > 1 ? ` and ${count(names.length - 1)} more` : "";
+  return effect("ticket", `No other region can serve ${names[0]}${others}.`);
+}
+
 function capacityEffect(receivers) {
   const loadText = (region) =>
     `${region.name} would be at ${wholePercent(region.load_after)} of its capacity`;
@@ -141,6 +147,7 @@ const effectList = (preview, receivers) =>
     {},
     !preview.allowed && effect("down", `Refused by a safety rule: ${preview.violation}.`),
     remainingClientsEffect(preview),
+    strandedEffect(preview),
     preview.lost_logins.map(logoutEffect),
     sessionEffect(preview),
     capacityEffect(receivers),

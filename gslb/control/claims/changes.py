@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from gslb.common.text import counted
-from gslb.control.claims.admission import Admission
+from gslb.control.claims.admission import Admission, Admitted
 from gslb.control.claims.codec import ClusterClaims
 from gslb.errors import ConfigError, ConfigProblem
 
@@ -21,11 +21,8 @@ def refuse_lost_claims(
     old: Admission, new: Admission, clusters: Mapping[str, ClusterClaims], directory: Path
 ) -> None:
     """Raise ConfigError if a name would lose all its claims. `clusters` has those by region."""
-    before = {region: old.admit(region, each.claims) for region, each in clusters.items()}
-    after = {
-        new.current_name(region): new.admit(new.current_name(region), each.claims)
-        for region, each in clusters.items()
-    }
+    before = _admit(old, clusters)
+    after = _admit(new, clusters)
     lost = sorted(old.merge(before).keys() - new.merge(after).keys())
     if not lost:
         return
@@ -41,3 +38,8 @@ def refuse_lost_claims(
     summary = f"{counted(len(lost), 'name')} would lose all claims"
     remedy = "if this is intended, run `gslb reload --accept`"
     raise ConfigError([*problems, ConfigProblem(source, 0, "", summary, remedy)])
+
+
+def _admit(admission: Admission, clusters: Mapping[str, ClusterClaims]) -> dict[str, Admitted]:
+    renamed = {admission.current_name(region): each for region, each in clusters.items()}
+    return {region: admission.admit(region, each.claims) for region, each in renamed.items()}

@@ -167,6 +167,8 @@ class ClaimSync(Component):
             region: known.get(region) or known.get(plan.regions[region].was) or _Cluster()
             for region in sorted(config.watched_regions)
         }
+        if known.keys() - self._clusters.keys():  # a region was renamed or removed
+            self._save()
         for region in self._tasks.keys() - self._clusters.keys():
             self._tasks.pop(region).cancel()
         for region, cluster in self._clusters.items():
@@ -316,7 +318,9 @@ class ClaimSync(Component):
         claims = self._status().claims
 
         def matches(name: str) -> bool:
-            return query.search in name and query.service in {"", plan.service_of(name)}
+            is_its_wildcard = name.startswith("*.") and query.search.endswith(name[1:])
+            is_found = query.search in name or is_its_wildcard
+            return is_found and query.service in {"", plan.service_of(name)}
 
         names = list(filter(matches, claims))
         names.sort(key=lambda name: (not any(claim.reason for claim in claims[name]), name))
@@ -334,7 +338,8 @@ class ClaimSync(Component):
             for claim in cluster.admitted.refused
             if matches(claim.host)
         ]
-        return ClaimedNames(len(names), rows, len(refused), refused[: query.limit])
+        stale = [region for region, each in self.describe().claims.items() if each.is_stale]
+        return ClaimedNames(len(names), rows, len(refused), refused[: query.limit], stale)
 
 
 def _describe(cluster: _Cluster, now: float) -> RegionClaims:

@@ -112,6 +112,11 @@ class RegionClaims:
         Sequence[str], doc("those whose newest objects are ignored because of a limit")
     ]
 
+    @property
+    def is_stale(self) -> bool:
+        """Whether they no longer follow the cluster."""
+        return self.is_outdated or all(self.watchers.values())
+
 
 @dataclass(frozen=True, slots=True)
 class ClaimsStatus:
@@ -148,3 +153,6 @@ class ClaimedNames:
     names: Annotated[Sequence[ClaimedName], doc("those with a `reason` first")]
     refused_total: int
     refused: Annotated[Sequence[RefusedClaim], doc("the matching claims that don't count")]
+    stale_regions: Annotated[
+        Sequence[str], doc("those whose claims don't follow their cluster at present")
+    ] = ()

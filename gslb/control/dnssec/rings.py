@@ -9,7 +9,7 @@ from gslb.common.json_documents import from_json
 from gslb.config.files import accepted
 from gslb.config.files.key_directory import KeyDirectory, key_error
 from gslb.control.dnssec.models import SavedZone
-from gslb.control.plans.start_config import StartConfig
+from gslb.control.rollout.start_config import StartConfig
 from gslb.errors import ConfigError
 from gslb.model.dnssec import SigningKey, ZoneKeys
 from gslb.model.public_keys import DNSKEY_TTL_S, KeyRing

@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 
 from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import DrainCostQuery
 from gslb.config.schema.config import Config
 from gslb.control.comparison.statuses import with_own_region
 from gslb.control.overrides.drain_cost import SessionRule, drain_cost
-from gslb.control.overrides.models import DrainCost, LostLogins
+from gslb.control.overrides.models import DrainCost
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import locator_of
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import matches, parse_target
-from gslb.model import OverrideTarget, Plan, service_key
-from gslb.model.steering import Claims
+from gslb.model import OverrideTarget, Plan, State, Status, service_key
+from gslb.model.steering import ClaimReadiness, Claims, RegionClaim
 from gslb.runtime.component import Component
 from gslb.runtime.publisher import Publisher
 
@@ -38,10 +38,10 @@ class DrainCosts(Component):
             target = parse_target(query.target)
         except ValueError as error:
             raise ChangeRefused(str(error), 400, "target") from None
-        return DrainCost(await self.find(target, move_sessions=query.move_sessions == "yes"))
+        return await self.find(target, move_sessions=query.move_sessions == "yes")
 
-    async def find(self, target: OverrideTarget, *, move_sessions: bool) -> Sequence[LostLogins]:
-        """Return who a drain of `target` would log out. Raises ChangeRefused or GeoError."""
+    async def find(self, target: OverrideTarget, *, move_sessions: bool) -> DrainCost:
+        """Return what a drain of `target` would cost. Raises ChangeRefused or GeoError."""
         plan = self._plans.plan
         rules = _session_rules(self._plans.config)
         status = with_own_region(plan, self._publisher.status)
@@ -52,14 +52,37 @@ class DrainCosts(Component):
                 f"unknown target {str(target)!r}: it matches no region or service", 404, "target"
             )
 
-        def find() -> list[LostLogins]:
-            return drain_cost(
+        def find() -> DrainCost:
+            lost_logins = drain_cost(
                 plan, locator_of(plan), status, recent, drained, rules, move_sessions=move_sessions
             )
+            return DrainCost(lost_logins, _stranded_names(plan, status, target))
 
         async with self._lock:
             # The drain of a server costs nothing, because the server keeps its sessions.
-            return await asyncio.to_thread(find) if drained else []
+            return await asyncio.to_thread(find) if drained else DrainCost(())
+
+
+def _stranded_names(plan: Plan, status: Status, target: OverrideTarget) -> list[str]:
+    """Return the claimed names whose last usable region is `target`."""
+    pattern = str(target)
+
+    def is_usable(service: str, claim: RegionClaim) -> bool:
+        region = status.of(service, claim.region)
+        state = claim.forced or (region.state if region else State.UNKNOWN)
+        return claim.readiness is not ClaimReadiness.NONE and state in {State.UP, State.UNKNOWN}
+
+    def is_drained(name: str, service: str, region: str) -> bool:
+        keys = region, service_key(service, region), service_key(name, region)
+        return any(matches(pattern, key) for key in keys)
+
+    stranded = []
+    for name, claims in status.claims.items():
+        service = plan.service_of(name)
+        usable = [claim.region for claim in claims if is_usable(service, claim)]
+        if usable and all(is_drained(name, service, region) for region in usable):
+            stranded.append(name)
+    return sorted(stranded)
 
 
 def _drained_pairs(

@@ -120,8 +120,9 @@ def apply_to_claims(
             override = state_index.latest(service_key(name, claim.region))
         # A drain keeps a region as the last choice, which it must not become without endpoints.
         if override and (override.action != "drain" or claim.readiness is not ClaimReadiness.NONE):
-            reason = f"an override forces it for this name: {override.text}"
-            claim = RegionClaim(claim.region, reason=reason, forced=STATES[override.action])
+            state = STATES[override.action]
+            reason = f"an override sets it to {state.value} for this name: {override.text}"
+            claim = RegionClaim(claim.region, reason=reason, forced=state)
         override = for_name(weight_index, name, claim.region)
         if override is not None:
             health = _apply_weight(

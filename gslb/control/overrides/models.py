@@ -114,11 +114,15 @@ class LostLogins:
     ]
 
 
+StrandedNames = Annotated[Sequence[str], doc("the claimed names that no other region can serve")]
+
+
 @dataclass(frozen=True, slots=True)
 class DrainCost:
-    """The users whom a drain would log out."""
+    """The users whom a drain would log out, and the names that it can't move."""
 
     lost_logins: Sequence[LostLogins]
+    stranded_names: StrandedNames = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

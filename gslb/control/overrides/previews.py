@@ -8,7 +8,7 @@ from typing import Annotated
 
 from gslb.control.comparison.statuses import after_override
 from gslb.control.overrides.drain_cost_api import DrainCosts
-from gslb.control.overrides.models import LostLogins, OverrideChange
+from gslb.control.overrides.models import DrainCost, LostLogins, OverrideChange, StrandedNames
 from gslb.control.plans.component import Plans
 from gslb.control.status.client_map import ClientGroup, moved, shares_by_region
 from gslb.control.status.client_map_api import ClientMap
@@ -45,6 +45,7 @@ class OverridePreview:
     ] = ()
     regions: Sequence[RegionLoadChange] = ()
     lost_logins: Sequence[LostLogins] = ()
+    stranded_names: StrandedNames = ()
 
 
 class OverridePreviews:
@@ -84,16 +85,17 @@ class OverridePreviews:
         regions = self._load_changes(
             shares_by_region(locations, before=True), shares_by_region(locations)
         )
-        lost_logins: Sequence[LostLogins] = ()
+        cost = DrainCost(())
         if action in {"drain", "down"}:
             move_sessions = action == "down" or change.sessions_until_s is not None
-            lost_logins = await self._costs.find(target, move_sessions=move_sessions)
+            cost = await self._costs.find(target, move_sessions=move_sessions)
         return replace(
             preview,
             moved_share=round(moved(locations), 5),
             locations=locations,
             regions=regions,
-            lost_logins=lost_logins,
+            lost_logins=cost.lost_logins,
+            stranded_names=cost.stranded_names,
         )
 
     def _load_changes(

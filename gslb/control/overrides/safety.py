@@ -59,11 +59,12 @@ class SafetyCheck:
             proposed.set(str(target), action, reason="", author="", now_ms=self.now_ms)
         except ValueError as error:
             raise ChangeRefused(str(error), 409, "target") from None
+        services = list(self._protected_services(target, action))
         return (
             self._check_configured_rules(proposed, target)
-            or self._check_fences(proposed)
+            or self._check_fences(proposed, services)
             or self._check_leaders(proposed, action)
-            or self._check_last_region(proposed, target)
+            or self._check_last_region(proposed, services, target)
         )
 
     def _check_configured_rules(self, proposed: Overrides, target: OverrideTarget) -> str:
@@ -75,9 +76,9 @@ class SafetyCheck:
             self.rules, capacities, self._unavailable_regions(proposed, self.plan.regions)
         )
 
-    def _check_fences(self, proposed: Overrides) -> str:
+    def _check_fences(self, proposed: Overrides, services: Iterable[Service]) -> str:
         """Check that every fence keeps a region, since its clients can go nowhere else."""
-        for service in self._services():
+        for service in services:
             if service.home:
                 continue
             for regions, locations in fenced_groups(service).items():
@@ -121,12 +122,14 @@ class SafetyCheck:
                 return f"{region} may be {effect}: see gslb explain"
         return ""
 
-    def _check_last_region(self, proposed: Overrides, target: OverrideTarget) -> str:
+    def _check_last_region(
+        self, proposed: Overrides, services: Iterable[Service], target: OverrideTarget
+    ) -> str:
         """Check that every service keeps a region.
 
         A service without any would fail open, and send clients to all of its regions again.
         """
-        for service in self._services():
+        for service in services:
             if service.home or follows_leader(service.chain):
                 continue
             # The configuration doesn't tell an operator that only one region claims a name.
@@ -144,11 +147,17 @@ class SafetyCheck:
                 )
         return ""
 
-    def _services(self) -> Iterator[Service]:
-        """Yield the services, and each claimed name as a service of the regions that claim it."""
+    def _protected_services(self, target: OverrideTarget, action: str) -> Iterator[Service]:
+        """Yield the services, and claimed names as services of the regions that claim them.
+
+        A tenant must not be able to block the drain of a region. It is harmless for a name without
+        another ready region, whose clients stay; `DrainCost.stranded_names` lists such names.
+        """
         services = self.plan.services
         yield from (each for name, each in services.items() if name not in self.status.claims)
         for name, claims in self.status.claims.items():
+            if action == "drain" and name != target.service and name not in services:
+                continue
             if service := services.get(self.plan.service_of(name)):
                 claimants = {claim.region for claim in claims}
                 regions = tuple(region for region in service.regions if region.name in claimants)

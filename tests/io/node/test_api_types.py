@@ -15,7 +15,7 @@ from gslb.admin.operators import V1
 from gslb.common.json_documents import from_json
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.control.plans import prefix_table_builder
-from gslb.control.plans.start_config import Starter
+from gslb.control.rollout.start_config import Starter
 from gslb.node.control import Control
 from gslb.node.start import open_node
 from gslb.runtime.component import Component

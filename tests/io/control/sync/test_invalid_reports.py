@@ -14,7 +14,7 @@ from gslb.common.tasks import Contained
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.control.alerts.component import AlertManager
 from gslb.control.overrides.component import OverrideControl
-from gslb.control.plans.start_config import Starter
+from gslb.control.rollout.start_config import Starter
 from gslb.control.sync.component import ReportSync
 from gslb.node import start
 from gslb.node.control import Control

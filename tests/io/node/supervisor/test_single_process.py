@@ -17,8 +17,8 @@ from gslb.common import logs
 from gslb.common.tasks import Contained, NodeLocal, keep_thread, run_once, watch
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.control.plans import prefix_table_builder
-from gslb.control.plans.start_config import Starter
 from gslb.control.problems.component import ProblemList
+from gslb.control.rollout.start_config import Starter
 from gslb.http.scheduler import get_scheduler
 from gslb.node.start import open_node
 from gslb.node.supervisor.single_process import serve

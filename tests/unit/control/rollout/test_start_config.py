@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.config.files.zone_cache import ZoneCache
-from gslb.control.plans.start_config import Starter
+from gslb.control.rollout.start_config import Starter
 from gslb.errors import StateLocked
 from gslb.runtime.context import CommandLineSettings, NodeOptions
 from gslb.runtime.handover import Inherited

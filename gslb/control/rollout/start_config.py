@@ -179,13 +179,6 @@ def _must_be_signed_first(zone: str, old: Config, new: Config) -> bool:
     return is_large and signed_parts(old) != signed_parts(new)
 
 
-def _may_lose_claims(old: Config, new: Config) -> bool:
-    """Return whether a reload must compare the claims that each configuration admits."""
-    if not any(service.source for service in old.services.values()):
-        return False
-    return (old.services, old.zone_images) != (new.services, new.zone_images)
-
-
 def _needs_confirmation(old: Config, new: Config, node: NodeOptions, state: StateDirectory) -> bool:
     """Return whether a reload may refuse `new`.
 
@@ -194,16 +187,16 @@ def _needs_confirmation(old: Config, new: Config, node: NodeOptions, state: Stat
     kept_zones = old.zones.keys() & new.zones.keys() if node.role == "edge" else ()
     if any(_must_be_signed_first(zone, old, new) for zone in kept_zones):
         return True
-    if _may_lose_claims(old, new):
-        return True
     pid = os.fork()
     if pid:
         return os.waitpid(pid, 0)[1] != 0
     refused = 1
     try:
         from gslb.control.plans.plan_comparison import has_unproven_names, refuse_at_start  # noqa: PLC0415 - see above
+        from gslb.control.rollout.client_precheck import check_claims_at_start  # noqa: PLC0415 - see above
 
         refuse_at_start(old, new, node.config_directory, state)
+        check_claims_at_start(old, new, node.config_directory, state)
         refused = int(node.role == "edge" and has_unproven_names(old, new))
     except ConfigError:
         pass  # the node reloads once it is running, and logs the reason then
