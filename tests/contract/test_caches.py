@@ -21,6 +21,7 @@ from gslb.edge.dns.wire import pack_address
 from gslb.http.client_address import ADDRESS_CHARS_MAX, client_key, parse_address
 from gslb.http.cookies import without_cookie
 from gslb.http.request import Request
+from gslb.kubernetes.objects import _shared
 from gslb.model import Pool, RateLimit, Server, Sticky
 
 CACHE_BYTES_MAX = 32 << 20
@@ -89,6 +90,9 @@ def addresses(number):
 BY_CLIENTS = {
     "gslb.http.cookies.line_without": cookie_lines,
     "gslb.balancer.sessions.session._unsealed": cookies,
+    "gslb.kubernetes.objects._shared": lambda n: _shared(
+        str(n).rjust(253, "😀")
+    ),  # a backend's name
     "gslb.balancer.limits.rate.network": lambda n: LimitKey("client_ip", 64).of(
         request(b"", ipv6(n)), b""
     ),
