@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 
 from gslb.control.claims.admission import FULL_SHARE_RATIO
 from gslb.control.claims.models import Backend, Claim
@@ -53,26 +53,23 @@ def claims_of(sources: Iterable[HostSource], counts: Mapping[_Service, Backend])
     # Kubernetes knows nothing about the health of an ExternalName.
     external = {(source.namespace, source.name): _READY for source in by_age if source.is_external}
     known = {**counts, **external}
-    rejected_hosts = _hosts_with_only_rejected_services(by_age)
 
-    for source in by_age:
-        for host, services in () if source.is_rejected else source.hosts:
+    accepted = [source for source in by_age if not source.is_rejected]
+    # For these hosts, a gateway has rejected the application's route, so at most a redirect works.
+    broken = set(_hosts_with_services(source for source in by_age if source.is_rejected))
+    broken.difference_update(_hosts_with_services(accepted))
+
+    for source in accepted:
+        for host, services in source.hosts:
             # Only Services count: a redirect to HTTPS must not make a dead name partly ready.
             backends = tuple(known.get(service, _UNREADY) for service in services if service)
             # If all weights are 0, the route answers with errors.
-            if not services or (source.namespace, host) in rejected_hosts:
+            if not services or (source.namespace, host) in broken:
                 backends = (_UNREADY,)
             yield Claim(host, source.namespace, backends)
 
 
-def _hosts_with_only_rejected_services(sources: Sequence[HostSource]) -> set[tuple[str, str]]:
-    """Return the namespaces and hosts for which at most a redirect works, and no application."""
-
-    def with_services(source: HostSource) -> Iterator[tuple[str, str]]:
-        return ((source.namespace, host) for host, services in source.hosts if any(services))
-
-    hosts = {host for source in sources if source.is_rejected for host in with_services(source)}
-    for source in sources if hosts else ():
-        if not source.is_rejected:
-            hosts.difference_update(with_services(source))
-    return hosts
+def _hosts_with_services(sources: Iterable[HostSource]) -> Iterator[tuple[str, str]]:
+    """Yield each host that has a Service among its backends, after its namespace."""
+    for source in sources:
+        yield from ((source.namespace, host) for host, services in source.hosts if any(services))

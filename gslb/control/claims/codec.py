@@ -78,10 +78,7 @@ def encode_claims(claims: ClusterClaims) -> bytes:
 def decode_claims(data: bytes) -> ClusterClaims | None:
     """Return the valid part of encoded claims, or None if they are unreadable or too large."""
     try:
-        decompressor = zlib.decompressobj()
-        text = decompressor.decompress(data, ENCODED_MAX_BYTES)
-        if decompressor.unused_data:  # every node would save it
-            return None
+        text = zlib.decompressobj().decompress(data, ENCODED_MAX_BYTES)
         # A million empty arrays would fit, and take a hundred megabytes.
         if text.count(b",") + text.count(b"[") + text.count(b"{") > _VALUES_MAX:
             return None

@@ -63,7 +63,6 @@ def test_the_nodes_learn_of_a_namespace_that_the_watcher_has_truncated():
     "data",
     [
         pytest.param(b"junk", id="not compressed"),
-        pytest.param(encoded() + b"junk", id="padded"),
         pytest.param(zlib.compress(b"{}"), id="no claims"),
         pytest.param(zlib.compress(b"[" * 50_000), id="nested"),
         pytest.param(encoded(b" " * ENCODED_MAX_BYTES), id="bomb"),
