@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -19,8 +18,6 @@ from gslb.config.schema.config import Config
 from gslb.control.comparison.answers import Recent, answers, sample_size
 from gslb.control.comparison.comparison import Comparison, compare_plans
 from gslb.control.plans.geo_database_copy import FILES
-from gslb.control.plans.recent_networks import saved_clients
-from gslb.edge.dns.aliases import unproven_aliases, unproven_services
 from gslb.errors import ConfigError, ConfigProblem, GeoError
 from gslb.model import GeoSource, Plan
 from gslb.model.answer_sample import AnswersResponse
@@ -77,32 +74,15 @@ def compare_config(old: Plan, config: Config, recent: Recent) -> Comparison:
     return compare_plans(old, locator_of(old), new, locator_of(new), recent)
 
 
-def refuse_at_start(old: Config, new: Config, directory: Path, state: StateDirectory) -> None:
-    """Raise ConfigError if a starting node needs confirmation to change from `old` to `new`.
-
-    This is `refuse_large_changes` for a node that has no Plan yet. It uses the GeoIP databases and
-    the recent clients that are saved in the node's state directory.
-    """
+def with_saved_databases(plan: Plan, config: Config, state: StateDirectory) -> Plan:
+    """Return the Plan of `config` with the GeoIP databases that a node has saved in `state`."""
     copies = {}
-    for kind, path in ((Database, old.geo.database), (AsnDatabase, old.geo.asn_database)):
+    for kind, path in ((Database, config.geo.database), (AsnDatabase, config.geo.asn_database)):
         copy = state.path / FILES[kind]
         if path is not None and copy.is_file():
             with contextlib.suppress(GeoError):
                 copies[kind] = GeoSource(str(copy), kind(copy, mapped=True).stamp, mapped=True)
-    plan = compile_plan(old, generation=0, region=None, geo=copies.get(Database))
-    recent = saved_clients(state).sample(int(time.time() * 1000))
-    refuse_large_changes(replace(plan, asn=copies.get(AsnDatabase)), new, directory, recent)
-
-
-def has_unproven_names(old: Config, new: Config) -> bool:
-    """Return whether `new` has host names that must be resolved before it can be applied.
-
-    A reload waits for these lookups, but a node that is starting doesn't.
-    """
-    before, after = (
-        compile_plan(config, generation=0, region=None, geo=None) for config in (old, new)
-    )
-    return bool(unproven_aliases(before, after) or unproven_services(before, after))
+    return replace(plan, geo=copies.get(Database), asn=copies.get(AsnDatabase))
 
 
 def refuse_database(old: Plan, moves_max: float, recent: Recent, database: GeoFile[Any]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 
 from gslb.config.compile.plan import compile_plan
@@ -11,7 +12,11 @@ from gslb.control.claims.admission import Admission
 from gslb.control.claims.changes import refuse_lost_claims
 from gslb.control.claims.component import saved_claims
 from gslb.control.plans.component import Plans
-from gslb.control.plans.plan_comparison import refuse_large_changes
+from gslb.control.plans.plan_comparison import refuse_large_changes, with_saved_databases
+from gslb.control.plans.recent_networks import saved_clients
+from gslb.edge.dns.aliases import unproven_aliases, unproven_services
+from gslb.errors import ConfigError
+from gslb.runtime.context import NodeOptions
 from gslb.store.directory import StateDirectory
 
 
@@ -35,12 +40,25 @@ async def check_clients(plans: Plans, config: Config, directory: Path) -> None:
     await plans.in_thread(compare)
 
 
-def check_claims_at_start(old: Config, new: Config, directory: Path, state: StateDirectory) -> None:
-    """Raise ConfigError if a name would lose all its claims, for a node that has no Plan yet."""
-    if not any(service.source for service in old.services.values()):
-        return
-    before, after = (
-        Admission(compile_plan(config, generation=0, region=None, geo=None), config.services)
-        for config in (old, new)
-    )
-    refuse_lost_claims(before, after, saved_claims(state), directory)
+def needs_reload(old: Config, new: Config, node: NodeOptions, state: StateDirectory) -> bool:
+    """Return whether a starting node must begin with `old`, and leave `new` to a reload.
+
+    The node has no Plan yet, so this uses the GeoIP databases, the recent clients and the claims
+    that are saved in its state directory.
+    """
+    before = compile_plan(old, generation=0, region=None, geo=None)
+    after = compile_plan(new, generation=0, region=None, geo=None)
+    directory = node.config_directory
+    recent = saved_clients(state).sample(int(time.time() * 1000))
+    try:
+        refuse_large_changes(with_saved_databases(before, old, state), new, directory, recent)
+        if any(service.source for service in old.services.values()):
+            admissions = Admission(before, old.services), Admission(after, new.services)
+            refuse_lost_claims(*admissions, saved_claims(state), directory)
+    except ConfigError:
+        return True  # the reload logs the reason
+
+    # A reload waits until new host names resolve, but a start doesn't.
+    if node.role != "edge":
+        return False
+    return bool(unproven_aliases(before, after) or unproven_services(before, after))

@@ -192,13 +192,8 @@ def _needs_confirmation(old: Config, new: Config, node: NodeOptions, state: Stat
         return os.waitpid(pid, 0)[1] != 0
     refused = 1
     try:
-        from gslb.control.plans.plan_comparison import has_unproven_names, refuse_at_start  # noqa: PLC0415 - see above
-        from gslb.control.rollout.client_precheck import check_claims_at_start  # noqa: PLC0415 - see above
+        from gslb.control.rollout.client_precheck import needs_reload  # noqa: PLC0415 - see above
 
-        refuse_at_start(old, new, node.config_directory, state)
-        check_claims_at_start(old, new, node.config_directory, state)
-        refused = int(node.role == "edge" and has_unproven_names(old, new))
-    except ConfigError:
-        pass  # the node reloads once it is running, and logs the reason then
+        refused = int(needs_reload(old, new, node, state))
     finally:
         os._exit(refused)

@@ -124,5 +124,5 @@ def _zones_if_aliased(plan: Plan) -> Zones:
 
 
 def _has_address(zones: Zones, owner: bytes) -> bool:
-    responses = (resolve(zones, owner, kind, CLASS_IN) for kind in (A, AAAA))
-    return any(response.answer or response.steered is not None for response in responses)
+    answer = follow_alias(zones, owner)
+    return bool(answer.sets) or answer.service is not None
