@@ -29,7 +29,8 @@ CONNECT_S = 3.0
 WATCH_S = 10
 SILENCE_MAX_S = WATCH_S + 5.0
 PAGE_OBJECTS = 250
-PAGE_BYTES_MAX = 8 << 20  # unless it has only one object
+# Unless a page has only one object. Parsed, it may be 25 times as large, and no other task runs then.
+PAGE_BYTES_MAX = 2 << 20
 # Kubernetes accepts objects of up to 3 MiB, and writes a character such as "<" as six bytes.
 OBJECT_BYTES_MAX = 20 << 20
 MESSAGE_BYTES_MAX = 4096
@@ -114,7 +115,7 @@ class KubernetesClient:
             "timeoutSeconds": str(WATCH_S),
         }
         async with self._get(path, query) as response:
-            while line := await response.content.readline(max_line_length=OBJECT_BYTES_MAX):
+            while line := await _next_event(response):
                 event = parse_document(line)
                 item = event["object"]
                 if event["type"] == "ERROR":  # the response has already begun with the status 200
@@ -181,6 +182,14 @@ async def _read(response: aiohttp.ClientResponse, size_max: int) -> bytearray:
     while len(body) <= size_max and (chunk := await response.content.readany()):
         body += chunk
     return body
+
+
+async def _next_event(response: aiohttp.ClientResponse) -> bytes:
+    """Read one line of a watch, or no bytes at its end, which a proxy may cause at any time."""
+    try:
+        return await response.content.readline(max_line_length=OBJECT_BYTES_MAX)
+    except aiohttp.ClientPayloadError:
+        return b""
 
 
 async def _message(response: aiohttp.ClientResponse) -> str:

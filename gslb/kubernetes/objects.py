@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import lru_cache
+from itertools import islice
 from typing import Generic, NamedTuple, TypeVar
 
 from gslb.common.json_documents import JsonObject
@@ -25,6 +26,8 @@ ENTRIES_MAX = 20_000  # pairs of a host name and a backend
 ENDPOINTS_MAX = 200_000
 HOST_CHARACTERS_MAX = 255  # longer than any valid name
 STRINGS_CACHED = 4096
+_MESH_PARENTS = frozenset({"Service", "ServiceEntry"})  # the second is Istio's
+_RESPONDING_FILTERS = frozenset({"RequestRedirect", "ExtensionRef"})
 _LABEL_VALUE = re.compile(r"[A-Za-z0-9._-]{1,63}")
 
 
@@ -37,7 +40,9 @@ class ServiceName(NamedTuple):
 
 # Stands for a backend that a gateway can't use. No Service has this name, so it is never ready.
 UNRESOLVED = ServiceName("", "")
-# None is a backend other than a Service, such as a bucket. It has no endpoints to count.
+# Stands for a backend other than a Service, such as a bucket. It has no endpoints, and is ready.
+OPAQUE = ServiceName("", "opaque")
+# None is a response of the controller itself, such as a redirect.
 Backends = tuple[ServiceName | None, ...]
 
 
@@ -158,18 +163,22 @@ def _from_ingress(document: JsonObject) -> HostSource | None:
     spec = document["spec"]
     default_paths = [{"backend": spec.get("defaultBackend", {})}]
     hosts = []
-    for rule in spec.get("rules", ()):
+    # A tenant can write 250,000 rules. One more than the limit is enough for the table to refuse it.
+    named_rules = (rule for rule in spec.get("rules", ()) if rule.get("host"))
+    for rule in islice(named_rules, ENTRIES_MAX + 1):
         backends = [
             _ingress_backend(namespace, path["backend"])
             for path in rule.get("http", {}).get("paths") or default_paths
             if not path.get("path", "").startswith(CHALLENGE_PATH)
         ]
         if backends:
-            hosts.append((rule.get("host", ""), tuple(dict.fromkeys(backends))))
+            hosts.append((rule["host"], tuple(dict.fromkeys(backends))))
     return _source(document, hosts)
 
 
 def _ingress_backend(namespace: str, backend: JsonObject) -> ServiceName | None:
+    if "resource" in backend:
+        return OPAQUE
     service = backend.get("service")
     # With this port, the AWS Load Balancer Controller takes the name for an action, like a redirect.
     if service is None or service["port"].get("name") == "use-annotation":
@@ -182,16 +191,20 @@ def _from_route(document: JsonObject) -> HostSource | None:
     namespace, _, _ = _identity(document)
     spec = document["spec"]
     rules = [rule for rule in spec.get("rules", ()) if not _is_challenge(rule)]
-    gateways = _gateway_conditions(document)
+    gateways = [
+        parent for parent in spec.get("parentRefs", ()) if parent.get("kind") not in _MESH_PARENTS
+    ]
     if not rules or not gateways:
         return None
     backends: list[ServiceName | None] = []
     for rule in rules:
-        if rule.get("filters") and not rule.get("backendRefs"):  # such as a redirect
+        responds = any(each["type"] in _RESPONDING_FILTERS for each in rule.get("filters", ()))
+        if responds and not rule.get("backendRefs"):
             backends.append(None)
         backends += [_route_backend(namespace, reference) for reference in _used_references(rule)]
 
-    accepting = [each for each in gateways if each.get("Accepted") == "True"]
+    conditions = _gateway_conditions(document, gateways)
+    accepting = [each for each in conditions if each.get("Accepted") == "True"]
     if accepting and all(each.get("ResolvedRefs") == "False" for each in accepting):
         backends = _with_unresolved(backends, spec["rules"])
     unique = tuple(dict.fromkeys(backends))
@@ -210,11 +223,15 @@ def _with_unresolved(
     targets = set()
     for rule in rules:
         references = rule.get("backendRefs", [])
-        filters = (each for owner in (rule, *references) for each in owner.get("filters", ()))
+        filters = [each for owner in (rule, *references) for each in owner.get("filters", ())]
         has_mirror = any("requestMirror" in each for each in filters)
         if has_mirror or _is_challenge(rule) or references != _used_references(rule):
             return backends  # it may be one that serves no client
-        targets |= {(each.get("namespace"), each["name"], each.get("port")) for each in references}
+        extensions = (each["extensionRef"] for each in filters if "extensionRef" in each)
+        targets |= {
+            (each.get("kind"), each.get("namespace"), each["name"], each.get("port"))
+            for each in (*references, *extensions)
+        }
     return [UNRESOLVED] if len(targets) == 1 else [*backends, UNRESOLVED]
 
 
@@ -223,30 +240,27 @@ def _is_challenge(rule: JsonObject) -> bool:
     return all(path.startswith(CHALLENGE_PATH) for path in paths)
 
 
-def _gateway_conditions(route: JsonObject) -> list[dict[str, str]]:
+def _gateway_conditions(route: JsonObject, gateways: list[JsonObject]) -> list[dict[str, str]]:
     """Return the conditions of a route at each of its gateways, as their status by type.
 
-    A Service as the parent means a mesh. A controller may leave the status of a former parent.
+    A controller may leave the status of a former parent.
     """
 
     def identify(parent: JsonObject) -> tuple[str, str, str]:
         namespace = parent.get("namespace", route["metadata"]["namespace"])
         return parent.get("kind", "Gateway"), namespace, parent["name"]
 
-    parents = (
-        each for each in route["spec"].get("parentRefs", ()) if each.get("kind") != "Service"
-    )
-    gateways = set(map(identify, parents))
+    current = set(map(identify, gateways))
     return [
         {condition["type"]: condition["status"] for condition in status.get("conditions", ())}
         for status in route.get("status", {}).get("parents", ())
-        if identify(status["parentRef"]) in gateways
+        if identify(status["parentRef"]) in current
     ]
 
 
-def _route_backend(namespace: str, reference: JsonObject) -> ServiceName | None:
+def _route_backend(namespace: str, reference: JsonObject) -> ServiceName:
     if reference.get("group") or reference.get("kind", "Service") != "Service":
-        return None
+        return OPAQUE
     return ServiceName(_shared(reference.get("namespace", namespace)), _shared(reference["name"]))
 
 

@@ -396,6 +396,14 @@ def test_a_standby_without_endpoints_does_not_block_the_drain_of_a_region(new_cl
     assert (region_of(cluster), region_of(cluster, NEW)) == ("dublin", "virginia")
 
 
+def test_a_claim_for_the_wildcard_does_not_block_the_drain_of_a_region(new_cluster):
+    cluster, dublin, virginia = prepare(new_cluster)
+    dublin.claims, virginia.claims = [claim(APPS)], [claim(APPS, UNREADY)]
+    run(cluster)
+    assert f"no other region can serve {APPS};" in cluster.output("drain", "dublin")
+    assert region_of(cluster, NEW) == "dublin"
+
+
 def test_an_override_applies_to_one_claimed_name(new_cluster):
     cluster, dublin, _ = prepare(new_cluster)
     run(cluster)

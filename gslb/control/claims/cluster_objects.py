@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from gslb.control.claims.admission import FULL_SHARE_RATIO
 from gslb.control.claims.models import Backend, Claim
-from gslb.kubernetes.objects import EndpointSlice, HostSource
+from gslb.kubernetes.objects import OPAQUE, EndpointSlice, HostSource
 
 _READY = Backend(1, 1)
 _UNREADY = Backend(0, 0)
@@ -52,16 +52,16 @@ def claims_of(sources: Iterable[HostSource], counts: Mapping[_Service, Backend])
     by_age = sorted(sources, key=lambda source: (source.created, source.namespace, source.name))
     # Kubernetes knows nothing about the health of an ExternalName.
     external = {(source.namespace, source.name): _READY for source in by_age if source.is_external}
-    known = {**counts, **external}
+    known = {**counts, **external, OPAQUE: _READY}
 
     accepted = [source for source in by_age if not source.is_rejected]
     # For these hosts, a gateway has rejected the application's route, so at most a redirect works.
-    broken = set(_hosts_with_services(source for source in by_age if source.is_rejected))
-    broken.difference_update(_hosts_with_services(accepted))
+    broken = set(_hosts_with_backends(source for source in by_age if source.is_rejected))
+    broken.difference_update(_hosts_with_backends(accepted))
 
     for source in accepted:
         for host, services in source.hosts:
-            # Only Services count: a redirect to HTTPS must not make a dead name partly ready.
+            # A redirect to HTTPS doesn't count: it must not make a dead name partly ready.
             backends = tuple(known.get(service, _UNREADY) for service in services if service)
             # If all weights are 0, the route answers with errors.
             if not services or (source.namespace, host) in broken:
@@ -69,7 +69,7 @@ def claims_of(sources: Iterable[HostSource], counts: Mapping[_Service, Backend])
             yield Claim(host, source.namespace, backends)
 
 
-def _hosts_with_services(sources: Iterable[HostSource]) -> Iterator[tuple[str, str]]:
-    """Yield each host that has a Service among its backends, after its namespace."""
+def _hosts_with_backends(sources: Iterable[HostSource]) -> Iterator[tuple[str, str]]:
+    """Yield each host that has more than a redirect, after its namespace."""
     for source in sources:
         yield from ((source.namespace, host) for host, services in source.hosts if any(services))

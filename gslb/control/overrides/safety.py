@@ -53,19 +53,29 @@ class SafetyCheck:
         """
         if target.pool or action not in _EXCLUDING_ACTIONS:
             return ""
+        if action == "drain" and self.status.claims.keys() - {target.service}:
+            # A tenant must not be able to block a drain. It is harmless for a name without another
+            # ready region, whose clients stay; `DrainCost.stranded_names` lists such names.
+            return self._with_claims_of(target.service).violation(target, action)
+
         proposed = Overrides("probe")
         proposed.merge(self.current.rows(), self.now_ms)
         try:
             proposed.set(str(target), action, reason="", author="", now_ms=self.now_ms)
         except ValueError as error:
             raise ChangeRefused(str(error), 409, "target") from None
-        services = list(self._protected_services(target, action))
+        services = list(self._protected_services())
         return (
             self._check_configured_rules(proposed, target)
             or self._check_fences(proposed, services)
             or self._check_leaders(proposed, action)
             or self._check_last_region(proposed, services, target)
         )
+
+    def _with_claims_of(self, name: str) -> SafetyCheck:
+        """Return this check without the claims for all other names."""
+        claims = {name: self.status.claims[name]} if name in self.status.claims else {}
+        return replace(self, status=replace(self.status, claims=claims))
 
     def _check_configured_rules(self, proposed: Overrides, target: OverrideTarget) -> str:
         """Check the rules under the key `safety` of the configuration."""
@@ -147,17 +157,11 @@ class SafetyCheck:
                 )
         return ""
 
-    def _protected_services(self, target: OverrideTarget, action: str) -> Iterator[Service]:
-        """Yield the services, and claimed names as services of the regions that claim them.
-
-        A tenant must not be able to block the drain of a region. It is harmless for a name without
-        another ready region, whose clients stay; `DrainCost.stranded_names` lists such names.
-        """
+    def _protected_services(self) -> Iterator[Service]:
+        """Yield the services, and claimed names as services of the regions that claim them."""
         services = self.plan.services
         yield from (each for name, each in services.items() if name not in self.status.claims)
         for name, claims in self.status.claims.items():
-            if action == "drain" and name != target.service and name not in services:
-                continue
             if service := services.get(self.plan.service_of(name)):
                 claimants = {claim.region for claim in claims}
                 regions = tuple(region for region in service.regions if region.name in claimants)

@@ -26,7 +26,12 @@ class Dialogue:
 
     async def handle(self, request):
         self.requests.put_nowait(request)
-        return await self._responses.get()
+        response = await self._responses.get()
+        if response is None:
+            response = web.StreamResponse()
+            await response.prepare(request)
+            request.transport.close()
+        return response
 
     async def answer(self, *documents, status=200):
         text = "".join(json.dumps(document) + "\n" for document in documents)
@@ -34,6 +39,11 @@ class Dialogue:
 
     async def answer_with(self, body, status=200):
         self._responses.put_nowait(web.Response(status=status, body=body))
+        self.request = await self.requests.get()
+
+    async def cut_off(self):
+        """Begin the response, and close the connection, as a proxy does."""
+        self._responses.put_nowait(None)
         self.request = await self.requests.get()
 
     def names(self):
@@ -104,12 +114,24 @@ async def test_a_watch_continues_after_its_bookmark_with_the_new_token(api, tmp_
     assert api.request.headers["Authorization"] == "Bearer second"
 
 
+async def test_a_watch_that_is_cut_off_continues_without_a_list(api):
+    await api.answer(page("a"))
+    await api.answer(event("ADDED", route("b")))
+    await api.cut_off()
+    assert (api.request.query["resourceVersion"], api.reflector.problem) == ("2", "")
+
+
+async def test_a_list_that_is_cut_off_is_a_problem(api):
+    await api.cut_off()
+    assert api.reflector.problem not in {"", reflector.NOT_LISTED}
+
+
 async def test_a_malformed_object_hides_no_other_event(api):
     await api.answer(page("a", "b"))
     await api.answer(
         event("ADDED", route("bad") | {"spec": 7}),
         event("DELETED", route("a")),
-        event("MODIFIED", route("b") | {"status": {}}),
+        event("MODIFIED", route("b") | {"spec": {}}),
         event("ADDED", route("large") | {"padding": "x" * (3 << 20)}),
     )
     assert api.names() == ["large"]

@@ -6,8 +6,10 @@ import pytest
 
 from gslb.kubernetes.objects import (
     ENDPOINT_SLICES,
+    ENTRIES_MAX,
     HTTP_ROUTES,
     INGRESSES,
+    OPAQUE,
     SERVICES,
     SOLVER_LABEL,
     UNRESOLVED,
@@ -50,13 +52,20 @@ def test_an_object_that_claims_nothing(metadata):
     [
         ({"service": {"name": "web", "port": {"number": 80}}}, WEB),
         ({"service": {"name": "redirect", "port": {"name": "use-annotation"}}}, None),
-        ({"resource": {"kind": "Bucket", "name": "web"}}, None),
+        ({"resource": {"kind": "Bucket", "name": "web"}}, OPAQUE),
     ],
 )
 def test_a_rule_without_paths_has_the_default_backend(backend, expected):
     document = ingress("a")
     document["spec"] = {"defaultBackend": backend, "rules": [{"host": host("a")}, {}]}
     assert backends(INGRESSES, document) == (expected,)
+
+
+@pytest.mark.parametrize("count", [ENTRIES_MAX, 10 * ENTRIES_MAX])
+def test_an_ingress_is_converted_only_until_it_exceeds_the_limit(count):
+    document = ingress("a")
+    document["spec"]["rules"] = [{}] * count + [{"host": "a"}] * count
+    assert INGRESSES.convert(document).size == min(count, ENTRIES_MAX + 1)
 
 
 def test_the_backends_of_a_route():
@@ -69,18 +78,22 @@ def test_the_backends_of_a_route():
     )
     solver = {"matches": [{"path": {"value": CHALLENGE}}], "backendRefs": [{"name": "solver"}]}
     document["spec"]["rules"].append(solver)
-    assert backends(HTTP_ROUTES, document) == (WEB, ("other", "api"), None)
+    assert backends(HTTP_ROUTES, document) == (WEB, ("other", "api"), OPAQUE)
 
 
 def test_a_route_counts_only_if_a_gateway_has_accepted_it():
     new = route("a", {"name": "web"})
     del new["status"]
+    for document in (new, route("a", {"name": "web"}, accepted="False")):
+        assert HTTP_ROUTES.convert(document).is_rejected
+
+
+@pytest.mark.parametrize("kind", ["Service", "ServiceEntry"])
+def test_the_route_of_a_mesh_claims_nothing(kind):
     mesh = route("a", {"name": "web"})
-    mesh["status"]["parents"][0]["parentRef"]["kind"] = "Service"
-    mesh["spec"]["parentRefs"][0]["kind"] = "Service"
-    for document in (new, mesh):
-        assert HTTP_ROUTES.convert(document) is None
-    assert HTTP_ROUTES.convert(route("a", {"name": "web"}, accepted="False")).is_rejected
+    mesh["status"]["parents"][0]["parentRef"]["kind"] = kind
+    mesh["spec"]["parentRefs"][0]["kind"] = kind
+    assert HTTP_ROUTES.convert(mesh) is None
 
 
 @pytest.mark.parametrize(
@@ -95,10 +108,12 @@ def test_a_route_counts_only_if_a_gateway_has_accepted_it():
 def test_the_status_of_a_former_gateway_does_not_count(parents, counts):
     document = route("a", {"name": "web"})
     document["spec"]["parentRefs"] = parents
-    assert bool(HTTP_ROUTES.convert(document)) == counts
+    source = HTTP_ROUTES.convert(document)
+    assert (source is not None and not source.is_rejected) == counts
 
 
 MIRROR = {"filters": [{"type": "RequestMirror", "requestMirror": {"backendRef": {"name": "gone"}}}]}
+MIDDLEWARE = {"filters": [{"type": "ExtensionRef", "extensionRef": {"name": "gone"}}]}
 
 
 @pytest.mark.parametrize(
@@ -109,6 +124,8 @@ MIRROR = {"filters": [{"type": "RequestMirror", "requestMirror": {"backendRef": 
         ([{"name": "web"}, {"name": "web", "port": 81}], (WEB, UNRESOLVED)),
         ([{"name": "web"}, {"name": "gone", "weight": 0}], (WEB,)),
         ([{"name": "web", **MIRROR}], (WEB,)),
+        ([{"name": "web"}, {"name": "web", **MIDDLEWARE}], (WEB, UNRESOLVED)),
+        ([{"name": "web"}, {"name": "web", "kind": "ServiceImport"}], (WEB, OPAQUE, UNRESOLVED)),
     ],
 )
 def test_a_backend_that_the_gateway_cannot_resolve_is_not_ready(references, expected):

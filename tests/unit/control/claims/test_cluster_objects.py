@@ -70,6 +70,20 @@ def test_a_rejected_route_counts_only_if_a_redirect_would_hide_it():
     assert backends(rejected, redirect, ingress("a", "web")) == [(), ((1, 1),)]
 
 
+def test_a_backend_that_is_no_service_counts_as_ready():
+    other = {"name": "bucket", "kind": "Backend"}
+    (claim,) = claims(route("a", other, {"name": "missing"}))
+    assert claim.backends == ((1, 1), (0, 0))
+    (claim,) = claims(route("a", other), route("a", {"name": "web"}, accepted="False"))
+    assert claim.backends == ((1, 1),)
+
+
+def test_a_rule_that_only_changes_headers_serves_nothing():
+    document = route("a")
+    document["spec"]["rules"] = [{"filters": [{"type": "ResponseHeaderModifier"}]}]
+    assert [claim.backends for claim in claims(document)] == [((0, 0),)]
+
+
 def test_the_oldest_claim_comes_first():
     found = claims(ingress("a", "web"), ingress("b", "web", created="2020-01-01T00:00:00Z"))
     assert [claim.host for claim in found] == [host("b"), host("a")]
