@@ -415,7 +415,8 @@ def _wait_for_drain(urls: Mapping[str, str], target: str, timeout_s: float) -> i
     region, wait until the TTL has expired.
 
     Returns:
-        The exit code: 0 when the drain is complete, 1 on timeout or if the region isn't draining.
+        The exit code: 0 when the drain is complete. It is 1 on timeout, if the region isn't
+        draining, or if it keeps the clients of claimed names.
     """
     deadline = time.monotonic() + timeout_s
     with _progress.status("") as spinner:
@@ -442,13 +443,23 @@ def _wait_for_drain(urls: Mapping[str, str], target: str, timeout_s: float) -> i
                 text = escape(_describe_dns_drain(target, ends_in_s))
                 done = not ends_in_s
             if done:
-                _progress.print(text)
-                return EXIT_OK
+                return _report_end_of_drain(urls, target, text)
             if time.monotonic() >= deadline:
                 _progress.print(f"{text}\n[red]not done after {timeout_s:.0f} s[/]")
                 return EXIT_FAILURE
             spinner.update(text)
             time.sleep(POLL_S)
+
+
+def _report_end_of_drain(urls: Mapping[str, str], target: str, text: str) -> int:
+    """Print `text`, unless claimed names still send clients to the region. Return the exit code."""
+    _, cost = _drain_cost(urls, target, move_sessions=False, required=False)
+    if not cost.stranded_names:
+        _progress.print(text)
+        return EXIT_OK
+    names = some_names(cost.stranded_names)
+    _progress.print(f"[red]not done:[/] {escape(f'{target} keeps the clients of {names}')}")
+    return EXIT_FAILURE
 
 
 def _describe_dns_drain(target: str, ends_in_s: float) -> str:

@@ -5,6 +5,7 @@ CONTRIBUTING.md explains why this uses no client library.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import ssl
@@ -34,6 +35,9 @@ PAGE_BYTES_MAX = 2 << 20
 # Kubernetes accepts objects of up to 3 MiB, and writes a character such as "<" as six bytes.
 OBJECT_BYTES_MAX = 20 << 20
 MESSAGE_BYTES_MAX = 4096
+# A busy server responds with the status 429. Giving up would discard all earlier pages of a list.
+THROTTLED_RETRIES = 5
+THROTTLED_RETRY_S = 1.0  # the usual value of its Retry-After
 
 
 class KubernetesClient:
@@ -145,11 +149,7 @@ class KubernetesClient:
         """Send a request. Any failure, also while its body is parsed, is a KubernetesError."""
         url = self._url + path
         try:
-            token, tls = self._credentials()
-            headers = {"Authorization": f"Bearer {token}", "Accept": media_type}
-            async with self._session.get(
-                url, params=query, headers=headers, ssl=tls, allow_redirects=False
-            ) as response:
+            async with await self._send(url, query, media_type) as response:
                 if response.status != HTTPStatus.OK:
                     raise self._refusal(path, response.status, await _message(response))
                 yield response
@@ -159,6 +159,23 @@ class KubernetesClient:
             raise KubernetesError(f"{url}: {error}") from None
         except (ValueError, LookupError, TypeError, AttributeError) as error:
             raise KubernetesError(f"{url}: invalid response: {error}") from None
+
+    async def _send(
+        self, url: str, query: Mapping[str, str], media_type: str
+    ) -> aiohttp.ClientResponse:
+        """Return the first response that isn't throttled, or else the last one."""
+        retries = 0
+        while True:
+            token, tls = self._credentials()
+            headers = {"Authorization": f"Bearer {token}", "Accept": media_type}
+            response = await self._session.get(
+                url, params=query, headers=headers, ssl=tls, allow_redirects=False
+            )
+            if response.status != HTTPStatus.TOO_MANY_REQUESTS or retries == THROTTLED_RETRIES:
+                return response
+            response.release()
+            retries += 1
+            await asyncio.sleep(THROTTLED_RETRY_S)
 
     def _credentials(self) -> tuple[str, ssl.SSLContext]:
         """Read the token and the CA. The kubelet replaces both while the pod runs."""

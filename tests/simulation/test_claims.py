@@ -396,6 +396,28 @@ def test_a_standby_without_endpoints_does_not_block_the_drain_of_a_region(new_cl
     assert (region_of(cluster), region_of(cluster, NEW)) == ("dublin", "virginia")
 
 
+def test_a_drain_is_not_done_while_a_name_has_no_other_region(new_cluster):
+    cluster, _, virginia = prepare(new_cluster)
+    run(cluster)
+    cluster.output("drain", "virginia")
+    cluster.wait(600)
+    assert f"can serve {IN_VIRGINIA};" in cluster.output("drain", "virginia", "--dry-run")
+    output = cluster.output("drain", "virginia", "--wait", "80s", exit_code=1)
+    assert f"virginia keeps the clients of {IN_VIRGINIA}" in output
+
+    virginia.claims = [claim(IN_BOTH)]
+    cluster.wait(3)
+    assert "no more clients" in cluster.output("drain", "virginia", "--wait", "80s")
+
+
+def test_a_drain_does_not_send_the_clients_of_a_name_back_to_a_drained_region(new_cluster):
+    cluster, _, _ = prepare(new_cluster, region_count=3)
+    add_watcher(cluster, cluster.topology.regions[2], claim(NEW))
+    run(cluster)
+    cluster.output("drain", "dublin")
+    assert f"{IN_BOTH} would have no region" in cluster.output("drain", "virginia", exit_code=2)
+
+
 def test_a_claim_for_the_wildcard_does_not_block_the_drain_of_a_region(new_cluster):
     cluster, dublin, virginia = prepare(new_cluster)
     dublin.claims, virginia.claims = [claim(APPS)], [claim(APPS, UNREADY)]

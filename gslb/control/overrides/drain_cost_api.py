@@ -64,13 +64,14 @@ class DrainCosts(Component):
 
 
 def _stranded_names(plan: Plan, status: Status, target: OverrideTarget) -> list[str]:
-    """Return the claimed names whose last usable region is `target`."""
+    """Return the claimed names whose last usable region is `target`, also during its drain."""
     pattern = str(target)
 
-    def is_usable(service: str, claim: RegionClaim) -> bool:
+    def state_of(service: str, claim: RegionClaim) -> State:
+        if claim.readiness is ClaimReadiness.NONE:
+            return State.DOWN
         region = status.of(service, claim.region)
-        state = claim.forced or (region.state if region else State.UNKNOWN)
-        return claim.readiness is not ClaimReadiness.NONE and state in {State.UP, State.UNKNOWN}
+        return claim.forced or (region.state if region else State.UNKNOWN)
 
     def is_drained(name: str, service: str, region: str) -> bool:
         keys = region, service_key(service, region), service_key(name, region)
@@ -79,8 +80,12 @@ def _stranded_names(plan: Plan, status: Status, target: OverrideTarget) -> list[
     stranded = []
     for name, claims in status.claims.items():
         service = plan.service_of(name)
-        usable = [claim.region for claim in claims if is_usable(service, claim)]
-        if usable and all(is_drained(name, service, region) for region in usable):
+        leaving: set[State] = set()
+        staying: set[State] = set()
+        for claim in claims:
+            states = leaving if is_drained(name, service, claim.region) else staying
+            states.add(state_of(service, claim))
+        if leaving - {State.DOWN} and not staying & {State.UP, State.UNKNOWN}:
             stranded.append(name)
     return sorted(stranded)
 

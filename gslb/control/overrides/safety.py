@@ -13,7 +13,7 @@ from gslb.errors import ChangeRefused
 from gslb.health.overrides import WEIGHT, Overrides, SafetyRule, violated_rule
 from gslb.health.services.leadership import possible_leaders
 from gslb.model import Leadership, OverrideTarget, Plan, State, Status
-from gslb.model.steering import ClaimReadiness, Service
+from gslb.model.steering import ClaimReadiness, Claims, RegionClaim, Service
 from gslb.steering.restrictions import fenced_groups, follows_leader
 
 _EXCLUDING_ACTIONS = frozenset({"drain", "down", f"{WEIGHT}0"})  # actions that stop new clients
@@ -53,10 +53,11 @@ class SafetyCheck:
         """
         if target.pool or action not in _EXCLUDING_ACTIONS:
             return ""
-        if action == "drain" and self.status.claims.keys() - {target.service}:
-            # A tenant must not be able to block a drain. It is harmless for a name without another
-            # ready region, whose clients stay; `DrainCost.stranded_names` lists such names.
-            return self._with_claims_of(target.service).violation(target, action)
+        if action == "drain":
+            claims = self._claims_against_drain(target)
+            if len(claims) < len(self.status.claims):
+                narrowed = replace(self, status=replace(self.status, claims=claims))
+                return narrowed.violation(target, action)
 
         proposed = Overrides("probe")
         proposed.merge(self.current.rows(), self.now_ms)
@@ -72,10 +73,23 @@ class SafetyCheck:
             or self._check_last_region(proposed, services, target)
         )
 
-    def _with_claims_of(self, name: str) -> SafetyCheck:
-        """Return this check without the claims for all other names."""
-        claims = {name: self.status.claims[name]} if name in self.status.claims else {}
-        return replace(self, status=replace(self.status, claims=claims))
+    def _claims_against_drain(self, target: OverrideTarget) -> dict[str, Claims]:
+        """Return the claims that may block a drain, by name.
+
+        A tenant must not be able to block the drain of a region. It is harmless for a name without
+        another ready region, whose clients stay; `DrainCost.stranded_names` lists such names. But
+        if an operator has taken out a ready region, the clients could return to that one.
+        """
+
+        def is_withheld(name: str, claim: RegionClaim) -> bool:
+            is_ready = claim.readiness is not ClaimReadiness.NONE
+            return is_ready and self._is_taken_out(self.current, claim.region, name)
+
+        return {
+            name: claims
+            for name, claims in self.status.claims.items()
+            if name == target.service or any(is_withheld(name, claim) for claim in claims)
+        }
 
     def _check_configured_rules(self, proposed: Overrides, target: OverrideTarget) -> str:
         """Check the rules under the key `safety` of the configuration."""

@@ -82,6 +82,7 @@ async def api(tmp_path, monkeypatch):
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(server.port))
     monkeypatch.setattr(reflector, "RETRY_MIN_S", 0)
+    monkeypatch.setattr(client, "THROTTLED_RETRY_S", 0)
 
     connection = client.KubernetesClient()
     dialogue.reflector = cluster_reflector.ClusterReflector(connection, KIND, lambda: None)
@@ -119,6 +120,16 @@ async def test_a_watch_that_is_cut_off_continues_without_a_list(api):
     await api.answer(event("ADDED", route("b")))
     await api.cut_off()
     assert (api.request.query["resourceVersion"], api.reflector.problem) == ("2", "")
+
+
+async def test_a_throttled_request_is_repeated_but_not_forever(api):
+    await api.answer(page("a", more="next"))
+    await api.answer(status=429)
+    await api.answer(page("b"))
+    for _ in range(client.THROTTLED_RETRIES + 1):
+        assert (api.names(), api.reflector.problem) == (["a", "b"], "")
+        await api.answer(status=429)
+    assert "status 429" in api.reflector.problem
 
 
 async def test_a_list_that_is_cut_off_is_a_problem(api):
