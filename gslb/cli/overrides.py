@@ -453,7 +453,7 @@ def _wait_for_drain(urls: Mapping[str, str], target: str, timeout_s: float) -> i
 
 def _report_end_of_drain(urls: Mapping[str, str], target: str, text: str) -> int:
     """Print `text`, unless claimed names still send clients to the region. Return the exit code."""
-    _, cost = _drain_cost(urls, target, move_sessions=False, required=False)
+    _, cost = _drain_cost(urls, target, move_sessions=False, required=True)
     if not cost.stranded_names:
         _progress.print(text)
         return EXIT_OK

@@ -340,30 +340,6 @@ class Overrides(LwwMap[Override]):
         """Return the override that sets the state of a region, if there is one."""
         return latest_match(self.states(now_ms), region)
 
-    def exclusion_reason(self, region: str, health: State, now_ms: int, service: str = "") -> str:
-        """Explain why a region takes no new clients, or no new clients of `service`.
-
-        Returns:
-            A reason for messages: "drain", "down", "unhealthy" or "weight 0". It is empty if the
-            region does take new clients.
-        """
-        targets = [region, service_key(service, region)] if service else [region]
-
-        states = self.states(now_ms)
-        # An override for the service takes precedence over one for the region.
-        override = latest_match(states, targets[-1]) or latest_match(states, region)
-        if override is not None and override.action != "up":
-            return override.action
-        if override is None and health is State.DOWN:
-            return "unhealthy"
-
-        weights = self.weights(now_ms)
-        for target in targets:
-            override = latest_match(weights, target)
-            if override is not None and not override.weight:
-                return "weight 0"
-        return ""
-
 
 def latest_match(active: Iterable[Override], name: str) -> Override | None:
     """Return the last override that matches a region, a pool, a server or `service@region`.
@@ -407,6 +383,36 @@ class OverrideIndex:
         """Return the last override of a server, or else of its pool."""
         of_server = self.latest(str(OverrideTarget(region, pool, server)))
         return of_server or self.latest(str(OverrideTarget(region, pool)))
+
+
+class Exclusions:
+    """Which regions take no new clients at one moment. A lookup is cheap enough for each name."""
+
+    def __init__(self, overrides: Overrides, now_ms: int) -> None:
+        self._states = OverrideIndex(overrides.states(now_ms))
+        self._weights = OverrideIndex(overrides.weights(now_ms))
+
+    def reason(self, region: str, health: State, service: str = "") -> str:
+        """Explain why a region takes no new clients, or no new clients of `service`.
+
+        Returns:
+            A reason for messages: "drain", "down", "unhealthy" or "weight 0". It is empty if the
+            region does take new clients.
+        """
+        targets = [region, service_key(service, region)] if service else [region]
+
+        # An override for the service takes precedence over one for the region.
+        override = self._states.latest(targets[-1]) or self._states.latest(region)
+        if override is not None and override.action != "up":
+            return override.action
+        if override is None and health is State.DOWN:
+            return "unhealthy"
+
+        for target in targets:
+            override = self._weights.latest(target)
+            if override is not None and not override.weight:
+                return "weight 0"
+        return ""
 
 
 def matches(pattern: str, name: str) -> bool:

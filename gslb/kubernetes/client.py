@@ -9,9 +9,12 @@ import asyncio
 import contextlib
 import os
 import ssl
+import time
+from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Mapping
 from http import HTTPStatus
 from pathlib import Path
+from typing import NamedTuple
 
 import aiohttp
 from aiohttp.http import HttpProcessingError
@@ -38,6 +41,13 @@ MESSAGE_BYTES_MAX = 4096
 # A busy server responds with the status 429. Giving up would discard all earlier pages of a list.
 THROTTLED_RETRIES = 5
 THROTTLED_RETRY_S = 1.0  # the usual value of its Retry-After
+
+
+class WatchResult(NamedTuple):
+    """The version after a watch's changes, and the CPU time that they took, by namespace."""
+
+    version: str
+    cpu_s: dict[str, float]
 
 
 class KubernetesClient:
@@ -105,8 +115,8 @@ class KubernetesClient:
         selectors: Mapping[str, str],
         version: str,
         on_event: Callable[[str, JsonObject], None],
-    ) -> str:
-        """Pass the changes after `version` on for WATCH_S, and return the version after them.
+    ) -> WatchResult:
+        """Pass the changes after `version` on for WATCH_S.
 
         Raises:
             KubernetesError: With the status 410 if the server has forgotten `version`.
@@ -118,16 +128,19 @@ class KubernetesClient:
             "allowWatchBookmarks": "true",
             "timeoutSeconds": str(WATCH_S),
         }
+        cpu_s: dict[str, float] = defaultdict(float)
         async with self._get(path, query) as response:
             while line := await _next_event(response):
+                started_at = time.thread_time()
                 event = parse_document(line)
                 item = event["object"]
                 if event["type"] == "ERROR":  # the response has already begun with the status 200
                     raise self._refusal(path, item["code"], item.get("message", ""))
                 if event["type"] != "BOOKMARK":
                     on_event(event["type"], item)
+                    cpu_s[item["metadata"]["namespace"]] += time.thread_time() - started_at
                 version = item["metadata"]["resourceVersion"]
-        return version
+        return WatchResult(version, cpu_s)
 
     async def next_namespace(self, path: str, selectors: Mapping[str, str], version: str) -> str:
         """Return the namespace of the first change after `version`, or "". Raises KubernetesError.

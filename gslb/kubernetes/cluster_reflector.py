@@ -3,7 +3,8 @@
 Listing 100,000 objects takes a minute, during which a reflector applies no change. A namespace that
 exceeds its limit must be listed again and again, to find the objects that fit by now. So it gets a
 reflector of its own, until the next list of all namespaces. So does a namespace with an object that
-the API server can list, but can't send in a watch, because its `managedFields` are nested too deeply.
+the API server can list, but can't send in a watch, because its `managedFields` are nested too deeply,
+and one whose changes take too much CPU time.
 """
 
 from __future__ import annotations

@@ -29,6 +29,8 @@ MISSING_LISTS = 10
 # A server that can't encode an event ends the watch without an error, at every attempt. One that
 # shuts down does so only once.
 STALLED_WATCHES = 2
+# The changes of one namespace may take this much CPU time in one watch, before others would lag.
+NAMESPACE_CPU_MAX_S = WATCH_S / 5
 NOT_LISTED = "the list of objects is not complete yet"
 
 log = logging.getLogger("gslb.kubernetes")
@@ -38,7 +40,7 @@ class Reflector(Generic[T]):
     """Follows the objects of one kind, in one namespace or in all.
 
     Args:
-        isolate: Is called with a namespace that stalls the watch, and may `split_off` it.
+        isolate: Is called with a namespace that stalls or overloads the watch, and may `split_off` it.
 
     Attributes:
         objects: The last known objects.
@@ -118,10 +120,13 @@ class Reflector(Generic[T]):
             started_at = time.monotonic()
             fields = (f"metadata.namespace!={namespace}" for namespace in sorted(self.excluded))
             selectors = {"labelSelector": self._selector, "fieldSelector": ",".join(fields)}
-            version = await self._client.watch(self._path, selectors, self._version, self._apply)
+            version, cpu_s = await self._client.watch(
+                self._path, selectors, self._version, self._apply
+            )
             has_stalled = version == self._version and time.monotonic() < started_at + WATCH_S / 2
             self._version = version
             self._retry_s = RETRY_MIN_S
+            self._exclude_busy(cpu_s)
 
             stalled_watches = stalled_watches + 1 if has_stalled else 0
             if stalled_watches < STALLED_WATCHES:
@@ -131,6 +136,22 @@ class Reflector(Generic[T]):
             else:
                 self._log_stall()
                 return
+
+    def _exclude_busy(self, cpu_s: Mapping[str, float]) -> None:
+        """Try to isolate the namespaces whose changes delay those of the others."""
+        for namespace, used_s in cpu_s.items():
+            if used_s < NAMESPACE_CPU_MAX_S or namespace in self.excluded or self._isolate is None:
+                continue
+            self._isolate(namespace)
+            if not is_repeat("busy", self.kind.plural, namespace):
+                log.warning(
+                    "changes of %s in the namespace %s exceed the limit of %g s of CPU time in %d s",
+                    self.kind.plural,
+                    namespace,
+                    NAMESPACE_CPU_MAX_S,
+                    WATCH_S,
+                    extra={"is_isolated": namespace in self.excluded},
+                )
 
     async def _exclude_next_change(self, selectors: Mapping[str, str]) -> bool:
         """Try to isolate the namespace that stalls the watch, and return whether that worked."""

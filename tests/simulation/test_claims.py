@@ -417,6 +417,11 @@ def test_a_drain_does_not_send_the_clients_of_a_name_back_to_a_drained_region(ne
     cluster.output("drain", "dublin")
     assert f"{IN_BOTH} would have no region" in cluster.output("drain", "virginia", exit_code=2)
 
+    cluster.output("undrain", "dublin")
+    cluster.output("force", "down", f"{IN_BOTH}@dublin")
+    assert IN_BOTH in cluster.output("drain", "virginia")
+    assert region_of(cluster) == "virginia"
+
 
 def test_a_claim_for_the_wildcard_does_not_block_the_drain_of_a_region(new_cluster):
     cluster, dublin, virginia = prepare(new_cluster)

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 
 from gslb.common.text import some_names
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import WEIGHT, Overrides, SafetyRule, violated_rule
+from gslb.health.overrides import WEIGHT, Exclusions, Overrides, SafetyRule, violated_rule
 from gslb.health.services.leadership import possible_leaders
 from gslb.model import Leadership, OverrideTarget, Plan, State, Status
 from gslb.model.steering import ClaimReadiness, Claims, RegionClaim, Service
@@ -19,7 +20,7 @@ from gslb.steering.restrictions import fenced_groups, follows_leader
 _EXCLUDING_ACTIONS = frozenset({"drain", "down", f"{WEIGHT}0"})  # actions that stop new clients
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class SafetyCheck:
     """Checks a new override against the current state of the cluster.
 
@@ -59,12 +60,13 @@ class SafetyCheck:
                 narrowed = replace(self, status=replace(self.status, claims=claims))
                 return narrowed.violation(target, action)
 
-        proposed = Overrides("probe")
-        proposed.merge(self.current.rows(), self.now_ms)
+        overrides = Overrides("probe")
+        overrides.merge(self.current.rows(), self.now_ms)
         try:
-            proposed.set(str(target), action, reason="", author="", now_ms=self.now_ms)
+            overrides.set(str(target), action, reason="", author="", now_ms=self.now_ms)
         except ValueError as error:
             raise ChangeRefused(str(error), 409, "target") from None
+        proposed = Exclusions(overrides, self.now_ms)
         services = list(self._protected_services())
         return (
             self._check_configured_rules(proposed, target)
@@ -73,17 +75,22 @@ class SafetyCheck:
             or self._check_last_region(proposed, services, target)
         )
 
+    @cached_property
+    def _before(self) -> Exclusions:
+        return Exclusions(self.current, self.now_ms)
+
     def _claims_against_drain(self, target: OverrideTarget) -> dict[str, Claims]:
         """Return the claims that may block a drain, by name.
 
-        A tenant must not be able to block the drain of a region. It is harmless for a name without
-        another ready region, whose clients stay; `DrainCost.stranded_names` lists such names. But
-        if an operator has taken out a ready region, the clients could return to that one.
+        A name without another ready region doesn't: its clients stay, and a tenant could block any
+        drain with it. `DrainCost.stranded_names` lists such names. But if a ready region is drained
+        already, or has the weight 0, the clients could return to that one.
         """
 
         def is_withheld(name: str, claim: RegionClaim) -> bool:
             is_ready = claim.readiness is not ClaimReadiness.NONE
-            return is_ready and self._is_taken_out(self.current, claim.region, name)
+            reason = self._before.reason(claim.region, State.UP, name)
+            return is_ready and reason in {"drain", "weight 0"}
 
         return {
             name: claims
@@ -91,7 +98,7 @@ class SafetyCheck:
             if name == target.service or any(is_withheld(name, claim) for claim in claims)
         }
 
-    def _check_configured_rules(self, proposed: Overrides, target: OverrideTarget) -> str:
+    def _check_configured_rules(self, proposed: Exclusions, target: OverrideTarget) -> str:
         """Check the rules under the key `safety` of the configuration."""
         if target.service:  # these rules are about whole regions
             return ""
@@ -100,7 +107,7 @@ class SafetyCheck:
             self.rules, capacities, self._unavailable_regions(proposed, self.plan.regions)
         )
 
-    def _check_fences(self, proposed: Overrides, services: Iterable[Service]) -> str:
+    def _check_fences(self, proposed: Exclusions, services: Iterable[Service]) -> str:
         """Check that every fence keeps a region, since its clients can go nowhere else."""
         for service in services:
             if service.home:
@@ -115,7 +122,7 @@ class SafetyCheck:
                     )
         return ""
 
-    def _empties_fence(self, proposed: Overrides, regions: Collection[str], service: str) -> bool:
+    def _empties_fence(self, proposed: Exclusions, regions: Collection[str], service: str) -> bool:
         """Return whether `proposed` takes out the last of these regions.
 
         A region is the last one if all others are down or taken out. If it is down itself, only
@@ -124,10 +131,10 @@ class SafetyCheck:
         if not self._are_all_unavailable(proposed, regions, service):
             return False
         if self._are_all_taken_out(proposed, regions, service):
-            return not self._are_all_taken_out(self.current, regions, service)
-        return not self._are_all_unavailable(self.current, regions, service)
+            return not self._are_all_taken_out(self._before, regions, service)
+        return not self._are_all_unavailable(self._before, regions, service)
 
-    def _check_leaders(self, proposed: Overrides, action: str) -> str:
+    def _check_leaders(self, proposed: Exclusions, action: str) -> str:
         """Check that no service loses its leader, since its clients can go nowhere else.
 
         The health of its region doesn't matter: a leader keeps its clients while it is down, too.
@@ -136,7 +143,7 @@ class SafetyCheck:
             if action == "down" and len(leadership.passing) + len(leadership.unchecked) > 1:
                 continue  # this is how an operator chooses among several leaders
             for region in possible_leaders(leadership):
-                if self._is_taken_out(self.current, region, service):
+                if self._is_taken_out(self._before, region, service):
                     continue
                 if not self._is_taken_out(proposed, region, service):
                     continue
@@ -147,7 +154,7 @@ class SafetyCheck:
         return ""
 
     def _check_last_region(
-        self, proposed: Overrides, services: Iterable[Service], target: OverrideTarget
+        self, proposed: Exclusions, services: Iterable[Service], target: OverrideTarget
     ) -> str:
         """Check that every service keeps a region.
 
@@ -161,7 +168,7 @@ class SafetyCheck:
             if len(service.regions) < 2 and not is_claimed_target:
                 continue
             regions = [region.name for region in service.regions]
-            if self._are_all_unavailable(self.current, regions, service.name):
+            if self._are_all_unavailable(self._before, regions, service.name):
                 continue
             if self._are_all_unavailable(proposed, regions, service.name):
                 unavailable = self._unavailable_regions(proposed, regions, service.name)
@@ -192,27 +199,27 @@ class SafetyCheck:
         return State.UNKNOWN if status is None else status.state
 
     def _unavailable_regions(
-        self, overrides: Overrides, regions: Iterable[str], service: str = ""
+        self, overrides: Exclusions, regions: Iterable[str], service: str = ""
     ) -> dict[str, str]:
         """Return the regions that take no new clients (of `service`), each with the reason."""
         reasons = {}
         for name in regions:
             state = self._state(service, name)
-            if reason := overrides.exclusion_reason(name, state, self.now_ms, service):
+            if reason := overrides.reason(name, state, service):
                 reasons[name] = reason
         return reasons
 
     def _are_all_unavailable(
-        self, overrides: Overrides, regions: Collection[str], service: str
+        self, overrides: Exclusions, regions: Collection[str], service: str
     ) -> bool:
         return all(self._unavailable_regions(overrides, [region], service) for region in regions)
 
-    def _is_taken_out(self, overrides: Overrides, region: str, service: str) -> bool:
+    def _is_taken_out(self, overrides: Exclusions, region: str, service: str) -> bool:
         """Return whether `overrides` keep new clients from a region, even if it is healthy."""
-        return bool(overrides.exclusion_reason(region, State.UP, self.now_ms, service))
+        return bool(overrides.reason(region, State.UP, service))
 
     def _are_all_taken_out(
-        self, overrides: Overrides, regions: Iterable[str], service: str
+        self, overrides: Exclusions, regions: Iterable[str], service: str
     ) -> bool:
         return all(self._is_taken_out(overrides, region, service) for region in regions)
 

@@ -234,6 +234,19 @@ async def test_only_so_many_namespaces_are_isolated(api, monkeypatch):
     assert (len(api.names()), api.reflector.truncated) == (8, {"flood", "other"})
 
 
+async def test_only_a_namespace_whose_changes_take_too_long_is_isolated(api, monkeypatch, caplog):
+    await api.answer(page())
+    await api.answer(*(event("MODIFIED", route("a")) for _ in range(2000)))
+    assert api.request.query["fieldSelector"] == ""
+
+    monkeypatch.setattr(reflector, "NAMESPACE_CPU_MAX_S", 0)
+    await api.answer(event("ADDED", routes_of("flood", 1)[0]))
+    assert api.request.query["fieldSelector"] == "metadata.namespace!=flood"
+    assert (await api.flood.requests.get()).query["resourceVersion"] == "2"
+    assert api.names() == ["a", "flood-0"]
+    assert "httproutes in the namespace flood exceed the limit" in caplog.text
+
+
 async def stall(dialogue):
     for _ in range(reflector.STALLED_WATCHES):
         assert dialogue.request.headers["Accept"] == "application/json"
