@@ -417,6 +417,9 @@ def _wait_for_drain(urls: Mapping[str, str], target: str, timeout_s: float) -> i
     Returns:
         The exit code: 0 when the drain is complete. It is 1 on timeout, if the region isn't
         draining, or if it keeps the clients of claimed names.
+
+    Raises:
+        GslbError: No node can tell whether there are such names.
     """
     deadline = time.monotonic() + timeout_s
     with _progress.status("") as spinner:

@@ -32,6 +32,7 @@ CONNECT_S = 3.0
 # It also checks the rights only when a watch begins.
 WATCH_S = 10
 SILENCE_MAX_S = WATCH_S + 5.0
+EXPENSIVE_EVENT_S = 0.01  # of CPU time; an ordinary one takes 0.0002 s
 PAGE_OBJECTS = 250
 # Unless a page has only one object. Parsed, it may be 25 times as large, and no other task runs then.
 PAGE_BYTES_MAX = 2 << 20
@@ -115,8 +116,13 @@ class KubernetesClient:
         selectors: Mapping[str, str],
         version: str,
         on_event: Callable[[str, JsonObject], None],
+        *,
+        is_paced: bool,
     ) -> WatchResult:
         """Pass the changes after `version` on for WATCH_S.
+
+        With `is_paced`, it pauses after an expensive change for as long as that took. Other watches
+        read only one chunk in each turn of the event loop, so they need many turns in between.
 
         Raises:
             KubernetesError: With the status 410 if the server has forgotten `version`.
@@ -136,10 +142,15 @@ class KubernetesClient:
                 item = event["object"]
                 if event["type"] == "ERROR":  # the response has already begun with the status 200
                     raise self._refusal(path, item["code"], item.get("message", ""))
-                if event["type"] != "BOOKMARK":
-                    on_event(event["type"], item)
-                    cpu_s[item["metadata"]["namespace"]] += time.thread_time() - started_at
                 version = item["metadata"]["resourceVersion"]
+                if event["type"] == "BOOKMARK":
+                    continue
+                on_event(event["type"], item)
+
+                used_s = time.thread_time() - started_at
+                cpu_s[item["metadata"]["namespace"]] += used_s
+                if is_paced and used_s >= EXPENSIVE_EVENT_S:
+                    await asyncio.sleep(used_s)
         return WatchResult(version, cpu_s)
 
     async def next_namespace(self, path: str, selectors: Mapping[str, str], version: str) -> str:

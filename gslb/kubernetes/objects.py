@@ -273,7 +273,7 @@ def _from_service(document: JsonObject) -> HostSource | None:
         return None
     hosts = document["metadata"].get("annotations", {}).get(HOSTNAMES_ANNOTATION, "")
     backends = (ServiceName(namespace, name),)
-    return _source(document, [(host.strip(), backends) for host in hosts.split(",")])
+    return _source(document, [(host.strip(), backends) for host in hosts.split(",", ENTRIES_MAX)])
 
 
 def _from_slice(document: JsonObject) -> EndpointSlice | None:

@@ -66,6 +66,7 @@ class Reflector(Generic[T]):
         self._version = ""  # from which the next watch begins; "" if a list is needed
         self._retry_s = RETRY_MIN_S
         self._missing_lists = 0
+        self._is_split_off = False
         self.objects: ObjectTable[T] = ObjectTable(kind.size_max)
         self.problem = NOT_LISTED
         self.excluded: set[str] = set()
@@ -90,6 +91,7 @@ class Reflector(Generic[T]):
         other.objects = self.objects.split_off(namespace)
         other.problem = ""
         other._version = self._version
+        other._is_split_off = True
         self.excluded.add(namespace)
         return other
 
@@ -121,7 +123,7 @@ class Reflector(Generic[T]):
             fields = (f"metadata.namespace!={namespace}" for namespace in sorted(self.excluded))
             selectors = {"labelSelector": self._selector, "fieldSelector": ",".join(fields)}
             version, cpu_s = await self._client.watch(
-                self._path, selectors, self._version, self._apply
+                self._path, selectors, self._version, self._apply, is_paced=self._is_split_off
             )
             has_stalled = version == self._version and time.monotonic() < started_at + WATCH_S / 2
             self._version = version

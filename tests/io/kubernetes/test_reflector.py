@@ -4,6 +4,7 @@ import asyncio
 import json
 import ssl
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from aiohttp import web
@@ -245,6 +246,19 @@ async def test_only_a_namespace_whose_changes_take_too_long_is_isolated(api, mon
     assert (await api.flood.requests.get()).query["resourceVersion"] == "2"
     assert api.names() == ["a", "flood-0"]
     assert "httproutes in the namespace flood exceed the limit" in caplog.text
+
+
+async def test_only_an_isolated_namespace_pauses_after_an_expensive_change(api, monkeypatch):
+    pauses = asyncio.Queue()
+    monkeypatch.setattr(client, "asyncio", SimpleNamespace(sleep=pauses.put))
+    monkeypatch.setattr(client, "EXPENSIVE_EVENT_S", 0)
+    flood = routes_of("flood", 5)
+    await api.answer(page() | {"items": flood})
+    await api.answer(event("ADDED", route("a")))
+    assert pauses.qsize() == 0
+    await api.flood.requests.get()
+    await api.flood.answer(event("MODIFIED", flood[0]))
+    assert pauses.qsize() == 1
 
 
 async def stall(dialogue):

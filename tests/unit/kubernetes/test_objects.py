@@ -139,6 +139,13 @@ def test_only_a_load_balancer_claims_the_names_in_its_annotation():
     assert SERVICES.convert(service("web", annotations=names)) is None
 
 
+@pytest.mark.parametrize("count", [ENTRIES_MAX, 5 * ENTRIES_MAX])
+def test_an_annotation_is_split_only_until_it_exceeds_the_limit(count):
+    names = {"gslb/hostnames": ",".join("a" * count)}
+    source = SERVICES.convert(service("web", {"type": "LoadBalancer"}, annotations=names))
+    assert source.size == min(count, ENTRIES_MAX + 1)
+
+
 def test_an_endpoint_without_conditions_is_ready():
     item = ENDPOINT_SLICES.convert(endpoint_slice("web", {"addresses": ["10.0.0.1"]}))
     assert item.endpoints[0][1:] == ("10.0.0.1", "", True, False)
