@@ -117,7 +117,7 @@ class KubernetesClient:
         version: str,
         on_event: Callable[[str, JsonObject], None],
         *,
-        is_paced: bool,
+        is_paced: bool = False,
     ) -> WatchResult:
         """Pass the changes after `version` on for WATCH_S.
 
