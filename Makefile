@@ -32,7 +32,8 @@ SPEEDUPS := deploy/hatch_build.py gslb/edge/dns/_speedups.c
 # These tools are in .cache, so that `make demo` and `make test` don't install them.
 .cache/tools/.installed: .ci/requirements-tools.txt .ci/venv
 	@PYTHON="$(PYTHON)" .ci/venv .cache/tools
-	$(TOOLS)/python -m pip --quiet --disable-pip-version-check install --require-hashes --requirement $<
+	$(TOOLS)/python -m pip --quiet --disable-pip-version-check install --no-deps --require-hashes --requirement $<
+	$(TOOLS)/python -m pip check
 	@touch $@
 
 .cache/biome/.installed: .ci/biome/package.json .ci/biome/package-lock.json
@@ -198,8 +199,9 @@ soak: .venv/.tools  ## run a cluster under load for MINUTES, with a random fault
 simulate: .venv/.tools  ## run whole clusters on a virtual clock through random faults for MINUTES; SEED=7 replays one, SIMULATE=--help lists the options
 	$(BIN)/python -m tests.simulation $(if $(SEED),--seed $(SEED),--minutes $(MINUTES)) $(SIMULATE)
 
+# Wheels only: to build a package from source, pip would fetch the newest release of its build dependencies.
 LOCK := .cache/lock/bin/uv --quiet pip compile --upgrade --universal --generate-hashes --no-annotate \
-	--custom-compile-command "make lock"
+	--only-binary :all: --emit-build-options --custom-compile-command "make lock"
 lock:  ## lock the newest release of each package, with its hashes, in requirements*.txt
 	PYTHON="$(PYTHON)" .ci/venv .cache/lock
 	.cache/lock/bin/python -m pip --quiet install --upgrade uv

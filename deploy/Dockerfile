@@ -7,13 +7,14 @@ RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-de
 WORKDIR /src
 COPY requirements.txt ./
 RUN python -m venv /opt/gslb \
-    && /opt/gslb/bin/pip install --no-cache-dir --disable-pip-version-check --require-hashes -r requirements.txt
+    && /opt/gslb/bin/pip install --no-cache-dir --disable-pip-version-check --no-deps --require-hashes -r requirements.txt
 COPY pyproject.toml README.md LICENSE ./
 COPY deploy/hatch_build.py deploy/
 COPY gslb gslb
 COPY regions regions
 COPY data data
 RUN /opt/gslb/bin/pip install --no-cache-dir --disable-pip-version-check --no-deps --no-build-isolation . \
+    && /opt/gslb/bin/pip check \
     && /opt/gslb/bin/python -P -c 'import gslb.edge.dns._speedups' \
     && ln -s "$(/opt/gslb/bin/python -P -c 'from gslb.common.packaged_data import geo_database; print(geo_database())')" /opt/gslb/gslb-geo.mmdb
 

@@ -255,7 +255,24 @@ def test_contributing_explains_each_dependency_and_no_other() -> None:
 def test_the_lock_files_name_no_registry() -> None:
     """Everybody installs from the registry that their pip is set up for."""
     for file in (*ROOT.glob("requirements*.txt"), ROOT / ".ci/requirements-tools.txt"):
-        assert not re.search(r"://|^--?\w", file.read_text(), re.MULTILINE)
+        assert "://" not in file.read_text()
+
+
+def test_the_lock_files_allow_only_wheels() -> None:
+    """To build a package from source, pip would fetch build dependencies that are not locked."""
+    for file in (*ROOT.glob("requirements*.txt"), ROOT / ".ci/requirements-tools.txt"):
+        assert re.findall(r"^-.*", file.read_text(), re.MULTILINE) == ["--only-binary :all:"]
+
+
+def test_locked_installations_resolve_nothing_and_are_checked() -> None:
+    scripts = [ROOT / name for name in ("Makefile", ".ci/venv", "deploy/Dockerfile")]
+    for file in (*scripts, *ROOT.glob("docs/*.md"), *ROOT.glob(".github/workflows/*")):
+        text = file.read_text()
+        for command in re.findall(r"pip.*install.* (?:-r|--requirement) .*", text):
+            assert "--no-deps --require-hashes" in command, file
+            assert "pip check" in text, file
+        for command in re.findall(r"pip.*(?:install|wheel) .* \.(?!\S)", text):
+            assert "--no-deps --no-build-isolation" in command, file
 
 
 def test_only_the_warnings_of_our_own_modules_are_errors() -> None:
