@@ -461,7 +461,7 @@ def _report_end_of_drain(urls: Mapping[str, str], target: str, text: str) -> int
         _progress.print(text)
         return EXIT_OK
     names = some_names(cost.stranded_names)
-    _progress.print(f"[red]not done:[/] {escape(f'{target} keeps the clients of {names}')}")
+    _progress.print(f"[red]not done:[/] {escape(target)} keeps the clients of {escape(names)}")
     return EXIT_FAILURE
 
 

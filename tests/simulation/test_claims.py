@@ -654,3 +654,14 @@ def test_claims_that_change_all_the_time_arrive_and_do_not_fill_redis(new_cluste
         cluster.wait(0.5)
     assert region_of(cluster, f"25.{NEW}") == "virginia"
     assert len(cluster.programs["redis"].client().keys("*:claims:*")) < 10
+
+
+def test_a_region_that_no_service_uses_can_be_drained_and_awaited(new_cluster):
+    cluster, _, _ = prepare(new_cluster, region_count=3)
+    *used, unused = cluster.topology.regions
+    services = {name: {"regions": used} for name in (APPS, "www.example.com")}
+    cluster.file("gslb.yaml").update("services", **services)
+    start(cluster)
+    cluster.output("drain", unused)
+    cluster.wait(600)
+    assert "no more clients" in cluster.output("drain", unused, "--wait", "3s")

@@ -47,7 +47,8 @@ class DrainCosts(Component):
         status = with_own_region(plan, self._publisher.status)
         drained = _drained_pairs(plan, status.claims, target)
         recent = self._plans.recent.networks()
-        if not drained and not target.pool:
+        is_region = any(matches(str(target), region) for region in plan.regions)
+        if not drained and not is_region and not target.pool:
             raise ChangeRefused(
                 f"unknown target {str(target)!r}: it matches no region or service", 404, "target"
             )
