@@ -11,7 +11,7 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo check test test-all lint format reference lint-ci docs guards image screenshots bench compare-failures sessions clients drill-report simulate soak attack combinations differential failover-load apps testssl acme-faults kubernetes fuzz fuzz-codec fuzz-udp lock newest clean fresh oldest
+.PHONY: help .venv demo check test test-all lint format reference lint-ci docs guards image screenshots bench compare-failures sessions clients drill-report simulate soak attack combinations differential failover-load deployment apps testssl acme-faults kubernetes fuzz fuzz-codec fuzz-udp lock newest clean fresh oldest
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 18
@@ -159,6 +159,11 @@ differential: .venv/.tools  ## send generated legitimate load through nginx and 
 failover-load: .venv/.tools  ## kill a region with 5,000 busy TLS clients, which all reconnect at once; FAILOVER=--help lists the options
 	.ci/apt ip:iproute2
 	$(BIN)/python -m tests.differential.failover $(FAILOVER)
+
+deployment: .venv/.tools  ## run the tutorial's cluster on three continents through loss and power-offs; DEPLOYMENT=--up leaves it running, --help lists the options
+	.ci/apt ip:iproute2 nft:nftables systemd-analyze:systemd redis-server:redis-server nsd:nsd unbound:unbound \
+		pebble:pebble dig:bind9-dnsutils curl:curl
+	exec $(BIN)/python -m tests.lab.deployment $(DEPLOYMENT)
 
 apps: .venv/.tools  ## run git, S3, Django, etcd and a browser behind a region and the front door; APPS="--only git" runs some
 	.ci/apt ip:iproute2 curl:curl git:git lighttpd:lighttpd etcd:etcd-server etcdctl:etcd-client chromium:chromium \

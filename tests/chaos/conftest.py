@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.chaos.hosts import BOTH_EU, BOTH_US, NEW_YORK, Hosts, network_of
+from tests.chaos.hosts import BOTH_EU, BOTH_US, NEW_YORK, Hosts
 from tests.support.sandbox import until
 
 REGIONS = ("eu-west", "us-east")
@@ -17,7 +17,7 @@ REGIONS = ("eu-west", "us-east")
 def hosts(tmp_path_factory) -> Iterator[Hosts]:
     # drills measure how fast clients move
     hosts = Hosts(tmp_path_factory.mktemp("chaos"), REGIONS, timeout="2s")
-    with network_of(hosts):
+    with hosts.network:
         hosts.start_all()
         until(lambda: hosts.answers() == BOTH_EU, 20, "the cluster is ready")
         until(lambda: hosts.answers(NEW_YORK) == BOTH_US, 20, "clients in New York go to us-east")

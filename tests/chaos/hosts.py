@@ -6,6 +6,7 @@ The switch (tests/support/lossy_switch.py) drops and delays frames, so hosts see
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
 import os
 import secrets
@@ -24,8 +25,9 @@ import dns.query
 from gslb.admin import client
 from gslb.runtime.context import CLUSTER_KEY
 from gslb.tools.demo.clients import NoAnswer, get
-from tests.support.fork_server import MODULES, ForkedProcess
-from tests.support.network import end_group, inside, ip
+from tests.support.fork_server import MODULES
+from tests.support.lossy_switch import Link
+from tests.support.network import Network, end_group, inside
 from tests.support.sandbox import FORK_SERVER, ROOT
 from tests.support.small_geo import small_geo
 from tests.support.wrong_clock import clock_environment
@@ -85,7 +87,7 @@ class Hosts:
         timeout: str = "800ms",
     ) -> None:
         """`hosts` have no node. `workers` and `timeout` are the edges' workers and the time limit of probes."""
-        self.folder, self.tag = folder, f"gs{os.getpid() % 10_000}"
+        self.folder = folder
         self.edges, self.regions = ("edge-1", "edge-2"), regions
         self.names = (*self.edges, *regions, *hosts)
         self.key = secrets.token_hex(32)
@@ -106,61 +108,12 @@ class Hosts:
         self.own_files: dict[str, Path] = {}  # by node, instead of `regions/`
         self.clocks: dict[str, Path] = {}  # by node: see clock_environment
         self.environment: dict[str, str] = {}  # of all nodes
-        self.running: dict[str, subprocess.Popen[bytes] | ForkedProcess] = {}
-        self.rules: set[tuple[str, str]] = set()
-        self.switch: subprocess.Popen[bytes] | None = None
-
-    # Hosts
-
-    def up(self) -> None:
-        network = self.namespace("net")
-        ip("netns", "add", network)
-        for name in self.names:
-            space = self.namespace(name)
-            ip("netns", "add", space)
-            ip(
-                "link",
-                "add",
-                name,
-                "netns",
-                network,
-                "type",
-                "veth",
-                "peer",
-                "name",
-                "eth0",
-                "netns",
-                space,
-            )
-            ip("-n", network, "link", "set", name, "up")
-            ip("-n", space, "link", "set", "lo", "up")
-            ip("-n", space, "addr", "add", f"{ADDRESSES[name]}/24", "dev", "eth0")
-            ip("-n", space, "link", "set", "eth0", "up")
-        words = ("-m", "tests.support.lossy_switch", *(f"{name}={name}" for name in self.names))
-        self.switch = subprocess.Popen(
-            ["ip", "netns", "exec", network, sys.executable, *words],
-            cwd=ROOT,
-            stdin=subprocess.PIPE,
-            # its own share of the CPUs, as nodes have
-            stdout=subprocess.PIPE,
-            bufsize=0,
-            start_new_session=True,
-        )
-        assert self.switch.stdout is not None
-        assert self.switch.stdout.read(1) == b"\n"
-
-    def down(self) -> None:
-        for name in list(self.running):
-            self.kill(name)
-        if self.switch is not None:
-            self.switch.communicate(timeout=10)
-        for name in (*self.names, "net"):
-            subprocess.run(
-                ["ip", "netns", "del", self.namespace(name)], check=False, capture_output=True
-            )
+        addresses = {name: ADDRESSES[name] for name in self.names}
+        self.network = Network(folder, addresses, resolvers={}, lossy=True)
+        self.running = self.network.running  # the network ends them when it is removed
 
     def namespace(self, host: str) -> str:
-        return f"{self.tag}-{host}"
+        return self.network.namespace(host)
 
     # Processes
 
@@ -246,26 +199,12 @@ class Hosts:
         both: bool = True,
         loss: float = 0.0,
         delay_s: float = 0.0,
-        larger_than: int = 0,
     ) -> None:
-        """Drops and delays frames from `source` to `target`; with `both`, also those in the other direction.
-
-        Frames are lost only if they are `larger_than` this, in bytes.
-        """
-        assert self.switch is not None
-        assert self.switch.stdin is not None
-        assert self.switch.stdout is not None
-        for one, other in ((source, target), (target, source))[: 2 if both else 1]:
-            rule = {
-                "from": one,
-                "to": other,
-                "loss": loss,
-                "delay_s": delay_s,
-                "larger_than": larger_than,
-            }
-            self.switch.stdin.write(json.dumps(rule).encode() + b"\n")
-            assert self.switch.stdout.read(1) == b"\n"
-            self.rules.add((one, other))
+        """Drops and delays frames from `source` to `target`; with `both`, also those in the other direction."""
+        link = Link(loss=loss, delay_s=delay_s)
+        self.network.set_links({(source, target): link})
+        if both:
+            self.network.set_links({(target, source): link})
 
     def cut(self, source: str, target: str, *, both: bool = True) -> None:
         """Drops all frames from `source` to `target`; with `both`, also those in the other direction."""
@@ -273,15 +212,11 @@ class Hosts:
 
     def lose_large_packets(self, source: str, target: str) -> None:
         """As a tunnel with a small MTU behind a firewall that drops ICMP."""
-        # else many packets are one frame
-        ip("-n", self.namespace(source), "link", "set", "eth0", "gso_max_segs", "1")
-        self.impair(source, target, both=False, loss=1.0, larger_than=1200)
+        self.network.set_links({(source, target): Link(loss=1.0, larger_than_bytes=1200)})
 
     def heal(self) -> None:
         """Ends all faults of the network, and resumes frozen processes."""
-        for one, other in tuple(self.rules):
-            self.impair(one, other, both=False)
-        self.rules.clear()
+        self.network.set_links(dict.fromkeys(itertools.permutations(self.names, 2), Link()))
         for name in self.running:
             self.signal(name, signal.SIGCONT)
 
@@ -333,13 +268,3 @@ class Hosts:
         }
         with self.on(host):
             client.request_json(self.admin(host), "/overrides", method="POST", body=request)
-
-
-@contextlib.contextmanager
-def network_of(hosts: Hosts) -> Iterator[None]:
-    """Makes the network of the hosts, and removes it and them."""
-    try:
-        hosts.up()
-        yield
-    finally:
-        hosts.down()

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import argparse
 import random
-import subprocess
 import sys
 import tempfile
 import time
@@ -20,6 +19,7 @@ from gslb.cli.options import exit_on_signals
 from tests.chaos.clients import Clients
 from tests.chaos.faults import Faults
 from tests.chaos.hosts import BERLIN, MUMBAI, NEW_YORK, Hosts
+from tests.support import needs
 from tests.support.sandbox import until
 
 REGIONS = ("eu-west", "us-east", "ap-south")
@@ -94,25 +94,26 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=30.0)
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(10_000))
     options = parser.parse_args()
+    if not needs.is_available("namespaces"):
+        parser.error(f"the soak test needs {needs.description('namespaces')}")
     print(f"seed {options.seed}, {options.minutes:g} minutes", flush=True)
     with tempfile.TemporaryDirectory() as folder:
         hosts = Hosts(Path(folder), REGIONS, "clients", workers=2)
         clients = Clients(hosts, options.seed)
         faults = Faults(hosts, clients, options.seed)
         try:
-            hosts.up()
-            faults.prepare()
-            expected = tuple((region, region) for region in REGIONS)
-            until(
-                lambda: tuple(hosts.answers(one) for one in (BERLIN, NEW_YORK, MUMBAI)) == expected,
-                60,
-                "the start",
-            )
-            failed = soak(hosts, clients, faults, options.minutes, options.seed)
-        except subprocess.CalledProcessError as error:
-            sys.exit(f"no network namespaces here (they need root): {error.stderr!r}")
+            with hosts.network:
+                faults.prepare()
+                expected = tuple((region, region) for region in REGIONS)
+                until(
+                    lambda: (
+                        tuple(hosts.answers(one) for one in (BERLIN, NEW_YORK, MUMBAI)) == expected
+                    ),
+                    60,
+                    "the start",
+                )
+                failed = soak(hosts, clients, faults, options.minutes, options.seed)
         finally:
-            hosts.down()
             faults.unmount()
     print(f"{'failed' if failed else 'passed'}; repeat it with SEED={options.seed}")
     return failed

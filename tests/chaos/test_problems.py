@@ -24,7 +24,7 @@ from gslb.health.overrides import Overrides
 from gslb.runtime.clock import NodeClock
 from gslb.store.directory import StateDirectory
 from gslb.tools.demo.clients import get
-from tests.chaos.hosts import ADDRESSES, Hosts, network_of
+from tests.chaos.hosts import ADDRESSES, Hosts
 from tests.support.certificates import Authority
 from tests.support.constants import constants_environment
 from tests.support.network import ip
@@ -271,7 +271,7 @@ class Clients:
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory) -> Iterator[Cluster]:
     made = Cluster(tmp_path_factory.mktemp("problems"))
-    with network_of(made):
+    with made.network:
         made.start_with_faults()
         yield made
 

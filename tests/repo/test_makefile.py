@@ -131,6 +131,7 @@ def test_ci_holds_every_commit_to_all_of_it_and_ends_with_the_tests() -> None:
         "make attack ATTACK=--short",
         "make differential DIFFERENTIAL=--ci",
         "make failover-load FAILOVER=--short",
+        "make deployment DEPLOYMENT=--short",
         "make test-all PYTEST=--require-programs  # includes the tests of `make test`",
     ]
 

@@ -1,9 +1,8 @@
-"""An Ethernet switch in user space that drops and delays frames: the network of tests/chaos, as netem may be missing.
+"""An Ethernet switch in user space that drops and delays frames, as netem may be missing. `Network` starts it.
 
 `python -m tests.support.lossy_switch HOST=INTERFACE …` forwards frames between interfaces until its standard input
-ends. An input line such as `{"from": "a", "to": "b", "loss": 0.3, "delay_s": 0.1}` sets the rule for frames from one
-host to another; `"larger_than": 1200` loses only frames with more bytes. The switch answers with an empty line when the
-rule is active.
+ends. An input line such as `[["a", "b", {"loss": 0.3}]]` sets the `Link` from one host to another. The switch answers
+with an empty line when all links of the line are active.
 """
 
 from __future__ import annotations
@@ -16,14 +15,29 @@ import selectors
 import socket
 import sys
 import time
+from collections import defaultdict
+from dataclasses import dataclass
 
 # virtio's header, Ethernet's, and what one segmentation offload can hold
 FRAME_MAX_BYTES = 10 + 14 + 65_536
 QUEUE_MAX = 10_000  # delayed frames; more are dropped, as in a real switch
+RECEIVE_BUFFER_BYTES = 4 << 20  # so that a burst is not lost while the switch waits for a CPU
+ETHERTYPE_ARP = b"\x08\x06"
 ETH_P_ALL = 3
+SO_RCVBUFFORCE = 33
 SOL_PACKET = 263
 PACKET_VNET_HDR = 15
 PACKET_IGNORE_OUTGOING = 23
+
+
+@dataclass(frozen=True)
+class Link:
+    """What happens to the frames from one host to another."""
+
+    loss: float = 0.0  # a probability
+    delay_s: float = 0.0
+    jitter_s: float = 0.0  # the delay varies by up to this much, in both directions
+    larger_than_bytes: int = 0  # only larger frames are lost
 
 
 def _open(interface: str) -> socket.socket:
@@ -31,27 +45,27 @@ def _open(interface: str) -> socket.socket:
     opened = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
     opened.setsockopt(SOL_PACKET, PACKET_VNET_HDR, 1)
     opened.setsockopt(SOL_PACKET, PACKET_IGNORE_OUTGOING, 1)
+    opened.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES)
     opened.bind((interface, ETH_P_ALL))
     opened.setblocking(False)
     return opened
 
 
 class LossySwitch:
-    """Learns the port of each MAC address, applies the rules, and queues delayed frames."""
+    """Learns the port of each MAC address, and drops or delays frames as their link requires."""
 
     def __init__(self, ports: dict[str, socket.socket], seed: int) -> None:
         self._ports = ports
         self._random = random.Random(seed)
         self._port_of: dict[bytes, str] = {}
-        self._rules: dict[tuple[str, str], tuple[float, float, int]] = {}
+        self._links = defaultdict[tuple[str, str], Link](Link)
+        self._last_due = defaultdict[tuple[str, str], float](float)
         self._delayed: list[tuple[float, int, str, bytes]] = []
         self._count = 0
 
-    def set_rule(self, line: str) -> None:
-        """Sets the rule for frames from one host to another."""
-        rule = json.loads(line)
-        numbers = rule.get("loss", 0.0), rule.get("delay_s", 0.0), rule.get("larger_than", 0)
-        self._rules[rule["from"], rule["to"]] = numbers
+    def set_links(self, line: str) -> None:
+        for source, target, settings in json.loads(line):
+            self._links[source, target] = Link(**settings)
 
     def receive(self, source: str, now: float) -> None:
         """Reads all frames that arrived on one port."""
@@ -67,13 +81,22 @@ class LossySwitch:
             for port in (
                 [target_port] if target_port else [port for port in self._ports if port != source]
             ):
-                loss, delay_s, larger_than = self._rules.get((source, port), (0.0, 0.0, 0))
-                if (self._random.random() < loss and len(frame) > larger_than) or len(
-                    self._delayed
-                ) >= QUEUE_MAX:
-                    continue
-                self._count += 1
-                heapq.heappush(self._delayed, (now + delay_s, self._count, port, frame))
+                self._forward(frame, source, port, now)
+
+    def _forward(self, frame: bytes, source: str, target: str, now: float) -> None:
+        due = now
+        # ARP doesn't cross the Internet. Losing it would turn silence into "No route to host".
+        if frame[22:24] != ETHERTYPE_ARP:
+            link = self._links[source, target]
+            if self._random.random() < link.loss and len(frame) > link.larger_than_bytes:
+                return
+            due += link.delay_s + self._random.uniform(-link.jitter_s, link.jitter_s)
+            # Real jitter comes from queues, which keep the order. TCP takes reordering for loss.
+            due = max(due, self._last_due[source, target])
+            self._last_due[source, target] = due
+        if len(self._delayed) < QUEUE_MAX:
+            self._count += 1
+            heapq.heappush(self._delayed, (due, self._count, target, frame))
 
     def send_due(self, now: float) -> float | None:
         """Sends the frames that are due; returns the seconds until the next one, None if there is none."""
@@ -97,19 +120,17 @@ def main() -> None:
         for host, opened in ports.items():
             selector.register(opened, selectors.EVENT_READ, host)
         selector.register(0, selectors.EVENT_READ)
-        os.write(1, b"\n")
         wait_s: float | None = None
         while True:
             for key, _ in selector.select(wait_s):
                 if key.data is not None:
                     switch.receive(key.data, time.monotonic())
                     continue
-                received = os.read(0, 65_536)
-                if not received:
+                line = sys.stdin.readline()
+                if not line:
                     return
-                for line in received.decode().splitlines():
-                    switch.set_rule(line)
-                    os.write(1, b"\n")
+                switch.set_links(line)
+                os.write(1, b"\n")
             wait_s = switch.send_due(time.monotonic())
 
 

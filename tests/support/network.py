@@ -3,22 +3,37 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
+import json
 import os
 import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Self
 
 import pytest
 
 from tests.support.fork_server import ForkedProcess, join_network
+from tests.support.lossy_switch import Link
 from tests.support.needs import FULL_PATH
-from tests.support.sandbox import FORK_SERVER, until
+from tests.support.sandbox import FORK_SERVER, ROOT, until
 
 PATH = f"{Path(sys.executable).parent}:{FULL_PATH}"
+
+# Each host behind NAT has a router of its own, so all can have the same private addresses.
+_PRIVATE_ADDRESS = "10.77.0.5"
+_GATEWAY = "10.77.0.1"
+# As at a cloud provider, a host also reaches itself at its public address. The router never responds itself.
+_NAT_RULES = """
+table ip nat {{
+    chain inbound {{ type nat hook prerouting priority -100; ip daddr {public} dnat to {private}; }}
+    chain outbound {{ type nat hook postrouting priority 100; ip saddr {private} snat to {public}; }}
+    chain input {{ type filter hook input priority 0; policy drop; }}
+}}
+"""
 
 
 def ip(*args: str) -> None:
@@ -62,13 +77,27 @@ class Network:
     """`with Network(folder, {"edge-1": "192.0.2.1"}, resolver="192.0.2.9") as network: network.run("edge-1", "dig")`"""
 
     def __init__(
-        self, folder: Path, addresses: Mapping[str, str], resolvers: Mapping[str, str]
+        self,
+        folder: Path,
+        addresses: Mapping[str, str],
+        resolvers: Mapping[str, str],
+        *,
+        lossy: bool = False,
+        behind_nat: Collection[str] = (),
     ) -> None:
-        """`resolvers`: by host the address that its /etc/resolv.conf has."""
+        """`resolvers`: by host the address that its /etc/resolv.conf has.
+
+        A `lossy` network has a slower switch, which supports `set_links`. The hosts `behind_nat` have only a private
+        address, which a router translates 1:1.
+        """
         self.folder = folder
         self.addresses = addresses
         self.resolvers = resolvers
-        self._tag = f"gn{os.getpid() % 100_000}"
+        self._tag = f"gn{os.getpid()}"
+        self._lossy = lossy
+        self._behind_nat = behind_nat
+        self._switch: subprocess.Popen[bytes] | None = None
+        self._namespaces: set[str] = set()
         self.running: dict[str, subprocess.Popen[bytes] | ForkedProcess] = {}
 
     def __enter__(self) -> Self:
@@ -82,47 +111,100 @@ class Network:
         return self
 
     def _up(self) -> None:
-        switch = self.namespace("switch")
-        ip("netns", "add", switch)
-        ip("-n", switch, "link", "add", "switch", "type", "bridge")
-        ip("-n", switch, "link", "set", "switch", "up")
-        for number, (host, address) in enumerate(self.addresses.items()):
-            space = self.namespace(host)
-            port = f"port{number}"
-            files = Path("/etc/netns", space)  # `ip netns exec` mounts these over /etc
+        switch = self._add_namespace("switch")
+        ports = {host: f"port{number}" for number, host in enumerate(self.addresses)}
+        for host, port in ports.items():
+            if host in self._behind_nat:
+                self._add_router(host, port)
+                self._add_private_host(host)
+            else:
+                self._add_public_host(host, self.addresses[host], port)
+            files = Path(
+                "/etc/netns", self.namespace(host)
+            )  # `ip netns exec` mounts these over /etc
             files.mkdir(parents=True)
             (files / "resolv.conf").write_text(
                 f"nameserver {self.resolvers[host]}\n" if host in self.resolvers else ""
             )
-            ip("netns", "add", space)
-            ip(
-                "link",
-                "add",
-                port,
-                "netns",
-                switch,
-                "type",
-                "veth",
-                "peer",
-                "name",
-                "eth0",
-                "netns",
-                space,
-            )
-            ip("-n", switch, "link", "set", port, "master", "switch", "up")
-            ip("-n", space, "link", "set", "lo", "up")
-            ip("-n", space, "addr", "add", f"{address}/32", "dev", "eth0")
-            ip("-n", space, "link", "set", "eth0", "up")
-            ip("-n", space, "route", "add", "default", "dev", "eth0")
+        if self._lossy:
+            self._start_lossy_switch(ports)
+            return
+        ip("-n", switch, "link", "add", "switch", "up", "type", "bridge")
+        for port in ports.values():
+            ip("-n", switch, "link", "set", port, "master", "switch")
+
+    def _add_namespace(self, host: str) -> str:
+        space = self.namespace(host)
+        self._namespaces.add(space)
+        ip("netns", "add", space)
+        ip("-n", space, "link", "set", "lo", "up")
+        return space
+
+    def _add_host(self, host: str, prefix: str, uplink: str, port: str) -> None:
+        """Makes a namespace whose eth0 is connected to a new `port` in the namespace `uplink`."""
+        space = self._add_namespace(host)
+        ip("-n", uplink, "link", "add", port, "type", "veth", "peer", "eth0", "netns", space)
+        ip("-n", uplink, "link", "set", port, "up")
+        ip("-n", space, "addr", "add", prefix, "dev", "eth0")
+        ip("-n", space, "link", "set", "eth0", "up")
+        if self._lossy:
+            # With segmentation offload, the switch would see up to 64 KiB as one frame.
+            ip("-n", space, "link", "set", "eth0", "gso_max_segs", "1")
+
+    def _add_public_host(self, host: str, address: str, port: str) -> None:
+        self._add_host(host, f"{address}/32", self.namespace("switch"), port)
+        ip("-n", self.namespace(host), "route", "add", "default", "dev", "eth0")
+
+    def _add_router(self, host: str, port: str) -> None:
+        router = f"{host}-router"
+        self._add_public_host(router, self.addresses[host], port)
+        rules = _NAT_RULES.format(public=self.addresses[host], private=_PRIVATE_ADDRESS)
+        self.run(router, "nft", rules).check_returncode()
+        with inside(self.namespace(router)):
+            Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
+            # Otherwise, late retransmissions are not translated.
+            Path("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal").write_text("1")
+
+    def _add_private_host(self, host: str) -> None:
+        router = self.namespace(f"{host}-router")
+        self._add_host(host, f"{_PRIVATE_ADDRESS}/24", router, "lan")
+        ip("-n", router, "addr", "add", f"{_GATEWAY}/24", "dev", "lan")
+        ip("-n", self.namespace(host), "route", "add", "default", "via", _GATEWAY)
+
+    def _start_lossy_switch(self, ports: Mapping[str, str]) -> None:
+        arguments = [f"{host}={port}" for host, port in ports.items()]
+        command = (sys.executable, "-m", "tests.support.lossy_switch", *arguments)
+        self._switch = subprocess.Popen(
+            self._command("switch", command),
+            cwd=ROOT,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            start_new_session=True,  # for its own share of the CPUs, as nodes have
+        )
+        self.set_links({})  # waits until it has started
 
     def __exit__(self, *_: object) -> None:
         for name in list(self.running):
             self.stop(name)
-        for host in (*self.addresses, "switch"):
-            subprocess.run(
-                ["ip", "netns", "del", self.namespace(host)], check=False, capture_output=True
-            )
-            shutil.rmtree(Path("/etc/netns", self.namespace(host)), ignore_errors=True)
+        if self._switch is not None:
+            self._switch.communicate(timeout=60)
+        for space in self._namespaces:
+            subprocess.run(["ip", "netns", "del", space], check=False, capture_output=True)
+            shutil.rmtree(Path("/etc/netns", space), ignore_errors=True)
+
+    def set_links(self, links: Mapping[tuple[str, str], Link]) -> None:
+        """Changes these links, each from one host to another, at the same moment."""
+        assert self._switch is not None, "the network is not lossy"
+        rows = [(*hosts, dataclasses.asdict(link)) for hosts, link in links.items()]
+        self._switch.stdin.write(json.dumps(rows).encode() + b"\n")
+        self._switch.stdin.flush()
+        assert self._switch.stdout.readline() == b"\n"
+
+    def reset_host(self, host: str) -> None:
+        """Gives a host behind NAT a new network stack, which knows no connections, as after a reboot."""
+        ip("-n", self.namespace(host), "link", "del", "eth0")
+        ip("netns", "del", self.namespace(host))
+        self._add_private_host(host)
 
     def namespace(self, host: str) -> str:
         return f"{self._tag}-{host.replace(' ', '-')}"

@@ -19,21 +19,27 @@ class Pebble:
     """`with Pebble(folder, dns_port) as pebble: … pebble.url …`; its API's certificate is signed by `ca`."""
 
     def __init__(
-        self, folder: Path, dns: tuple[str, int], *, faults: bool = False, mac_key: str = ""
+        self,
+        folder: Path,
+        dns: tuple[str, int],
+        *,
+        faults: bool = False,
+        mac_key: str = "",
+        address: str = "127.0.0.1",
     ) -> None:
         """With `faults`, it rejects nonces and delays validations. `mac_key` is that of the account `kid-1`."""
         authority = Authority(folder)
-        issued = authority.issue("localhost", "127.0.0.1")
+        issued = authority.issue("localhost", address)
         port = free_port()
-        self.url = f"https://127.0.0.1:{port}/dir"
+        self.url = f"https://{address}:{port}/dir"
         self.ca = authority.file
         self._config = folder / "pebble.json"
         self._log = folder / "pebble.log"
         self._dns = dns
         self._faults = faults
-        self._management = f"127.0.0.1:{free_port()}"
+        self._management = f"{address}:{free_port()}"
         config = {
-            "listenAddress": f"127.0.0.1:{port}",
+            "listenAddress": f"{address}:{port}",
             "managementListenAddress": self._management,
             "certificate": str(issued.certificate),
             "privateKey": str(issued.key),

@@ -1,7 +1,8 @@
 """Hosts of a `Network` that run a real systemd, with gslb installed in /opt/gslb as docs/deploy.md describes.
 
 Each is a container. Its root is an overlay of this machine's, so it can change any file, and nothing remains. It boots
-only the journal. `ssh` and `scp` for these hosts are small scripts, and the user there is root.
+only the journal and the units that were enabled on it. `ssh` and `scp` for these hosts are small scripts, and the user
+there is root.
 """
 
 from __future__ import annotations
@@ -10,7 +11,6 @@ import compileall
 import contextlib
 import os
 import shlex
-import signal
 import subprocess
 import sys
 import sysconfig
@@ -29,9 +29,8 @@ HOME = "/srv/operator"
 # Runs in the new namespaces. The units hide home directories and /tmp, so Python and gslb are mounted below /opt.
 _BOOT = r"""
 set -eu
-mount -t tmpfs tmpfs "$LAYERS"
 cd "$LAYERS"
-mkdir upper work root
+mkdir -p upper work root
 mount -t overlay overlay -o lowerdir=/,upperdir=upper,workdir=work root
 cd root
 share() { mkdir -p "$2"; mount --bind -o ro "$1" "$2"; }
@@ -40,7 +39,7 @@ mount -t proc proc proc
 mount --bind -o ro proc/sys proc/sys
 mount -t sysfs -o ro sysfs sys
 mount -t cgroup2 cgroup2 sys/fs/cgroup
-for name in dev run tmp opt etc/systemd; do mount -t tmpfs -o mode=755 tmpfs $name; done
+for name in dev run tmp opt; do mount -t tmpfs -o mode=755 tmpfs $name; done
 chmod 1777 tmp
 for name in null zero full random urandom tty; do cp -a /dev/$name dev/; done
 mkdir dev/pts dev/shm
@@ -52,20 +51,22 @@ for name in system-generators system/sysinit.target.wants system/multi-user.targ
     system/sockets.target.wants system/timers.target.wants system/local-fs.target.wants system/getty.target.wants; do
     [ ! -d usr/lib/systemd/$name ] || mount -t tmpfs tmpfs usr/lib/systemd/$name
 done
-mkdir -p etc/systemd/system/sysinit.target.wants etc/gslb ".$HOME"
-rm -r etc/gslb
-ln -s /usr/lib/systemd/system/systemd-journald.service etc/systemd/system/sysinit.target.wants/
+if [ ! -d ".$HOME" ]; then  # the first boot
+    rm -rf etc/systemd etc/gslb etc/resolv.conf etc/hostname etc/machine-id var/log/journal
+    mkdir -p etc/systemd/system/sysinit.target.wants ".$HOME"
+    ln -s /usr/lib/systemd/system/systemd-journald.service etc/systemd/system/sysinit.target.wants/
+    ln -s /usr/lib/systemd/system/systemd-journal-flush.service etc/systemd/system/sysinit.target.wants/
+    tr -d - < /proc/sys/kernel/random/uuid > etc/machine-id
+fi
 printf '[Manager]\nDefaultEnvironment=SSL_CERT_FILE=/opt/trusted.pem LD_LIBRARY_PATH=/opt/python/lib\n' \
     > etc/systemd/system.conf
-printf '[Journal]\nStorage=volatile\nReadKMsg=no\nAudit=no\n' > etc/systemd/journald.conf
-rm -f etc/resolv.conf etc/hostname etc/machine-id
+printf '[Journal]\nStorage=persistent\nReadKMsg=no\nAudit=no\n' > etc/systemd/journald.conf
 cat /etc/resolv.conf > etc/resolv.conf
 echo "$NAME" > etc/hostname
-tr -d - < /proc/sys/kernel/random/uuid > etc/machine-id
 install -m 644 "$TRUSTED" opt/trusted.pem
 
 for name in gslb deploy; do share "$SOURCE/$name" opt/source/$name; done
-install -D -m 644 "$GEO" opt/source/data/gslb-geo.mmdb
+install -p -D -m 644 "$GEO" opt/source/data/gslb-geo.mmdb
 share "$PACKAGES" opt/packages
 prefix=/usr
 [ "$PYTHON_PREFIX" = /usr ] || { prefix=/opt/python; share "$PYTHON_PREFIX" opt/python; }
@@ -108,6 +109,8 @@ class SystemdHosts:
         self._trusted = trusted
         self._cgroup = own_cgroup() / network.namespace("hosts")
         self._stack = contextlib.ExitStack()
+        self._disks = network.folder / "disks"
+        self._running: dict[str, subprocess.Popen[bytes]] = {}
         self.programs = network.folder / "programs"
 
     def __enter__(self) -> Self:
@@ -117,12 +120,14 @@ class SystemdHosts:
             (self.programs / name).write_text(text)
             (self.programs / name).chmod(0o755)
         with contextlib.ExitStack() as stack:
+            self._disks.mkdir()
+            subprocess.run(["mount", "-t", "tmpfs", "tmpfs", self._disks], check=True)
+            stack.callback(subprocess.run, ["umount", "--lazy", self._disks], check=True)
             self._cgroup.mkdir()
-            stack.callback(self._remove_cgroups)
+            stack.callback(self._cgroup.rmdir)
             for name in self._names:
-                self._boot(name, stack)
-            for name in self._names:
-                until(lambda name=name: self._has_booted(name), BOOT_S, f"{name} has booted")
+                stack.callback(self.power_off, name)
+                self.power_on(name)
             self._stack = stack.pop_all()
         return self
 
@@ -133,14 +138,24 @@ class SystemdHosts:
         arguments = [self.programs / "ssh", self._network.addresses[name], command]
         return subprocess.run(arguments, capture_output=True, text=True, check=False)
 
-    def logs(self) -> str:
-        """The end of each journal, for a test that fails."""
-        command = "journalctl --no-pager --lines=60"
-        return "\n".join(f"--- {name}\n{self.ssh(name, command).stdout}" for name in self._names)
+    def power_off(self, name: str) -> None:
+        """Kills all processes of a host. Its files remain, and its journal is copied to `name`.log."""
+        self._pid_file(name).unlink(missing_ok=True)
+        if process := self._running.pop(name, None):
+            process.kill()
+            process.wait()
+            journal = self._disks / name / "upper/var/log/journal"
+            command = ["journalctl", "--output=short-precise", f"--directory={journal}"]
+            if journal.exists():  # otherwise the log tells why the host didn't boot
+                with (self._network.folder / f"{name}.log").open("wb") as log:
+                    subprocess.run(command, stdout=log, stderr=log, check=False)
+        if (self._cgroup / name).exists():
+            _remove_cgroup(self._cgroup / name)
 
-    def _boot(self, name: str, stack: contextlib.ExitStack) -> None:
-        layers = self._network.folder / f"{name}-layers"
-        layers.mkdir()
+    def power_on(self, name: str) -> None:
+        """Boots a host from its disk."""
+        layers = self._disks / name
+        layers.mkdir(exist_ok=True)
         (self._cgroup / name).mkdir()
         environment = {
             "NAME": name,
@@ -159,7 +174,7 @@ class SystemdHosts:
         command += ["ip", "netns", "exec", self._network.namespace(name)]
         command += ["unshare", "--mount", "--pid", "--uts", "--ipc", "--cgroup", "--kill-child"]
         with (self._network.folder / f"{name}.log").open("wb") as log:
-            process = subprocess.Popen(
+            self._running[name] = subprocess.Popen(
                 [*command, "sh", "-c", _BOOT],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -168,19 +183,22 @@ class SystemdHosts:
                 start_new_session=True,
                 umask=0o022,
             )
-        stack.callback(process.wait)
-        stack.callback(process.send_signal, signal.SIGKILL)
+        until(lambda: self._has_booted(name), BOOT_S, f"{name} has booted")
+
+    def _pid_file(self, name: str) -> Path:
+        return self.programs / f"{self._network.addresses[name]}.pid"
 
     def _has_booted(self, name: str) -> bool:
         """Commands enter the namespaces of systemd, which it has once it is in this cgroup."""
         for pid in (self._cgroup / name / "init.scope/cgroup.procs").read_text().split():
             if pid != "0" and Path("/proc", pid, "comm").read_text() == "systemd\n":
-                (self.programs / f"{self._network.addresses[name]}.pid").write_text(pid)
+                self._pid_file(name).write_text(pid)
                 return self.ssh(name, "systemctl is-active multi-user.target").returncode == 0
         return False
 
-    def _remove_cgroups(self) -> None:
-        events = self._cgroup / "cgroup.events"
-        until(lambda: "populated 0" in events.read_text(), BOOT_S, "the hosts have stopped")
-        for folder, _, _ in os.walk(self._cgroup, topdown=False):
-            Path(folder).rmdir()
+
+def _remove_cgroup(cgroup: Path) -> None:
+    events = cgroup / "cgroup.events"
+    until(lambda: "populated 0" in events.read_text(), BOOT_S, f"{cgroup.name} has stopped")
+    for folder, _, _ in os.walk(cgroup, topdown=False):
+        Path(folder).rmdir()

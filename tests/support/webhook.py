@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 class Hook(ThreadingHTTPServer):
     """A webhook that keeps what it is told."""
 
-    def __init__(self):
+    def __init__(self, address="127.0.0.1"):
         self.told = []
 
         class Take(BaseHTTPRequestHandler):
@@ -22,7 +22,7 @@ class Hook(ThreadingHTTPServer):
             def log_message(self, *_):
                 """Says nothing."""
 
-        super().__init__(("127.0.0.1", 0), Take)
+        super().__init__((address, 0), Take)
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def of(self, rule):

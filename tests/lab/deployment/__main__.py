@@ -1,0 +1,184 @@
+"""Builds the reference deployment, and runs its scenario or leaves it up. See tests/lab/README.md."""
+
+import argparse
+import contextlib
+import itertools
+import shutil
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+
+from rich import box
+from rich.table import Table
+
+from gslb.cli.terminal import escape, new_console
+from tests.lab.deployment.control import ControlServer
+from tests.lab.deployment.deployment import Deployment, log
+from tests.lab.deployment.monitor import Monitor
+from tests.lab.deployment.scenario import Scenario
+from tests.lab.deployment.sites import NAMES, Site, sites_named
+from tests.lab.deployment.tutorial import Reader
+from tests.support import needs
+from tests.support.sandbox import ROOT
+
+PARTS = ("tutorial", "loss", "cut", "power-off", "kill", "sessions", "distant-redis")
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    add = parser.add_argument
+    add("--sites", nargs="+", choices=NAMES, default=NAMES, help="at least two (default: all)")
+    add("--round-trip-ms", type=int, help="between all sites (default: 100, 200 and 300)")
+    add("--runs", type=int, default=3, help="of each power-off and kill (default: 3)")
+    add("--loss-minutes", type=float, default=30, help="a third is at 3 %% loss (default: 30)")
+    add("--cut-seconds", type=float, default=60, help="of each cut (default: 60)")
+    add = parser.add_mutually_exclusive_group().add_argument
+    add("--only", nargs="+", choices=PARTS, default=PARTS, help="the tutorial always runs")
+    add("--short", action="store_true", help="for CI: plain processes, and one power-off")
+    add(
+        "--up",
+        type=float,
+        nargs="?",
+        const=60,
+        metavar="MINUTES",
+        help="leave it running for manual work (default: 60)",
+    )
+    options = parser.parse_args()
+    if len(set(options.sites)) < 2:
+        parser.error("--sites needs at least two sites")
+    need = "namespaces" if options.short else "containers"
+    if not needs.is_available(need):
+        parser.error(f"the deployment needs {needs.description(need)}")
+    return options
+
+
+def checks(
+    scenario: Scenario, sites: Sequence[Site], options: argparse.Namespace
+) -> Iterator[tuple[str, Callable[[], str]]]:
+    """The title and the function of each selected check."""
+    yield "tutorial", scenario.check_tutorial
+    if options.short:
+        # Nothing in this check depends on a measured time, or on which packets are lost.
+        yield f"power-off in {sites[0].city}", partial(scenario.check_power_off, sites[0], runs=1)
+        return
+    if "loss" in options.only:
+        for percent, share in ((1, 2 / 3), (3, 1 / 3)):
+            minutes = share * options.loss_minutes
+            title = f"{percent} % loss for {minutes:.3g} min"
+            yield title, partial(scenario.check_loss, percent, 60 * minutes)
+    # Without a third site, a cut can't be told from a power-off.
+    if "cut" in options.only and len(sites) > 2:
+        for one, other in itertools.combinations(sites, 2):
+            title = f"cut between {one.city} and {other.city}"
+            yield title, partial(scenario.check_cut, one, other, options.cut_seconds)
+    if "power-off" in options.only:
+        for site in sites:
+            yield f"power-off in {site.city}", partial(scenario.check_power_off, site, options.runs)
+    if "kill" in options.only:
+        for site in sites:
+            title = f"killed balancer in {site.city}"
+            yield title, partial(scenario.check_killed_balancer, site, options.runs)
+    if "sessions" in options.only:
+        yield "sessions by cookie", scenario.check_sessions_by_cookie
+        yield "sessions by key", scenario.check_sessions_by_key
+    if "distant-redis" in options.only:
+        yield "distant Redis", scenario.check_distant_redis
+
+
+def run_scenario(deployment: Deployment, monitor: Monitor, options: argparse.Namespace) -> bool:
+    """Returns whether all checks have passed."""
+    scenario = Scenario(deployment, monitor)
+    results = Table("check", "result", "remark", box=box.MARKDOWN)
+    has_passed = True
+    for title, check in checks(scenario, deployment.sites, options):
+        log(f"== {title}")
+        try:
+            remark = check()
+        except (AssertionError, ChildProcessError, subprocess.TimeoutExpired) as error:
+            has_passed = False
+            results.add_row(title, "FAILED", escape(str(error).partition("\n")[0]))
+            log(f"FAILED: {error}")
+            log(deployment.run("gslb status --all", exit_codes=(0, 1, 2)))
+            if check == scenario.check_tutorial:
+                break  # all others need a cluster that works
+        else:
+            results.add_row(title, "ok", remark)
+            log(f"ok: {remark}")
+
+    console = new_console(width=120)
+    console.print(results)
+    if scenario.last_wrong_answers_s:
+        console.print(failover_table(scenario))
+    return has_passed
+
+
+def failover_table(scenario: Scenario) -> Table:
+    columns = ("fault", "site", "edge", "round trip", "last wrong answer (median)", "runs")
+    table = Table(*columns, box=box.MARKDOWN)
+    for failover, times_s in sorted(scenario.last_wrong_answers_s.items()):
+        table.add_row(
+            failover.fault,
+            failover.site,
+            failover.edge,
+            f"{failover.round_trip_ms} ms",
+            f"{statistics.median(times_s):.1f} s",
+            " ".join(f"{time_s:.1f}" for time_s in times_s),
+        )
+    return table
+
+
+def keep_logs(folder: Path) -> None:
+    target = ROOT / "build" / folder.name
+    target.mkdir(parents=True)
+    for path in folder.glob("*.log"):
+        shutil.copy(path, target)
+    log(f"The logs are in {target}")
+
+
+def ignore_stop_signals() -> None:
+    """A signal must not interrupt the cleanup."""
+    for number in STOP_SIGNALS:
+        signal.signal(number, signal.SIG_IGN)
+
+
+def stop(number: int, _frame: object) -> None:
+    ignore_stop_signals()
+    sys.exit(128 + number)
+
+
+def main() -> int:
+    options = parse_options()
+    for number in STOP_SIGNALS:
+        signal.signal(number, stop)
+    with contextlib.ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="deployment-")))
+        stack.callback(keep_logs, folder)
+        deployment = Deployment(
+            folder,
+            sites_named(options.sites),
+            round_trip_ms=options.round_trip_ms,
+            has_systemd=not options.short,
+        )
+        log(f"Starting the hosts in {folder}")
+        stack.enter_context(deployment.running())
+        monitor = Monitor(deployment)
+        stack.enter_context(monitor.running())
+        stack.callback(ignore_stop_signals)
+
+        # On a busy machine, one late probe would fail the canary.
+        Reader(deployment, canary=not options.short).set_up(monitor.webhook_url)
+        if options.up is None:
+            return 0 if run_scenario(deployment, monitor, options) else 1
+        with ControlServer(deployment, monitor) as server:
+            server.serve_for(options.up)
+        return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

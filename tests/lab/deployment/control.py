@@ -1,0 +1,104 @@
+"""Manual work with a deployment from other shells: a script for each host, and one that injects faults."""
+
+import shlex
+import socketserver
+import time
+from http import HTTPStatus
+from http.server import BaseHTTPRequestHandler
+from pathlib import Path
+
+from tests.lab.deployment.deployment import Deployment, log
+from tests.lab.deployment.monitor import Monitor
+
+USAGE = """\
+{folder}/on/HOST [COMMAND]       a shell or a command, as with ssh: on/laptop gslb status
+{folder}/control loss PERCENT    lose packets between the sites, in each direction
+{folder}/control cut SITE SITE   lose all packets between two sites
+{folder}/control heal            end the cuts and the loss
+{folder}/control round-trip MS   set the distance between all sites
+{folder}/control power-off SITE
+{folder}/control power-on SITE
+{folder}/control answers         what each edge answers now
+{folder}/control alerts          what the webhook has received
+{folder}/control down            remove the deployment
+
+SITE: {sites}
+HOST: {hosts}"""
+
+
+class _Handler(BaseHTTPRequestHandler):
+    timeout = 10
+
+    def do_POST(self) -> None:
+        command = self.rfile.read(int(self.headers["Content-Length"])).decode()
+        log(f"control {command}")
+        try:
+            output = self.server.execute(command.split())
+            self.send_response_only(HTTPStatus.OK)
+        except (AssertionError, OSError, ValueError) as error:
+            output = str(error)
+            self.send_response_only(HTTPStatus.BAD_REQUEST)
+        self.end_headers()
+        self.wfile.write(f"{output}\n".encode())
+
+
+class ControlServer(socketserver.UnixStreamServer):
+    """It has no threads, because a host dies with the thread that has powered it on."""
+
+    def __init__(self, deployment: Deployment, monitor: Monitor) -> None:
+        super().__init__(str(deployment.folder / "control.sock"), _Handler)
+        self._deployment = deployment
+        self._monitor = monitor
+        self._sites = {site.name: site for site in deployment.sites}
+        self._deadline_s = 0.0
+        self._usage = USAGE.format(
+            folder=deployment.folder,
+            sites=", ".join(self._sites),
+            hosts=", ".join(deployment.network.addresses),
+        )
+
+    def serve_for(self, minutes: float) -> None:
+        folder = self._deployment.folder
+        curl = ["curl", "-s", "--fail-with-body", "--noproxy", "*"]
+        curl += ["--unix-socket", self.server_address, "http://localhost/"]
+        _write_script(folder / "control", f'{shlex.join(curl)} --data-raw "$*"')
+        for host in self._deployment.network.addresses:
+            shell = shlex.join(self._deployment.shell(host))
+            _write_script(folder / "on" / host, f'{shell} "${{*:-bash}}"')
+        log(f"The deployment is up for {minutes:g} minutes, or until Ctrl-C.\n\n{self._usage}\n")
+
+        self._deadline_s = time.monotonic() + 60 * minutes
+        while (left_s := self._deadline_s - time.monotonic()) > 0:
+            self.timeout = left_s
+            self.handle_request()
+
+    def execute(self, words: list[str]) -> str:
+        match words:
+            case ["loss", percent]:
+                self._deployment.set_loss(float(percent))
+            case ["cut", one, other] if one in self._sites and other in self._sites:
+                self._deployment.cut(self._sites[one], self._sites[other])
+            case ["heal"]:
+                self._deployment.heal()
+            case ["round-trip", round_trip_ms]:
+                self._deployment.set_round_trip(int(round_trip_ms))
+            case ["power-off", site] if site in self._sites:
+                self._deployment.power_off(self._sites[site])
+            case ["power-on", site] if site in self._sites:
+                self._deployment.power_on(self._sites[site])
+            case ["answers"]:
+                answers = self._monitor.answers_since(time.monotonic() - 1)
+                return "\n".join(sorted(set(map(str, answers))))
+            case ["alerts"]:
+                return "\n".join(map(str, self._monitor.alerts))
+            case ["down"]:
+                self._deadline_s = 0.0
+            case _:
+                raise ValueError(self._usage)
+        return "done"
+
+
+def _write_script(path: Path, command: str) -> None:
+    path.parent.mkdir(exist_ok=True)
+    path.write_text(f"#!/bin/sh\nexec {command}\n")
+    path.chmod(0o755)

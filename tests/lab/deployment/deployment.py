@@ -1,0 +1,272 @@
+"""The hosts of the reference deployment, the Internet around them, and its faults. tutorial.py installs gslb."""
+
+import contextlib
+import itertools
+import shlex
+import subprocess
+import sys
+import time
+from collections.abc import Collection, Iterator, Sequence
+from pathlib import Path
+
+from tests.lab.deployment.sites import ROUND_TRIPS_MS, Site
+from tests.support.lossy_switch import Link
+from tests.support.network import PATH, Network, inside
+from tests.support.pebble import Pebble
+from tests.support.reference_dns import nsd, unbound
+from tests.support.sandbox import until
+from tests.support.systemd_hosts import SystemdHosts
+
+DOMAIN = "app.example.com"
+LAPTOP = "laptop"  # the operator's, near the first site
+PROVIDER = "provider"  # the parent zone and the certificate authority, near the last site
+CA_RESOLVER = "ca-resolver"  # as at a real authority, it doesn't share a cache with the edges
+MONITOR = "monitor"  # reaches all hosts without delay or loss, so that its measurements are exact
+ADDRESSES = {
+    LAPTOP: "141.20.0.10",
+    PROVIDER: "192.0.2.1",
+    CA_RESOLVER: "192.0.2.2",
+    MONITOR: "192.0.2.3",
+}
+PARENT_ZONE = f"""$ORIGIN example.com.
+@ 3600 IN SOA ns hostmaster 1 3600 600 86400 60
+@ 3600 IN NS ns
+ns 3600 IN A {ADDRESSES[PROVIDER]}
+"""
+JITTER = 0.05  # of the delay
+COMMAND_S = 600.0
+# An order fails if the CA asks an edge while that is starting. The next one follows after a minute.
+WAIT_S = 240.0
+# The resolvers must not remember the NXDOMAIN of that edge for longer.
+RESOLVER_OPTIONS = "  cache-max-negative-ttl: 1"
+
+
+def log(text: str) -> None:
+    """Prints progress with the time of day, as the journals have it."""
+    print(f"{time.strftime('%H:%M:%S')} {text}", flush=True)
+
+
+class PlainHosts:
+    """Hosts without systemd, whose programs are started as docs/init.md describes."""
+
+    def __init__(self, network: Network, cluster: Path, trusted: Path) -> None:
+        self._network = network
+        self._cluster = cluster
+        self._trusted = trusted
+
+    def power_on(self, host: str) -> None:
+        folder = self._cluster / "hosts" / host
+        role = "region"
+        if (folder / "redis.conf").exists():
+            role = "edge"
+            self._network.start(f"{host}.redis", host, "redis-server", "redis.conf", folder=folder)
+        command = ["gslb", role, "--name", host, "--config", "."]
+        # By default, all hosts would share one.
+        command += ["--state-directory", str(self._network.folder / f"{host}-state")]
+        environment = {"SSL_CERT_FILE": str(self._trusted)}
+        self._network.start(f"{host}.node", host, *command, folder=folder, env=environment)
+
+    def power_off(self, host: str) -> None:
+        for name in list(self._network.running):
+            if name.startswith(f"{host}."):
+                self._network.stop(name)
+
+
+class Deployment:
+    """`with deployment.running(): deployment.run("gslb --version")`"""
+
+    def __init__(
+        self,
+        folder: Path,
+        sites: Sequence[Site],
+        *,
+        round_trip_ms: int | None = None,
+        has_systemd: bool = True,
+    ) -> None:
+        """`round_trip_ms` replaces the real distances between all sites."""
+        self.folder = folder
+        self.sites = sites
+        self.has_systemd = has_systemd
+        self.home = folder / "home"
+        self.cluster = self.home / "my-cluster"
+        self.working_directory = self.home
+        self.nodes = [host for site in sites for host in site.hosts]
+        self.powered_off: set[Site] = set()
+        self._trusted = folder / "trusted.pem"
+        self._round_trip_ms = round_trip_ms
+        self._loss = 0.0
+        self._cuts: list[set[Site]] = []
+
+        addresses = dict(ADDRESSES)
+        resolvers = {LAPTOP: ADDRESSES[LAPTOP]}
+        self._site_of = {LAPTOP: sites[0], PROVIDER: sites[-1], CA_RESOLVER: sites[-1]}
+        for site in sites:
+            addresses[site.edge] = site.edge_address
+            addresses[site.name] = site.region_address
+            addresses[site.client] = site.client_address
+            for host in (*site.hosts, site.client):
+                resolvers[host] = site.client_address
+                self._site_of[host] = site
+        self.network = Network(folder, addresses, resolvers, lossy=True, behind_nat=self.nodes)
+
+        self.hosts: SystemdHosts | PlainHosts
+        if has_systemd:
+            self.hosts = SystemdHosts(self.network, self.nodes, self._trusted)
+        else:
+            self.hosts = PlainHosts(self.network, self.cluster, self._trusted)
+        self.pebble = Pebble(folder, (ADDRESSES[CA_RESOLVER], 53), address=ADDRESSES[PROVIDER])
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        """Provides what the tutorial expects: hosts, resolvers and a certificate authority."""
+        self.home.mkdir()
+        with self.network, contextlib.ExitStack() as stack:
+            self._update_links()
+            for host in (LAPTOP, CA_RESOLVER, *(site.client for site in self.sites)):
+                self._start_resolver(host)
+            with inside(self.network.namespace(PROVIDER)):
+                stack.enter_context(self.pebble)
+                until(lambda: bool(self.pebble.manage("/roots/0")), WAIT_S, "Pebble has started")
+                root = self.pebble.manage("/roots/0")
+            (self.folder / "root.pem").write_text(root)
+            self._trusted.write_text(self.pebble.ca.read_text() + root)
+            if self.has_systemd:
+                stack.enter_context(self.hosts)
+            yield
+
+    def _start_resolver(self, host: str) -> None:
+        stubs = {"example.com": ADDRESSES[PROVIDER]}
+        command = unbound(self.folder / host, self.network.addresses[host], stubs, RESOLVER_OPTIONS)
+        self.network.start(f"{host}.unbound", host, *command)
+
+    def delegate(self, records: str) -> None:
+        """Serves the parent zone with these records."""
+        zones = {"example.com": PARENT_ZONE + records}
+        self.network.start("nsd", PROVIDER, *nsd(self.folder / "nsd", ADDRESSES[PROVIDER], zones))
+        self.wait_for(f"dig @{ADDRESSES[PROVIDER]} example.com SOA", ["hostmaster"])
+
+    def start_application(self, site: Site) -> None:
+        """Starts the tutorial's web server. It has no unit, so it doesn't start at boot."""
+        server = "-m http.server 8000 -b 127.0.0.1"
+        if self.has_systemd:
+            self.run(f"setsid -f python3 {server} -d www > www.log 2>&1", host=site.name)
+            return
+        pages = self.folder / f"{site.name}-www"
+        pages.mkdir(exist_ok=True)
+        (pages / "index.html").write_text(f"{site.city}\n")
+        command = [sys.executable, *server.split()]
+        self.network.start(f"{site.name}.www", site.name, *command, folder=pages)
+
+    # Commands
+
+    def shell(self, host: str) -> list[str]:
+        """The program that runs its next argument as a shell command on a host."""
+        path = PATH
+        if self.has_systemd:
+            if host in self.nodes:
+                return [str(self.hosts.programs / "ssh"), self.network.addresses[host]]
+            path = f"{self.hosts.programs}:{PATH}"
+        command = ["ip", "netns", "exec", self.network.namespace(host)]
+        # The empty environment keeps this machine's proxy settings away from curl.
+        command += ["env", "--ignore-environment", f"--chdir={self.working_directory}"]
+        command += [f"PATH={path}", f"HOME={self.home}", f"CURL_CA_BUNDLE={self._trusted}"]
+        return [*command, "LANG=C.UTF-8", "TERM=xterm", "bash", "-c"]
+
+    def run(
+        self,
+        command: str,
+        shown: Sequence[str] = (),
+        *,
+        host: str = LAPTOP,
+        exit_codes: Collection[int] = (0,),
+    ) -> str:
+        """Returns the output of a command. It must have the lines `shown`, in which "…" is any text."""
+        result = subprocess.run(
+            [*self.shell(host), command],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=COMMAND_S,
+            check=False,
+        )
+        subject = f"`{command}` on {host}"
+        if result.returncode not in exit_codes:
+            raise ChildProcessError(f"{subject} exits with {result.returncode}:\n{result.stdout}")
+        output = " ".join(result.stdout.split())
+        for part in "…".join(shown).split("…"):
+            if " ".join(part.split()) not in output:
+                raise ChildProcessError(f"{subject} doesn't show {part!r}:\n{result.stdout}")
+        return result.stdout
+
+    def wait_for(self, command: str, shown: Sequence[str], *, host: str = LAPTOP) -> None:
+        """Repeats a query until it shows these lines."""
+        # The status exits with 1 while there is a problem.
+        exit_codes = (0, 1) if command.startswith("gslb status") else (0,)
+
+        def succeeds() -> bool:
+            self.run(command, shown, host=host, exit_codes=exit_codes)
+            return True
+
+        until(succeeds, WAIT_S, f"the output {shlex.join(shown)}")
+
+    # Distances and faults
+
+    def round_trip_ms(self, one: Site, other: Site) -> int:
+        if one == other:
+            return 0
+        if self._round_trip_ms is not None:
+            return self._round_trip_ms
+        return ROUND_TRIPS_MS[frozenset({one.name, other.name})]
+
+    def set_round_trip(self, round_trip_ms: int) -> None:
+        self._round_trip_ms = round_trip_ms
+        self._update_links()
+
+    def set_loss(self, percent: float) -> None:
+        """Loses this share of the packets between sites, in each direction."""
+        self._loss = percent / 100
+        self._update_links()
+
+    def cut(self, one: Site, other: Site) -> None:
+        self._cuts.append({one, other})
+        self._update_links()
+
+    def heal(self) -> None:
+        """Ends all cuts and the loss."""
+        self._cuts.clear()
+        self.set_loss(0)
+
+    def power_off(self, site: Site) -> None:
+        # The links go first, because the kernel closes the connections of killed processes.
+        self.powered_off.add(site)
+        self._update_links()
+        for host in site.hosts:
+            self.hosts.power_off(host)
+            self.network.reset_host(host)
+
+    def power_on(self, site: Site) -> None:
+        assert site in self.powered_off, f"{site.name} is already on"
+        self.powered_off.remove(site)
+        self._update_links()
+        for host in site.hosts:
+            self.hosts.power_on(host)
+        self.start_application(site)
+
+    def _update_links(self) -> None:
+        pairs = itertools.permutations(self.network.addresses, 2)
+        self.network.set_links({pair: self._link(*pair) for pair in pairs})
+
+    def _link(self, source: str, target: str) -> Link:
+        for site in self.powered_off:
+            if source in site.hosts or target in site.hosts:
+                return Link(loss=1.0)
+        if MONITOR in {source, target}:
+            return Link()
+        ends = {self._site_of[source], self._site_of[target]}
+        if len(ends) == 1:
+            return Link()
+        if ends in self._cuts:
+            return Link(loss=1.0)
+        delay_s = self.round_trip_ms(*ends) / 2 / 1000
+        return Link(loss=self._loss, delay_s=delay_s, jitter_s=JITTER * delay_s)

@@ -1,0 +1,306 @@
+"""What must work between continents. Each check starts and ends with a healthy cluster."""
+
+import contextlib
+import itertools
+import random
+import statistics
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from tests.lab.deployment.deployment import DOMAIN, WAIT_S, Deployment, log
+from tests.lab.deployment.monitor import Answer, Monitor
+from tests.lab.deployment.sites import Site
+from tests.lab.deployment.tutorial import step_with
+from tests.support.config_file import ConfigFile
+from tests.support.sandbox import until
+
+CURL = "curl -sSf -m 30"
+STABLE_S = 3.0  # for which the answers must be right, since the workers change one by one
+SILENCE_MAX_S = 5.0  # of an edge that is running
+REQUEST_INTERVAL_S = 2.0
+FAULT_DELAY_MAX_S = 2.0  # a multiple of the interval of probes
+TIMED_REQUESTS = 30
+
+
+@dataclass(frozen=True, order=True)
+class Failover:
+    """A fault at one site, as the edge of one site sees it."""
+
+    fault: str
+    site: str
+    round_trip_ms: int
+    edge: str
+
+
+class Scenario:
+    """A check raises an exception, or returns a remark for the table."""
+
+    def __init__(self, deployment: Deployment, monitor: Monitor) -> None:
+        self._deployment = deployment
+        self._monitor = monitor
+        self._sites = deployment.sites
+        self.last_wrong_answers_s = defaultdict[Failover, list[float]](list)
+
+    def check_tutorial(self) -> str:
+        delegation = step_with("gslb delegation")
+        self._deployment.wait_for(delegation.command, delegation.shown)
+        self._wait_until_healthy()
+        return f"HTTPS in {len(self._sites)} regions"
+
+    # The network
+
+    def check_loss(self, percent: float, duration_s: float) -> str:
+        until(lambda: not self._monitor.firing(), WAIT_S, "earlier alerts are resolved")
+        earlier = len(self._monitor.alerts)
+        self._deployment.set_loss(percent)
+        try:
+            remark = self._check_that_no_client_moves(duration_s)
+        finally:
+            self._deployment.heal()
+        alerts = self._monitor.alerts[earlier:]
+        assert not alerts, f"{len(alerts)} alerts, first: {alerts[0]}"
+        return f"{remark}, no alert"
+
+    def check_cut(self, one: Site, other: Site, duration_s: float) -> str:
+        started_s = time.monotonic()
+        self._deployment.cut(one, other)
+        try:
+            remark = self._check_that_no_client_moves(duration_s)
+        finally:
+            self._deployment.heal()
+            self._wait_until_healthy()
+        self._check_answers_since(started_s)  # the end of the cut must move no client either
+        return remark
+
+    def _check_that_no_client_moves(self, duration_s: float) -> str:
+        started_s = time.monotonic()
+        requests = 0
+        errors = []
+        while time.monotonic() < started_s + duration_s:
+            for site in self._sites:
+                requests += 1
+                try:
+                    self._request(site, served_by=site)
+                except ChildProcessError as error:
+                    log(str(error))
+                    errors.append(error)
+            time.sleep(REQUEST_INTERVAL_S)
+        answers = self._check_answers_since(started_s)
+        assert not errors, f"{len(errors)} of {requests} requests failed, first: {errors[0]}"
+        return f"{answers} answers and {requests} requests unchanged"
+
+    def _check_answers_since(self, started_s: float) -> int:
+        """All edges have answered throughout, with the nearest region. Returns how often."""
+        answers = self._monitor.answers_since(started_s)
+        moved = [answer for answer in answers if not answer.is_nearest]
+        assert not moved, f"{len(moved)} of {len(answers)} answers changed, first: {moved[0]}"
+        for site in self._sites:
+            times_s = [answer.time_s for answer in answers if answer.edge == site]
+            gaps = itertools.pairwise([started_s, *times_s, time.monotonic()])
+            silence_s = max(end - start for start, end in gaps)
+            assert silence_s < SILENCE_MAX_S, f"{site.edge} was silent for {silence_s:.0f} s"
+        return len(answers)
+
+    # Failures of a site
+
+    def check_power_off(self, site: Site, runs: int) -> str:
+        service = f"without-{site.name}.{DOMAIN}"
+        for _ in range(runs - 1):
+            with self._powered_off(site):
+                pass  # only for the failover times
+        with self._powered_off(site):
+            remark = self._operate_without(site, service)
+        # The site has missed the new service and its certificate.
+        self._wait_for_service(service, site)
+        return remark
+
+    def check_killed_balancer(self, site: Site, runs: int) -> str:
+        kill = step_with("systemctl kill").at(site)
+        start = step_with("systemctl start").at(site)
+        for _ in range(runs):
+            try:
+                self._fail_over("killed balancer", site, lambda: self._deployment.run(kill.command))
+            finally:
+                self._deployment.run(start.command)
+                self._wait_until_healthy()
+        return "its clients move and return"
+
+    @contextlib.contextmanager
+    def _powered_off(self, site: Site) -> Iterator[None]:
+        try:
+            self._fail_over("power-off", site, lambda: self._deployment.power_off(site))
+            yield
+        finally:
+            log(f"power-on in {site.city}")
+            self._deployment.power_on(site)
+            self._wait_until_healthy()
+
+    def _fail_over(self, fault: str, site: Site, inject: Callable[[], object]) -> None:
+        # Otherwise, each run would begin at about the same time after a probe.
+        time.sleep(random.uniform(0, FAULT_DELAY_MAX_S))
+        log(f"{fault} in {site.city}")
+        started_s = time.monotonic()
+        inject()
+        self._wait_until_avoided(site)
+        self._deployment.wait_for(f"{CURL} https://{DOMAIN}", [], host=site.client)
+        page = ("region_down", site.name)
+        until(lambda: page in self._monitor.firing(), WAIT_S, f"the alert for {site.name}")
+
+        last_wrong_s = {}
+        for answer in self._monitor.answers_since(started_s):
+            if site.name in answer.regions:
+                last_wrong_s[answer.edge] = answer.time_s - started_s
+        for edge in self._running_sites():
+            if edge in last_wrong_s:
+                round_trip_ms = self._deployment.round_trip_ms(site, edge)
+                failover = Failover(fault, site.city, round_trip_ms, edge.city)
+                self.last_wrong_answers_s[failover].append(last_wrong_s[edge])
+
+    def _operate_without(self, site: Site, service: str) -> str:
+        """Does an operator's work while a site is off. Commands must succeed at the first attempt."""
+        running = self._running_sites()
+        status_s = self._time("gslb status", f"{site.name} is down", exit_code=1)
+
+        # The last region that is up can't be drained.
+        target = running[0] if len(running) > 1 else site
+        with self._drained(target) as drain_s:
+            pass
+
+        regions = [region.name for region in self._sites]
+        self._config("gslb").add(f"services/{service}", {"regions": regions})
+        apply_s = self._apply()
+        applied_s = time.monotonic()
+        for region in running:
+            self._wait_for_service(service, region)
+        certificate_s = time.monotonic() - applied_s
+        return (
+            f"status {status_s:.0f} s, drain {drain_s:.0f} s, apply {apply_s:.0f} s, "
+            f"new certificate {certificate_s:.0f} s"
+        )
+
+    # Sessions
+
+    def check_sessions_by_cookie(self) -> str:
+        self._configure_sessions("cookie")
+        return self._move_sessions("-b ~/{user}.cookies -c ~/{user}.cookies")
+
+    def check_sessions_by_key(self) -> str:
+        self._configure_sessions("header:X-User")
+        return self._move_sessions("-H 'X-User: {user}'")
+
+    def _move_sessions(self, identity: str) -> str:
+        """`identity` has the options with which curl acts as `{user}`. The application names its region."""
+        users = {}
+        for home, destination in itertools.product(self._sites, repeat=2):
+            users[home, destination] = identity.format(user=f"{home.name}-{destination.name}")
+            self._request(home, served_by=home, options=users[home, destination])
+
+        drained, other, *_ = self._sites
+        with self._drained(drained):
+            options = f"{users[drained, drained]} --resolve {DOMAIN}:443:{other.region_address}"
+            self._request(drained, served_by=drained, options=options)
+        self._wait_until_healthy()
+
+        for (home, destination), options in users.items():
+            self._request(destination, served_by=home, options=options)
+        return "they survive a drain, and a move between any two regions"
+
+    def check_distant_redis(self) -> str:
+        *others, site = self._sites
+        distance_ms = min(self._deployment.round_trip_ms(site, other) for other in others)
+        self._configure_sessions(
+            "header:X-User",
+            limits={"users": {"rate": "100/s", "key": "header:X-User", "scope": "shared"}},
+            routes=[{"match": {}, "pool": "web", "limits": ["users"]}],
+        )
+        self._deployment.run("systemctl stop gslb-redis", host=site.edge)
+        try:
+            # Both before and after the region has noticed it.
+            times_ms = self._time_new_sessions(site, "early")
+            self._deployment.wait_for("gslb status --all", ["Redis in this region"])
+            times_ms += self._time_new_sessions(site, "late")
+        finally:
+            self._deployment.run("systemctl start gslb-redis", host=site.edge)
+        remark = (
+            f"Redis {distance_ms} ms away: requests take {statistics.median(times_ms):.0f} ms, "
+            f"at most {max(times_ms):.0f} ms"
+        )
+        # Scheduling alone may add 20 ms. A request that waited for Redis would take a round trip.
+        assert max(times_ms) < distance_ms, remark
+        return remark
+
+    def _time_new_sessions(self, site: Site, prefix: str) -> list[float]:
+        """The milliseconds from each request to its response, without DNS and the handshakes."""
+        times_ms = []
+        for number in range(TIMED_REQUESTS):
+            options = f"-H 'X-User: {prefix}-{number}' -w '%{{time_appconnect}} %{{time_total}}'"
+            *_, sent_s, received_s = self._request(site, served_by=site, options=options).split()
+            times_ms.append(1000 * (float(received_s) - float(sent_s)))
+        return times_ms
+
+    def _configure_sessions(self, by: str, **balancer: Any) -> None:
+        for site in self._sites:
+            self._config(site.name).update("balancer/pools/web", sticky={"by": by})
+            self._config(site.name).update("balancer", **balancer)
+        self._apply()
+        self._wait_until_healthy()
+
+    # The operator
+
+    def _config(self, name: str) -> ConfigFile:
+        return ConfigFile(self._deployment.cluster / "config" / f"{name}.yaml")
+
+    def _apply(self) -> float:
+        return self._time(step_with("gslb apply").command)
+
+    @contextlib.contextmanager
+    def _drained(self, site: Site) -> Iterator[float]:
+        """Yields the seconds that the command took."""
+        drain_s = self._time(f"gslb drain {site.name} --reason maintenance")
+        try:
+            self._wait_until_avoided(site)
+            yield drain_s
+        finally:
+            self._time(f"gslb undrain {site.name}")
+
+    def _time(self, command: str, *shown: str, exit_code: int = 0) -> float:
+        log(command)
+        started_s = time.monotonic()
+        self._deployment.run(command, shown, exit_codes=[exit_code])
+        return time.monotonic() - started_s
+
+    # What clients see
+
+    def _running_sites(self) -> list[Site]:
+        return [site for site in self._sites if site not in self._deployment.powered_off]
+
+    def _request(self, client: Site, *, served_by: Site, options: str = "") -> str:
+        command = f"{CURL} {options} https://{DOMAIN}"
+        return self._deployment.run(command, [served_by.city], host=client.client)
+
+    def _wait_for_service(self, name: str, site: Site) -> None:
+        self._deployment.wait_for(f"{CURL} https://{name}", [site.city], host=site.client)
+
+    def _wait_until_healthy(self) -> None:
+        self._wait_for_answers(lambda answer: answer.is_nearest, "answer with the nearest region")
+        for site in self._sites:
+            self._wait_for_service(DOMAIN, site)
+        nodes = len(self._deployment.nodes)
+        self._deployment.wait_for("gslb status", [f"{nodes} of {nodes} nodes reporting"])
+
+    def _wait_until_avoided(self, site: Site) -> None:
+        def avoids_site(answer: Answer) -> bool:
+            return bool(answer.regions) and site.name not in answer.regions
+
+        self._wait_for_answers(avoids_site, f"avoid {site.name}")
+
+    def _wait_for_answers(self, is_right: Callable[[Answer], bool], what: str) -> None:
+        def all_are_right() -> bool:
+            answers = self._monitor.answers_since(time.monotonic() - STABLE_S)
+            edges = {answer.edge for answer in answers}
+            return edges == set(self._running_sites()) and all(map(is_right, answers))
+
+        until(all_are_right, WAIT_S, f"all edges {what}")

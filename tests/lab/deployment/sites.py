@@ -1,0 +1,56 @@
+"""The sites of the reference deployment, and the distances between them."""
+
+from collections.abc import Collection
+from dataclasses import dataclass
+
+# The name, the network of the hosts, and an address that the GeoIP database places nearby.
+_PLACES = (
+    ("frankfurt", "192.0.2", "141.20.0.53"),
+    ("new-york", "198.51.100", "128.122.1.53"),
+    ("sydney", "203.0.113", "129.78.0.53"),
+)
+NAMES = [name for name, _, _ in _PLACES]
+ROUND_TRIPS_MS = {
+    frozenset({"frankfurt", "new-york"}): 100,
+    frozenset({"new-york", "sydney"}): 200,
+    frozenset({"frankfurt", "sydney"}): 300,
+}
+
+
+@dataclass(frozen=True)
+class Site:
+    """A data center with two hosts, an edge and a region; and a client nearby, which also runs the resolver."""
+
+    name: str  # also that of the region and of its host
+    edge: str
+    edge_address: str
+    region_address: str
+    client_address: str
+
+    @property
+    def city(self) -> str:
+        """The application responds with this text."""
+        return self.name.replace("-", " ").title()
+
+    @property
+    def client(self) -> str:
+        return f"{self.name}-client"
+
+    @property
+    def hosts(self) -> tuple[str, str]:
+        return self.edge, self.name
+
+
+def sites_named(names: Collection[str]) -> list[Site]:
+    sites: list[Site] = []
+    for name, network, client_address in _PLACES:
+        if name in names:
+            site = Site(
+                name=name,
+                edge=f"edge-{len(sites) + 1}",  # as `gslb init` numbers them
+                edge_address=f"{network}.53",
+                region_address=f"{network}.80",
+                client_address=client_address,
+            )
+            sites.append(site)
+    return sites

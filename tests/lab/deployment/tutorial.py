@@ -1,0 +1,115 @@
+"""Runs the commands of docs/tutorial.md in a deployment: as they are written, or adapted to its sites."""
+
+import re
+import time
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from tests.lab.deployment.deployment import Deployment, log
+from tests.lab.deployment.sites import Site
+from tests.support.config_file import ConfigFile
+from tests.support.sandbox import ROOT
+
+PAGE = ROOT / "docs/tutorial.md"
+CONSOLE = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+# A reader repeats these until they show the result. All other commands must succeed at once.
+QUERY = re.compile(r"curl |dig |gslb delegation |gslb status")
+HOST_OPTIONS = re.compile(r"--edge .*:8000")
+RECORD = re.compile(r"^\S+ +3600 IN .*\n", re.MULTILINE)
+INSTALLATION = re.compile(r"scp -r .* gslb install .*")
+
+
+@dataclass(frozen=True)
+class Step:
+    """A command, and the lines that the page shows below it."""
+
+    command: str
+    shown: tuple[str, ...] = ()
+
+    def at(self, site: Site) -> "Step":
+        """The same for another site than Frankfurt."""
+        command = self.command.replace("192.0.2.80", site.region_address)
+        command = command.replace("frankfurt", site.name)
+        return Step(command.replace("Frankfurt", site.city))
+
+
+def steps(text: str) -> list[Step]:
+    found = []
+    for block in CONSOLE.findall(text.replace("\\\n", "")):
+        for part in block.removeprefix("$ ").split("\n$ "):
+            command, *shown = part.splitlines()
+            found.append(Step(command, tuple(shown)))
+    return found
+
+
+def step_with(text: str) -> Step:
+    """The first command of the page that has this text."""
+    for step in steps(PAGE.read_text()):
+        if text in step.command:
+            return step
+    raise AssertionError(f"no command in {PAGE.name} has {text!r}")
+
+
+class Reader:
+    """Somebody who follows the page."""
+
+    def __init__(self, deployment: Deployment, *, canary: bool = True) -> None:
+        self._deployment = deployment
+        self._canary = canary
+        self._installations: list[str] = []  # the commands that `gslb init` has printed
+
+    def follow(self, steps: Iterable[Step]) -> None:
+        for step in steps:
+            started = time.monotonic()
+            self._type(step)
+            log(f"{time.monotonic() - started:5.1f} s  {step.command[:100]}")
+
+    def set_up(self, webhook_url: str) -> None:
+        """Follows the page until all hosts run, with the sites of the deployment."""
+        deployment = self._deployment
+        options = []
+        for site in deployment.sites:
+            options.append(f"--edge {site.edge_address}")
+            options.append(f'--region "{site.city}" {site.region_address} 127.0.0.1:8000')
+        init = HOST_OPTIONS.sub(" ".join(options), step_with("gslb init").command)
+        self.follow([Step(init), step_with("cd ")])
+
+        alerts = f'alerts: {{receivers: {{monitor: {{webhook: "{webhook_url}"}}}}}}'
+        self._edit("gslb.yaml", "\nzones:\n", f"\n{alerts}\n\nzones:\n")
+        # The default depends on the cores of this machine.
+        self._edit("gslb.yaml", "\nedge:\n", "\nedge:\n  workers: 2\n")
+        for site in deployment.sites:
+            self._edit(f"{site.name}.yaml", "\nbalancer:\n", "\nbalancer:\n  workers: 2\n")
+
+        if deployment.has_systemd:
+            self.follow(step_with("http.server").at(site) for site in deployment.sites)
+            self.follow(Step(command) for command in self._installations)
+            return
+        for site in deployment.sites:
+            deployment.start_application(site)
+        for host in deployment.nodes:
+            deployment.hosts.power_on(host)
+
+    def _type(self, step: Step) -> None:
+        if step.command.startswith("gslb init"):
+            self._init(step)
+        elif step.command.startswith("cd "):
+            self._deployment.working_directory /= step.command.removeprefix("cd ")
+        elif QUERY.match(step.command):
+            self._deployment.wait_for(step.command, step.shown)
+        else:
+            assert "gslb install" not in step.command or step.command in self._installations
+            self._deployment.run(step.command, step.shown)
+
+    def _init(self, step: Step) -> None:
+        command = f"{step.command} --acme-directory {self._deployment.pebble.url}"
+        output = self._deployment.run(command, step.shown)
+        self._installations = INSTALLATION.findall(output)
+        self._deployment.delegate("".join(RECORD.findall(output)))
+        if not self._canary:
+            self._edit("gslb.yaml", "canary: 20s", "canary: 0s")
+
+    def _edit(self, name: str, old: str, new: str) -> None:
+        """Changes a file, and each host's copy. The layout stays, since the page appends a line."""
+        for path in self._deployment.cluster.rglob(name):
+            ConfigFile(path).replace_text(old, new)
