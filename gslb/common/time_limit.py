@@ -26,11 +26,22 @@ class TimeLimit:
     def __init__(self, seconds: float) -> None:
         self._loop = asyncio.get_running_loop()
         self._timeout = asyncio.timeout(None)
+        self._timer: asyncio.TimerHandle
+        self._allow(seconds)
+
+    def _allow(self, seconds: float) -> None:
+        self.seconds = seconds
         self._short_step_s = seconds / STEPS
         self._step_max_s = seconds / 2
         self._left_s = seconds
         self._grace_s = seconds
-        self._timer: asyncio.TimerHandle
+
+    def restart(self, seconds: float) -> None:
+        """Allow `seconds` from now on, for the next phase of an exchange."""
+        if self._timeout.when() is None:  # otherwise it has just expired
+            self._timer.cancel()
+            self._allow(seconds)
+            self._start_step(self._loop.time())
 
     async def __aenter__(self) -> None:
         await self._timeout.__aenter__()

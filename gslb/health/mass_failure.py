@@ -23,7 +23,7 @@ class LastProbes:
 
     Attributes:
         answered_at: When the region last answered a probe; None if it never has.
-        failing_since: When the first failed probe after that was sent; None if there is none.
+        failing_since: When the first missing response after that was due; None if there is none.
     """
 
     answered_at: float | None = None

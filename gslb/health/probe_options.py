@@ -13,6 +13,9 @@ from gslb.model.keys import NullIs, doc
 from gslb.model.types import Count, FilePath, LongTime, Percentage, Resolver, ShortTime
 from gslb.model.units import Share, ShareRange
 
+# Without a configured timeout, a target has this time to respond, plus the time for its distance.
+RESPONSE_TIMEOUT_S = 0.8
+
 
 @dataclass(frozen=True, slots=True)
 class ProbeOptions:
@@ -23,8 +26,12 @@ class ProbeOptions:
         ShortTime, doc("time between probes while the region's state is changing")
     ] = 0.3
     timeout_s: Annotated[
-        ShortTime, doc("a probe without a complete response after this time has failed")
-    ] = 0.8
+        ShortTime | None,
+        doc(
+            "a probe without a complete response after this time has failed; "
+            "default: it grows with the measured round trip"
+        ),
+    ] = None
     rise: Annotated[Count, doc("consecutive successful probes that mark a region up")] = 10
     fall: Annotated[Count, doc("consecutive failed probes that mark a region down")] = 3
     rise_max: Annotated[

@@ -18,7 +18,7 @@ from typing import TypeVar
 from gslb.health.capacity_share import SHARE_MIN
 from gslb.health.evidence import OWN_PROBE, Evidence
 from gslb.health.mass_failure import LastProbes, MassFailureGuard
-from gslb.health.probe_options import ProbeOptions
+from gslb.health.probe_options import RESPONSE_TIMEOUT_S, ProbeOptions
 from gslb.health.quorum import SelfReportState, decide_status
 from gslb.health.region_reports import REASON_MAX, SHARE, RegionReport
 from gslb.health.tracker import Tracker
@@ -61,6 +61,7 @@ class RegionObservation:
         answered: Whether the last probe got any response. Even a wrong one shows that this node's
             network works.
         last: When the region last passed a probe, and since when it has been failing.
+        usual_s: How long the last successful probe took.
     """
 
     tracker: Tracker
@@ -71,6 +72,13 @@ class RegionObservation:
     reason: str = "not probed yet"
     answered: bool = False
     last: LastProbes = field(default_factory=LastProbes)
+    usual_s: float = 0.0
+
+    @property
+    def round_s(self) -> float:
+        """The time within which a region that is up passes its next probe."""
+        response_s = self.options.timeout_s or RESPONSE_TIMEOUT_S + self.usual_s
+        return ROUND * self.options.interval_s + response_s
 
 
 @dataclass(slots=True)
@@ -191,13 +199,6 @@ class RegionHealth:
             observation.options = region_options
             self.observations[name] = observation
 
-        # Failures count as simultaneous if they occur within the longest round of probes.
-        rounds_s = [
-            ROUND * observation.options.interval_s + observation.options.timeout_s
-            for observation in self.observations.values()
-        ]
-        self.mass_failure.together_s = max(rounds_s, default=0.0)
-
         # Forget the regions that are no longer observed.
         tables = self.self_reports, self.last_good, self.uptimes.up_since, self.uptimes.good_at
         for table in tables:
@@ -216,6 +217,7 @@ class RegionHealth:
 
         if (ok or body is not None) and self._reaches_no_region():
             self._reconnected_at = now
+        is_overtaken = now - took_s < observation.sent_at
         observation.tracker.observe(ok, now)
         observation.ok = ok
         observation.sent_at = now - took_s
@@ -223,13 +225,16 @@ class RegionHealth:
         observation.reason = reason
         observation.answered = body is not None
 
-        # A series of failures is dated from the start of its first probe.
+        # A series of failures is dated from when its first response was due. The probe of a distant
+        # region may have begun a second before the fault.
         if ok:
             observation.last = LastProbes(now)
+            observation.usual_s = took_s
         elif observation.last.failing_since is None:
-            observation.last = LastProbes(observation.last.answered_at, now - took_s)
+            due_at = min(now, observation.sent_at + observation.usual_s)
+            observation.last = LastProbes(observation.last.answered_at, due_at)
 
-        if ok and body and (report := parse_self_report(body)) is not None:
+        if ok and body and not is_overtaken and (report := parse_self_report(body)) is not None:
             state, share = report
             _store_newest(
                 self.self_reports.setdefault(name, {}), "probe", SelfReport(state, now, share)
@@ -418,6 +423,10 @@ class RegionHealth:
         forced_out = [name for name, status in statuses.items() if status.forced and not up[name]]
         self.uptimes.observe(up, forced_out, now)
         self.agreed = _agreed_down(vantages, statuses)
+
+        # Failures count as simultaneous if they occur within the longest round of probes.
+        rounds_s = [observation.round_s for observation in self.observations.values()]
+        self.mass_failure.together_s = max(rounds_s, default=0.0)
 
         # Let the guard hold regions in service if too many of them have failed at once.
         without_servers = {

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from typing import NamedTuple
 
 from gslb.store.signatures import Signer
@@ -40,7 +40,9 @@ class MemoryStore:
         self._entries[kind] = entries
         return entries
 
-    async def publish(self, report: Report, ttl_s: float) -> Order:
+    async def publish(
+        self, report: Report, ttl_s: float, *, hint: bool = False, prefetch: Sequence[str] = ()
+    ) -> Order:
         data = encode(report, _UNSIGNED)
         entries = self._unexpired(report.kind)
         previous = entries.get(report.node)
@@ -59,15 +61,9 @@ class MemoryStore:
     async def remove(self, kind: str, node: str) -> None:
         self._entries.get(kind, {}).pop(node, None)
 
-    async def hint(self) -> None:
-        """Do nothing: there are no other nodes."""
-
     async def hints(self) -> AsyncIterator[None]:
         for _ in ():
             yield
-
-    async def ping(self) -> float:
-        return 0.0
 
     async def close(self) -> None:
         """Do nothing: there are no connections."""

@@ -12,14 +12,14 @@ import contextlib
 import math
 import time
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from typing import Any
 
 from redis.asyncio import Redis
 from redis.exceptions import OutOfMemoryError
 
 from gslb.errors import StoreUnavailable
-from gslb.store.redis_client import SESSIONS, RedisEndpoint
+from gslb.store.redis_client import CLOSE_TIMEOUT_S, CONNECT_TIMEOUT_S, SESSIONS, RedisEndpoint
 from gslb.store.signatures import Signer
 from gslb.store.store import (
     EVENTS,
@@ -36,8 +36,8 @@ from gslb.store.store import (
 )
 
 LISTEN_S = 5.0
-TIMEOUT_S = 0.8  # per exchange; a frozen Redis still accepts connections
-# The size of the reports that one exchange returns. The last report may exceed it.
+TIMEOUT_S = 1.5  # per exchange, plus the distance; TCP repeats a packet three times in 1.4 s
+# The size of the reports of one kind that an exchange returns. The last report may exceed it.
 READ_BYTES = 1 << 20
 # The size of the reports that are decoded in one batch. Each counts as at least DECODE_MIN_BYTES.
 DECODE_BYTES = 65_536
@@ -48,10 +48,11 @@ HINT = "hint"
 # Publishes a report. If the stored one looks newer, the script returns it instead, and the node
 # verifies it. Any other value under the key is replaced, whatever its type. The script uses the
 # clock of Redis, not those of the nodes.
-_PUBLISH_SCRIPT = f"""
+_PUBLISH = f"""
 local value, index = KEYS[1], KEYS[2]
 local data, kind, node, ttl_ms = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
 local incarnation, sequence, replace = tonumber(ARGV[5]), tonumber(ARGV[6]), ARGV[7]
+local channel = ARGV[8]
 local function number(field)
     return type(field) == 'number' and field >= 0 and field <= {NUMBER_MAX} and field % 1 == 0
 end
@@ -75,13 +76,13 @@ local now_ms = clock[1] * 1000 + math.floor(clock[2] / 1000)
 redis.call('ZREMRANGEBYSCORE', index, '-inf', now_ms)
 redis.call('ZADD', index, now_ms + ttl_ms, node)
 if redis.call('PTTL', index) < ttl_ms then redis.call('PEXPIRE', index, ttl_ms) end
+if channel ~= '' then redis.call('PUBLISH', channel, '') end
 return ''
 """
 
-# Returns whether there are more reports, and the names after ARGV[1] with their values, up to
+# Returns whether there are more reports, and the names after `after` with their values, up to
 # READ_BYTES. A value that is too long is replaced by 1, and a value of another type by 0.
-_READ_SCRIPT = f"""
-local index, after = KEYS[1], ARGV[1]
+_READ = f"""
 local kind = redis.call('TYPE', index).ok
 if kind ~= 'zset' then return {{0, kind == 'none' and {{}} or {{'', 0}}}} end
 local names = redis.call('ZREVRANGE', index, 0, {NODES_MAX - 1})
@@ -107,6 +108,19 @@ for _, name in ipairs(names) do
 end
 return {{0, rows}}
 """
+_READ_SCRIPT = f"local index, after = KEYS[1], ARGV[1] {_READ}"
+
+# Publishes a report, and reads a page of each further index, in one round trip.
+_PUBLISH_SCRIPT = f"""
+local function publish() {_PUBLISH} end
+local function read(index, after) {_READ} end
+local replies = {{publish()}}
+for number = 1, #KEYS - 2 do
+    replies[1 + number] = read(KEYS[2 + number], ARGV[8 + number])
+end
+return replies
+"""
+
 # Makes room in a full Redis, because health reports matter most. It removes session records, or
 # else the events, which the nodes also have on disk.
 _SHED_SCRIPT = f"""
@@ -121,6 +135,18 @@ return #keys
 
 # Maps the numbers that the read script returns in place of a value to the reason for ignoring it.
 _OMITTED_VALUE_REASONS = {0: "type", 1: "size"}
+
+
+# Whether more reports follow, and the names of nodes with their values.
+_Page = tuple[bool, list[tuple[bytes, bytes | int]]]
+
+
+def _parse_page(reply: Any) -> _Page:
+    more, flat = reply
+    rows = [(bytes(node), value) for node, value in zip(flat[::2], flat[1::2], strict=True)]
+    if not all(isinstance(value, bytes) or value in _OMITTED_VALUE_REASONS for _, value in rows):
+        raise TypeError(f"not what the script returns: {rows!r}")
+    return bool(more and rows), rows
 
 
 class RedisStore(RedisEndpoint):
@@ -151,44 +177,61 @@ class RedisStore(RedisEndpoint):
         self._signer = signer
         # By kind: the last node that `read` returned, if its caller stopped early.
         self._resume_after: dict[str, bytes] = {}
+        self._prefetched: dict[str, _Page] = {}  # by kind
         self._publish_script = self._client.register_script(_PUBLISH_SCRIPT)
         self._read_script = self._client.register_script(_READ_SCRIPT)
         self._shed_script = self._client.register_script(_SHED_SCRIPT)
 
-    async def publish(self, report: Report, ttl_s: float) -> Order:
+    async def publish(
+        self, report: Report, ttl_s: float, *, hint: bool = False, prefetch: Sequence[str] = ()
+    ) -> Order:
         data = encode(report, self._signer)
-        return await self._with_timeout(self._publish(report, data, max(1, round(ttl_s * 1000))))
+        ttl_ms = max(1, round(ttl_s * 1000))
+        channel = f"{self._prefix}:{HINT}" if hint else ""
+        return await self._with_timeout(self._publish(report, data, ttl_ms, channel, prefetch))
 
-    async def _publish(self, report: Report, data: bytes, ttl_ms: int) -> Order:
+    async def _publish(
+        self, report: Report, data: bytes, ttl_ms: int, channel: str, prefetch: Sequence[str]
+    ) -> Order:
         """Write a report, making room if Redis is full. Return the order of the stored report.
 
         A stored value that claims to be newer is kept only if it passes verification.
         """
         index = f"{self._prefix}:{report.kind}"
-        keys = [f"{index}:{report.node}", index]
+        keys = [f"{index}:{report.node}", index, *(f"{self._prefix}:{kind}" for kind in prefetch)]
+        positions = [self._resume_after.get(kind, b"") for kind in prefetch]
         arguments: list[bytes | str | int] = [data, report.kind, report.node, ttl_ms, *report.order]
+
+        async def write(mode: str = "") -> Any:
+            stored, *pages = await self._publish_script(
+                keys, [*arguments, mode, channel, *positions]
+            )
+            self._prefetched = dict(zip(prefetch, map(_parse_page, pages), strict=True))
+            return stored
+
         try:
-            stored = await self._publish_script(keys, [*arguments, ""])
+            stored = await write()
         except OutOfMemoryError:
             expendable_keys = [f"{self._prefix}:{SESSIONS}", f"{self._prefix}:{EVENTS}"]
             if not await self._shed_script(expendable_keys):
                 raise
             self.full_at = time.monotonic()
-            stored = await self._publish_script(keys, [*arguments, ""])
+            stored = await write()
         if stored:
             newer = decode(stored, report.kind, report.node, self._signer)
             if isinstance(newer, Report):
                 return newer.order
             self.ignored[newer] += 1
-            await self._publish_script(keys, [*arguments, "replace"])
+            await write("replace")
         return report.order
 
     async def read(self, kind: str) -> AsyncGenerator[tuple[Report, ...]]:
         more = True
         while more:
-            more, rows = await self._with_timeout(
-                self._fetch_page(kind, self._resume_after.get(kind, b""))
-            )
+            page = self._prefetched.pop(kind, None)
+            if page is None:
+                page = await self._with_timeout(self._fetch_page(kind))
+            more, rows = page
             while rows:
                 began = time.monotonic()
                 reports = self._decode_batch(kind, rows)
@@ -197,17 +240,9 @@ class RedisStore(RedisEndpoint):
                 yield reports
         self._resume_after[kind] = b""
 
-    async def _fetch_page(
-        self, kind: str, after: bytes
-    ) -> tuple[bool, list[tuple[bytes, bytes | int]]]:
-        """Fetch the next nodes after `after`, with their values, and whether more follow."""
-        more, flat = await self._read_script([f"{self._prefix}:{kind}"], [after])
-        rows = [(bytes(node), value) for node, value in zip(flat[::2], flat[1::2], strict=True)]
-        if not all(
-            isinstance(value, bytes) or value in _OMITTED_VALUE_REASONS for _, value in rows
-        ):
-            raise TypeError(f"not what the script returns: {rows!r}")
-        return bool(more and rows), rows
+    async def _fetch_page(self, kind: str) -> _Page:
+        after = self._resume_after.get(kind, b"")
+        return _parse_page(await self._read_script([f"{self._prefix}:{kind}"], [after]))
 
     def _decode_batch(self, kind: str, rows: list[tuple[bytes, bytes | int]]) -> tuple[Report, ...]:
         """Remove a batch from `rows`, small enough not to delay control; return its reports."""
@@ -253,27 +288,23 @@ class RedisStore(RedisEndpoint):
             self._send_pipeline(("DEL", f"{index}:{node}"), ("ZREM", index, node))
         )
 
-    async def ping(self) -> float:
-        started = time.monotonic()
-        await self._with_timeout(self._send_pipeline(("PING",)))
-        return time.monotonic() - started
-
-    async def hint(self) -> None:
-        await self._with_timeout(self._send_pipeline(("PUBLISH", f"{self._prefix}:{HINT}", "")))
-
     async def hints(self) -> AsyncIterator[None]:
         """Yield for each hint. The Redis Cluster client can't subscribe, so there nodes poll."""
         if self.kind == "cluster":
             return
         subscription = self._client.pubsub(ignore_subscribe_messages=True)
         try:
-            await self._with_timeout(subscription.subscribe(f"{self._prefix}:{HINT}"))
+            await self._within(
+                CONNECT_TIMEOUT_S,
+                "connect timeout",
+                subscription.subscribe(f"{self._prefix}:{HINT}"),
+            )
             while True:
-                message = await self._with_timeout(
-                    subscription.get_message(timeout=LISTEN_S), 2 * LISTEN_S
+                message = await self._within(
+                    2 * LISTEN_S, "response timeout", subscription.get_message(timeout=LISTEN_S)
                 )
                 if message is not None:
                     yield
         finally:
             with contextlib.suppress(StoreUnavailable):
-                await self._with_timeout(subscription.aclose())
+                await self._within(CLOSE_TIMEOUT_S, "close timeout", subscription.aclose())

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
+import time
 from collections.abc import Awaitable
 from dataclasses import dataclass
 from typing import Final, TypedDict, TypeVar, cast
@@ -18,11 +19,19 @@ from redis.asyncio.cluster import ClusterNode, RedisCluster
 from redis.asyncio.retry import Retry
 from redis.asyncio.sentinel import Sentinel
 from redis.backoff import NoBackoff
+from redis.exceptions import TimeoutError as RedisTimeoutError
 
+from gslb.common.distance import RoundTrip, describe_timeout, travel_allowance_s
 from gslb.common.time_limit import TimeLimit
 from gslb.errors import StateError, StoreUnavailable
 
 CONNECTIONS_MAX = 4
+# The limit for an exchange that has to connect first. With TLS, the login and loading a script, it
+# takes six round trips, and with Sentinels ten.
+CONNECT_TIMEOUT_S = 10.0
+# The part of it for TCP and TLS with one host, so that a dead Sentinel leaves time for the next.
+HANDSHAKE_TIMEOUT_S = 4.0
+CLOSE_TIMEOUT_S = 1.0
 # The key of the index of session records, after the prefix (control/sessions/records.py).
 SESSIONS = "session"
 _SENTINEL = "redis+sentinel://"
@@ -50,9 +59,11 @@ T = TypeVar("T")
 
 
 # Keyword arguments of redis-py's clients.
-class _Timeouts(TypedDict):
+class _ConnectionOptions(TypedDict):
     socket_timeout: None
     socket_connect_timeout: float
+    protocol: int
+    driver_info: None
 
 
 class _TlsOptions(TypedDict, total=False):
@@ -87,7 +98,7 @@ def kind_of(url: str) -> str:
     return "single"
 
 
-def connect(url: str, timeout_s: float) -> Redis:
+def connect(url: str) -> Redis:
     """Return a client that connects on first use.
 
     Raises:
@@ -96,30 +107,36 @@ def connect(url: str, timeout_s: float) -> Redis:
     kind = kind_of(url)
     try:
         if kind == "sentinel":
-            return _sentinel_client(url, timeout_s)
+            return _sentinel_client(url)
         if kind == "cluster":
-            return _cluster_client(url, timeout_s)
-        return _single_client(url, timeout_s)
+            return _cluster_client(url)
+        return _single_client(url)
     except (ValueError, TypeError) as error:
         reason = "user and password must be percent-encoded" if public(url) == "?" else str(error)
         # The original exception may contain a password.
         raise StateError(f"{public(url)!r} is not a Redis URL: {reason}") from None
 
 
-def _timeouts(timeout_s: float) -> _Timeouts:
-    # The callers have a timeout. That of redis-py can lose cancellations before Python 3.12.
-    return {"socket_timeout": None, "socket_connect_timeout": timeout_s}
+def _connection_options() -> _ConnectionOptions:
+    return {
+        # The callers have a timeout. That of redis-py can lose cancellations before Python 3.12.
+        "socket_timeout": None,
+        "socket_connect_timeout": HANDSHAKE_TIMEOUT_S,
+        # The options of RESP3 and CLIENT SETINFO would each cost a round trip.
+        "protocol": 2,
+        "driver_info": None,
+    }
 
 
 def _no_retry() -> Retry:
     return Retry(NoBackoff(), 0)  # control/sync/store_sync.py retries
 
 
-def _single_client(url: str, timeout_s: float) -> Redis:
+def _single_client(url: str) -> Redis:
     if not url.startswith(("redis://", "rediss://", "unix://")):
         raise StateError(f"{public(url)!r} is not a Redis URL: {_REMEDY}")
     return Redis.from_url(
-        url, max_connections=CONNECTIONS_MAX, retry=_no_retry(), **_timeouts(timeout_s)
+        url, max_connections=CONNECTIONS_MAX, retry=_no_retry(), **_connection_options()
     )
 
 
@@ -157,17 +174,17 @@ def _split_url(url: str, scheme: str) -> _MultiHostUrl:
     return _MultiHostUrl(addresses, path, tls, login, sentinel_login)
 
 
-def _sentinel_client(url: str, timeout_s: float) -> Redis:
+def _sentinel_client(url: str) -> Redis:
     parts = _split_url(url, _SENTINEL)
     path = parts.path
     if not path or len(path) > 2 or not (len(path) == 1 or path[1].isdigit()):
         raise ValueError("after the Sentinels comes the name of their master: /NAME, or /NAME/0")
-    timeouts = _timeouts(timeout_s)
+    options = _connection_options()
     sentinel = Sentinel(
         parts.hosts,
-        sentinel_kwargs={"retry": _no_retry(), **timeouts, **parts.tls, **parts.sentinel_login},
+        sentinel_kwargs={"retry": _no_retry(), **options, **parts.tls, **parts.sentinel_login},
         retry=_no_retry(),
-        **timeouts,
+        **options,
         **parts.tls,
         **parts.login,
     )
@@ -175,14 +192,14 @@ def _sentinel_client(url: str, timeout_s: float) -> Redis:
     return cast("Redis", sentinel.master_for(path[0], db=database, max_connections=CONNECTIONS_MAX))
 
 
-def _cluster_client(url: str, timeout_s: float) -> Redis:
+def _cluster_client(url: str) -> Redis:
     parts = _split_url(url, _CLUSTER)
     if parts.path and parts.path != ["0"]:
         raise ValueError("a Redis Cluster has no databases")
     cluster = RedisCluster(
         startup_nodes=[ClusterNode(host, port) for host, port in parts.hosts],
         max_connections=CONNECTIONS_MAX,
-        **_timeouts(timeout_s),
+        **_connection_options(),
         **parts.tls,
         **parts.login,
     )
@@ -208,7 +225,7 @@ class RedisEndpoint:
         Args:
             url: The address of Redis.
             cluster: The name of the gslb cluster, which is part of each key.
-            timeout_s: The time limit of one exchange.
+            timeout_s: The time limit of one exchange with a nearby Redis that is connected.
             client: Replaces the client for `url`, in tests.
 
         Raises:
@@ -219,10 +236,34 @@ class RedisEndpoint:
         # In a Redis Cluster, all keys of a script must be in one hash slot.
         self._prefix = f"gslb:{{{cluster}}}" if self.kind == "cluster" else f"gslb:{cluster}"
         self._timeout_s = timeout_s
-        self._client = client or connect(url, timeout_s)
+        self._client = client or connect(url)
+        self._round_trip = RoundTrip()
 
-    async def _with_timeout(self, exchange: Awaitable[T], timeout_s: float | None = None) -> T:
-        """Await an exchange with a timeout.
+    @property
+    def round_trip_s(self) -> float | None:
+        """The shortest of the last exchanges; None before the first one, and after a failure."""
+        return self._round_trip.seconds
+
+    async def _with_timeout(self, exchange: Awaitable[T]) -> T:
+        """Await an exchange, with a timeout for this Redis's distance. Raises StoreUnavailable."""
+        if self.round_trip_s is None:
+            limit = "connect timeout"
+            timeout_s = max(CONNECT_TIMEOUT_S, self._timeout_s)
+        else:
+            limit = "response timeout"
+            timeout_s = self._timeout_s + travel_allowance_s(self.round_trip_s)
+
+        started = time.monotonic()
+        try:
+            result = await self._within(timeout_s, limit, exchange)
+        except BaseException:
+            self._round_trip.clear()  # redis-py also disconnects if it is cancelled
+            raise
+        self._round_trip.add(time.monotonic() - started)
+        return result
+
+    async def _within(self, timeout_s: float, limit: str, exchange: Awaitable[T]) -> T:
+        """Await an exchange for a fixed time. `limit` is its name in the error.
 
         An exchange includes parsing the reply. A reply of an unexpected type can raise any
         exception, here or in redis-py.
@@ -230,14 +271,15 @@ class RedisEndpoint:
         Raises:
             StoreUnavailable: The exchange failed, for whatever reason.
         """
-        timeout_s = timeout_s or self._timeout_s
         try:
             async with TimeLimit(timeout_s):
                 return await exchange
         except TimeoutError:
-            raise StoreUnavailable(
-                f"{self.endpoint} does not respond within {timeout_s:g} s"
-            ) from None
+            within = describe_timeout(limit, timeout_s, self.round_trip_s)
+            raise StoreUnavailable(f"{self.endpoint} does not respond {within}") from None
+        except RedisTimeoutError:
+            within = describe_timeout("handshake timeout", HANDSHAKE_TIMEOUT_S, self.round_trip_s)
+            raise StoreUnavailable(f"{self.endpoint} does not respond {within}") from None
         except Exception as error:
             text = " ".join(str(error).split()) or type(error).__name__
             refusal = next((meaning for part, meaning in _REFUSALS.items() if part in text), "")
@@ -250,8 +292,10 @@ class RedisEndpoint:
         manager = getattr(getattr(self._client, "connection_pool", None), "sentinel_manager", None)
         sentinels = getattr(manager, "sentinels", ())
         with contextlib.suppress(StoreUnavailable):
-            await self._with_timeout(
-                asyncio.gather(self._client.aclose(), *(client.aclose() for client in sentinels))
+            await self._within(
+                CLOSE_TIMEOUT_S,
+                "close timeout",
+                asyncio.gather(self._client.aclose(), *(client.aclose() for client in sentinels)),
             )
 
 

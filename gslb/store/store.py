@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
@@ -98,8 +98,16 @@ class Store(Protocol):
     unsigned: dict[str, float]
     full_at: float
 
-    async def publish(self, report: Report, ttl_s: float) -> Order:
+    async def publish(
+        self, report: Report, ttl_s: float, *, hint: bool = False, prefetch: Sequence[str] = ()
+    ) -> Order:
         """Store a report for `ttl_s`, unless the store has a newer valid one of the same node.
+
+        Args:
+            report: This node's report.
+            ttl_s: The time after which the store deletes it.
+            hint: Whether to notify the other nodes that it has changed.
+            prefetch: The kinds that the caller reads next. They arrive in the same round trip.
 
         Returns:
             The order of the report that is in the store afterwards.
@@ -118,14 +126,8 @@ class Store(Protocol):
     async def remove(self, kind: str, node: str) -> None:
         """Delete a node's report, if there is one."""
 
-    async def hint(self) -> None:
-        """Notify the other nodes that a report has changed."""
-
     def hints(self) -> AsyncIterator[None]:
         """Yield for each notification. Some may be lost or duplicated, so nodes also poll."""
-
-    async def ping(self) -> float:
-        """Measure one round trip, in seconds."""
 
     async def close(self) -> None:
         """Close the connections."""

@@ -215,7 +215,6 @@ async def test_a_reader_cannot_change_what_is_kept(store):
     assert (await reports_in(store, "view"))[0].payload == PAYLOADS["view"]
 
 
-async def test_ping_is_a_duration_and_an_unknown_kind_is_empty(store):
-    assert 0 <= await store.ping() < PATIENT_S
+async def test_an_unknown_kind_is_empty(store):
     assert await reports_in(store, "gossip") == ()
     await store.remove("view", "nobody")

@@ -16,6 +16,7 @@ from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import RouteSection
 from gslb.config.validate.hosts import serves
 from gslb.config.validate.urls import takes_all
+from gslb.health.probe_options import RESPONSE_TIMEOUT_S
 
 DETECTION_MAX_S = 120.0  # a check that detects failures later is probably a mistake
 CACHED_MAX_S = 600.0
@@ -107,9 +108,9 @@ def _note_timings(config: Config) -> Iterator[str]:
     detection_s = (
         probe.interval_s
         + (probe.fall - 1) * min(probe.fast_interval_s, probe.interval_s)
-        + probe.timeout_s
+        + (probe.timeout_s or RESPONSE_TIMEOUT_S)
     )
-    if probe.timeout_s < FAR_S:
+    if probe.timeout_s is not None and probe.timeout_s < FAR_S:
         yield (
             f"probe: edges mark regions down that respond after {probe.timeout_s * 1000:g} ms, as "
             "distant ones do"

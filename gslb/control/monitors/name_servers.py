@@ -33,7 +33,6 @@ from gslb.store.store import Report
 
 INTERVAL_S = 10.0
 FAST_INTERVAL_S = 1.0
-TIMEOUT_S = 2.0
 RISE = 2  # consecutive successes after which a name server is up
 FALL = 3  # consecutive failures after which it is down
 # Reserved by RFC 5737 and RFC 3849.
@@ -87,14 +86,15 @@ class NameServerMonitor(Component):
                 f"dns://{host_port(address, 53)}",
                 INTERVAL_S,
                 FAST_INTERVAL_S,
-                TIMEOUT_S,
+                timeout_s=None,
             )
             for address, (host, zone) in [*by_address.items()][-ADDRESSES_MAX:]
             for transport in TRANSPORTS
         }
         servers = cast("Iterable[NameServerAddress]", targets)
+        # Nothing repeats a lost datagram, so one success resets the count of failures.
         self._trackers = {
-            server: self._trackers.get(server) or Tracker(RISE, FALL) for server in servers
+            server: self._trackers.get(server) or Tracker(RISE, FALL, ok=1) for server in servers
         }
         self._own_views = {
             server: view for server, view in self._own_views.items() if server in targets

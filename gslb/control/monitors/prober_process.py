@@ -16,6 +16,7 @@ from collections.abc import Callable
 from gslb.common.tasks import current_tasks, run_once, watch
 from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeResult, ProbeTarget
+from gslb.health.probing.timeout import DEFAULT_MAX_S
 from gslb.http.tls.material import TlsSecrets
 from gslb.runtime.event_loop import EventLoop
 from gslb.runtime.link import Link, watch_channel
@@ -74,7 +75,7 @@ class RemoteProber:
             try:
                 self._link.send(ProbeCommand(number, target))
                 with contextlib.suppress(TimeoutError, ConnectionResetError):
-                    async with asyncio.timeout(2 * target.timeout_s + GRACE_S):
+                    async with asyncio.timeout(2 * (target.timeout_s or DEFAULT_MAX_S) + GRACE_S):
                         return await result
             finally:
                 del self._pending_results[number]

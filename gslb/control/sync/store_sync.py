@@ -28,7 +28,6 @@ from gslb.common.json_documents import json_fields
 from gslb.common.logs import is_repeat
 from gslb.common.tasks import keep_running
 from gslb.common.text import some_names
-from gslb.common.time_limit import TimeLimit
 from gslb.control.sync.models import StoreEndpointStatus
 from gslb.errors import StateError, StoreUnavailable
 from gslb.model.identifiers import NodeId
@@ -44,8 +43,6 @@ INTERVAL_S = 0.5
 REPORT_TTL_S = 15.0
 # This long after its start, the control process has received the reports of the other nodes.
 PEER_DISCOVERY_S = 5.0
-# The timeout of a whole round. The store's own timeouts are shorter.
-EXCHANGE_MAX_S = 2.0
 # The time that a round may spend on reading the reports of one kind.
 READ_MAX_S = 0.4
 # The longest delay between two attempts to reach an endpoint that is down.
@@ -54,8 +51,8 @@ BACKOFF_MAX_S = 1.0
 ROUND_GAP_MIN_S = 0.05
 # The delay before subscribing to hints again after the subscription has ended.
 RESUBSCRIBE_DELAY_S = 1.0
-# The timeout for publishing the last report of a node that stops.
-FAREWELL_MAX_S = 0.5
+# The timeout for publishing the last report of a node that stops. It may have to connect again.
+FAREWELL_MAX_S = 4.0
 # The TTL of a stopping node's last report: long enough for all nodes to read it, and short enough
 # that none considers the node unreachable (see UnreachableNodes).
 FAREWELL_TTL_S = 3.0
@@ -232,10 +229,7 @@ class StoreSync:
         while True:
             started = self._clock()
             try:
-                async with TimeLimit(EXCHANGE_MAX_S):
-                    await self._exchange(endpoint)
-            except TimeoutError:
-                self._record_failure(endpoint, f"no response within {EXCHANGE_MAX_S:g} s")
+                await self._exchange(endpoint)
             except StateError as error:
                 self._record_failure(endpoint, str(error))
             except Exception as error:
@@ -278,17 +272,15 @@ class StoreSync:
         """
         store = endpoint.store
         report, fingerprint = self._make_report()
-        stored_order = await store.publish(report, REPORT_TTL_S)
-        if fingerprint != endpoint.published_fingerprint:
-            endpoint.published_fingerprint = fingerprint
-            await store.hint()
+        kinds = (*KINDS, WATCHER) if self._signer.senders.watched else KINDS
+        has_changed = fingerprint != endpoint.published_fingerprint
+        stored_order = await store.publish(report, REPORT_TTL_S, hint=has_changed, prefetch=kinds)
+        endpoint.published_fingerprint = fingerprint
         stored_incarnation, _ = stored_order
         if stored_order > report.order and stored_incarnation >= self.incarnation:
             await self._supersede_stored_report(store, stored_incarnation)
-        for kind in KINDS:
+        for kind in kinds:
             await self._read_reports(endpoint, kind)
-        if self._signer.senders.watched:
-            await self._read_reports(endpoint, WATCHER)
         if self.replays.hurry:
             endpoint.wakeup.set()
 
@@ -473,8 +465,7 @@ class StoreSync:
                 async with asyncio.timeout(FAREWELL_MAX_S):
                     if endpoint.up and farewell:
                         report, _ = self._make_report()
-                        await endpoint.store.publish(report, FAREWELL_TTL_S)
-                        await endpoint.store.hint()
+                        await endpoint.store.publish(report, FAREWELL_TTL_S, hint=True)
             await endpoint.store.close()
 
         await asyncio.gather(*(close_endpoint(endpoint) for endpoint in self._endpoints))

@@ -10,7 +10,6 @@ from dataclasses import replace
 from functools import lru_cache
 
 from gslb.common.tasks import Contained
-from gslb.common.time_limit import TimeLimit
 from gslb.errors import HttpError
 from gslb.health.check import (
     Command,
@@ -31,6 +30,7 @@ from gslb.health.probing.probes import (
     handshake,
     send_request,
 )
+from gslb.health.probing.timeout import ProbeTimeout
 from gslb.http.tls.contexts import HTTP, client_contexts, tls_reason
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import ServerTls
@@ -73,29 +73,40 @@ class Prober:
         """
         result = NOT_EVALUATED
         reply = None
+        round_trip_s = None
         notes = ProbeNotes(next(iter(target.addresses), ""))
         with Contained(f"a probe of {target.url}"):
-            result, reply = await self._send_and_evaluate(replace(target, notes=notes))
+            request = target.check.request()
+            timer = ProbeTimeout(target, uses_tcp=_uses_tcp(request))
+            notes.on_connect = timer.on_connect
+            result, reply = await self._send_and_evaluate(
+                replace(target, notes=notes), request, timer
+            )
+            round_trip_s = timer.sample_s
             if target.inverted:
                 result = Result(not result.ok, f"inverted: {result.reason}")
         reason = result.reason
         if not result.ok and len(target.addresses) > 1:
             reason = f"{notes.address}: {reason}"
         if reply is None:
-            return ProbeResult(result.ok, reason)
+            return ProbeResult(result.ok, reason, round_trip_s=round_trip_s)
         excerpt = result.excerpt[:EXCERPT_MAX_BYTES]
-        return ProbeResult(result.ok, reason, excerpt, reply.expires_in_s, reply.certificate)
+        return ProbeResult(
+            result.ok, reason, excerpt, reply.expires_in_s, reply.certificate, round_trip_s
+        )
 
-    async def _send_and_evaluate(self, target: ProbeTarget) -> tuple[Result, ProbeReply | None]:
+    async def _send_and_evaluate(
+        self, target: ProbeTarget, request: ProbeAction, timer: ProbeTimeout
+    ) -> tuple[Result, ProbeReply | None]:
         """Return the result, and the reply if there is one. I/O errors become failed results."""
-        request = target.check.request()
         try:
-            async with TimeLimit(target.timeout_s):
-                reply = await self._send(target, request, self._context_for(target, request))
+            context = self._context_for(target, request)
+            async with timer.start():
+                reply = await self._send(target, request, context)
         except TimeoutError:
-            reason = f"no answer within {target.timeout_s:g} s"
+            reason = timer.reason()
             if target.notes.has_gap:
-                reason += ": large packets are dropped (check the path MTU)"
+                reason = f"large packets are dropped (check the path MTU): {reason}"
             return Result(False, reason), None
         except ssl.SSLError as error:
             return Result(False, f"TLS failed: {tls_reason(error)}"), None
@@ -132,6 +143,12 @@ class Prober:
         if isinstance(action, Command):
             return await self._commands.run(target, action)
         return await connect(target)
+
+
+def _uses_tcp(action: ProbeAction) -> bool:
+    if isinstance(action, Exchange):
+        return not action.udp
+    return not isinstance(action, Command)
 
 
 _LOCAL_RESOURCES = {

@@ -14,6 +14,7 @@ import socket
 import ssl
 import struct
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from urllib.parse import urlsplit
 
@@ -54,10 +55,12 @@ class ProbeNotes:
     Attributes:
         address: The last address that was tried.
         has_gap: Later packets of the reply have arrived, but the first one hasn't.
+        on_connect: Called as soon as the TCP connection is established.
     """
 
     address: str = ""
     has_gap: bool = False
+    on_connect: Callable[[], None] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +72,8 @@ class ProbeTarget:
         url: The scheme, host and port. A path in it is put before that of the check.
         interval_s: The time from the start of one probe to the start of the next.
         fast_interval_s: The interval while the target's state is changing.
-        timeout_s: The limit for everything from connecting to the last byte.
+        timeout_s: The limit for everything from connecting to the last byte. If it is None, the
+            limits depend on the distance: see timeout.py.
         tls: The TLS settings for an https URL. By default, the system's CAs are used.
         server_name: The name that is sent (SNI) and verified; "" means the URL's host.
         proxy_protocol: "v1" or "v2" to begin each connection with a PROXY header.
@@ -78,6 +82,7 @@ class ProbeTarget:
         inverted: A success counts as a failure, and a failure as a success.
         token: Identifies the probe to one of our own regions (see http/probe_token.py).
         signature: Follows the token in an HTTP request, so that it passes access rules.
+        round_trip_s: What earlier probes of this target have measured, if anything.
         notes: Filled in while the probe runs.
     """
 
@@ -85,7 +90,7 @@ class ProbeTarget:
     url: str
     interval_s: float
     fast_interval_s: float
-    timeout_s: float
+    timeout_s: float | None
     tls: ServerTls | None = None
     server_name: str = ""
     proxy_protocol: str = ""
@@ -94,6 +99,7 @@ class ProbeTarget:
     inverted: bool = False
     token: str = field(default="", repr=False)
     signature: str = field(default="", repr=False)
+    round_trip_s: float | None = None
     notes: ProbeNotes = field(default_factory=ProbeNotes, compare=False, repr=False)
 
     @property
@@ -112,6 +118,7 @@ class ProbeResult:
         excerpt: See Result. None if no reply arrived.
         expires_in_s: How long the certificate is still valid; None if there is none.
         certificate: The label of the certificate.
+        round_trip_s: The duration of the TCP handshake, if it succeeded at the first attempt.
     """
 
     ok: bool
@@ -119,6 +126,7 @@ class ProbeResult:
     excerpt: bytes | None = None
     expires_in_s: float | None = None
     certificate: str = ""
+    round_trip_s: float | None = None
 
 
 async def send_request(
@@ -172,6 +180,8 @@ async def _open_connection(
         reader, writer = await asyncio.open_connection(host, port)
 
     try:
+        if target.notes.on_connect is not None:
+            target.notes.on_connect()
         if target.proxy_protocol:
             writer.write(encode(target.proxy_protocol, ConnectionAddresses()))
         if context is not None:

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import NamedTuple
 
+from gslb.common.distance import RoundTrip
 from gslb.common.tasks import Contained, keep_running
 from gslb.health.check import Check
 from gslb.health.probing.prober import Prober
@@ -59,6 +60,7 @@ class _ProbeGroup:
         last_outcome: The result of the last probe, which new members get at once.
         due_event: Is set when the next probe is due.
         first_address: The index of the address that the last probe tried first.
+        round_trip: The distance of the target, by the TCP handshakes of the last probes.
     """
 
     target: ProbeTarget
@@ -70,6 +72,7 @@ class _ProbeGroup:
     last_outcome: _Outcome | None = None
     due_event: asyncio.Event = field(default_factory=asyncio.Event)
     first_address: int = -1
+    round_trip: RoundTrip = field(default_factory=RoundTrip)
 
     def next_target(self) -> ProbeTarget:
         """Return the target for the next probe.
@@ -77,21 +80,22 @@ class _ProbeGroup:
         Each probe starts with the next address, so one that drops packets doesn't hide the others.
         """
         addresses = self.target.addresses
-        if len(addresses) < 2:
-            return self.target
-        self.first_address = (self.first_address + 1) % len(addresses)
-        rotated = addresses[self.first_address :] + addresses[: self.first_address]
-        return replace(self.target, addresses=rotated)
+        if len(addresses) > 1:
+            self.first_address = (self.first_address + 1) % len(addresses)
+            addresses = addresses[self.first_address :] + addresses[: self.first_address]
+        return replace(self.target, addresses=addresses, round_trip_s=self.round_trip.seconds)
 
     def late_after_s(self) -> float | None:
         """Return after how long the next probe starts without waiting for this one, if ever."""
         if self.last_duration_s is None or not self.target.overlapping:
             return None
-        return max(self.target.fast_interval_s, LATE_FACTOR * self.last_duration_s)
+        # At a distance, even a healthy probe may take longer than the interval.
+        late_s = min(LATE_FACTOR * self.last_duration_s, self.target.interval_s)
+        return max(self.target.fast_interval_s, late_s)
 
 
 # The fields of a ProbeTarget that must be equal for targets to share a probe; see `set_targets`.
-_GroupKey = tuple[Check, str, float, ServerTls | None, str, str, tuple[str, ...], bool]
+_GroupKey = tuple[Check, str, float | None, ServerTls | None, str, str, tuple[str, ...], bool]
 # Called with the key, ok, reason, the round-trip time in seconds, the excerpt (see Result; None if
 # no reply arrived), and the current time.
 OnResult = Callable[[Hashable, bool, str, float, bytes | None, float], None]
@@ -166,6 +170,7 @@ class ProbeRunner:
             group_key = (target.check, target.url, target.timeout_s, *options)
             if group_key not in groups:
                 groups[group_key] = self._groups.get(group_key) or _ProbeGroup(target)
+                groups[group_key].target = target
                 groups[group_key].members = {}
             groups[group_key].members[key] = target
 
@@ -218,6 +223,13 @@ class ProbeRunner:
                 for key in group.members:
                     yield key, group.certificate_expires_at - now, group.certificate
 
+    def round_trips(self) -> Iterator[tuple[Hashable, float]]:
+        """Yield each key whose round-trip time has been measured, and that time in seconds."""
+        for group in self._groups.values():
+            if group.round_trip.seconds is not None:
+                for key in group.members:
+                    yield key, group.round_trip.seconds
+
     # Probing
 
     async def _keep_probing(self, group: _ProbeGroup, delay_s: float) -> None:
@@ -258,6 +270,8 @@ class ProbeRunner:
         result = await self._send_probe(group.next_target())
         now = self._clock()
         group.last_duration_s = now - started if result.ok else None
+        if result.round_trip_s is not None:
+            group.round_trip.add(result.round_trip_s)
 
         # A probe without a reply says nothing about the certificate, so keep what is known.
         if result.excerpt is not None:

@@ -16,7 +16,7 @@ from gslb.balancer.limits.quota import QuotaRequest
 from gslb.control.quotas.redis import RedisQuotas
 from gslb.control.sessions.records import RedisSessions, SessionRecord
 from gslb.control.sessions.store import SessionStore
-from gslb.control.sync.store_sync import EXCHANGE_MAX_S, LocalNode, StoreSync
+from gslb.control.sync.store_sync import LocalNode, StoreSync
 from gslb.errors import StateError, StoreUnavailable
 from gslb.model import RateLimit
 from gslb.store.redis import RedisStore
@@ -224,7 +224,6 @@ async def test_a_stopped_redis_is_unavailable_at_once_and_comes_back(store, serv
         store.publish(report(2), 30),
         read,
         store.remove("view", "edge-1"),
-        store.ping(),
     ):
         started = own_clock_s()
         with pytest.raises(StoreUnavailable):
@@ -242,7 +241,7 @@ async def test_a_frozen_redis_does_not_hang_and_no_late_reply_is_mistaken(store,
     server.pause()
     try:
         read = reports_in(store, "view")
-        for action in (read, store.publish(report(2), 30), store.ping(), store.remove("view", "x")):
+        for action in (read, store.publish(report(2), 30), store.remove("view", "x")):
             started = own_clock_s()
             with pytest.raises(StoreUnavailable, match=r"within 0.2 s|[Tt]imeout"):
                 await action

@@ -45,7 +45,6 @@ async def works(url):
     store = RedisStore(url, SIGNER, timeout_s=PATIENT_S)
     assert await store.publish(report(), 5.0) == (1, 1)
     assert [stored.node for stored in await reports_in(store, "view")] == ["edge-1"]
-    assert await store.ping() >= 0
     await store.remove("view", "edge-1")
     assert await reports_in(store, "view") == ()
     await store.close()
@@ -158,7 +157,7 @@ async def test_a_cluster_keeps_our_keys_together_through_a_freeze_and_its_loss(t
         sequences = itertools.count(1)
         assert store.kind == "cluster"
         await until_it_works(store, sequences)
-        await store.hint()
+        await store.publish(report(next(sequences)), 5.0, hint=True, prefetch=["view"])
         assert [hint async for hint in store.hints()] == []
         await outlives_a_freeze(servers, store, sequences)
         await store.close()
@@ -212,7 +211,7 @@ async def test_over_tls_as_an_acl_user_who_may_do_just_what_is_needed(secure):
     await asyncio.sleep(0)
 
     async def hinted():
-        await store.hint()
+        await store.publish(report(), 5.0, hint=True)
         return next_hint.done()
 
     deadline = time.monotonic() + 60
@@ -299,7 +298,7 @@ async def test_a_change_is_received_at_once_and_not_with_the_next_poll():
 async def test_a_flood_of_strangers_hints_costs_a_bounded_number_of_reads():
     with RedisServer() as redis:
         store = RedisStore(redis.url, SIGNER)
-        stranger = connect(redis.url, PATIENT_S)
+        stranger = connect(redis.url)
         received = []
         task = await syncing(store, "edge-1", ["up"], received)
         await until(lambda: bool(received))
@@ -335,7 +334,7 @@ async def test_a_flood_of_strangers_hints_costs_a_bounded_number_of_reads():
 )
 def test_an_invalid_url_is_reported_without_its_password(url, message):
     with pytest.raises(StateError, match=message) as error:
-        connect(url, 1.0)
+        connect(url)
     assert "secret" not in str(error.value)
 
 

@@ -11,6 +11,7 @@ import pytest
 
 from gslb.errors import NodeError
 from gslb.store.redis import RedisStore
+from gslb.store.store import Report
 from gslb.tools.demo.private_folder import private_folder
 from gslb.tools.demo.store import shared_store
 from tests.support.redis_server import SIGNER
@@ -44,7 +45,7 @@ async def check_store(store, folder):
     hints = first.hints()
     next_hint = asyncio.ensure_future(anext(hints))
     while not next_hint.done():  # a hint before the subscription is lost
-        await second.hint()
+        await second.publish(Report("view", "edge-1", 1, 1, {"regions": {}}), 60, hint=True)
     await next_hint
     # The connections are still open, so the store's descriptors don't change now.
     tables = [Path("/proc/net", name) for name in ("tcp", "tcp6", "udp", "udp6")]

@@ -34,13 +34,13 @@ class Doubtful(MemoryStore):
         self.now = 0.0
         self.endpoint, self.mood, self.asked = name, "well", []
 
-    async def publish(self, report, ttl_s):
+    async def publish(self, report, ttl_s, **options):
         self.asked.append((asyncio.get_running_loop().time(), report.order))
         if self.mood == "away":
             raise StoreUnavailable("it is away")
         if self.mood == "hangs":
             await asyncio.sleep(3600)
-        return await super().publish(report, ttl_s)
+        return await super().publish(report, ttl_s, **options)
 
 
 def simulate_time(patch):
@@ -244,13 +244,12 @@ async def test_a_changed_payload_is_published_at_once_but_not_in_every_moment():
         )
 
 
-async def test_a_store_that_hangs_is_given_up_and_the_other_goes_on(monkeypatch):
-    monkeypatch.setattr(sync, "EXCHANGE_MAX_S", 0.05)
+async def test_a_store_that_hangs_does_not_delay_the_other():
     hanging, well = Doubtful("hanging"), Doubtful("well")
     hanging.mood = "hangs"
     async with Running(hanging, well) as running:
-        await running.rounds(hanging, 3)
-        assert len(well.asked) > len(hanging.asked)
+        await running.rounds(well, 3)
+        assert len(hanging.asked) == 1
         assert [endpoint.up for endpoint in running.sync.endpoints()] == [False, True]
 
 

@@ -1,0 +1,74 @@
+"""The time limit of one probe. docs/health.md#timeouts has the rule."""
+
+from __future__ import annotations
+
+import asyncio
+
+from gslb.common.distance import (
+    SYN_RETRANSMISSION_S,
+    connect_timeout_s,
+    describe_timeout,
+    travel_allowance_s,
+)
+from gslb.common.time_limit import TimeLimit
+from gslb.health.probe_options import RESPONSE_TIMEOUT_S
+from gslb.health.probing.probes import ProbeTarget
+
+# No probe without a configured timeout takes longer.
+DEFAULT_MAX_S = connect_timeout_s(None) + RESPONSE_TIMEOUT_S + travel_allowance_s(None)
+
+
+class ProbeTimeout:
+    """Times the TCP handshake of a probe, and derives its limits from that.
+
+    Without a configured timeout, connecting and responding have separate limits. So a dead host is
+    noticed soon, and one that has accepted the connection has time to repeat lost packets. The
+    target's kernel answers the handshake, so a slow application can't raise its own limit.
+
+    Args:
+        target: The probe.
+        uses_tcp: Whether `on_connect` will be called.
+
+    Attributes:
+        sample_s: See `ProbeResult.round_trip_s`.
+    """
+
+    def __init__(self, target: ProbeTarget, *, uses_tcp: bool) -> None:
+        self._is_configured = target.timeout_s is not None
+        self._is_connecting = uses_tcp
+        self._round_trip_s = target.round_trip_s
+        self._clock = asyncio.get_running_loop().time
+        self._started_at = 0.0
+        self.sample_s: float | None = None
+        self._limit = TimeLimit(target.timeout_s or self._default_s())
+
+    def start(self) -> TimeLimit:
+        """Return the limit inside which the probe is sent."""
+        self._started_at = self._clock()
+        return self._limit
+
+    def on_connect(self) -> None:
+        self._is_connecting = False
+        took_s = self._clock() - self._started_at
+
+        # A repeated SYN shows loss or a full backlog, not distance (Karn's algorithm).
+        if took_s < SYN_RETRANSMISSION_S:
+            self.sample_s = took_s
+            self._round_trip_s = took_s  # at once, so that a longer route fails no probe
+        if not self._is_configured:
+            self._limit.restart(self._default_s())
+
+    def _default_s(self) -> float:
+        if self._is_connecting:
+            return connect_timeout_s(self._round_trip_s)
+        return RESPONSE_TIMEOUT_S + travel_allowance_s(self._round_trip_s)
+
+    def reason(self) -> str:
+        """Describe the limit that has expired."""
+        if self._is_configured:
+            name = "`timeout`"
+        elif self._is_connecting:
+            name = "connect timeout"
+        else:
+            name = "response timeout"
+        return f"no answer {describe_timeout(name, self._limit.seconds, self._round_trip_s)}"
