@@ -212,6 +212,7 @@ def _request(
     if secure and fingerprint:
         connection_class = partial(_PinnedConnection, fingerprint)
     connected = False
+    limit = f"{TIMEOUT_S:g} s (connect timeout)"
     try:
         with closing(connection_class(address.netloc, timeout=TIMEOUT_S)) as connection:
             # Open only the TCP connection. A node on this host doesn't need TLS.
@@ -241,6 +242,7 @@ def _request(
                 connection.connect()
 
             connection.sock.settimeout(timeout_s)
+            limit = f"{timeout_s:g} s (response timeout)"
             connection.request(method, target, data, headers)
             reply = connection.getresponse()
             document = _parse_json(_read_body(reply), node + path)
@@ -248,6 +250,8 @@ def _request(
         is_refused = isinstance(error, ConnectionRefusedError)
         # The message may quote the status line, which the peer controls.
         reason = logs.escape_control(str(error))
+        if isinstance(error, TimeoutError):
+            reason = f"timed out after {limit}"
         raise NodeUnreachable(
             f"no node responds at {node}: {reason}", is_refused=is_refused, was_connected=connected
         ) from error

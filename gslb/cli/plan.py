@@ -37,6 +37,7 @@ from gslb.errors import ConfigError, ConfigProblem, GslbError
 from gslb.health.checks.tcp import TcpCheck
 from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
+from gslb.health.probing.timeout import DEFAULT_MAX_S
 from gslb.health.region_check import RegionCheck
 from gslb.model import GeoSource, OverrideTarget, Plan, ServerTls, host_of
 from gslb.model.answer_sample import AnswersResponse
@@ -48,7 +49,7 @@ from gslb.tools.migration.zone_comparison import ZoneComparison, compare_zones, 
 
 ANSWER_MAX_S = 60.0
 ADDRESSES_MAX = 32  # the most addresses to probe, over all regions
-TIMEOUT_S = 3.0  # for each probe
+TIMEOUT_S = DEFAULT_MAX_S  # for each probe
 # This host may lack IPv6, which doesn't mean that the region is down.
 _NO_ROUTE = os.strerror(errno.ENETUNREACH)
 

@@ -30,6 +30,9 @@ class RoundTrip:
     def __init__(self) -> None:
         self._samples: deque[float] = deque(maxlen=SAMPLES)
 
+    def __str__(self) -> str:
+        return "unknown" if self.seconds is None else f"{self.seconds * 1000:.0f} ms"
+
     def add(self, sample_s: float) -> None:
         self._samples.append(sample_s)
 
@@ -40,6 +43,10 @@ class RoundTrip:
     def seconds(self) -> float | None:
         """The estimate; None without samples."""
         return min(self._samples, default=None)
+
+    def exceeds(self, limit_s: float) -> bool:
+        """Whether a full series of samples is above a limit. A few slow ones may be chance."""
+        return len(self._samples) == SAMPLES and min(self._samples) > limit_s
 
 
 def connect_timeout_s(round_trip_s: float | None) -> float:

@@ -9,7 +9,7 @@ from typing import Annotated
 from annotated_types import Ge, Le
 from pydantic import AfterValidator, Strict
 
-from gslb.common.report_fields import Displayed, Entries, Name, ReportField, declare_field
+from gslb.common.report_fields import Displayed, Entries, Name, Quantity, ReportField, declare_field
 from gslb.health.capacity_share import SHARE_MIN, SHARE_STEP
 from gslb.health.quorum import SelfReportState
 from gslb.model import State
@@ -44,6 +44,13 @@ VIEW: ReportField[Mapping[str, State] | None] = declare_field(
 FAILURES: ReportField[Mapping[str, str]] = declare_field(
     "region_failures",
     Annotated[Mapping[Name, Annotated[str, Displayed(REASON_MAX)]], Entries(REGIONS_MAX)],
+    default={},
+    from_any_region=True,
+)
+# From the sender to each region that it probes.
+ROUND_TRIPS: ReportField[Mapping[str, float]] = declare_field(
+    "round_trips_s",
+    Annotated[Mapping[Name, Quantity], Entries(REGIONS_MAX)],
     default={},
     from_any_region=True,
 )

@@ -334,6 +334,8 @@ class Connections:
     ] = 3600.0
     # A server that takes longer to accept a connection is avoided, unless it always does.
     slow_s: Annotated[float, Internal()] = 0.25
+    # The servers are regions: a TLS handshake gets more time, by the distance.
+    between_sites: Annotated[bool, Internal()] = False
 
     def __post_init__(self) -> None:
         if self.warm > self.idle:

@@ -215,6 +215,7 @@ class RedisEndpoint:
     Attributes:
         endpoint: The URL without credentials, for logs and metrics.
         kind: "single", "sentinel" or "cluster".
+        round_trip: Measured by the exchanges. It has no samples while the client isn't connected.
     """
 
     def __init__(
@@ -237,29 +238,24 @@ class RedisEndpoint:
         self._prefix = f"gslb:{{{cluster}}}" if self.kind == "cluster" else f"gslb:{cluster}"
         self._timeout_s = timeout_s
         self._client = client or connect(url)
-        self._round_trip = RoundTrip()
-
-    @property
-    def round_trip_s(self) -> float | None:
-        """The shortest of the last exchanges; None before the first one, and after a failure."""
-        return self._round_trip.seconds
+        self.round_trip = RoundTrip()
 
     async def _with_timeout(self, exchange: Awaitable[T]) -> T:
         """Await an exchange, with a timeout for this Redis's distance. Raises StoreUnavailable."""
-        if self.round_trip_s is None:
+        if self.round_trip.seconds is None:
             limit = "connect timeout"
             timeout_s = max(CONNECT_TIMEOUT_S, self._timeout_s)
         else:
             limit = "response timeout"
-            timeout_s = self._timeout_s + travel_allowance_s(self.round_trip_s)
+            timeout_s = self._timeout_s + travel_allowance_s(self.round_trip.seconds)
 
         started = time.monotonic()
         try:
             result = await self._within(timeout_s, limit, exchange)
         except BaseException:
-            self._round_trip.clear()  # redis-py also disconnects if it is cancelled
+            self.round_trip.clear()  # redis-py also disconnects if it is cancelled
             raise
-        self._round_trip.add(time.monotonic() - started)
+        self.round_trip.add(time.monotonic() - started)
         return result
 
     async def _within(self, timeout_s: float, limit: str, exchange: Awaitable[T]) -> T:
@@ -275,10 +271,12 @@ class RedisEndpoint:
             async with TimeLimit(timeout_s):
                 return await exchange
         except TimeoutError:
-            within = describe_timeout(limit, timeout_s, self.round_trip_s)
+            within = describe_timeout(limit, timeout_s, self.round_trip.seconds)
             raise StoreUnavailable(f"{self.endpoint} does not respond {within}") from None
         except RedisTimeoutError:
-            within = describe_timeout("handshake timeout", HANDSHAKE_TIMEOUT_S, self.round_trip_s)
+            within = describe_timeout(
+                "handshake timeout", HANDSHAKE_TIMEOUT_S, self.round_trip.seconds
+            )
             raise StoreUnavailable(f"{self.endpoint} does not respond {within}") from None
         except Exception as error:
             text = " ".join(str(error).split()) or type(error).__name__

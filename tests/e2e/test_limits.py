@@ -84,6 +84,7 @@ def test_a_shared_limit_holds_by_redis_and_without_it_for_the_node(sandbox):
     by_redis = 'gslb_limit_quotas_total{limit="all",source="redis"}'
     with RedisServer() as redis:
         sandbox.constants["control.quotas.redis.TIMEOUT_S"] = 10.0
+        sandbox.constants["control.quotas.component.GRANT_MAX_S"] = 10.0
         with running(sandbox.cluster(redis.url), "eu-west-backends", "eu-west"):
             port = check_limit(sandbox, "shared", "redis")
             assert metric(sandbox, 'gslb_limit_shared_ok{limit="all"}') == 1

@@ -160,6 +160,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         },
         "manifest": 'AAAA {"cluster": "example", "version": "20260102040506-3d4e5f"}',
         "queries_per_s": 12.5,
+        "round_trips_s": {"eu-west": 0.3},
         "clients": [[0x510245, 40]],
         "wanted_tables": [regions[0]],
         "server_table": pack(table_of([server])),

@@ -27,6 +27,7 @@ from gslb.balancer.proxy.upstream import (
     ServerConnections,
     Upstream,
 )
+from gslb.common.distance import travel_allowance_s
 from gslb.common.logs import is_repeat
 from gslb.errors import HttpError
 from gslb.http.listeners.tls_handshake import TlsHandshake
@@ -268,7 +269,7 @@ class Connector:
 
             stream = Http2Upstream(connections)
             stream.keep_until = keep_until
-            connect = partial(self._open, connections, self._http2_contexts)
+            connect = partial(self._open, dial, self._http2_contexts)
             return stream, partial(open_stream, stream, runtime, connect)
 
         upstream = ReportingUpstream(connections) if connections.reports else Upstream(connections)
@@ -281,12 +282,12 @@ class Connector:
             header = encode(connections.proxy_protocol, addresses)
 
         return upstream, partial(
-            self._open, connections, self._contexts, upstream, header, dial.is_surplus
+            self._open, dial, self._contexts, upstream, header, dial.is_surplus
         )
 
     async def _open(
         self,
-        connections: ServerConnections,
+        dial: _Dial,
         contexts: dict[ServerTls, ssl.SSLContext],
         protocol: asyncio.Protocol,
         header: bytes = b"",
@@ -294,6 +295,7 @@ class Connector:
     ) -> None:
         """Connect `protocol` to the server. See _ServerHandshake for the last two arguments."""
         loop = self._runtime.loop
+        connections = dial.connections
 
         handshake = None
         if connections.tls is not None:
@@ -320,6 +322,7 @@ class Connector:
                 lambda: initial_protocol, connections.host, connections.port
             )
 
+        dial.tcp_connected()
         if handshake is None:
             if header:
                 transport.write(header)
@@ -398,6 +401,7 @@ class _Dial:
         "_started_at",
         "_timeout",
         "_timer",
+        "_travel_s",
         "connections",
         "deadlines",
         "request",
@@ -418,6 +422,7 @@ class _Dial:
 
         # This is the part of the wait that the worker has caused itself.
         self._own_delay_s = 0.0
+        self._travel_s = 0.0  # see `tcp_connected`
 
         # These are set by `wait_for`.
         self._started_at: float
@@ -449,6 +454,11 @@ class _Dial:
         if self.request is not None and waiting.get(self.request) == self._attempt:
             del waiting[self.request]
 
+    def tcp_connected(self) -> None:
+        """Give a region that is evidently alive the time to repeat lost packets of TLS."""
+        if self.connections.rule.between_sites and not self.deadlines.timeouts.connect_s:
+            self._travel_s = travel_allowance_s(max(0.0, self.waited_s()))
+
     def succeeded(self) -> None:
         """Record the times of a completed TLS handshake, which `silent_s` uses."""
         if self.connections.tls is not None:
@@ -474,7 +484,7 @@ class _Dial:
         """
         earlier = [ended for began, ended in self.timing.handshakes if began <= self._started_at]
         since_progress_s = self._runtime.clock() - max(earlier, default=-math.inf)
-        return min(self.waited_s(), since_progress_s)
+        return min(self.waited_s() - self._travel_s, since_progress_s)
 
     async def wait_for(self, opening: Awaitable[None]) -> None:
         """Wait until `opening` has connected, and enforce the timeouts meanwhile.

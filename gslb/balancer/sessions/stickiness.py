@@ -39,6 +39,9 @@ ENTRIES_MAX = 100_000
 # This many new entries may wait to be sent to the other workers. The oldest one is dropped.
 UNSENT_MAX = 10_000
 
+# A request waits at most this long for the lookup of an unknown key.
+WAIT_MAX_S = 0.02
+
 # If the lookup of a key finds no server here, the answer is cached for ANSWER_S seconds. A pool
 # keeps ANSWERS_MAX answers, and evicts the oldest one.
 ANSWERS_MAX = 10_000

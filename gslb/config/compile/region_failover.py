@@ -28,7 +28,8 @@ POOL = "@failover"
 SESSIONS = "@sessions"
 FENCED = "@fence"
 _UNSERVED = frozenset({MISDIRECTED})
-_CONNECTIONS = Connections(slow_s=1.5)  # four round trips to the other side of the Earth
+# One lost SYN to the other side of the Earth doesn't make a region slow.
+_CONNECTIONS = Connections(slow_s=1.6, between_sites=True)
 # A region that responds is healthy, whatever the status: only failed and slow connections count.
 _BREAKER = BreakerRule(failures=5, open_for_s=5.0, statuses=False)
 

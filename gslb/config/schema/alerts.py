@@ -207,7 +207,7 @@ class RulesSection(Section):
         AlertRule(for_s=5.0),
         description=(
             "the `check` of a service fails in a region that is up. It pages if the service has "
-            "one region left, or none"
+            "one region left, or none; also if no region has been ready for it for five minutes"
         ),
     )
     fence_down: AlertRule = Field(
@@ -324,6 +324,10 @@ class RulesSection(Section):
     )
     store_unreachable: AlertRule = Field(
         AlertRule(for_s=30.0), description="a Redis server of the shared store can't be reached"
+    )
+    store_distant: AlertRule = Field(
+        AlertRule(for_s=300.0),
+        description="a region's Redis is too far away for sessions by key or shared rate limits",
     )
     invalid_signature: AlertRule = Field(
         AlertRule(for_s=10.0),

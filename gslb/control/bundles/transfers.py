@@ -108,11 +108,12 @@ class BundleTransfers(Component):
         return None
 
     def _stores_up(self) -> list[BundleStore]:
-        """Return the Redis servers with which this node can exchange reports."""
+        """Return the Redis servers with which this node can exchange reports, nearest first."""
         if self._stores is None and self._sync.is_shared:
             from gslb.store.bundles import BundleStore  # noqa: PLC0415 - 0.15 s, not always needed
 
             urls = self._config.state.redis
             self._stores = [BundleStore(url, self._config.cluster) for url in urls]
-        up = {endpoint.endpoint for endpoint in self._sync.endpoints() if endpoint.up}
-        return [store for store in self._stores or () if store.endpoint in up]
+        round_trips_s = {one.endpoint: one.round_trip_s for one in self._sync.endpoints() if one.up}
+        stores = [store for store in self._stores or () if store.endpoint in round_trips_s]
+        return sorted(stores, key=lambda store: round_trips_s[store.endpoint])

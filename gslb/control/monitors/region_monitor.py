@@ -8,6 +8,7 @@ balancer is probed with its own `check`.
 from __future__ import annotations
 
 import logging
+import math
 import time
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -29,6 +30,7 @@ from gslb.control.monitors.problems.regions import (
     missing_evidence,
 )
 from gslb.control.monitors.problems.restrictions import fences_down
+from gslb.control.monitors.problems.services import UnservedServices
 from gslb.control.monitors.problems.state_changes import StateChanges, flapping_regions
 from gslb.control.monitors.responses import MonitoredRegion, RegionHealthSection
 from gslb.control.monitors.target_names import TargetNames
@@ -40,7 +42,15 @@ from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.quorum import SelfReportState
 from gslb.health.region_check import RegionCheck
-from gslb.health.region_reports import FAILURES, REGION, REGION_STATE, SHARE, VIEW, RegionReport
+from gslb.health.region_reports import (
+    FAILURES,
+    REGION,
+    REGION_STATE,
+    ROUND_TRIPS,
+    SHARE,
+    VIEW,
+    RegionReport,
+)
 from gslb.health.region_view import RegionHealth
 from gslb.health.targets import Targets, options_of
 from gslb.health.uptimes import LostRegions
@@ -55,6 +65,9 @@ from gslb.store.store import Report
 # How long a region counts as new at most. The limit is for a node that has lost its disk, and can't
 # tell an outage from an installation.
 INSTALLATION_MAX_S = 3600.0
+# Smaller changes of a round trip aren't reported: each change makes all nodes read the reports.
+ROUND_TRIP_STEP_SHARE = 0.1
+ROUND_TRIP_STEP_S = 0.003
 
 T = TypeVar("T")
 
@@ -96,6 +109,8 @@ class RegionMonitor(Component):
         self.probes = Probes(self.record_probe, self._is_changing, probe=probe)
         self._outages = LostRegions()
         self._losses = RegionLosses()
+        self._unserved = UnservedServices()
+        self._round_trips_s: dict[str, float] = {}
         self.new: dict[str, float] = {}
         self._state_changes = StateChanges()
         self._fences: Fences = {}
@@ -254,12 +269,27 @@ class RegionMonitor(Component):
         if changed:
             self._view_changed(False)
 
-    def report(self) -> Mapping[str, Mapping[str, str]]:
+    def report(self) -> Mapping[str, object]:
         """Return the results of this node's own probes."""
-        payload = {VIEW.name: {name: state.value for name, state in self.health.own_view().items()}}
+        self._update_round_trips()
+        payload: dict[str, object] = {
+            VIEW.name: {name: state.value for name, state in self.health.own_view().items()},
+            ROUND_TRIPS.name: self._round_trips_s,
+        }
         if failures := self.health.own_failures():
             payload[FAILURES.name] = failures
         return payload
+
+    def _update_round_trips(self) -> None:
+        measured = {_region_of(key): seconds for key, seconds in self.probes.runner.round_trips()}
+        reported = self._round_trips_s
+        self._round_trips_s = {}
+        for name, new_s in measured.items():
+            old_s = reported.get(name, math.inf)
+            is_close = math.isclose(
+                new_s, old_s, rel_tol=ROUND_TRIP_STEP_SHARE, abs_tol=ROUND_TRIP_STEP_S
+            )
+            self._round_trips_s[name] = old_s if is_close else round(new_s, 3)
 
     def failing(self) -> dict[str, str]:
         """Return the regions that would be down without their override, with the reasons."""
@@ -419,6 +449,7 @@ class RegionMonitor(Component):
         }
         yield from cluster_capacity_short(installed, status, threshold)
         yield from addresses_down(self.targets)
+        yield from self._unserved.update(services, status, self.new, snapshot.now)
         if not snapshot.is_starting:
             yield from fences_down(services, status)
 

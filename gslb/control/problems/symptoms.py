@@ -32,6 +32,7 @@ SEEN_WHEN_OVERLOADED = frozenset(
         "isolated",
         "stale_state",
         "store_unreachable",
+        "store_distant",
         "node_unreachable",
         "node_missing",
         "name_server_unreachable",

@@ -2,8 +2,8 @@
 
 A limit with `scope: local` is counted here, for all workers. The quotas of a `shared` limit come
 from the region's Redis in batches, and balancer/limits/quota_bounds.py limits their effect. While
-Redis is unavailable, they are counted here as well. No request waits: a worker spends the quota
-that it has (balancer/limits/quota.py).
+Redis is unavailable or distant, they are counted here as well. No request waits: a worker spends
+the quota that it has (balancer/limits/quota.py).
 """
 
 from __future__ import annotations
@@ -12,20 +12,22 @@ import asyncio
 import logging
 import time
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
-from gslb.balancer.limits.quota import QuotaGrant, QuotaRequest
+from gslb.balancer.limits.quota import ADVANCE_S, QuotaGrant, QuotaRequest
 from gslb.balancer.limits.quota_bounds import QuotaBounds
 from gslb.balancer.limits.rate import meter_of
 from gslb.common.events import emit
-from gslb.common.tasks import run_once
+from gslb.common.tasks import keep_running, run_once
 from gslb.control.plans.component import Plans
 from gslb.control.quotas.models import QuotasStatus, RateLimitStatus
 from gslb.errors import StateError, StoreUnavailable
 from gslb.health.region_reports import REGION
 from gslb.model import Plan, RateLimit
-from gslb.runtime.component import Component
+from gslb.model.problems import Problem
+from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import QuotaGrants, QuotaRequests
 from gslb.runtime.publisher import Publisher
@@ -36,7 +38,9 @@ if TYPE_CHECKING:
 
 BATCH_MAX = 256  # requests in one script
 QUEUE_MAX = 16_384  # requests that wait for Redis; further ones are counted locally
-RETRY_S = 1.0  # after a failure of Redis, limits are counted locally for this time
+RETRY_S = 1.0  # how often Redis is tested while limits are counted locally
+# If a grant took longer, workers would run out of tokens, and refuse requests below the limit.
+GRANT_MAX_S = ADVANCE_S
 PEER_TIMEOUT_S = 15.0  # a node that has sent no report for this time has no share of the limits
 DEFERRED_REPLY = -1  # the message number of grants that arrive from Redis after the immediate reply
 
@@ -67,8 +71,7 @@ class Quotas(Component):
         # each request of the last batch.
         self._pending_charges: list[QuotaRequest] = []
         self._redis_task: asyncio.Task[None] | None = None
-        # After a failure, Redis isn't used until this time on the monotonic clock.
-        self._retry_at = 0.0
+        self._test_task: asyncio.Task[None] | None = None
         self._redis_ok = True
         # The number of grants, by limit and source ("node" or "redis").
         self.granted: dict[tuple[str, str], int] = {}
@@ -91,7 +94,8 @@ class Quotas(Component):
         settings = (url, plan.cluster, region) if has_shared_limits and url else None
         if settings != self._redis_settings:
             self._redis_settings = settings
-            self._retry_at = 0.0
+            if self._test_task is not None:
+                self._test_task.cancel()
             redis = self._redis
             self._redis = None
             if redis is not None:
@@ -115,6 +119,35 @@ class Quotas(Component):
             self._redis = RedisQuotas(url, cluster, region)
         except StateError as error:
             log.error("limits are not shared: %s", error)
+            return
+        self._test_task = keep_running("testing Redis", partial(self._keep_testing, self._redis))
+
+    async def _keep_testing(self, redis: RedisQuotas) -> None:
+        """Connect and measure in the background, so that no grant waits for that."""
+        while True:
+            if not self._is_redis_usable:
+                try:
+                    await redis.ping()
+                except StoreUnavailable as error:
+                    self._log_redis_state(ok=False, reason=str(error))
+            if reason := self._distance_problem():
+                self._log_redis_state(ok=False, reason=reason)
+            await asyncio.sleep(RETRY_S)
+
+    @property
+    def _is_redis_usable(self) -> bool:
+        """Whether Redis is connected, and near enough."""
+        if self._redis is None or self._redis.round_trip.seconds is None:
+            return False
+        return self._redis.round_trip.seconds <= GRANT_MAX_S
+
+    def _distance_problem(self) -> str:
+        """Return why Redis is too far away; "" if it isn't."""
+        if self._redis is None or not self._redis.round_trip.exceeds(GRANT_MAX_S):
+            return ""
+        return (
+            f"their Redis is {self._redis.round_trip} away, more than {GRANT_MAX_S * 1000:.0f} ms"
+        )
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
         """Count the nodes of this region, which share its limits."""
@@ -146,10 +179,7 @@ class Quotas(Component):
             limit = self._limits.get(request.limit)
             if limit is None:
                 continue
-            uses_redis = (
-                limit.scope == "shared" and self._redis is not None and now >= self._retry_at
-            )
-            if uses_redis and len(self._queue) < QUEUE_MAX:
+            if self._is_shared(limit) and len(self._queue) < QUEUE_MAX:
                 self._queue.append((slot, request))
             else:
                 grants.append(self._grant_locally(request, now))
@@ -190,7 +220,7 @@ class Quotas(Component):
         redis = self._redis
         charges = self._pending_charges
         self._pending_charges = []
-        if redis is None or not requests or time.monotonic() < self._retry_at:
+        if redis is None or not requests or not self._is_redis_usable:
             return ()
         valid_charges = [charge for charge in charges if charge.limit in self._limits]
         try:
@@ -198,7 +228,6 @@ class Quotas(Component):
                 [(self._limits[request.limit], request) for request in (*requests, *valid_charges)]
             )
         except StoreUnavailable as error:
-            self._retry_at = time.monotonic() + RETRY_S
             self._log_redis_state(ok=False, reason=str(error))
             return ()
         self._log_redis_state(ok=True)
@@ -242,11 +271,16 @@ class Quotas(Component):
         return QuotasStatus(limits)
 
     def _is_shared(self, limit: RateLimit) -> bool:
-        return (
-            limit.scope == "shared"
-            and self._redis is not None
-            and time.monotonic() >= self._retry_at
-        )
+        return limit.scope == "shared" and self._is_redis_usable
+
+    def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        if reason := self._distance_problem():
+            region = self._context.region
+            text = (
+                f"each node of {region} counts shared rate limits on its own: {reason}. "
+                "Put a Redis in this region into `balancer.limits_redis`"
+            )
+            yield Problem("store_distant", f"{region} limits", text)
 
     def gauge(self, put: Callable[..., None]) -> None:
         for name, limit in self._limits.items():
@@ -258,8 +292,9 @@ class Quotas(Component):
     # Shutdown
 
     async def stop(self) -> None:
-        if self._redis_task is not None:
-            self._redis_task.cancel()
+        for task in (self._redis_task, self._test_task):
+            if task is not None:
+                task.cancel()
         if self._redis is not None:
             await self._redis.close()
 

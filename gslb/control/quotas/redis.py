@@ -88,6 +88,11 @@ class RedisQuotas(RedisEndpoint):
         self._region = region
         self._script = self._client.register_script(_GRANT_SCRIPT)
 
+    async def ping(self) -> None:
+        """Connect, and measure the round trip. Raises StoreUnavailable."""
+        # With a key, so that a Redis Cluster asks the node that has the counters.
+        await self._with_timeout(self._client.type(self._prefix))
+
     async def grant(
         self, requests: Sequence[tuple[RateLimit, QuotaRequest]]
     ) -> list[tuple[int, float]]:

@@ -30,6 +30,7 @@ from gslb.health.check import CHECKS
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeResult, ProbeTarget
+from gslb.health.probing.timeout import DEFAULT_MAX_S
 from gslb.health.tracker import Tracker
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import HealthCheck, Plan, Pool, Server, ServerKey, ServerTls, State
@@ -39,7 +40,7 @@ from gslb.runtime.publisher import Publisher
 # A server must pass its check within this time, unless its failures decide sooner.
 PROBING_MAX_S = 10.0
 LISTED_MAX = 20  # pools in a refusal
-_PROBE_OPTIONS = ProbeOptions(timeout_s=3.0)
+_PROBE_OPTIONS = ProbeOptions(timeout_s=DEFAULT_MAX_S)
 
 log = logging.getLogger("gslb.control")
 

@@ -13,17 +13,18 @@ import contextlib
 import logging
 import math
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from gslb.balancer.sessions.stickiness import StickTable
+from gslb.balancer.sessions.stickiness import WAIT_MAX_S, StickTable
 from gslb.common.json_documents import JsonObject, from_json, json_fields
 from gslb.common.tasks import run_once
 from gslb.control.plans.component import Plans
 from gslb.errors import StateError, StoreUnavailable
 from gslb.model import Plan
-from gslb.runtime.component import Component
+from gslb.model.problems import Problem
+from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import FoundSessions, Sessions, WantSessions
 from gslb.runtime.publisher import Publisher
@@ -324,6 +325,20 @@ class SessionSync(Component):
         if region == self._context.region:
             return "", record.server
         return region, ""
+
+    def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        if self._store is None:
+            return
+        round_trip = self._store.nearest.round_trip
+        if round_trip.exceeds(WAIT_MAX_S):
+            region = self._context.region
+            setting = "sessions_redis" if self._plans.config.state.sessions_redis else "redis"
+            text = (
+                f"sessions by key are lost when they move to {region} or between its nodes: "
+                f"the nearest Redis is {round_trip} away, and a lookup waits "
+                f"{WAIT_MAX_S * 1000:.0f} ms. Put a Redis in this region into `state.{setting}`"
+            )
+            yield Problem("store_distant", f"{region} sessions", text)
 
     async def stop(self) -> None:
         self._save()

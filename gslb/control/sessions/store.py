@@ -23,13 +23,12 @@ BATCH_MAX = 200
 WRITE_INTERVAL_S = 0.2
 TEST_INTERVAL_S = 1.0  # how often Redis is tested while there is nothing to write
 RESTORE_INTERVAL_S = 60.0  # the minimum time between two restorations of one Redis
-SMOOTHING = 0.2  # the weight of the last exchange in the average round-trip time
 
 log = logging.getLogger("gslb.control")
 
 
 class SessionEndpoint:
-    """Writes queued session records to one Redis in batches, and measures its round-trip time.
+    """Writes queued session records to one Redis in batches.
 
     After each batch, it reads the last record back. If that record is missing, Redis has lost its
     data, and all sessions are queued again.
@@ -43,12 +42,17 @@ class SessionEndpoint:
         self._all_records = all_records
         # By pool and key. The last entry is written first.
         self._write_queue: OrderedDict[tuple[str, str], SessionRecord] = OrderedDict()
-        self.round_trip_s = math.inf  # the moving average; infinite while Redis is unavailable
         self._up = True
         # The record that was written last, and until when Redis keeps it.
         self._last_written: SessionRecord | None = None
         self._last_written_expires_at = 0.0
         self._restored_at = -math.inf
+
+    @property
+    def round_trip_s(self) -> float:
+        """The measured round trip; infinite while Redis is unavailable."""
+        seconds = self.redis.round_trip.seconds
+        return math.inf if seconds is None else seconds
 
     def add(self, records: Iterable[SessionRecord], *, newest: bool = True) -> None:
         """Queue records for writing.
@@ -90,7 +94,6 @@ class SessionEndpoint:
                 await self.redis.write(batch)
                 self._last_written = batch[0]
                 self._last_written_expires_at = time.monotonic() + batch[0].expires - batch[0].at
-            began = time.monotonic()
             last = self._last_written
             if last is None:
                 records = await self.redis.read((), 0)
@@ -98,7 +101,6 @@ class SessionEndpoint:
                 records = await self.redis.read([(last.pool, last.key)], last.at)
         except StoreUnavailable as error:
             self.add(batch, newest=False)
-            self.round_trip_s = math.inf
             if self._up:
                 log.warning(
                     "sessions are not recorded in Redis, but continue to work",
@@ -106,11 +108,6 @@ class SessionEndpoint:
                 )
             self._up = False
             return
-        took_s = time.monotonic() - began
-        if self.round_trip_s == math.inf:
-            self.round_trip_s = took_s
-        else:
-            self.round_trip_s += SMOOTHING * (took_s - self.round_trip_s)
         if not self._up:
             log.info("sessions are recorded again", extra={"redis": self.redis.endpoint})
         self._up = True
@@ -147,10 +144,13 @@ class SessionStore:
         for endpoint in self._endpoints:
             endpoint.add(records)
 
+    @property
+    def nearest(self) -> RedisSessions:
+        return min(self._endpoints, key=lambda endpoint: endpoint.round_trip_s).redis
+
     async def read(self, names: Sequence[tuple[str, str]], now: int) -> list[SessionRecord | None]:
         """Read from the fastest Redis, like `RedisSessions.read`. Raises StoreUnavailable."""
-        nearest = min(self._endpoints, key=lambda endpoint: endpoint.round_trip_s)
-        return await nearest.redis.read(names, now)
+        return await self.nearest.read(names, now)
 
     async def close(self) -> None:
         for task in self._tasks:

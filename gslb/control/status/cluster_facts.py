@@ -24,6 +24,7 @@ class NodeReport:
     queries_per_s: float | None = None
     traffic: TrafficReport | None = None
     overridden_health: Mapping[str, str] = field(default_factory=dict)
+    round_trips_s: Mapping[str, float] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

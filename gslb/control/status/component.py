@@ -40,7 +40,7 @@ from gslb.control.sync.store_sync import StoreSync
 from gslb.control.traffic.models import TRAFFIC
 from gslb.health.overrides import Override, Overrides
 from gslb.health.quorum import SelfReportState
-from gslb.health.region_reports import REGION_STATE
+from gslb.health.region_reports import REGION_STATE, ROUND_TRIPS
 from gslb.model import State
 from gslb.model.identifiers import OverrideTarget, region_of_node
 from gslb.runtime.component import Component
@@ -299,6 +299,7 @@ def node_report(report: Report) -> NodeReport:
         queries_per_s=report.get(QUERY_RATE),
         traffic=report.get(TRAFFIC),
         overridden_health=report.get(OVERRIDDEN_HEALTH),
+        round_trips_s=report.get(ROUND_TRIPS),
     )
 
 

@@ -64,8 +64,8 @@ from gslb.runtime.sockets import expand_wildcards
 from gslb.store.store import Report
 
 # An update that isn't served everywhere within this time after it was applied gets SERVFAIL.
-# Clients wait longer than that.
-PATIENCE_S = 5.0
+# It takes four rounds with a Redis that may be far away. Clients wait longer than that.
+PATIENCE_S = 8.0
 # How often an update checks whether the workers serve it.
 POLL_S = 0.005
 # How often an update checks whether the edge that it waits for is still alive.
@@ -463,7 +463,9 @@ class UpdateControl(Component):
                 await self._wait_for_edges(changed)
         except TimeoutError:
             behind = ", ".join(self._lagging_edges(changed)) or "all workers"
-            raise WireError(f"it is not served yet by {behind}", SERVFAIL) from None
+            raise WireError(
+                f"it is not served yet by {behind}, after {PATIENCE_S:g} s", SERVFAIL
+            ) from None
 
     def _commit(self, updates: Iterable[DnsUpdate]) -> list[Outcome]:
         """Apply a batch of updates, and then save and serve the records once."""

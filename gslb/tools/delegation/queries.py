@@ -32,10 +32,10 @@ from gslb.tools.delegation.findings import Answers, Delegation, NameServer
 # At most this many addresses are queried for one zone.
 SERVERS_MAX = 128
 PARALLEL_MAX = 32
-# The timeout of one query.
+# The timeout of one try.
 TRY_S = 2.0
-# How often a query is sent over UDP.
-TRIES = 2
+# How often a query is sent over UDP. TCP repeats lost packets itself, and has the same total time.
+TRIES = 3
 # The timeout of a lookup with this machine's resolver.
 RESOLVE_S = 10.0
 # The UDP payload size that queries advertise with EDNS.
@@ -284,7 +284,7 @@ def query_failure(error: Exception) -> str:
         NoRoute: If the error means that this machine has no route to the server.
     """
     if isinstance(error, dns.exception.Timeout):
-        return f"no answer within {TRY_S:g} s"
+        return f"no answer within {TRIES * TRY_S:g} s"
     if isinstance(error, EOFError):
         return "it closes the connection"
     if not isinstance(error, OSError):
@@ -316,7 +316,7 @@ async def query_server(
     )
 
     if tcp:
-        return await dns.asyncquery.tcp(query, server.address, TRY_S, server.port)
+        return await dns.asyncquery.tcp(query, server.address, TRIES * TRY_S, server.port)
 
     # Only UDP is retried, because a packet may have been lost.
     for tries_left in reversed(range(TRIES)):

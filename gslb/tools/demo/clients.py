@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import http.client
 import json
 import socket
@@ -54,9 +55,11 @@ LOCATIONS = (
 
 
 def query_dns(
-    server: tuple[str, int], name: str, kind: str = "A", subnet: str | None = None
+    server: tuple[str, int], name: str, kind: str = "A", subnet: str | None = None, tries: int = 1
 ) -> tuple[list[str], int, int]:
     """Query a DNS server over UDP, optionally for a client in `subnet`.
+
+    A query that times out is sent again, up to `tries` times in all.
 
     Returns:
         The data of the records, their TTL, and the ECS scope prefix length.
@@ -71,8 +74,7 @@ def query_dns(
         sock.settimeout(TIMEOUT_S)
         try:
             sock.connect(server)  # so that it fails at once if nothing listens there
-            sock.send(query.to_wire())
-            reply = dns.message.from_wire(sock.recv(65535))
+            reply = dns.message.from_wire(_exchange(sock, query.to_wire(), tries))
         except (OSError, DNSException) as error:
             raise NoAnswer(
                 f"DNS at {server[0]}:{server[1]} gives no answer for {name}: {error}"
@@ -84,6 +86,14 @@ def query_dns(
     data = [str(record) for rrset in rrsets for record in rrset]
     ttl_s = min((rrset.ttl for rrset in rrsets), default=0)
     return data, ttl_s, scope
+
+
+def _exchange(sock: socket.socket, query: bytes, tries: int) -> bytes:
+    for _ in range(tries):
+        sock.send(query)
+        with contextlib.suppress(TimeoutError):
+            return sock.recv(65535)
+    raise TimeoutError(f"timed out after {tries * TIMEOUT_S:g} s")
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,20 +128,27 @@ class HttpReply:
             raise NoAnswer(f"unexpected response {self.status}: {self.body[:80]!r}") from error
 
 
-def get(url: str, host: str | None = None, tls: ssl.SSLContext | None = None) -> HttpReply:
+def get(
+    url: str,
+    host: str | None = None,
+    tls: ssl.SSLContext | None = None,
+    timeout_s: float | None = None,
+) -> HttpReply:
     """Send a GET request, without following redirects.
 
     Args:
         url: Where to connect, and the path to request.
         host: Replaces the host of the URL in the Host header and in SNI.
         tls: The TLS context, which an https URL requires.
+        timeout_s: The limit for each step, such as connecting; by default TIMEOUT_S.
 
     Raises:
         NoAnswer: If there is no valid response.
     """
     parts = urlsplit(url)
     port = parts.port or (443 if parts.scheme == "https" else 80)
-    connection = http.client.HTTPConnection(parts.hostname or "", port, timeout=TIMEOUT_S)
+    timeout_s = timeout_s or TIMEOUT_S
+    connection = http.client.HTTPConnection(parts.hostname or "", port, timeout=timeout_s)
     try:
         if tls is not None and parts.scheme == "https":
             connection.connect()
@@ -142,6 +159,8 @@ def get(url: str, host: str | None = None, tls: ssl.SSLContext | None = None) ->
         reply = connection.getresponse()
         headers = {key.lower(): value for key, value in reply.getheaders()}
         return HttpReply(reply.status, headers, reply.read(BODY_MAX_BYTES))
+    except TimeoutError as error:
+        raise NoAnswer(f"{url} gives no answer: timed out after {timeout_s:g} s") from error
     except (OSError, http.client.HTTPException) as error:
         raise NoAnswer(f"{url} gives no answer: {str(error) or type(error).__name__}") from error
     finally:

@@ -82,9 +82,13 @@ class ClientSimulator:
         return CLIENTS if self.environment.front_door_url else CLIENTS[:2]
 
     def success(self, last_s: float) -> float:
-        """Return the share of successful requests in the last `last_s` seconds; 1 if none."""
+        """Return the share of successes among the requests that ended in `last_s`; 1 if none."""
         since = self.clock() - last_s
-        outcomes = [request.ok for request in self.requests[-1000:] if request.at >= since]
+        outcomes = [
+            request.ok
+            for request in self.requests[-1000:]
+            if request.at + request.latency_s >= since
+        ]
         return sum(outcomes) / len(outcomes) if outcomes else 1.0
 
     def unserved(self, success_min: float) -> str:

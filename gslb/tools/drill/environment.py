@@ -24,6 +24,7 @@ from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.report import DrillSpec
 
 NEAR_MAX = 3  # sample clients that get the failing region; one more gets another region
+DNS_TRIES = 4  # a lost datagram is no failure of the cluster
 HERE = ClientLocation("this host", "", 0.0, 0.0)  # a resolver that sends no client subnet
 
 
@@ -40,6 +41,7 @@ class ClientEnvironment:
         addresses: The region of each address.
         check: Provides the path of all requests, and evaluates the responses.
         tls: The context for HTTPS requests.
+        timeout_s: The limit for each step of a request; None for a cluster on this host.
         locations: The locations of the clients. The first one gets the failing region.
         notes: Describes the clients that don't fail over, by design.
         has_fence: Whether the service has a fence.
@@ -54,6 +56,7 @@ class ClientEnvironment:
     addresses: dict[str, str]
     check: HttpCheck = field(default_factory=HttpCheck)
     tls: ssl.SSLContext | None = None
+    timeout_s: float | None = None
     locations: tuple[ClientLocation, ...] = ()
     notes: tuple[str, ...] = ()
     has_fence: bool = False
@@ -65,7 +68,7 @@ class ClientEnvironment:
         Raises:
             NoAnswer: If the query fails, or the address belongs to no region.
         """
-        addresses, ttl_s, _ = query_dns(self.dns, self.service, "A", location.subnet)
+        addresses, ttl_s, _ = query_dns(self.dns, self.service, "A", location.subnet, DNS_TRIES)
         if not addresses or addresses[0] not in self.addresses:
             raise NoAnswer(
                 f"DNS returns {addresses[0] if addresses else 'no address'} for {self.service}, "
@@ -79,7 +82,9 @@ class ClientEnvironment:
         Raises:
             NoAnswer: If there is no response.
         """
-        return get(f"{base}{self.check.path if path is None else path}", host, self.tls)
+        return get(
+            f"{base}{self.check.path if path is None else path}", host, self.tls, self.timeout_s
+        )
 
     def locate(self, region: str, edge: DrilledEdge) -> None:
         """Choose the locations of the clients, and store them in `locations`.

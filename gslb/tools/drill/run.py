@@ -12,6 +12,7 @@ from pathlib import Path
 
 from gslb.admin import client
 from gslb.common import linux
+from gslb.common.distance import travel_allowance_s
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
 from gslb.control.history.models import EventResponse
@@ -57,6 +58,9 @@ EXPIRY_MARGIN_S = 60
 SUCCESS_WINDOW_S = 3.0
 ABORT_REQUESTS_MAX = 1000
 
+# The regions of a real cluster may be on other continents.
+LIVE_TIMEOUT_S = 1.0 + travel_allowance_s(None)
+
 POLL_INTERVAL_S = 0.1
 
 Progress = Callable[[str], None]
@@ -88,6 +92,7 @@ class LiveTarget:
         self._reason = f"drill {secrets.token_hex(4)}"
         self.edge = DrilledEdge(node)
         self.environment = make_environment(config, self.plan, spec, region_urls, node)
+        self.environment.timeout_s = LIVE_TIMEOUT_S
 
         # Answers may contain the addresses of a region's host names, which only the edge knows.
         if any(region.names for region in self.plan.regions.values()):

@@ -24,6 +24,7 @@ from gslb.store.signatures import Signer
 from gslb.store.store import FIELDS, NUMBER_MAX, REPORT_MAX_BYTES, Report
 from tests.support.cpu_time import own_clock_s
 from tests.support.redis_server import SIGNER, RedisServer, reports_in
+from tests.support.steady_loop import QUICK
 
 VIEW = {"regions": {"eu": "up"}}
 PREFIX = "gslb:test:"
@@ -237,18 +238,16 @@ async def test_a_stopped_redis_is_unavailable_at_once_and_comes_back(store, serv
 @pytest.mark.needs("redis-server")
 async def test_a_frozen_redis_does_not_hang_and_no_late_reply_is_mistaken(store, server):
     await store.publish(report(1), 30)
-    store._timeout_s = 0.2
+    asyncio.get_running_loop().speed = QUICK
     server.pause()
     try:
-        read = reports_in(store, "view")
-        for action in (read, store.publish(report(2), 30), store.remove("view", "x")):
-            started = own_clock_s()
-            with pytest.raises(StoreUnavailable, match=r"within 0.2 s|[Tt]imeout"):
-                await action
-            assert own_clock_s() - started < 1
+        with pytest.raises(StoreUnavailable, match=r"\(response timeout; round trip \d+ ms\)"):
+            await reports_in(store, "view")
+        with pytest.raises(StoreUnavailable, match=r"within 10 s \(connect timeout\)"):
+            await store.publish(report(2), 30)
     finally:
         server.resume()
-    store._timeout_s = 10.0  # a busy machine
+    asyncio.get_running_loop().speed = 1
     for number in range(3, 20):
         assert await store.publish(report(number), 30) == (1, number)
         assert [stored.sequence for stored in await reports_in(store, "view")] == [number]
@@ -323,7 +322,8 @@ async def test_two_nodes_receive_each_others_reports_and_a_leaver_is_soon_gone(
 
 @pytest.mark.needs("redis-server")
 @pytest.mark.parametrize("loss", ["stop", "pause"])
-async def test_sync_outlives_the_loss_of_redis_and_says_it_once(server, loss, caplog):
+async def test_sync_outlives_the_loss_of_redis_and_says_it_once(server, loss, caplog, monkeypatch):
+    monkeypatch.setattr("gslb.store.redis_client.CONNECT_TIMEOUT_S", 1.0)
     ticks = 0
 
     async def heart():
@@ -347,7 +347,7 @@ async def test_sync_outlives_the_loss_of_redis_and_says_it_once(server, loss, ca
         started = own_clock_s()
         await until(lambda: first.sync.endpoints()[0].failures >= failures + 2, "trying again")
         waited = own_clock_s() - started
-        assert waited < 2 * EXCHANGE_MAX_S + 1
+        assert waited < 5
         assert ticks - before > waited * 20  # the rest of the process goes on
         server.start() if loss == "stop" else server.resume()
         await news(first, "edge-2")

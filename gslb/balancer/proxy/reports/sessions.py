@@ -18,12 +18,10 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from gslb.balancer.proxy.runtime import Runtime
-from gslb.balancer.sessions.stickiness import StickTable
+from gslb.balancer.sessions.stickiness import WAIT_MAX_S, StickTable
 from gslb.common.telemetry import Cells, Counters
 
-# A request waits at most this long for a lookup.
-WAIT_MAX_S = 0.02
-# The last part of that time lets a busy worker read an answer that has already arrived.
+# The last part of WAIT_MAX_S lets a busy worker read an answer that has already arrived.
 READ_S = 0.002
 
 # After this many late answers in a row, requests stop waiting. Fewer may be due to chance.

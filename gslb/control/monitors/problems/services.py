@@ -1,12 +1,55 @@
-"""Services whose own check fails in a region."""
+"""Services whose own check fails in a region, or that no region is ready for."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
+from gslb.common.text import some_names
 from gslb.model import Service, State, Status
 from gslb.model.identifiers import service_key
 from gslb.model.problems import Problem
+
+# Long enough to install a cluster, and to repeat the order of a certificate twice.
+UNSERVED_GRACE_S = 300.0
+
+
+class UnservedServices:
+    """Pages for services that no region is ready for, such as for lack of a certificate.
+
+    No other problem pages then, because such a region is draining or is still being installed.
+    """
+
+    def __init__(self) -> None:
+        self._since: dict[str, float] = {}
+
+    def update(
+        self, services: Iterable[Service], status: Status, new: Collection[str], now: float
+    ) -> list[Problem]:
+        """Return one problem for all such services. `new` has the regions that were never up."""
+        reasons = {}
+        for service in services:
+            if not service.home and (reason := _why_unserved(service, status, new)):
+                reasons[service.name] = reason
+        self._since = {name: self._since.get(name, now) for name in reasons}
+
+        overdue = [name for name, since in self._since.items() if now - since >= UNSERVED_GRACE_S]
+        if not overdue:
+            return []
+        first = min(overdue)
+        text = f"no region can serve {some_names(overdue)}; {reasons[first]}"
+        return [Problem("service_down", first, text, "page")]
+
+
+def _why_unserved(service: Service, status: Status, new: Collection[str]) -> str:
+    """Describe a region that isn't ready; "" if there is none, or if another one is up."""
+    reason = ""
+    for region in service.regions:
+        result = status.of(service.name, region.name)
+        if result is None or result.state is State.UP:
+            return ""
+        if not result.forced and (result.state is State.DRAINING or region.name in new):
+            reason = f"{region.name}: {result.reason}"
+    return reason
 
 
 def services_down(services: Iterable[Service], status: Status) -> Iterator[Problem]:
