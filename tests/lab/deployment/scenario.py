@@ -53,7 +53,7 @@ class Scenario:
     # The network
 
     def check_loss(self, percent: float, duration_s: float) -> str:
-        until(lambda: not self._monitor.firing(), WAIT_S, "earlier alerts are resolved")
+        self._wait_until_quiet()
         earlier = len(self._monitor.alerts)
         self._deployment.set_loss(percent)
         try:
@@ -65,13 +65,14 @@ class Scenario:
         return f"{remark}, no alert"
 
     def check_cut(self, one: Site, other: Site, duration_s: float) -> str:
+        self._wait_until_quiet()
         started_s = time.monotonic()
         self._deployment.cut(one, other)
         try:
             remark = self._check_that_no_client_moves(duration_s)
         finally:
             self._deployment.heal()
-            self._wait_until_healthy()
+            self._wait_until_quiet()
         self._check_answers_since(started_s)  # the end of the cut must move no client either
         return remark
 
@@ -290,6 +291,15 @@ class Scenario:
             self._wait_for_service(DOMAIN, site)
         nodes = len(self._deployment.nodes)
         self._deployment.wait_for("gslb status", [f"{nodes} of {nodes} nodes reporting"])
+
+    def _wait_until_quiet(self) -> None:
+        """The answers may be right while some nodes still see the last fault, which would add to the next."""
+        until(lambda: not self._monitor.firing(), WAIT_S, "all alerts are resolved")
+        until(
+            lambda: "Problems" not in self._deployment.run("gslb status"),
+            WAIT_S,
+            "the status has no problems",
+        )
 
     def _wait_until_avoided(self, site: Site) -> None:
         def avoids_site(answer: Answer) -> bool:
