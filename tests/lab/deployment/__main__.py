@@ -6,7 +6,6 @@ import itertools
 import shutil
 import signal
 import statistics
-import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
@@ -20,7 +19,7 @@ from gslb.cli.terminal import escape, new_console
 from tests.lab.deployment.control import ControlServer
 from tests.lab.deployment.deployment import Deployment, log
 from tests.lab.deployment.monitor import Monitor
-from tests.lab.deployment.scenario import Scenario
+from tests.lab.deployment.scenario import FAILURES, Scenario
 from tests.lab.deployment.sites import NAMES, Site, sites_named
 from tests.lab.deployment.tutorial import Reader
 from tests.support import needs
@@ -52,6 +51,8 @@ def parse_options() -> argparse.Namespace:
     options = parser.parse_args()
     if len(set(options.sites)) < 2:
         parser.error("--sites needs at least two sites")
+    if options.runs < 1:
+        parser.error("--runs must be at least 1")
     need = "namespaces" if options.short else "containers"
     if not needs.is_available(need):
         parser.error(f"the deployment needs {needs.description(need)}")
@@ -100,7 +101,7 @@ def run_scenario(deployment: Deployment, monitor: Monitor, options: argparse.Nam
         log(f"== {title}")
         try:
             remark = check()
-        except (AssertionError, ChildProcessError, subprocess.TimeoutExpired) as error:
+        except FAILURES as error:
             has_passed = False
             results.add_row(title, "FAILED", escape(str(error).partition("\n")[0]))
             log(f"FAILED: {error}")

@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import random
 import statistics
+import subprocess
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
@@ -23,6 +24,18 @@ SILENCE_MAX_S = 5.0  # of an edge that is running
 REQUEST_INTERVAL_S = 2.0
 FAULT_DELAY_MAX_S = 2.0  # a multiple of the interval of probes
 TIMED_REQUESTS = 30
+FAILURES = (AssertionError, ChildProcessError, subprocess.TimeoutExpired)  # of a check
+
+
+@contextlib.contextmanager
+def afterwards(repair: Callable[..., object], *args: object) -> Iterator[None]:
+    """Ends a fault even if its check fails. Unlike `finally`, it doesn't delay Ctrl-C."""
+    try:
+        yield
+    except FAILURES:
+        repair(*args)
+        raise
+    repair(*args)
 
 
 @dataclass(frozen=True, order=True)
@@ -48,6 +61,7 @@ class Scenario:
         delegation = step_with("gslb delegation")
         self._deployment.wait_for(delegation.command, delegation.shown)
         self._wait_until_healthy()
+        log(self._deployment.run("gslb status --round-trips", exit_codes=(0, 1)))
         return f"HTTPS in {len(self._sites)} regions"
 
     # The network
@@ -56,10 +70,8 @@ class Scenario:
         self._wait_until_quiet()
         earlier = len(self._monitor.alerts)
         self._deployment.set_loss(percent)
-        try:
+        with afterwards(self._deployment.heal):
             remark = self._check_that_no_client_moves(duration_s)
-        finally:
-            self._deployment.heal()
         alerts = self._monitor.alerts[earlier:]
         assert not alerts, f"{len(alerts)} alerts, first: {alerts[0]}"
         return f"{remark}, no alert"
@@ -68,11 +80,9 @@ class Scenario:
         self._wait_until_quiet()
         started_s = time.monotonic()
         self._deployment.cut(one, other)
-        try:
+        with afterwards(self._deployment.heal):
             remark = self._check_that_no_client_moves(duration_s)
-        finally:
-            self._deployment.heal()
-            self._wait_until_quiet()
+        self._wait_until_quiet()
         self._check_answers_since(started_s)  # the end of the cut must move no client either
         return remark
 
@@ -109,11 +119,14 @@ class Scenario:
 
     def check_power_off(self, site: Site, runs: int) -> str:
         service = f"without-{site.name}.{DOMAIN}"
-        for _ in range(runs - 1):
-            with self._powered_off(site):
-                pass  # only for the failover times
-        with self._powered_off(site):
-            remark = self._operate_without(site, service)
+        for run in range(1, runs + 1):
+            self._prepare_failover(site)
+            with afterwards(self._deployment.power_on, site):
+                self._fail_over("power-off", site, lambda: self._deployment.power_off(site))
+                if run == runs:
+                    remark = self._operate_without(site, service)
+            log(f"{site.city} is on again")
+        self._wait_until_healthy()
         # The site has missed the new service and its certificate.
         self._wait_for_service(service, site)
         return remark
@@ -122,33 +135,29 @@ class Scenario:
         kill = step_with("systemctl kill").at(site)
         start = step_with("systemctl start").at(site)
         for _ in range(runs):
-            try:
+            self._prepare_failover(site)
+            with afterwards(self._deployment.run, start.command):
                 self._fail_over("killed balancer", site, lambda: self._deployment.run(kill.command))
-            finally:
-                self._deployment.run(start.command)
-                self._wait_until_healthy()
+        self._wait_until_healthy()
         return "its clients move and return"
 
-    @contextlib.contextmanager
-    def _powered_off(self, site: Site) -> Iterator[None]:
-        try:
-            self._fail_over("power-off", site, lambda: self._deployment.power_off(site))
-            yield
-        finally:
-            log(f"power-on in {site.city}")
-            self._deployment.power_on(site)
-            self._wait_until_healthy()
-
-    def _fail_over(self, fault: str, site: Site, inject: Callable[[], object]) -> None:
+    def _prepare_failover(self, site: Site) -> None:
+        self._wait_until_healthy()
+        # Nodes that still saw the last failure would make this failover faster.
+        until(lambda: not self._has_alert(site), WAIT_S, f"the alert for {site.name} is resolved")
         # Otherwise, each run would begin at about the same time after a probe.
         time.sleep(random.uniform(0, FAULT_DELAY_MAX_S))
+
+    def _has_alert(self, site: Site) -> bool:
+        return ("region_down", site.name) in self._monitor.firing()
+
+    def _fail_over(self, fault: str, site: Site, inject: Callable[[], object]) -> None:
         log(f"{fault} in {site.city}")
         started_s = time.monotonic()
         inject()
         self._wait_until_avoided(site)
         self._deployment.wait_for(f"{CURL} https://{DOMAIN}", [], host=site.client)
-        page = ("region_down", site.name)
-        until(lambda: page in self._monitor.firing(), WAIT_S, f"the alert for {site.name}")
+        until(lambda: self._has_alert(site), WAIT_S, f"the alert for {site.name}")
 
         last_wrong_s = {}
         for answer in self._monitor.answers_since(started_s):
@@ -179,7 +188,7 @@ class Scenario:
         certificate_s = time.monotonic() - applied_s
         return (
             f"status {status_s:.0f} s, drain {drain_s:.0f} s, apply {apply_s:.0f} s, "
-            f"new certificate {certificate_s:.0f} s"
+            f"new certificate {certificate_s:.0f} s later"
         )
 
     # Sessions
@@ -217,17 +226,22 @@ class Scenario:
             limits={"users": {"rate": "100/s", "key": "header:X-User", "scope": "shared"}},
             routes=[{"match": {}, "pool": "web", "limits": ["users"]}],
         )
-        self._deployment.run("systemctl stop gslb-redis", host=site.edge)
-        try:
+        nearby_ms = self._time_new_sessions(site, "nearby")
+        advice = "Redis in this region"
+        status = self._deployment.run("gslb status --all")
+        assert advice not in " ".join(status.split()), "the status overlooks a nearby Redis"
+
+        systemctl = f"ssh {site.edge_address} sudo systemctl"
+        self._deployment.run(f"{systemctl} stop gslb-redis")
+        with afterwards(self._deployment.run, f"{systemctl} start gslb-redis"):
             # Both before and after the region has noticed it.
             times_ms = self._time_new_sessions(site, "early")
-            self._deployment.wait_for("gslb status --all", ["Redis in this region"])
+            self._deployment.wait_for("gslb status --all", [advice])
             times_ms += self._time_new_sessions(site, "late")
-        finally:
-            self._deployment.run("systemctl start gslb-redis", host=site.edge)
         remark = (
-            f"Redis {distance_ms} ms away: requests take {statistics.median(times_ms):.0f} ms, "
-            f"at most {max(times_ms):.0f} ms"
+            f"requests take {statistics.median(times_ms):.0f} ms (at most {max(times_ms):.0f}) "
+            f"with Redis {distance_ms} ms away, and {statistics.median(nearby_ms):.0f} ms "
+            f"(at most {max(nearby_ms):.0f}) with one nearby"
         )
         # Scheduling alone may add 20 ms. A request that waited for Redis would take a round trip.
         assert max(times_ms) < distance_ms, remark
@@ -261,11 +275,9 @@ class Scenario:
     def _drained(self, site: Site) -> Iterator[float]:
         """Yields the seconds that the command took."""
         drain_s = self._time(f"gslb drain {site.name} --reason maintenance")
-        try:
+        with afterwards(self._time, f"gslb undrain {site.name}"):
             self._wait_until_avoided(site)
             yield drain_s
-        finally:
-            self._time(f"gslb undrain {site.name}")
 
     def _time(self, command: str, *shown: str, exit_code: int = 0) -> float:
         log(command)
