@@ -12,7 +12,7 @@ import dns.rdatatype
 import dns.rrset
 from aiohttp import web
 
-from tests.simulation.cluster import DNS_PORT
+from tests.simulation.network import DNS_PORT
 from tests.simulation.processes import Host
 from tests.simulation.programs import HTTP_PORT, Program
 

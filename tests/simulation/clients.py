@@ -15,8 +15,8 @@ import dns.edns
 import dns.message
 import dns.rcode
 
-from tests.simulation.cluster import DNS_PORT, Cluster, address
-from tests.simulation.network import network
+from tests.simulation.cluster import Cluster, address
+from tests.simulation.network import DNS_PORT, network
 from tests.simulation.processes import Process, clock
 from tests.simulation.programs import HTTP_PORT
 from tests.simulation.scenario import Feature

@@ -31,8 +31,9 @@ from gslb.model.identifiers import NodeId
 from gslb.runtime import sockets
 from gslb.tools.demo.clients import HttpReply, NoAnswer, get, query_dns
 from tests.simulation import disks
+from tests.simulation.distances import round_trips_s
 from tests.simulation.event_loop import InlineThread, hash_by_creation, start_loop
-from tests.simulation.network import network
+from tests.simulation.network import DNS_PORT, network
 from tests.simulation.processes import Host, Process, clock, current_process
 from tests.simulation.programs import (
     HTTP_PORT,
@@ -44,7 +45,7 @@ from tests.simulation.programs import (
     Store,
 )
 from tests.simulation.signer import InlineSigner
-from tests.simulation.topology import LOCATIONS, STORE, Topology
+from tests.simulation.topology import LOCATIONS, Topology
 from tests.simulation.trace import (
     CLIENT_SUBNETS,
     FENCE_REGION,
@@ -60,7 +61,6 @@ P = TypeVar("P", bound=Program)
 
 CLIENTS = "clients"  # the host on which the test itself runs
 RECEIVER = "webhook"
-DNS_PORT = 53
 ADMIN_PORTS = {"edge": 9470, "region": 9471}  # on the loopback of each node's host
 POLL_S = 0.25
 READY_S = 30.0
@@ -99,7 +99,10 @@ class Cluster:
         self._loop = start_loop(seed)
         watch(self._loop)
         self._config_directory = folder / "config"
-        hosts = {name: network.add_host(name) for name in (*topology.hosts, RECEIVER, CLIENTS)}
+        self.set_links(round_trip_s=topology.round_trip_s, loss=topology.loss)
+        for name in (*topology.hosts, RECEIVER, CLIENTS):
+            network.add_host(name, site=topology.site_of(name))
+        hosts = network.hosts
         self.servers = {name: Server(hosts[name]) for name in topology.servers}
         self.nodes: dict[str, Node] = {}
         for region in topology.regions:
@@ -109,7 +112,7 @@ class Cluster:
         for name in topology.edges:
             self.nodes[name] = Node(hosts[name], NodeId(name), folder / name)
         self.programs: dict[str, Program] = {
-            STORE: Store(hosts[STORE]),
+            **{name: Store(hosts[name]) for name in topology.stores},
             RECEIVER: Receiver(hosts[RECEIVER], self.trace),
             **self.servers,
             **self.nodes,
@@ -182,7 +185,9 @@ class Cluster:
 
     def add(self, name: str, program: Callable[[Host], P], host_address: str = "") -> P:
         """Give a host a program in place of its own, or add such a host. It doesn't start yet."""
-        added = program(network.hosts.get(name) or network.add_host(name, host_address))
+        if name not in network.hosts:
+            network.add_host(name, host_address, self.topology.site_of(name))
+        added = program(network.hosts[name])
         self.programs[name] = added
         return added
 
@@ -234,6 +239,27 @@ class Cluster:
                 program.task.result()
 
     # The network
+
+    def set_links(self, *, round_trip_s: float | None = None, loss: float = 0.0) -> None:
+        """Change all links between sites. The arguments are those of a Topology."""
+        network.round_trips_s = round_trips_s(round_trip_s)
+        network.loss = loss
+
+    @contextlib.contextmanager
+    def power_off(self, site: str) -> Iterator[None]:
+        """Turn off all hosts of a site, so that no peer is told. Afterwards, they boot again."""
+        hosts = [host for host in network.hosts.values() if host.site == site]
+        started = [name for name, program in self.programs.items() if program.is_started]
+        names = [name for name in started if self.programs[name].host in hosts]
+        self.log(f"power off {site}")
+        for host in hosts:
+            host.is_off = True
+        self.kill(*names)
+        yield
+        for host in hosts:
+            host.is_off = False
+        for name in names:
+            self.start(name)
 
     @contextlib.contextmanager
     def partition(self, name: str, *peers: str, one_way: bool = False) -> Iterator[None]:
@@ -367,7 +393,7 @@ def _cluster_settings(topology: Topology) -> dict[str, Any]:
     name_servers = {edge: [address(edge)] for edge in topology.edges}
     return {
         "cluster": "simulated",
-        "state": {"redis": [f"redis://{address(STORE)}:{REDIS_PORT}"]},
+        "state": {"redis": [f"redis://{address(name)}:{REDIS_PORT}" for name in topology.stores]},
         "edge": {
             "workers": 0,
             "frontdoor": {"listen": []},

@@ -8,7 +8,8 @@ import dns.message
 import dns.tsig
 import dns.update
 
-from tests.simulation.cluster import DNS_PORT, Cluster, address
+from tests.simulation.cluster import Cluster, address
+from tests.simulation.network import DNS_PORT
 
 ZONE = "example.com"
 CHALLENGE = f"_acme-challenge.{ZONE}."

@@ -9,7 +9,8 @@ from typing import Any
 import dns.message
 
 from gslb.tools.demo.clients import query_dns
-from tests.simulation.cluster import DNS_PORT, Cluster, address, admin_url
+from tests.simulation.cluster import Cluster, address, admin_url
+from tests.simulation.network import DNS_PORT
 from tests.simulation.programs import HTTP_PORT
 from tests.simulation.topology import LOCATIONS
 from tests.simulation.trace import CLIENT_SUBNETS, NEAREST

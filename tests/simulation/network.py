@@ -1,6 +1,7 @@
 """TCP and UDP in memory, below asyncio's own transports.
 
 TCP keeps its order, and retransmits with Linux's backoff. Socket buffers never fill up.
+Between sites, production uses TLS, so a plain connection waits for the round trip of a handshake.
 
 The sockets of simulated programs never block. Those of a test do: while it waits, the cluster runs.
 """
@@ -21,19 +22,23 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Self
 
-from tests.simulation.processes import Host, Process, current_process
+from tests.simulation.processes import Host, Process, clock, current_process
 
 FIRST_DESCRIPTOR = 1_000_000  # above all real ones
-LATENCY_S = (0.001, 0.005)  # the range for one packet
-RTO_S = 0.2  # the first retransmission timeout of data
+LOCAL_ROUND_TRIP_S = 0.001
+JITTER = 0.1  # a packet's delay differs from the mean by up to this share
+RTO_MARGIN_MIN_S = 0.2  # Linux's retransmission timeout exceeds the round trip by at least this
 SYN_RTO_S = 1.0
 RTO_MAX_S = 120.0
 RETRANSMISSIONS_MAX = 15  # net.ipv4.tcp_retries2
 END_OF_STREAM = b""
+TLS_HANDSHAKE = b"\x16\x03"  # the first bytes of a ClientHello
+DNS_PORT = 53
 BLOCK_MAX_S = 600.0  # for a socket without a timeout
 ANY_ADDRESS = "0.0.0.0"
 
 Address = tuple[str, int]
+Segment = Callable[[], None]  # it is called when it arrives
 RealSocket = socket.socket
 
 
@@ -41,6 +46,8 @@ class Network:
     """The hosts, the links between them, and all open sockets.
 
     Attributes:
+        round_trips_s: The mean round trip for each pair of different sites.
+        loss: The share of the packets between sites that is lost, in each direction.
         blocked: By sender and receiver, how many faults block that direction of a link.
         readable: The descriptors for which a read wouldn't block.
     """
@@ -48,6 +55,8 @@ class Network:
     def __init__(self) -> None:
         self.chance = random.Random(0)
         self.hosts: dict[str, Host] = {}
+        self.round_trips_s: dict[tuple[str, str], float] = {}
+        self.loss = 0.0
         self.blocked = Counter[tuple[str, str]]()
         self.sockets: dict[int, SimulatedSocket] = {}
         self.readable: set[int] = set()
@@ -56,8 +65,8 @@ class Network:
         self.descriptors = itertools.count(FIRST_DESCRIPTOR)
         self._by_address: dict[str, Host] = {}
 
-    def add_host(self, name: str, address: str = "") -> Host:
-        host = Host(name, address or f"10.0.0.{len(self.hosts) + 1}")
+    def add_host(self, name: str, address: str = "", site: str = "") -> Host:
+        host = Host(name, address or f"10.0.0.{len(self.hosts) + 1}", site)
         self.hosts[name] = host
         self._by_address[host.address] = host
         return host
@@ -75,18 +84,27 @@ class Network:
         wildcard = (ANY_ADDRESS, address[1])
         return self.bound.get((host, kind, address)) or self.bound.get((host, kind, wildcard))
 
+    def are_distant(self, source: Host, destination: Host) -> bool:
+        """Return whether two hosts are at different sites."""
+        return (source.site, destination.site) in self.round_trips_s
+
     def passes(self, source: Host, destination: Host) -> bool:
         """Decide whether one packet arrives."""
         if source is destination:
             return True
-        if self.blocked[source.name, destination.name]:
+        if source.is_off or destination.is_off or self.blocked[source.name, destination.name]:
+            return False
+        if self.are_distant(source, destination) and self.chance.random() < self.loss:
             return False
         return all(self.chance.random() >= host.loss for host in (source, destination))
 
     def latency_s(self, source: Host, destination: Host) -> float:
+        """Decide how long one packet takes."""
         if source is destination:
             return 0.0
-        return self.chance.uniform(*LATENCY_S) + source.delay_s + destination.delay_s
+        round_trip_s = self.round_trips_s.get((source.site, destination.site), LOCAL_ROUND_TRIP_S)
+        travel_s = round_trip_s / 2 * self.chance.uniform(1 - JITTER, 1 + JITTER)
+        return travel_s + source.delay_s + destination.delay_s
 
     def close_sockets(self, process: Process) -> None:
         """Close what a process has open, as the kernel does when it ends."""
@@ -171,7 +189,12 @@ class SimulatedSocket:
         self._has_shut_down = False
         # Bytes of a stream, datagrams with their sources, or connections to accept.
         self._inbox: deque[Any] = deque()
-        self._outbox: deque[Callable[[], None]] = deque()  # each delivers one segment
+        self._outbox: deque[Segment] = deque()  # a lost segment, and those that wait behind it
+        self._in_flight: deque[Segment] = deque()
+        self._needs_handshake = False
+        self._after_handshake: list[Segment] | None = None  # a list during the handshake
+        self._round_trip_samples = 0
+        self._next_sample_s = 0.0
         network.sockets[self._descriptor] = self
 
     def __enter__(self) -> Self:
@@ -252,6 +275,8 @@ class SimulatedSocket:
             network.bound[self._host, self.type, self._address] = self
             return
         self.is_connecting = True
+        is_distant = network.are_distant(self._host, destination)
+        self._needs_handshake = is_distant and address[1] != DNS_PORT
         self._send_syn(destination, address, SYN_RTO_S)
         if not _block(lambda: not self.is_connecting, self._timeout_s):
             raise _error(errno.EINPROGRESS)
@@ -261,15 +286,21 @@ class SimulatedSocket:
     def _send_syn(self, destination: Host, address: Address, rto_s: float) -> None:
         if self.is_closed:
             return
-        if network.passes(self._host, destination) and network.passes(destination, self._host):
-            round_trip_s = 2 * network.latency_s(self._host, destination)
-            _after(round_trip_s, partial(self._establish, destination, address))
-        else:
-            _after(rto_s, partial(self._send_syn, destination, address, min(2 * rto_s, RTO_MAX_S)))
+        latency_s = network.latency_s(self._host, destination)
+        send_again = partial(self._send_syn, destination, address, min(2 * rto_s, RTO_MAX_S))
 
-    def _establish(self, destination: Host, address: Address) -> None:
+        def arrive() -> None:
+            if network.passes(self._host, destination) and network.passes(destination, self._host):
+                listener = network.bound_to(destination, self.type, address)
+                establish = partial(self._establish, listener, address)
+                _after(network.latency_s(destination, self._host), establish)
+            else:
+                _after(rto_s - latency_s, send_again)
+
+        _after(latency_s, arrive)
+
+    def _establish(self, listener: SimulatedSocket | None, address: Address) -> None:
         self.is_connecting = False
-        listener = network.bound_to(destination, self.type, address)
         if listener is None:
             self._error = errno.ECONNREFUSED
         elif not self.is_closed:
@@ -280,6 +311,8 @@ class SimulatedSocket:
             self._peer = accepted
             self._peer_address = address
             listener._put(accepted)
+            if listener.is_closed:
+                accepted.close()
 
     def shutdown(self, _how: int) -> None:
         if self._peer is not None and not self._has_shut_down:
@@ -292,7 +325,10 @@ class SimulatedSocket:
         if self._open_files:
             self._closes_with_files = True
             return
-        self.shutdown(socket.SHUT_RDWR)
+        if self._host.is_off:
+            self._outbox.clear()
+        else:
+            self.shutdown(socket.SHUT_RDWR)
         key = (self._host, self.type, self._address)
         if network.bound.get(key) is self:
             del network.bound[key]
@@ -323,6 +359,9 @@ class SimulatedSocket:
             return self.sendto(data, self.getpeername())
         if self._error or self._peer is None:
             raise _error(errno.EPIPE)
+        if self._needs_handshake and bytes(data[:2]) != TLS_HANDSHAKE:
+            self._start_handshake()
+        self._needs_handshake = False
         if data:
             self._transmit(partial(self._peer._receive_segment, bytes(data)))
         return len(data)
@@ -343,24 +382,53 @@ class SimulatedSocket:
             _after(network.latency_s(self._host, destination), deliver)
         return len(data)
 
-    def _transmit(self, deliver: Callable[[], None]) -> None:
-        self._outbox.append(deliver)
+    def _start_handshake(self) -> None:
+        """Hold back all data until a segment has gone each way, as TLS 1.3 does."""
+        self._transmit(partial(self._peer._transmit, self._finish_handshake))
+        self._after_handshake = []
+
+    def _finish_handshake(self) -> None:
+        segments = self._after_handshake
+        self._after_handshake = None
+        for segment in segments:
+            self._transmit(segment)
+
+    def _transmit(self, segment: Segment) -> None:
+        if self._after_handshake is not None:
+            self._after_handshake.append(segment)
+            return
+        self._outbox.append(segment)
         if len(self._outbox) == 1:
             self._flush(retransmissions=0)
 
     def _flush(self, retransmissions: int) -> None:
+        """Send the segments of the outbox until one is lost."""
         destination = self._peer._host
-        if network.passes(self._host, destination):
-            _after(network.latency_s(self._host, destination), self._deliver)
-        elif retransmissions < RETRANSMISSIONS_MAX:
-            rto_s = min(RTO_S * 2**retransmissions, RTO_MAX_S)
+        while self._outbox and network.passes(self._host, destination):
+            retransmissions = 0
+            latency_s = network.latency_s(self._host, destination)
+            self._in_flight.append(self._outbox.popleft())
+            _after(latency_s, self._deliver)
+            if clock.elapsed_s >= self._next_sample_s:  # a burst of segments is one sample
+                self._round_trip_samples += 1
+                self._next_sample_s = clock.elapsed_s + latency_s
+        if not self._outbox:
+            return
+        if retransmissions < RETRANSMISSIONS_MAX:
+            rto_s = min(self._rto_s() * 2**retransmissions, RTO_MAX_S)
             _after(rto_s, partial(self._flush, retransmissions + 1))
         else:
             self._fail(errno.ETIMEDOUT)
 
+    def _rto_s(self) -> float:
+        """Return the retransmission timeout (RFC 6298): three round trips at first, then less."""
+        round_trip_s = 2 * network.latency_s(self._host, self._peer._host)
+        variation_s = round_trip_s / 2 * 0.75**self._round_trip_samples
+        return round_trip_s + max(4 * variation_s, RTO_MARGIN_MIN_S)
+
     def _deliver(self) -> None:
-        while self._outbox:
-            self._outbox.popleft()()
+        """Deliver the oldest segment, so that jitter doesn't change the order."""
+        self._in_flight.popleft()()
 
     # Receiving
 

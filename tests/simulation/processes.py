@@ -23,22 +23,27 @@ class Host:
     """A machine with one address, and its own loopback.
 
     Attributes:
+        site: Where it is. A host without a site is near all others, so that a test can observe
+            the cluster without delay or loss.
         clock_error_s: How far its time of day is ahead.
         loss: The share of its packets that is lost, in each direction.
         delay_s: How much longer its packets take, in each direction.
         callback_s: How long each callback of its programs takes. An overloaded host has 0.01 or so.
         busy_s: The time that such callbacks have taken so far.
         is_disk_full: Whether writes to its disk fail.
+        is_off: Whether it has no power, so that not even its kernel responds.
     """
 
     name: str
     address: str
+    site: str = ""
     clock_error_s: float = 0.0
     loss: float = 0.0
     delay_s: float = 0.0
     callback_s: float = 0.0
     busy_s: float = 0.0
     is_disk_full: bool = False
+    is_off: bool = False
 
 
 class Process:

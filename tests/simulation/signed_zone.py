@@ -21,7 +21,8 @@ from click.testing import Result
 from dns.rrset import RRset
 
 from tests.simulation.bundles import config_directory
-from tests.simulation.cluster import DNS_PORT, Cluster, address
+from tests.simulation.cluster import Cluster, address
+from tests.simulation.network import DNS_PORT
 from tests.simulation.processes import clock
 from tests.simulation.programs import Program
 from tests.simulation.trace import FENCED, NEAREST

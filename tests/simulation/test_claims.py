@@ -19,7 +19,7 @@ from gslb.edge.dns.claimed_names import BATCH_S
 from gslb.errors import SigningError
 from gslb.tools.demo.clients import get
 from gslb.tools.dnssec_keys import create_ring
-from tests.simulation.cluster import DNS_PORT, address, admin_url
+from tests.simulation.cluster import address, admin_url
 from tests.simulation.compromised_host import use_node_keys
 from tests.simulation.helpers import (
     BERLIN,
@@ -36,6 +36,7 @@ from tests.simulation.helpers import (
     use_other_balancer,
 )
 from tests.simulation.http_clients import request
+from tests.simulation.network import DNS_PORT
 from tests.simulation.signer import InlineSigner
 from tests.simulation.trace import APPS, IN_BOTH, IN_VIRGINIA, NEAREST
 from tests.simulation.watchers import READY, UNREADY, add_watcher, claim

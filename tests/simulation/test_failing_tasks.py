@@ -7,7 +7,8 @@ from collections import Counter
 import pytest
 
 from gslb.common import tasks
-from tests.simulation.cluster import DNS_PORT, address
+from tests.simulation.cluster import address
+from tests.simulation.network import DNS_PORT
 from tests.simulation.programs import HTTP_PORT
 
 

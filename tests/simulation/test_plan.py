@@ -8,7 +8,7 @@ import pytest
 
 from gslb.admin.client import NodeRefused
 from gslb.tools.demo.clients import query_dns
-from tests.simulation.cluster import DNS_PORT, address, admin_url
+from tests.simulation.cluster import address, admin_url
 from tests.simulation.config_edits import (
     geo_database,
     remove_redis,
@@ -16,6 +16,7 @@ from tests.simulation.config_edits import (
     set_steering,
     use_geo_database,
 )
+from tests.simulation.network import DNS_PORT
 from tests.simulation.trace import FENCED, NEAREST
 
 MAIL_RECORDS = [

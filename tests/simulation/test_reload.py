@@ -5,7 +5,7 @@ import os
 import pytest
 
 from gslb.tools.demo.clients import query_dns
-from tests.simulation.cluster import DNS_PORT, address, admin_url
+from tests.simulation.cluster import address, admin_url
 from tests.simulation.config_edits import (
     geo_database,
     remove_redis,
@@ -13,6 +13,7 @@ from tests.simulation.config_edits import (
     set_steering,
     use_geo_database,
 )
+from tests.simulation.network import DNS_PORT
 from tests.simulation.programs import HTTP_PORT
 from tests.simulation.trace import NEAREST
 

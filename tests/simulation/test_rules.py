@@ -11,9 +11,9 @@ import shutil
 import pytest
 
 from gslb.tools.demo.clients import NoAnswer, query_dns
-from tests.simulation.cluster import DNS_PORT, address
+from tests.simulation.cluster import address
 from tests.simulation.faults import set_primary
-from tests.simulation.network import network
+from tests.simulation.network import DNS_PORT, network
 from tests.simulation.processes import Process, current_process
 from tests.simulation.scenario import Feature
 from tests.simulation.simulation import configure

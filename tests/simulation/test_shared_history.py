@@ -8,9 +8,9 @@ import pytest
 
 from gslb.control.sync.store_sync import PEER_DISCOVERY_S
 from gslb.tools.demo.clients import query_dns
-from tests.simulation.cluster import DNS_PORT, address, admin_url
+from tests.simulation.cluster import address, admin_url
 from tests.simulation.config_edits import set_steering, use_geo_database
-from tests.simulation.network import network
+from tests.simulation.network import DNS_PORT, network
 from tests.simulation.trace import NEAREST
 
 DRAIN = "drain", "dublin", "--reason", "new disks", "--author", "ada"

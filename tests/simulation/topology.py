@@ -1,8 +1,9 @@
-"""The size of a simulated cluster, and the names of its hosts."""
+"""The size of a simulated cluster, the names of its hosts, and where they are."""
 
 from __future__ import annotations
 
 import string
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 # The latitude, longitude and country of each region. A cluster has the first ones.
@@ -26,13 +27,25 @@ STORE = "redis"
 @dataclass(frozen=True, slots=True)
 class Topology:
     """Edges are `edge-1` and so on. The region `dublin` has the node `dublin-a`, which gslb calls
-    `dublin/a`, and the server `dublin-web-1`. Each has a host of its own.
+    `dublin/a`, and the server `dublin-web-1`. Each has a host of its own. The Redis servers are
+    `redis`, `redis-2` and so on.
+
+    Attributes:
+        edge_sites: The LOCATIONS that the edges get in turn; by default, those of the regions.
+        store_sites: The same for the Redis servers; by default, those of the edges.
+        round_trip_s: Between any two sites; by default, it depends on their distance.
+        loss: The share of the packets between sites that is lost, in each direction.
     """
 
     edge_count: int = 1
     region_count: int = 2
     nodes_per_region: int = 1
     servers_per_region: int = 2
+    store_count: int = 1
+    edge_sites: Sequence[str] = ()
+    store_sites: Sequence[str] = ()
+    round_trip_s: float | None = None
+    loss: float = 0.0
 
     @property
     def edges(self) -> list[str]:
@@ -57,12 +70,26 @@ class Topology:
         return [server for region in self.regions for server in self.servers_of(region)]
 
     @property
+    def stores(self) -> list[str]:
+        return [STORE, *(f"{STORE}-{number}" for number in range(2, self.store_count + 1))]
+
+    @property
     def hosts(self) -> list[str]:
-        return [*self.nodes, *self.servers, STORE]
+        return [*self.nodes, *self.servers, *self.stores]
 
     def region_of(self, name: str) -> str:
         """Return the region of a node or a server, or the region itself; "" for other hosts."""
         return next((region for region in self.regions if f"{name}-".startswith(f"{region}-")), "")
+
+    def site_of(self, name: str) -> str:
+        """Return the site of a host or a region; "" for a host outside the cluster."""
+        if name in self.edges:
+            sites = self.edge_sites or self.regions
+            return sites[self.edges.index(name) % len(sites)]
+        if name in self.stores:
+            sites = self.store_sites or self.edge_sites or self.regions
+            return sites[self.stores.index(name) % len(sites)]
+        return self.region_of(name)
 
     def expand(self, *names: str) -> list[str]:
         """Return the hosts with these names. The name of a region stands for its nodes."""
