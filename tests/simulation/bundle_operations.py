@@ -33,7 +33,6 @@ from tests.simulation.cluster import Cluster
 from tests.simulation.operations import Activity, Operator
 from tests.simulation.processes import clock, current_process
 from tests.simulation.scenario import SKIP_CANARY, Action, Step
-from tests.simulation.topology import STORE
 from tests.simulation.trace import UsedBundle
 
 TIMEOUT_S = 90.0  # three canaries in a row fit twice
@@ -124,9 +123,8 @@ class BundleOperator(Operator):
         with contextlib.suppress(client.NodeRefused, client.NodeUnreachable):
             upload(self._cluster, data, on=step.on)
             is_accepted = True
-        if self._cluster.is_running(STORE):
-            for version in (FUTURE, *(bundle.version for bundle in self._signed[-2:])):
-                store(self._cluster, version, data)
+        for version in (FUTURE, *(bundle.version for bundle in self._signed[-2:])):
+            store(self._cluster, version, data)
         self._announced[step.peer] = data.decode().partition("\n")[0]
         yield step.for_s
         del self._announced[step.peer]

@@ -7,7 +7,6 @@ from pathlib import Path
 from gslb.config.files.deploy_keys import PRIVATE_FILE, PUBLIC_FILE, DeployKey
 from gslb.config.files.texts import PackedTexts
 from tests.simulation.cluster import Cluster
-from tests.simulation.topology import STORE
 
 DEPLOY_KEY = DeployKey(bytes(range(32)))
 OTHER_KEY = DeployKey(bytes(32))
@@ -38,8 +37,9 @@ def packed_configuration(cluster: Cluster) -> str:
 
 
 def store(cluster: Cluster, version: str, data: bytes) -> None:
-    """Write a bundle to Redis, as anyone with its password can."""
-    cluster.programs[STORE].client().set(f"gslb:simulated:bundle:{version}", data)
+    """Write a bundle to each running Redis, as anyone with its password can."""
+    for name in filter(cluster.is_running, cluster.topology.stores):
+        cluster.programs[name].client().set(f"gslb:simulated:bundle:{version}", data)
 
 
 def upload(cluster: Cluster, data: bytes, on: str = "edge-1") -> object:

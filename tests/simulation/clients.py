@@ -16,6 +16,7 @@ import dns.message
 import dns.rcode
 
 from tests.simulation.cluster import Cluster, address
+from tests.simulation.distances import travel_s
 from tests.simulation.network import DNS_PORT, network
 from tests.simulation.processes import Process, clock
 from tests.simulation.programs import HTTP_PORT
@@ -183,6 +184,8 @@ class Visitor:
         self._resolver = resolver
         self._cached: Answer | None = None
         self._cookie = ""
+        # A front door and a region may each forward the request on a new connection.
+        self._timeout_s = TIMEOUT_S + travel_s(cluster.topology, round_trips=6)
 
     async def run(self) -> None:
         while True:
@@ -202,7 +205,7 @@ class Visitor:
         response = ""
         for node in nodes:
             try:
-                async with asyncio.timeout(TIMEOUT_S):
+                async with asyncio.timeout(self._timeout_s):
                     response = await self._request(node)
             except ConnectionRefusedError:
                 continue

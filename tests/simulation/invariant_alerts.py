@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterator
 
 from tests.simulation.scenario import FATAL, Action, Scenario, Step
-from tests.simulation.topology import STORE
 from tests.simulation.trace import NEAREST, Notification, Trace
 
 # The slowest detection is that of a dead node, whose last report expires after 15 s. Until then,
@@ -59,7 +58,7 @@ def _is_about(scenario: Scenario, notification: Notification, death: Step) -> bo
         case "servers_down":
             return death.host in topology.servers_of(subject.partition("/")[0])
         case "store_unreachable":
-            return death.host == STORE
+            return death.host in topology.stores
     return False
 
 

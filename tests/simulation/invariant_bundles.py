@@ -7,7 +7,6 @@ from collections.abc import Iterator
 
 from tests.simulation.invariant_steering import Faults
 from tests.simulation.scenario import FAULTS, WITH_BUNDLES, Action, Scenario
-from tests.simulation.topology import STORE
 from tests.simulation.trace import Command, Trace
 
 
@@ -71,8 +70,7 @@ def exit_codes_are_true(scenario: Scenario, trace: Trace) -> Iterator[str]:
             if use.version == version and use.at_s <= command.until_s
         }
         for node in sorted({*scenario.topology.nodes} - users):
-            path = (command.node, STORE, faults.vantage(node))
-            if all(faults.is_connected(name, command.at_s, command.until_s) for name in path):
+            if faults.can_share(command.node, node, command.at_s, command.until_s):
                 yield f"{node} hasn't used it: {command}"
 
 

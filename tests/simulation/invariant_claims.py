@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from tests.simulation.distances import travel_s
 from tests.simulation.scenario import RELOADS, WARM_UP_S, WITH_BUNDLES, Action, Scenario
 from tests.simulation.trace import IN_BOTH, IN_VIRGINIA, Trace
 
@@ -21,12 +22,14 @@ def only_claiming_regions_are_answered(_: Scenario, trace: Trace) -> Iterator[st
 
 
 def answers_follow_readiness(scenario: Scenario, trace: Trace) -> Iterator[str]:
-    """Answers follow within 3 s, unless a step affects Redis, that edge or one of the regions."""
+    """Answers follow in time, unless a step affects Redis, that edge or one of the regions."""
     topology = scenario.topology
+    # The watcher writes its claims and its report, and the edge reads both.
+    readiness_s = READINESS_S + travel_s(topology, round_trips=4)
     for answer in trace.claimed_answers:
         if answer.service != IN_BOTH or answer.at_s < WARM_UP_S / 2:
             continue
-        involved = {"redis", answer.edge, "dublin", "virginia"}
+        involved = {*topology.stores, answer.edge, "dublin", "virginia"}
         is_disturbed = any(
             step.action is Action.COMPROMISE
             or any((topology.region_of(host) or host) in involved for host in step.hosts)
@@ -37,7 +40,7 @@ def answers_follow_readiness(scenario: Scenario, trace: Trace) -> Iterator[str]:
         # The edge answers a little later than `at_s`, when it may know of the next change.
         changed_s, is_ready = max(each for each in trace.readiness if each[0] <= answer.at_s + 0.1)
         expected = "dublin" if is_ready else "virginia"
-        is_due = answer.at_s - changed_s > READINESS_S
+        is_due = answer.at_s - changed_s > readiness_s
         if is_due and not is_disturbed and answer.regions != (expected,):
             yield f"not {expected} since {changed_s:.1f} s: {answer}"
 

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 from gslb.model import BuiltinLimit
 from tests.simulation.invariant_steering import DISCONNECTING, NODE_RECOVERY_S, Faults
 from tests.simulation.scenario import Action, Scenario
-from tests.simulation.topology import STORE
 from tests.simulation.trace import Trace
 
 if TYPE_CHECKING:
@@ -37,7 +36,7 @@ def limits_spare_legitimate_clients(scenario: Scenario, trace: Trace) -> Iterato
     for limit in trace.limits:
         if limit.label in TIMEOUTS:
             steps = faults.during(DISCONNECTING, limit.at_s - TIMEOUT_MAX_S, limit.at_s)
-            has_cause = any(step.host != STORE for step in steps)
+            has_cause = any(step.host not in scenario.topology.stores for step in steps)
         else:
             starving = {Action.SLOW, Action.FREEZE}
             steps = faults.during(starving, limit.at_s - NODE_RECOVERY_S, limit.at_s)
@@ -54,8 +53,10 @@ def measure_usage(cluster: Cluster) -> Usage:
     owners = asyncio.get_running_loop().owners
     tasks = Counter(owners.get(task) for task in asyncio.all_tasks())
     sockets = Counter(sock.process for sock in network.sockets.values())
-    keys = cluster.programs[STORE].client().keys()
-    usage = Usage({(STORE, "keys"): sum(not UNCOUNTED_KEY.search(key) for key in keys)})
+    usage = Usage()
+    for name in cluster.topology.stores:
+        keys = cluster.programs[name].client().keys()
+        usage[name, "keys"] = sum(not UNCOUNTED_KEY.search(key) for key in keys)
     for name, node in cluster.nodes.items():
         usage[name, "tasks"] = tasks[node.process]
         usage[name, "sockets"] = sockets[node.process]

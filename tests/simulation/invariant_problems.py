@@ -11,8 +11,9 @@ import shlex
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from tests.simulation.invariant_steering import failover_s
 from tests.simulation.scenario import FATAL, FAULTS, Action, Scenario, Step
-from tests.simulation.topology import STORE, Topology
+from tests.simulation.topology import Topology
 from tests.simulation.trace import FIRST_LEADER, Diagnosis, ShownProblem, Trace
 
 if TYPE_CHECKING:
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 MARGIN_S = 0.5  # the observer looks this long before the fault ends, or another step begins
 # A report expires after 15 s. A name server is queried every 10 s, and must fail three times.
 DETECTION_S = 22.0
-REGION_DETECTION_S = 4.0
+PROBLEM_DELAY_S = 1.0  # from a failover until the status names the region
 READ_ONLY = frozenset({"history", "servers", "scaling"})
 # These rules say that their component has failed.
 BLAMING_RULES = frozenset(
@@ -80,7 +81,7 @@ def no_problem_blames_others(scenario: Scenario, trace: Trace) -> Iterator[str]:
     topology = scenario.topology
     for diagnosis in trace.diagnoses:
         fault = diagnosis.step
-        if fault.host == STORE and fault.action in {Action.LOSE, Action.DELAY}:
+        if [fault.host] == topology.stores and fault.action in {Action.LOSE, Action.DELAY}:
             continue  # the reports of some nodes expire, and so these really are unreachable
         sites = {topology.region_of(host) or host for host in topology.expand(*fault.hosts)}
         for problem in diagnosis.problems:
@@ -126,8 +127,10 @@ def _detection_s(topology: Topology, fault: Step) -> float | None:
     """Return how soon a problem must name a fault; None if the fault may go unnoticed."""
     hosts = topology.expand(fault.host)
     is_node = hosts[0] in topology.nodes
+    if fault.action in FATAL and fault.host in topology.regions:
+        return failover_s(topology, fault.action) + PROBLEM_DELAY_S
     if fault.action in FATAL:
-        return REGION_DETECTION_S if fault.host in topology.regions else DETECTION_S
+        return DETECTION_S
     match fault.action:
         case Action.PARTITION | Action.BLOCK:
             is_detectable = _is_used(topology, hosts, fault.peer)
@@ -150,7 +153,7 @@ def _is_used(topology: Topology, hosts: list[str], peer: str) -> bool:
     """Return whether gslb depends on the link between these hosts and a peer."""
     if hosts[0] in topology.servers:
         return topology.region_of(hosts[0]) == peer
-    if peer in topology.regions and hosts[0] not in (*topology.edges, STORE):
+    if peer in topology.regions and hosts[0] not in (*topology.edges, *topology.stores):
         # The nodes of a region share one vote, so a region needs only one node that gets through.
         return hosts == topology.nodes_of(topology.region_of(hosts[0]))
     return True

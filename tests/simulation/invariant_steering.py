@@ -9,6 +9,7 @@ import itertools
 from collections.abc import Container, Iterator
 from dataclasses import replace
 
+from tests.simulation.distances import travel_s
 from tests.simulation.scenario import (
     FATAL,
     FAULTS,
@@ -20,7 +21,7 @@ from tests.simulation.scenario import (
     Scenario,
     Step,
 )
-from tests.simulation.topology import STORE
+from tests.simulation.topology import Topology
 from tests.simulation.trace import (
     FENCE_REGION,
     FENCED,
@@ -32,6 +33,7 @@ from tests.simulation.trace import (
     Visit,
 )
 
+# These times are those of a local network. `travel_s` adds what the distance costs.
 FAILOVER_S = 3.0
 FRESH_S = 3.0  # the last view of an observer counts for this long
 SPREAD_S = 2.0  # an override reaches all nodes, also those that wait for a retransmission
@@ -55,12 +57,23 @@ WEAKENING = (DISCONNECTING | OVERRIDES | {Action.BAD_DEPLOY, Action.DEPLOY_SERVE
 }
 
 
+def failover_s(topology: Topology, action: Action) -> float:
+    """Return the longest time in which answers must leave a region after a fatal step."""
+    if action is Action.KILL:  # three probes are refused
+        return FAILOVER_S + travel_s(topology, round_trips=3)
+    # Probes must time out. This allows 5 s at 100 ms and 9 s at 300 ms, where the aims for the
+    # median are 4 s and 7 s.
+    return FAILOVER_S + travel_s(topology, round_trips=20)
+
+
 class Faults:
     """Says which parts of the cluster the steps of a scenario have affected, and when."""
 
     def __init__(self, scenario: Scenario) -> None:
         self.topology = scenario.topology
         self.steps = scenario.steps  # a command that has timed out may still have had its effect
+        # The sender and the receiver each finish an exchange with Redis, and then make another.
+        self.spread_s = SPREAD_S + travel_s(self.topology, round_trips=4)
 
     def vantage(self, host: str) -> str:
         """Return the region of a host, or else the host itself."""
@@ -80,6 +93,14 @@ class Faults:
         steps = self.during(DISCONNECTING, from_s - NODE_RECOVERY_S, to_s)
         return not any(self.involves(step, name) for step in steps)
 
+    def can_share(self, node: str, other: str, from_s: float, to_s: float) -> bool:
+        """Return whether two nodes and at least one Redis were undisturbed."""
+        return (
+            self.is_connected(self.vantage(node), from_s, to_s)
+            and self.is_connected(self.vantage(other), from_s, to_s)
+            and any(self.is_connected(store, from_s, to_s) for store in self.topology.stores)
+        )
+
     def is_healthy(self, region: str, edge: str, at_s: float) -> bool:
         """Return whether an edge has no reason to send fewer clients to a region."""
         doubters = set()  # the observers that may reach other regions, but not this one
@@ -89,31 +110,34 @@ class Faults:
                 continue
             if not step.at_s - ANSWER_MAX_S <= at_s <= self._felt_until_s(step):
                 continue
-            vantages = set(map(self.vantage, step.hosts))
+            vantages = set(map(self.vantage, step.hosts)) - set(self.topology.stores)
             is_of_server = step.host in self.topology.servers
             if step.action in LINKS and not is_of_server:
                 if region in vantages:
-                    doubters |= vantages - {region, STORE}
+                    doubters |= vantages - {region}
             elif region in vantages:
                 return False
             elif step.action in DEGRADING and not is_of_server:
-                doubters |= vantages - {STORE}
+                doubters |= vantages
             elif step.action is Action.ISOLATE and not is_of_server:
-                blind |= vantages - {STORE}
+                blind |= vantages
         if not doubters:
             return True
         # One observer is outvoted by the region's self-report, which needs the store (rule 5).
         return len(doubters | blind) == 1 and self._shares_store({edge, region}, at_s)
 
     def _shares_store(self, names: set[str], at_s: float) -> bool:
+        stores = set(self.topology.stores)
         for step in self.during(DISCONNECTING, at_s - REGION_RECOVERY_S, at_s + ANSWER_MAX_S):
             vantages = set(map(self.vantage, step.hosts))
             if step.action in LINKS:
-                if STORE in vantages and vantages & names:
-                    return False
-            elif vantages & {STORE, *names}:
+                if vantages & names:
+                    stores -= vantages
+            elif vantages & names:
                 return False
-        return True
+            else:
+                stores -= vantages
+        return bool(stores)
 
     def _felt_until_s(self, step: Step) -> float:
         """Return until when a step may affect answers."""
@@ -122,7 +146,7 @@ class Faults:
         if step.host not in self.topology.regions:  # the region's share grows back in steps
             return step.until_s + REGION_RECOVERY_S
         # A node that is disconnected learns only afterwards that the override was removed.
-        until_s = step.until_s + SPREAD_S
+        until_s = step.until_s + self.spread_s
         for other in self.steps:
             recovered_s = other.until_s + NODE_RECOVERY_S
             if other.action in DISCONNECTING and other.at_s <= until_s < recovered_s:
@@ -224,11 +248,12 @@ def _failover_deadline_s(faults: Faults, death: Step) -> float:
 
     An observer that fails before it has reported the death has voted "up" for the last time.
     """
-    deadline_s = death.at_s + FAILOVER_S
-    for step in faults.during(DISCONNECTING, death.at_s - FRESH_S, death.at_s + FAILOVER_S):
+    noticed_s = death.at_s + failover_s(faults.topology, death.action)
+    deadline_s = noticed_s
+    for step in faults.during(DISCONNECTING, death.at_s - FRESH_S, noticed_s):
         if step.at_s != death.at_s:
             # Maintenance stops its nodes at some time during the step.
-            last_vote_s = death.at_s + FAILOVER_S if step.action in RESTARTS else step.at_s
+            last_vote_s = noticed_s if step.action in RESTARTS else step.at_s
             deadline_s = max(deadline_s, last_vote_s + FRESH_S + SILENCE_MAX_S)
     return deadline_s
 
@@ -316,9 +341,8 @@ def _has_override(faults: Faults, step: Step, edge: str, set_s: float, at_s: flo
         return False  # it may not have been saved
     if edge == step.on:
         return True
-    path = (faults.vantage(step.on), STORE, edge)
-    arrival_s = set_s + SPREAD_S
-    return at_s > arrival_s and all(faults.is_connected(name, set_s, arrival_s) for name in path)
+    arrival_s = set_s + faults.spread_s
+    return at_s > arrival_s and faults.can_share(step.on, edge, set_s, arrival_s)
 
 
 def leaders_are_followed(scenario: Scenario, trace: Trace) -> Iterator[str]:
@@ -342,11 +366,13 @@ def leaders_are_followed(scenario: Scenario, trace: Trace) -> Iterator[str]:
 
 def _has_seen(faults: Faults, switchover: Step, answer: Answer) -> bool:
     """Return whether an edge must know the result of a switchover."""
+    # Three checks take three round trips each: TCP, TLS and the request.
+    seen_s = switchover.until_s + SWITCH_S + travel_s(faults.topology, round_trips=9)
     since_s = switchover.at_s - NODE_RECOVERY_S
     disturbing = DISCONNECTING | OF_DATABASE | {Action.DEPLOY_SERVERS}
-    steps = faults.during(disturbing, since_s, switchover.until_s + SWITCH_S)
+    steps = faults.during(disturbing, since_s, seen_s)
     is_saved = not faults.during({Action.FILL_DISK}, since_s, answer.at_s)
-    return answer.at_s > switchover.until_s + SWITCH_S and steps == [switchover] and is_saved
+    return answer.at_s > seen_s and steps == [switchover] and is_saved
 
 
 def _apparent_leaders(faults: Faults, answer: Answer) -> Iterator[str]:

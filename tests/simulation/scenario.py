@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
 
-from tests.simulation.topology import STORE, Topology
+from tests.simulation.topology import Topology
 
 WARM_UP_S = 20.0  # no random step begins earlier, so that all nodes have seen each other
 LARGE = Topology(edge_count=6, region_count=12)
@@ -16,6 +16,9 @@ LARGE_EVERY = 50  # seeds that are multiples of this get LARGE, and take about a
 FEATURE_SHARE = 0.3  # of random scenarios have each feature
 OPERATION_SHARE = 0.4  # of random steps are operations
 BUNDLE_SHARE = 0.3  # of random scenarios use `gslb apply` instead of `gslb reload`
+# Each random scenario gets one of each. gslb must work up to 400 ms and 3 %, so they are no faults.
+ROUND_TRIPS_S = (None, None, None, 0.4)
+LOSSES = (0.0, 0.0, 0.01, 0.03)
 EXPIRES = "expires"  # the variant of an override that ends by `--for`, not by a command
 BAD_CONFIGURATIONS = ("invalid", "check", "moves")  # see operations.py
 SKIP_CANARY = "skip_canary"  # a variant of an apply
@@ -96,7 +99,7 @@ class Step:
     begin and end later than planned. Invariants get the steps as they were really played.
 
     Attributes:
-        host: A node, a server, the store or a whole region.
+        host: A node, a server, a Redis or a whole region.
         variant: EXPIRES or "" for an override; one of BAD_CONFIGURATIONS for a bad reload;
             SKIP_CANARY or "" for an apply; one of FORGERIES for a forged bundle.
         on: The node on whose host the operator runs the commands, when it is running.
@@ -172,19 +175,26 @@ class Scenario:
         fields = json.loads(text)
         steps = [Step(**step | {"action": Action(step["action"])}) for step in fields["steps"]]
         features = map(Feature, fields.get("features", ()))
-        return cls(fields["seed"], Topology(**fields["topology"]), tuple(steps), tuple(features))
+        topology = fields["topology"]
+        for name in ("edge_sites", "store_sites"):
+            topology[name] = tuple(topology.get(name, ()))
+        return cls(fields["seed"], Topology(**topology), tuple(steps), tuple(features))
 
     def simplifications(self) -> Iterator[Scenario]:
-        """Yield the scenarios that have one step, feature, edge, region or node less."""
+        """Yield the scenarios that have one step, feature or host less, or better links."""
         candidates = [replace(self, steps=_without(self.steps, step)) for step in self.steps]
         candidates += [
             replace(self, features=_without(self.features, feature)) for feature in self.features
         ]
-        for size, minimum in (("edge_count", 1), ("region_count", 2), ("nodes_per_region", 1)):
+        simplest = Topology()
+        for size in ("edge_count", "region_count", "nodes_per_region", "store_count"):
             count = getattr(self.topology, size)
-            if count > minimum:
+            if count > getattr(simplest, size):
                 smaller = replace(self.topology, **{size: count - 1})
                 candidates.append(replace(self, topology=smaller))
+        for better in (replace(self.topology, loss=0.0), replace(self.topology, round_trip_s=None)):
+            if better != self.topology:
+                candidates.append(replace(self, topology=better))
         return (
             candidate for candidate in candidates if all(map(candidate.allows, candidate.steps))
         )
@@ -211,12 +221,8 @@ def _without(items: tuple, unwanted: object) -> tuple:
 def generate(seed: int) -> Scenario:
     """Return the random scenario of a seed."""
     chance = random.Random(seed)
-    if seed % LARGE_EVERY == 0:
-        topology = LARGE
-    else:
-        topology = Topology(chance.randint(1, 3), chance.randint(2, 4), chance.choice((1, 1, 2)))
-    drawn_first = (feature for feature in Feature if feature is not Feature.CLAIMS)
-    features = tuple(feature for feature in drawn_first if chance.random() < FEATURE_SHARE)
+    topology = LARGE if seed % LARGE_EVERY == 0 else _random_topology(chance)
+    features = tuple(feature for feature in Feature if chance.random() < FEATURE_SHARE)
     scenario = Scenario(seed, topology, (), features)
     count = chance.randint(1, 6)
     steps: list[Step] = []
@@ -231,9 +237,18 @@ def generate(seed: int) -> Scenario:
         steps = [step for step in steps if step.action not in RELOADS]
         for _ in range(chance.randint(1, 3)):
             steps += _random_bundle_steps(chance, topology)
-    if chance.random() < FEATURE_SHARE:  # drawn last, so that older seeds keep their steps
-        scenario = replace(scenario, features=(*features, Feature.CLAIMS))
     return replace(scenario, steps=tuple(sorted(steps, key=lambda step: step.at_s)))
+
+
+def _random_topology(chance: random.Random) -> Topology:
+    return Topology(
+        edge_count=chance.randint(1, 3),
+        region_count=chance.randint(2, 4),
+        nodes_per_region=chance.choice((1, 1, 2)),
+        store_count=chance.choice((1, 1, 2, 3)),
+        round_trip_s=chance.choice(ROUND_TRIPS_S),
+        loss=chance.choice(LOSSES),
+    )
 
 
 def _random_bundle_steps(chance: random.Random, topology: Topology) -> list[Step]:
@@ -264,11 +279,12 @@ def _random_fault(chance: random.Random, topology: Topology, at_s: float, for_s:
     region = chance.choice(topology.regions)
     node = chance.choice(topology.nodes)
     edge = chance.choice(topology.edges)
-    host = chance.choice([region, region, node, edge, STORE, chance.choice(topology.servers)])
+    store = chance.choice(topology.stores)
+    host = chance.choice([region, region, node, edge, store, chance.choice(topology.servers)])
     step = Step(action, host, at_s, for_s)
     match action:
         case Action.PARTITION | Action.BLOCK:
-            candidates = (*topology.edges, *topology.regions, STORE)
+            candidates = (*topology.edges, *topology.regions, *topology.stores)
             own = topology.expand(host)[0]
             peers = [peer for peer in candidates if own not in topology.expand(peer)]
             return replace(step, peer=chance.choice(peers))

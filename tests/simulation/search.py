@@ -47,9 +47,12 @@ def scenarios(options: argparse.Namespace) -> Iterator[Scenario]:
 
 
 def print_result(scenario: Scenario, trace: Trace, violated: list[Violation]) -> None:
+    topology = scenario.topology
+    distance = f"{topology.round_trip_s * 1000:g} ms" if topology.round_trip_s else "real distances"
     print(
-        f"seed {scenario.seed}: {scenario.topology.edge_count} edges, "
-        f"{scenario.topology.region_count} regions of {scenario.topology.nodes_per_region}, "
+        f"seed {scenario.seed}: {topology.edge_count} edges, "
+        f"{topology.region_count} regions of {topology.nodes_per_region}, "
+        f"{topology.store_count} Redis, {distance}, {topology.loss:.0%} loss, "
         f"{''.join(f'{feature}, ' for feature in scenario.features)}"
         f"{len(scenario.steps)} steps, {trace.duration_s:.0f} s, digest {trace.digest}: "
         + ("FAILED" if violated else "ok")

@@ -37,7 +37,7 @@ KILL_STORE = Step(Action.KILL, "redis", at_s=20, for_s=30)
 DRAIN = Step(Action.DRAIN, "dublin", at_s=20, for_s=30)
 USUAL = Answer(10.0, "edge-1", NEAREST, "berlin", "NOERROR", ("dublin",), ttl_s=10)
 MOVED = replace(USUAL, at_s=25.0, regions=("virginia",))
-LATE = replace(USUAL, at_s=23.1)
+LATE = replace(USUAL, at_s=23.4)
 FIRING = Notification(22.0, "edge-1", "firing", "region_down", "dublin", "f1")
 RESOLVED = replace(FIRING, at_s=80.0, status="resolved")
 
@@ -130,8 +130,8 @@ WRONG = {
 }
 
 
-def violated(trace, *steps):
-    scenario = Scenario(seed=1, topology=Topology(), steps=steps, features=(Feature.STICKY,))
+def violated(trace, *steps, **topology):
+    scenario = Scenario(1, Topology(**topology), steps, features=(Feature.STICKY,))
     return [
         violation.invariant for violation in violations(scenario, replace(trace, duration_s=99))
     ]
@@ -170,6 +170,19 @@ def test_one_observer_may_move_clients_only_without_the_store():
     assert violated(trace, cut, KILL_STORE) == []
 
 
+def test_a_second_redis_must_replace_the_first():
+    cut = Step(Action.PARTITION, "edge-1", at_s=20, for_s=30, peer="dublin")
+    trace = Trace(answers=[USUAL, MOVED])
+    assert violated(trace, cut, KILL_STORE, store_count=2) == ["healthy_regions_stay"]
+
+
+def test_distance_and_loss_excuse_a_later_failover_but_no_false_one():
+    links = {"round_trip_s": 0.4, "loss": 0.03}
+    assert violated(Trace(answers=[LATE]), KILL_REGION, **links) == []
+    assert violated(Trace(answers=[USUAL, MOVED]), **links) == ["healthy_regions_stay"]
+    assert violated(Trace(notifications=[FIRING]), **links) == ["planned_work_is_unnoticed"]
+
+
 def test_invariants_use_the_steps_as_they_were_played():
     delayed = replace(KILL_REGION, at_s=22)
     assert violated(Trace(steps=[delayed], answers=[LATE]), KILL_REGION) == []
@@ -193,7 +206,8 @@ def test_a_failure_is_shrunk_to_its_cause(monkeypatch):
         return Trace(exceptions=["Traceback"] if KILL_STORE in scenario.steps else [])
 
     monkeypatch.setattr(search, "run", run)
-    scenario = Scenario(1, Topology(3, 4, 2), (DRAIN, KILL_STORE, KILL_REGION), tuple(Feature))
+    topology = Topology(3, 4, 2, store_count=3, round_trip_s=0.4, loss=0.03)
+    scenario = Scenario(1, topology, (DRAIN, KILL_STORE, KILL_REGION), tuple(Feature))
     assert search.shrink(scenario, "no_exceptions") == Scenario(1, Topology(), (KILL_STORE,))
 
 

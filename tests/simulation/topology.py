@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import string
-from collections.abc import Sequence
 from dataclasses import dataclass
 
 # The latitude, longitude and country of each region. A cluster has the first ones.
@@ -42,8 +41,8 @@ class Topology:
     nodes_per_region: int = 1
     servers_per_region: int = 2
     store_count: int = 1
-    edge_sites: Sequence[str] = ()
-    store_sites: Sequence[str] = ()
+    edge_sites: tuple[str, ...] = ()
+    store_sites: tuple[str, ...] = ()
     round_trip_s: float | None = None
     loss: float = 0.0
 
