@@ -22,6 +22,7 @@ from gslb.cli.answers import (
     access_urls,
     load_usable,
     node_urls,
+    request_first,
     show,
 )
 from gslb.cli.options import duration, node_options, together
@@ -175,6 +176,8 @@ def _override(
         )
     config = None if node or access_urls(directory) else load_usable(directory)
     urls = node_urls(directory, node, as_json=as_json) if config is None else admin_urls(config)
+    if config is None and len(urls) > 1:
+        urls = _responding_first(urls)
     if (
         wait_s
         and not dry_run
@@ -216,6 +219,12 @@ def _override(
         if warning := _unreached_warning(config, accepted):
             click.echo(warning)
     return _wait_for_drain(urls, target, wait_s) if wait_s else EXIT_OK
+
+
+def _responding_first(urls: Mapping[str, str]) -> dict[str, str]:
+    """Move a node that responds to the front, so that an urgent change waits for no dead site."""
+    responding = request_first(urls, "/overrides", OverrideList).received
+    return {name: urls[name] for name in (*responding, *urls)}
 
 
 def _send(
@@ -373,9 +382,9 @@ def _unreached_warning(config: Config | None, accepted: Iterable[str]) -> str:
             nodes.append(client.parse(NodeStatus, status, url).node)
             endpoints = client.parse(StoreStatus, status, url).store
             shared += [endpoint for endpoint in endpoints if endpoint.is_shared]
+            if any(endpoint.up for endpoint in shared):
+                return ""
     except GslbError:
-        return ""
-    if any(endpoint.up for endpoint in shared):
         return ""
     reason = "The shared Redis can't be reached" if shared else "The nodes share no Redis"
     if config is None:

@@ -283,6 +283,7 @@ class RedisStore(RedisEndpoint):
             return await pipeline.execute()
 
     async def remove(self, kind: str, node: str) -> None:
+        self._prefetched.pop(kind, None)
         index = f"{self._prefix}:{kind}"
         await self._with_timeout(
             self._send_pipeline(("DEL", f"{index}:{node}"), ("ZREM", index, node))

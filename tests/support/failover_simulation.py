@@ -8,6 +8,7 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from gslb.common.distance import connect_timeout_s
 from gslb.health.last_resort import last_resort
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
@@ -16,6 +17,7 @@ from tests.support.reports import region_report
 
 LOST = "r1"  # the largest region, if they are unequal
 MOVED_S = 3.0  # in which a region that is lost leaves the answers
+TIMEOUT_S = connect_timeout_s(0.0)
 REPORT_S = 0.5
 TICK_S = 0.25
 
@@ -92,9 +94,7 @@ class Simulation:
         options = self.health[node].options
         started = self.now
         ok = self.answers_probe(node, name)
-        took_s = (
-            0.05 if ok else options.timeout_s if self.setup.silent or node in self.lost else 0.01
-        )
+        took_s = 0.05 if ok else TIMEOUT_S if self.setup.silent or node in self.lost else 0.01
 
         late = (
             took_s > options.fast_interval_s

@@ -21,7 +21,7 @@ from gslb.store.store import Report
 from gslb.store.unreachable_nodes import remember
 
 SETTLED_S = 10.0  # the time for nodes to find each other in a new cluster, or after a Redis outage
-SURE_S = 3.0  # a report can be missing briefly if one of several Redis servers has lost it
+SURE_S = 3.0  # a report can be missing briefly if Redis has lost it
 
 
 class _Site(NamedTuple):
@@ -81,8 +81,10 @@ class NodePresence(Component):
         return {node for node in nodes if not is_region_node(node) and node not in self._left}
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        # If a node's farewell has missed one Redis, its report there expires as after a crash.
+        unreachable = self.sync.lost.since(snapshot.now)
         yield from lost_nodes(
-            self.sync.lost.since(snapshot.now),
+            {node: since for node, since in unreachable.items() if node not in self._left},
             self.sync.lost.present() | {self._context.node},
             region_count=len(snapshot.plan.regions),
             has_store=self.sync.is_shared,

@@ -105,6 +105,7 @@ class StoreEndpoint:
         wakeup: Set to start the next round early.
         published_fingerprint: Identifies the content of the report that was last published here.
         nodes_read: By kind, the nodes that an unfinished read has found so far.
+        nodes: By kind, the nodes that the last complete read has found; empty while it is down.
     """
 
     store: Store
@@ -116,6 +117,7 @@ class StoreEndpoint:
     wakeup: asyncio.Event = field(default_factory=asyncio.Event)
     published_fingerprint: str = ""
     nodes_read: dict[str, set[str]] = field(default_factory=dict)
+    nodes: dict[str, set[str]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -328,7 +330,11 @@ class StoreSync:
                 # Pause for as long as the batch took, so that many large reports can't use more
                 # than half of the control process's time.
                 await asyncio.sleep(self._clock() - batch_began)
-        omitted = self.lost.compare(kind, endpoint.nodes_read.pop(kind), self._clock())
+        endpoint.nodes[kind] = endpoint.nodes_read.pop(kind)
+
+        # A Redis that has just restarted lacks the nodes that need longer to reconnect.
+        present = {node for other in self._endpoints for node in other.nodes.get(kind, ())}
+        omitted = self.lost.compare(kind, present, self._clock())
         if omitted and not is_repeat("too many unreachable nodes"):
             log.warning("too many nodes are unreachable: not listing %s", some_names(omitted))
 
@@ -421,11 +427,14 @@ class StoreSync:
     def _record_failure(self, endpoint: StoreEndpoint, reason: str) -> None:
         """Mark an endpoint as down, and log an event unless it was down already."""
         if endpoint.up is not False:
-            text = "the shared store can't be used; continuing without it"
+            text = (
+                f"the shared store {endpoint.store.endpoint} can't be used; continuing without it"
+            )
             emit(log, "store", endpoint.store.endpoint, "down", text, reason=reason)
         endpoint.up = False
         endpoint.reason = reason
         endpoint.failures += 1
+        endpoint.nodes.clear()
 
     def _record_success(self, endpoint: StoreEndpoint, started: float) -> None:
         """Mark an endpoint as up after a round that began at the time `started`."""

@@ -16,6 +16,8 @@ from gslb.health.probing.probes import ProbeTarget
 
 # No probe without a configured timeout takes longer.
 DEFAULT_MAX_S = connect_timeout_s(None) + RESPONSE_TIMEOUT_S + travel_allowance_s(None)
+# A round trip of this share of a configured timeout may be why it has expired.
+NOTABLE_SHARE = 0.05
 
 
 class ProbeTimeout:
@@ -36,6 +38,7 @@ class ProbeTimeout:
     def __init__(self, target: ProbeTarget, *, uses_tcp: bool) -> None:
         self._is_configured = target.timeout_s is not None
         self._is_connecting = uses_tcp
+        self._usual_round_trip_s = target.round_trip_s
         self._round_trip_s = target.round_trip_s
         self._clock = asyncio.get_running_loop().time
         self._started_at = 0.0
@@ -66,6 +69,9 @@ class ProbeTimeout:
     def reason(self) -> str:
         """Describe the limit that has expired."""
         if self._is_configured:
+            # The servers of a pool are nearby, and are listed together if their reasons are equal.
+            if (self._usual_round_trip_s or 0.0) < NOTABLE_SHARE * self._limit.seconds:
+                return f"no answer within {self._limit.seconds:g} s"
             name = "`timeout`"
         elif self._is_connecting:
             name = "connect timeout"

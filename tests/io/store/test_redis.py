@@ -16,7 +16,7 @@ from gslb.balancer.limits.quota import QuotaRequest
 from gslb.control.quotas.redis import RedisQuotas
 from gslb.control.sessions.records import RedisSessions, SessionRecord
 from gslb.control.sessions.store import SessionStore
-from gslb.control.sync.store_sync import LocalNode, StoreSync
+from gslb.control.sync.store_sync import FAREWELL_MAX_S, LocalNode, StoreSync
 from gslb.errors import StateError, StoreUnavailable
 from gslb.model import RateLimit
 from gslb.store.redis import RedisStore
@@ -437,8 +437,8 @@ async def test_closing_is_bounded_while_redis_is_frozen(server):
         started = own_clock_s()
         first.task.cancel()
         await first.sync.close()
-        assert own_clock_s() - started < 2
         server.resume()
+        assert own_clock_s() - started < FAREWELL_MAX_S + 2
 
 
 @pytest.mark.needs("redis-server")
@@ -574,7 +574,10 @@ ODD = [
 
 @pytest.mark.needs("redis-server")
 @pytest.mark.parametrize("answer", ODD, ids=lambda data: repr(data)[:30])
-async def test_an_odd_answer_makes_that_redis_unavailable_and_nothing_else(server, answer):
+async def test_an_odd_answer_makes_that_redis_unavailable_and_nothing_else(
+    server, answer, monkeypatch
+):
+    monkeypatch.setattr("gslb.store.redis_client.CONNECT_TIMEOUT_S", 0.3)
     limit = RateLimit("api", "client_ip", 10, 1.0, 10)
     async with (
         OddServer(server, answer) as odd,
@@ -599,8 +602,9 @@ async def test_an_odd_answer_makes_that_redis_unavailable_and_nothing_else(serve
 
 
 @pytest.mark.needs("redis-server")
-async def test_a_reply_gets_no_memory_for_the_length_that_it_claims(server):
+async def test_a_reply_gets_no_memory_for_the_length_that_it_claims(server, monkeypatch):
     """To free 800 MB would stop the process for half a second."""
+    monkeypatch.setattr("gslb.store.redis_client.CONNECT_TIMEOUT_S", 0.5)
     async with OddServer(server, b"*99999999\r\n") as odd:
         quotas = RedisQuotas(odd.url, "test", "eu")
         limit = RateLimit("api", "client_ip", 10, 1.0, 10)

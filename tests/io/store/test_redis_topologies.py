@@ -34,6 +34,8 @@ PATIENT_S = 20.0  # in place of 0.5 s: the machine may be busy
 def patient(monkeypatch):
     for module in (quotas, session_records):
         monkeypatch.setattr(module, "TIMEOUT_S", PATIENT_S)
+    # Clients without PATIENT_S meet frozen servers, and should give up soon.
+    monkeypatch.setattr("gslb.store.redis_client.CONNECT_TIMEOUT_S", 1.0)
 
 
 def report(sequence=1, state="up"):
@@ -77,7 +79,7 @@ async def until_it_works(store, sequences):
     async with asyncio.timeout(60):
         while True:
             with contextlib.suppress(StoreUnavailable):
-                async with asyncio.timeout(3):
+                async with asyncio.timeout(10):
                     return await exchange(store, next(sequences))
             await asyncio.sleep(0.1)
 

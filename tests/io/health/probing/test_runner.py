@@ -319,7 +319,8 @@ def test_a_stall_of_our_own_is_not_a_targets_failure(loop, ok):
     port = free_port()
     with faulty_servers(port) as (server,), asyncio.Runner(loop_factory=loop) as runner:
         results = runner.run(stalling(server, f"http://127.0.0.1:{port}"))
-    assert results == [(ok, "status 200" if ok else "no answer within 0.2 s")] * 3
+    expected = (ok, "status 200" if ok else "no answer within 0.2 s")
+    assert [(passed, reason.partition(" (")[0]) for passed, reason in results] == [expected] * 3
 
 
 def test_too_many_targets_are_refused(monkeypatch):
@@ -361,7 +362,7 @@ async def test_own_addresses_are_probed_in_turn_and_the_name_is_not_resolved():
             await until(lambda: len(results) >= 6)
         silent.close()
         assert [ok for _, ok, *_ in results[:6]] == [True, True, False] * 2
-        assert results[2][2] == "127.0.0.3: no answer within 0.2 s"
+        assert results[2][2].startswith("127.0.0.3: no answer within 0.2 s")
         assert f"Host: no.such.name.invalid:{port}".encode() in server.heads[0]
 
 

@@ -217,7 +217,7 @@ async def test_a_store_that_is_away_is_asked_less_often_but_always_again(monkeyp
         (endpoint,) = running.sync.endpoints()
         assert (endpoint.up, endpoint.reason) == (True, "")
     assert [line for line in caplog.messages if "shared store" in line] == [
-        "the shared store can't be used; continuing without it",
+        "the shared store one can't be used; continuing without it",
         "the shared store one is available again",
     ]
 
