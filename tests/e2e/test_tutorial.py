@@ -98,6 +98,6 @@ def test_the_page(deployment, monkeypatch):
     # The same folder can be installed again, but not that of another host.
     assert deployment.hosts.ssh("edge-1", "gslb install edge-1").returncode == 0
     output = deployment.run(
-        "scp -r hosts/edge-2 192.0.2.53: && ssh 192.0.2.53 gslb install edge-2", exit_codes=[1]
+        "scp -r hosts/edge-2 192.0.2.53: && ssh 192.0.2.53 gslb install edge-2", exit_codes=[2]
     )
     assert "is not from this folder, and nothing is ever overwritten" in output

@@ -37,6 +37,7 @@ TARGETS = {
     "clean",
     "differential",
     "failover-load",
+    "deployment",
     "apps",
     "testssl",
     "acme-faults",
