@@ -198,10 +198,6 @@ class Cluster(Hosts):
         assert directory.save("overrides", {"overrides": made.rows(), **clock.mark()})
         directory.close()
 
-    def down(self) -> None:
-        super().down()
-        subprocess.run(["umount", "-l", str(self.disk)], check=False, capture_output=True)
-
     def problems(self, node: str) -> list[str]:
         """The texts of all problems, as this node tells them."""
         with self.on(node):
@@ -271,9 +267,12 @@ class Clients:
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory) -> Iterator[Cluster]:
     made = Cluster(tmp_path_factory.mktemp("problems"))
-    with made.network:
-        made.start_with_faults()
-        yield made
+    try:
+        with made.network:
+            made.start_with_faults()
+            yield made
+    finally:
+        subprocess.run(["umount", "-l", str(made.disk)], check=False, capture_output=True)
 
 
 @pytest.fixture(autouse=True)

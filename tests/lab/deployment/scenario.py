@@ -227,16 +227,19 @@ class Scenario:
             routes=[{"match": {}, "pool": "web", "limits": ["users"]}],
         )
         nearby_ms = self._time_new_sessions(site, "nearby")
-        advice = "Redis in this region"
-        status = self._deployment.run("gslb status --all")
-        assert advice not in " ".join(status.split()), "the status overlooks a nearby Redis"
+        problems = [
+            f"sessions by key are lost when they move to {site.name}",
+            # Shared limits use the first site's Redis by default, so this is already true.
+            f"each node of {site.name} counts shared rate limits on its own",
+            "Redis in this region",
+        ]
 
         systemctl = f"ssh {site.edge_address} sudo systemctl"
         self._deployment.run(f"{systemctl} stop gslb-redis")
         with afterwards(self._deployment.run, f"{systemctl} start gslb-redis"):
             # Both before and after the region has noticed it.
             times_ms = self._time_new_sessions(site, "early")
-            self._deployment.wait_for("gslb status --all", [advice])
+            self._deployment.wait_for("gslb status --all", problems)
             times_ms += self._time_new_sessions(site, "late")
         remark = (
             f"requests take {statistics.median(times_ms):.0f} ms (at most {max(times_ms):.0f}) "
