@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from gslb.control.monitors.problems.services import UNSERVED_GRACE_S
+from gslb.control.monitors.problems import services
 from gslb.tools.demo.clients import NoAnswer, get, query_dns
 from gslb.tools.drill.environment import DNS_TRIES
 from gslb.tools.drill.run import LIVE_TIMEOUT_S
@@ -182,7 +182,11 @@ def use_https(cluster):
 
 
 @pytest.mark.parametrize("lost", ["the CA", "Redis"])
-def test_a_service_that_no_region_can_serve_pages_after_a_grace_period(new_cluster, lost):
+def test_a_service_that_no_region_can_serve_pages_after_a_grace_period(
+    new_cluster, lost, monkeypatch
+):
+    monkeypatch.setattr(services, "UNSERVED_GRACE_S", 30.0)
+
     def pages():
         alerts = cluster.trace.notifications
         return [(one.status, one.rule, one.subject) for one in alerts if one.level == "page"]
@@ -194,7 +198,7 @@ def test_a_service_that_no_region_can_serve_pages_after_a_grace_period(new_clust
         cluster.kill("redis")
     else:
         ca.unreachable_from = {"edge-1"}
-    cluster.wait(UNSERVED_GRACE_S)
+    cluster.wait(30)
     assert pages() == []
     assert cluster.until(pages, 30) == [("firing", "service_down", NEAREST)]
 

@@ -123,3 +123,21 @@ def test_an_access_file_has_only_https_urls(tmp_path):
     file.write_text(access.text.replace("https", "http"))
     with pytest.raises(GslbError, match="must list URLs that begin with https://"):
         Access.read(file)
+
+
+def test_an_override_goes_first_to_an_edge_that_responds(edge, monkeypatch):
+    dead = "https://127.0.0.1:1"
+    posted_to = []
+
+    def request_json(url, path, *, method="GET", **_):
+        if method == "POST":
+            posted_to.append(url)
+        if url == dead:
+            raise client.NodeUnreachable("timed out", is_refused=False, was_connected=False)
+        return {"node": "edge-2", "overrides": []}
+
+    monkeypatch.setattr(client, "request_json", request_json)
+    access = Access(dict.fromkeys([dead, edge.url], edge.fingerprint), "secret")
+    Path("access.json").write_text(access.text)
+    assert gslb("undrain frankfurt").exit_code == 0
+    assert posted_to == [edge.url, dead]

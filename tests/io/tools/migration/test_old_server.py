@@ -12,6 +12,7 @@ import pytest
 
 from gslb.errors import GslbError
 from gslb.tools.delegation import queries
+from gslb.tools.delegation.queries import TRIES
 from gslb.tools.migration import old_server
 from gslb.tools.migration.dns_answers import DnsAnswer, Question
 from gslb.tools.migration.old_server import FAILED_MAX, NO_ANSWER, PER_SECOND, OldServer
@@ -51,7 +52,7 @@ def test_a_server_that_stops_answering_is_left_alone(monkeypatch):
         assert ask(server.port, 2) == [NO_ANSWER] * 2
         with pytest.raises(GslbError, match="stopped answering"):
             ask(server.port, 10_000)
-        assert len(server.queries) < 4 * FAILED_MAX
+        assert len(server.queries) < 2 * TRIES * FAILED_MAX
 
 
 class Flood:
