@@ -39,6 +39,8 @@ COMMAND_S = 600.0
 WAIT_S = 240.0
 # The resolvers must not remember the NXDOMAIN of that edge for longer.
 RESOLVER_OPTIONS = "  cache-max-negative-ttl: 1"
+# Pebble waits only 2 s for a lookup. To skip a silent edge in that time, its resolver has no distance, and these.
+CA_RESOLVER_OPTIONS = "\n  unknown-server-time-limit: 50\n  qname-minimisation: no"
 
 
 def log(text: str) -> None:
@@ -99,7 +101,7 @@ class Deployment:
 
         addresses = dict(ADDRESSES)
         resolvers = {LAPTOP: ADDRESSES[LAPTOP]}
-        self._site_of = {LAPTOP: sites[0], PROVIDER: sites[-1], CA_RESOLVER: sites[-1]}
+        self._site_of = {LAPTOP: sites[0], PROVIDER: sites[-1]}
         for site in sites:
             addresses[site.edge] = site.edge_address
             addresses[site.name] = site.region_address
@@ -122,8 +124,9 @@ class Deployment:
         self.home.mkdir()
         with self.network, contextlib.ExitStack() as stack:
             self._update_links()
-            for host in (LAPTOP, CA_RESOLVER, *(site.client for site in self.sites)):
-                self._start_resolver(host)
+            for host in (LAPTOP, *(site.client for site in self.sites)):
+                self._start_resolver(host, RESOLVER_OPTIONS)
+            self._start_resolver(CA_RESOLVER, RESOLVER_OPTIONS + CA_RESOLVER_OPTIONS)
             with inside(self.network.namespace(PROVIDER)):
                 stack.enter_context(self.pebble)
                 until(lambda: bool(self.pebble.manage("/roots/0")), WAIT_S, "Pebble has started")
@@ -134,9 +137,9 @@ class Deployment:
                 stack.enter_context(self.hosts)
             yield
 
-    def _start_resolver(self, host: str) -> None:
+    def _start_resolver(self, host: str, options: str) -> None:
         stubs = {"example.com": ADDRESSES[PROVIDER]}
-        command = unbound(self.folder / host, self.network.addresses[host], stubs, RESOLVER_OPTIONS)
+        command = unbound(self.folder / host, self.network.addresses[host], stubs, options)
         self.network.start(f"{host}.unbound", host, *command)
 
     def delegate(self, records: str) -> None:
@@ -261,7 +264,7 @@ class Deployment:
         for site in self.powered_off:
             if source in site.hosts or target in site.hosts:
                 return Link(loss=1.0)
-        if MONITOR in {source, target}:
+        if {source, target} & {MONITOR, CA_RESOLVER}:
             return Link()
         ends = {self._site_of[source], self._site_of[target]}
         if len(ends) == 1:
