@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TypeVar
 
+from gslb.common.distance import RoundTrip
 from gslb.health.capacity_share import SHARE_MIN
 from gslb.health.evidence import OWN_PROBE, Evidence
 from gslb.health.mass_failure import LastProbes, MassFailureGuard
@@ -61,7 +62,7 @@ class RegionObservation:
         answered: Whether the last probe got any response. Even a wrong one shows that this node's
             network works.
         last: When the region last passed a probe, and since when it has been failing.
-        usual_s: How long the last successful probe took.
+        durations: How long the last successful probes took.
     """
 
     tracker: Tracker
@@ -72,7 +73,12 @@ class RegionObservation:
     reason: str = "not probed yet"
     answered: bool = False
     last: LastProbes = field(default_factory=LastProbes)
-    usual_s: float = 0.0
+    durations: RoundTrip = field(default_factory=RoundTrip)
+
+    @property
+    def usual_s(self) -> float:
+        """How long a probe takes if no packet is lost."""
+        return self.durations.seconds or 0.0
 
     @property
     def round_s(self) -> float:
@@ -217,8 +223,9 @@ class RegionHealth:
 
         if (ok or body is not None) and self._reaches_no_region():
             self._reconnected_at = now
-        is_overtaken = now - took_s < observation.sent_at
         observation.tracker.observe(ok, now)
+        if observation.ok is not None and now - took_s < observation.sent_at:
+            return  # a later probe has overtaken this one
         observation.ok = ok
         observation.sent_at = now - took_s
         observation.at = now
@@ -229,12 +236,12 @@ class RegionHealth:
         # region may have begun a second before the fault.
         if ok:
             observation.last = LastProbes(now)
-            observation.usual_s = took_s
+            observation.durations.add(took_s)
         elif observation.last.failing_since is None:
             due_at = min(now, observation.sent_at + observation.usual_s)
             observation.last = LastProbes(observation.last.answered_at, due_at)
 
-        if ok and body and not is_overtaken and (report := parse_self_report(body)) is not None:
+        if ok and body and (report := parse_self_report(body)) is not None:
             state, share = report
             _store_newest(
                 self.self_reports.setdefault(name, {}), "probe", SelfReport(state, now, share)

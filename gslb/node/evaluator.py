@@ -29,6 +29,8 @@ TICK_S = 0.25  # the interval between two regular evaluations
 # An edge waits this long for its first probes. A region node doesn't wait: it uses its servers
 # until a check has failed.
 FIRST_ROUND_S = 0.8
+# Without saved states it waits longer, or the clients of a distant region would be sent elsewhere.
+FIRST_PROBES_S = 2.5
 FIRST_ROUND_POLL_S = 0.02
 SAVE_INTERVAL_S = 60.0  # how often the last good state is saved, even if it is unchanged
 SUPERVISOR_HANG_S = 2.0  # the node drains if the supervisor has no heartbeat for this time
@@ -70,12 +72,19 @@ class StatusEvaluator:
             self._components.breakers.lease(now)
 
     async def _wait_for_first_round(self) -> None:
-        """Wait up to FIRST_ROUND_S for the first probe results and the serials of the zones."""
+        """Wait briefly for the first probe results and the serials of the zones."""
         components = self._components
-        deadline = time.monotonic() + FIRST_ROUND_S
+        regions = components.regions
+        began = time.monotonic()
+        while not (regions.health.restored or regions.complete()):
+            if time.monotonic() >= began + FIRST_PROBES_S:
+                return
+            await asyncio.sleep(FIRST_ROUND_POLL_S)
+
+        deadline = began + FIRST_ROUND_S
         while time.monotonic() < deadline:
             if (
-                components.regions.complete()
+                regions.complete()
                 and components.leaders.complete()
                 and components.updates.has_serials()
             ):

@@ -143,9 +143,11 @@ _Page = tuple[bool, list[tuple[bytes, bytes | int]]]
 
 def _parse_page(reply: Any) -> _Page:
     more, flat = reply
-    rows = [(bytes(node), value) for node, value in zip(flat[::2], flat[1::2], strict=True)]
-    if not all(isinstance(value, bytes) or value in _OMITTED_VALUE_REASONS for _, value in rows):
-        raise TypeError(f"not what the script returns: {rows!r}")
+    rows = list(zip(flat[::2], flat[1::2], strict=True))
+    for node, value in rows:
+        is_value = isinstance(value, bytes) or value in _OMITTED_VALUE_REASONS
+        if not (isinstance(node, bytes) and is_value):
+            raise TypeError("the reply is not what the script returns")
     return bool(more and rows), rows
 
 
@@ -275,19 +277,11 @@ class RedisStore(RedisEndpoint):
         else:
             self.unsigned.pop(node, None)
 
-    async def _send_pipeline(self, *commands: tuple[Any, ...]) -> list[Any]:
-        """Send several commands in one round trip."""
-        async with self._client.pipeline(transaction=False) as pipeline:
-            for command in commands:
-                pipeline.execute_command(*command)
-            return await pipeline.execute()
-
     async def remove(self, kind: str, node: str) -> None:
         self._prefetched.pop(kind, None)
         index = f"{self._prefix}:{kind}"
-        await self._with_timeout(
-            self._send_pipeline(("DEL", f"{index}:{node}"), ("ZREM", index, node))
-        )
+        await self._with_timeout(self._client.delete(f"{index}:{node}"))
+        await self._with_timeout(self._client.zrem(index, node))
 
     async def hints(self) -> AsyncIterator[None]:
         """Yield for each hint. The Redis Cluster client can't subscribe, so there nodes poll."""

@@ -52,11 +52,18 @@ class UnreachableNodes:
         self._present: dict[tuple[str, str], float] = {}
         # The same time for each unreachable node.
         self._unreachable: dict[str, float] = {}
+        self._stopping: set[str] = set()  # among those that are present
 
     def record(self, kind: str, node: str, now: float) -> None:
         """Record a new report."""
         self._present[kind, node] = now
         self._unreachable.pop(node, None)
+        self._stopping.discard(node)
+
+    def record_stop(self, node: str) -> None:
+        """Record that the last report announces a stop. The farewell may not reach every store."""
+        if node in self.present():
+            self._stopping.add(node)
 
     def compare(self, kind: str, present: AbstractSet[str], now: float) -> list[str]:
         """Detect reports that are gone. `present` has all nodes with a report of this kind.
@@ -66,8 +73,13 @@ class UnreachableNodes:
         """
         omitted = []
         for (report_kind, node), received_at in tuple(self._present.items()):
-            if report_kind == kind and node not in present:
+            # Anyone who can write to a store can keep an old report there.
+            is_gone = node not in present or now - received_at > self._ttl_s
+            if report_kind == kind and is_gone:
                 del self._present[kind, node]
+                if node in self._stopping:
+                    self._stopping.remove(node)
+                    continue
                 if now - received_at <= self._ttl_s / 2:
                     continue  # a report that disappears so soon was removed by its node
                 if self._has_room(node):

@@ -56,6 +56,12 @@ def test_packet_loss_takes_no_region_down_even_for_a_single_observer(new_cluster
     assert cluster.logged("edge-1", "is down") == []
 
 
+def test_the_first_answer_of_a_new_edge_includes_a_distant_region(new_cluster):
+    cluster = single_observer(new_cluster, round_trip_s=0.4)
+    cluster.start()
+    assert cluster.until(lambda: region_states(cluster), 5, poll_s=0.05) == ALL_UP
+
+
 def test_a_route_that_becomes_longer_takes_no_region_down(new_cluster):
     cluster = single_observer(new_cluster, round_trip_s=0.005)
     start(cluster)
@@ -71,9 +77,7 @@ def test_a_silent_region_reaches_the_connect_timeout(new_cluster, round_trip_s, 
     start(cluster)
     cluster.wait(10)
     with cluster.power_off("virginia"):
-        wait_until_down(cluster, within_s)
-        cluster.wait(3)  # a probe that had connected just before ends later
-        reason = region_status(cluster, "virginia")["reason"]
+        reason = wait_until_down(cluster, within_s)
     [measured_ms] = re.findall(r"s \(connect timeout; round trip (\d+) ms\)", reason)
     assert int(measured_ms) / 1000 == pytest.approx(round_trip_s, rel=0.15)
 
@@ -200,7 +204,7 @@ def test_a_service_that_no_region_can_serve_pages_after_a_grace_period(
         ca.unreachable_from = {"edge-1"}
     cluster.wait(30)
     assert pages() == []
-    assert cluster.until(pages, 30) == [("firing", "service_down", NEAREST)]
+    assert cluster.until(pages, 30) == [("firing", "service_down", "services")]
 
 
 def test_the_front_door_waits_for_the_tls_handshake_of_a_distant_region(new_cluster):

@@ -27,7 +27,7 @@ from gslb.balancer.proxy.upstream import (
     ServerConnections,
     Upstream,
 )
-from gslb.common.distance import travel_allowance_s
+from gslb.common.distance import SYN_RETRANSMISSION_S, travel_allowance_s
 from gslb.common.logs import is_repeat
 from gslb.errors import HttpError
 from gslb.http.listeners.tls_handshake import TlsHandshake
@@ -457,7 +457,9 @@ class _Dial:
     def tcp_connected(self) -> None:
         """Give a region that is evidently alive the time to repeat lost packets of TLS."""
         if self.connections.rule.between_sites and not self.deadlines.timeouts.connect_s:
-            self._travel_s = travel_allowance_s(max(0.0, self.waited_s()))
+            # The wait for a repeated SYN is no distance.
+            round_trip_s = max(0.0, self.waited_s()) % SYN_RETRANSMISSION_S
+            self._travel_s = travel_allowance_s(round_trip_s)
 
     def succeeded(self) -> None:
         """Record the times of a completed TLS handshake, which `silent_s` uses."""

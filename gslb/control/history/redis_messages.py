@@ -131,10 +131,10 @@ class RedisMessages(RedisEndpoint):
         position, last_score, items = await self._read_script(keys, values)
         messages = []
         for score, message in zip(items[::2], items[1::2], strict=True):
-            sender, _, data = bytes(message).partition(b"\n")
+            sender, _, data = message.partition(b"\n")
             messages.append((int(score), sender.decode("utf-8", "replace"), data))
         is_lost = after is not None and int(last_score) < after
-        return Page(bytes(position).decode("latin-1"), is_lost, messages)
+        return Page(position.decode("latin-1"), is_lost, messages)
 
     async def add(self, node: str, message: tuple[str, bytes], position: str, before: str) -> None:
         """Add a message, unless the position of its node has changed.

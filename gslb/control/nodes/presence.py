@@ -61,7 +61,9 @@ class NodePresence(Component):
             stopped_by = report.get(STOPPED_BY)
             if stopped_by is None:
                 self._left.pop(report.node, None)
-            elif report.node not in self._left:
+                continue
+            self.sync.lost.record_stop(report.node)
+            if report.node not in self._left:
                 remember(self._left, report.node, now, stopped_by)
 
     def has_left(self, node: str) -> bool:
@@ -81,10 +83,8 @@ class NodePresence(Component):
         return {node for node in nodes if not is_region_node(node) and node not in self._left}
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
-        # If a node's farewell has missed one Redis, its report there expires as after a crash.
-        unreachable = self.sync.lost.since(snapshot.now)
         yield from lost_nodes(
-            {node: since for node, since in unreachable.items() if node not in self._left},
+            self.sync.lost.since(snapshot.now),
             self.sync.lost.present() | {self._context.node},
             region_count=len(snapshot.plan.regions),
             has_store=self.sync.is_shared,

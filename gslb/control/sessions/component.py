@@ -332,12 +332,13 @@ class SessionSync(Component):
         round_trip = self._store.nearest.round_trip
         if round_trip.exceeds(WAIT_MAX_S):
             region = self._context.region
-            setting = "sessions_redis" if self._plans.config.state.sessions_redis else "redis"
             text = (
                 f"sessions by key are lost when they move to {region} or between its nodes: "
                 f"the nearest Redis is {round_trip} away, and a lookup waits "
-                f"{WAIT_MAX_S * 1000:.0f} ms. Put a Redis in this region into `state.{setting}`"
+                f"{WAIT_MAX_S * 1000:.0f} ms. Put a Redis in this region into `state.redis`"
             )
+            if self._plans.config.state.sessions_redis:
+                text += ", and remove `state.sessions_redis`"
             yield Problem("store_distant", f"{region} sessions", text)
 
     async def stop(self) -> None:

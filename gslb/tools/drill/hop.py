@@ -16,7 +16,7 @@ from typing import Literal
 from gslb.errors import NodeError
 
 Mode = Literal["pass", "refuse", "discard", "delay"]
-DELAY_S = 3.0  # longer than any probe's timeout
+DELAY_S = 3.0  # longer than the default timeout of a probe on this host
 CONNECTIONS_MAX = 2_000
 _CHUNK_BYTES = 65_536
 _ACCEPT_TURNS = 5  # event loop iterations from `accept` until the connection is served

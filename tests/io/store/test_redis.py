@@ -618,6 +618,15 @@ async def test_a_reply_gets_no_memory_for_the_length_that_it_claims(server, monk
             await quotas.close()
 
 
+@pytest.mark.needs("redis-server")
+async def test_a_number_in_place_of_a_name_is_not_taken_for_a_length(server):
+    async with OddServer(server, b"*2\r\n:0\r\n*2\r\n:1000000\r\n:0\r\n") as odd:
+        store = RedisStore(odd.url, SIGNER)
+        with pytest.raises(StoreUnavailable, match="not what the script returns"):
+            await reports_in(store, "view")
+        await store.close()
+
+
 # Sessions and health in one Redis
 
 

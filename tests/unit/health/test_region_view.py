@@ -66,7 +66,7 @@ def test_a_node_that_sees_nothing_keeps_the_last_good_state_in_whatever_order_pr
     """Never 2: blindness is evidence about the node. The failures of a cut-off node come one region after another."""
     regions = healthy()
     failed = set()
-    for tick, name in enumerate((*NAMES, *order, *NAMES * 4), 3):
+    for tick, name in enumerate((*NAMES, *order, *NAMES * 4), 30):
         probe(regions, tick * 0.1, **{name: False})
         failed.add(name)
         now_states = states(regions, tick * 0.1)

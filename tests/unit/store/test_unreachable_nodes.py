@@ -70,3 +70,18 @@ def test_all_running_nodes_of_a_large_region_are_remembered_up_to_the_limit():
     for number in range(REMEMBERED_MAX + 1):
         remember(table, f"eu/{number}", 0.0, None)
     assert len(table) == REMEMBERED_MAX
+
+
+def test_a_report_that_is_kept_in_a_store_does_not_hide_a_crash():
+    nodes = UnreachableNodes(15.0)
+    nodes.record("view", "edge-2", 0.0)
+    nodes.compare("view", {"edge-2"}, 16.0)
+    assert nodes.since(16.0) == {"edge-2": 0.0}
+
+
+def test_a_stopped_node_is_not_unreachable_if_its_farewell_misses_a_store():
+    nodes = UnreachableNodes(15.0)
+    nodes.record("view", "edge-2", 0.0)
+    nodes.record_stop("edge-2")
+    nodes.compare("view", set(), 15.0)
+    assert nodes.may_run(15.0) == set()

@@ -35,9 +35,8 @@ class UnservedServices:
         overdue = [name for name, since in self._since.items() if now - since >= UNSERVED_GRACE_S]
         if not overdue:
             return []
-        first = min(overdue)
-        text = f"no region can serve {some_names(overdue)}; {reasons[first]}"
-        return [Problem("service_down", first, text, "page")]
+        text = f"no region can serve {some_names(overdue)}; {reasons[min(overdue)]}"
+        return [Problem("service_down", "services", text, "page")]
 
 
 def _why_unserved(service: Service, status: Status, new: Collection[str]) -> str:

@@ -69,6 +69,7 @@ PARTS = st.sampled_from(["eu", "us", "web", "a", "u*", "*", "/", "@", " ", "--no
 def test_a_region_can_have_only_its_own_targets_changed(rule, component):
     assert " ".join(shlex.split(command(rule, component))[1:]) in {
         "",
+        "claims",
         "history --subject eu",
         "history --subject us",
         "drain eu/web/a",
