@@ -36,6 +36,7 @@ from gslb.runtime.context import (
 )
 from gslb.runtime.dns_sockets import open_udp_pairs
 from gslb.runtime.handover import Inherited, unpack
+from gslb.runtime.host_limits import affordable_workers
 from gslb.runtime.shared_memory import DNS, HTTP, HUPS, PROBER, Scoreboard
 from gslb.runtime.sockets import (
     expand_wildcards,
@@ -189,7 +190,7 @@ def open_node(options: NodeOptions, start: StartConfig, inherited: Inherited) ->
         start = keep_signed(start)
     options.log.configure(start.config.log.format, start.config.log.level, options.name)
     settings_of = edge_settings if options.role == "edge" else region_settings
-    settings = settings_of(start.config, options.name, cpu_count=len(os.sched_getaffinity(0)))
+    settings = settings_of(start.config, options.name, cpu_count=affordable_workers())
     if settings.workers > WORKERS_MAX:
         raise NodeError(f"workers: {settings.workers} is over the limit of {WORKERS_MAX}")
     if (inherited.dry_run or inherited.old_workers) and not settings.workers:

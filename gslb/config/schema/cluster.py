@@ -191,8 +191,8 @@ class EdgeSection(Section):
     workers: Workers = Field(
         "auto",
         description=(
-            "the number of DNS workers, and of front door workers; `auto`: one per core; 0: the "
-            "whole node is one process"
+            "the number of DNS workers, and of front door workers; `auto`: one per core, within "
+            "the CPU quota and the memory limit; 0: the whole node is one process"
         ),
     )
     dns: DnsSection = Field(DnsSection(), description="the authoritative DNS server")

@@ -164,7 +164,10 @@ class BalancerSection(Section):
 
     workers: Workers = Field(
         "auto",
-        description="worker processes; `auto`: one per core; 0: the whole node is one process",
+        description=(
+            "worker processes; `auto`: one per core, within the CPU quota and the memory limit; "
+            "0: the whole node is one process"
+        ),
     )
     listen: Annotated[Listeners, MinLen(1)] = Field(description="where HTTP is served")
     admin: Listen = Field(
@@ -221,7 +224,7 @@ class BalancerSection(Section):
         (),
         description=(
             "which pool gets which requests: the first match applies; without any, the only pool "
-            "gets all"
+            "gets all, unless it is for TCP"
         ),
     )
     limits: Annotated[dict[Name, LimitSection], MaxLen(LIMITS_MAX)] = Field(

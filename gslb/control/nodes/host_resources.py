@@ -14,7 +14,7 @@ from gslb.health.resources import Shortage, Supply, find_shortages
 from gslb.model import Plan
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
-from gslb.runtime.host_memory import memory_supplies
+from gslb.runtime.host_limits import memory_supplies
 from gslb.runtime.shared_memory import PID
 
 INTERVAL_S = 10.0

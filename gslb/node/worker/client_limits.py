@@ -10,7 +10,7 @@ from gslb.common.telemetry import Counters
 from gslb.http.client_address import parse_networks
 from gslb.http.listeners.client_connections import ClientConnections, Scope
 from gslb.model import Address, BuiltinLimit, Plan
-from gslb.runtime.host_memory import memory_supplies
+from gslb.runtime.host_limits import memory_supplies
 from gslb.runtime.shared_memory import Row
 
 # An eighth of the file descriptors is reserved for links, logs, name lookups and the pipes of TCP

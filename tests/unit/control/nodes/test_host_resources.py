@@ -5,7 +5,7 @@ import resource
 from types import SimpleNamespace
 
 from gslb.control.nodes import host_resources
-from gslb.runtime import host_memory
+from gslb.runtime import host_limits
 from gslb.runtime.shared_memory import PID
 
 MIB = 1 << 20
@@ -53,8 +53,8 @@ def test_the_limit_of_a_container_counts_and_its_file_cache_does_not(tmp_path, m
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
     monkeypatch.setattr(host_resources, "PROC", tmp_path)
-    monkeypatch.setattr(host_memory, "PROC", tmp_path)
-    monkeypatch.setattr(host_memory, "CGROUPS", tmp_path / "cgroup")
+    monkeypatch.setattr(host_limits, "PROC", tmp_path)
+    monkeypatch.setattr(host_limits, "CGROUPS", tmp_path / "cgroup")
     host, container = measured(tmp_path, 0)[1:]
     assert host == ("memory", "the host", MIB, 4 * MIB)
     assert container == ("memory", "its control group", 40 * MIB, 100 * MIB)
