@@ -49,7 +49,7 @@ def affordable_workers() -> int:
     """Return the value of `workers: auto`: one for each usable core, as far as memory allows."""
     counts = [len(os.sched_getaffinity(0))]
     counts += [math.ceil(cores) for cores in _cpu_quotas()]
-    counts += [(supply.total - NODE_BYTES) // WORKER_BYTES for supply in memory_supplies()]
+    counts += [int(supply.total - NODE_BYTES) // WORKER_BYTES for supply in memory_supplies()]
     return max(1, min(counts))
 
 

@@ -48,10 +48,12 @@ def test_a_worker_is_replaced_while_the_others_go_on(small, role):
         assert all(is_served() for _ in range(30))
         assert workers(small, port)[3 - index] == before[3 - index]
 
-    with running(small.cluster(), *nodes):
+    with running(small.cluster(), *nodes) as cluster:
         until(lambda: is_served() and len(workers(small, port)) == 2, 20, "two workers")
         replace(1, signal.SIGKILL)
         replace(2, signal.SIGSTOP)
+        # The supervisor has killed the second one itself.
+        assert cluster.log_tail(nodes[0], 400).count("a lack of memory") == 1
 
 
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "frozen"])
