@@ -33,7 +33,7 @@ from gslb.model import (
 def compile_balancer(
     balancer: BalancerSection, region: Region, services: Mapping[str, Service], region_ca: str = ""
 ) -> Balancer:
-    """Compile the proxy of a region's nodes. Without routes, the only pool serves all requests.
+    """Compile the proxy of a region's nodes.
 
     Args:
         balancer: The ``balancer`` section of the region's file.
@@ -51,7 +51,7 @@ def compile_balancer(
     forwards = any(pool.sticky is not None and pool.sticky.forward for pool in pools.values())
     return Balancer(
         region=region.name,
-        routes=routes or (Route(next(iter(balancer.pools))),),
+        routes=routes or (_default_route(balancer),),
         pools=pools,
         timeouts=balancer.timeouts,
         buffers=balancer.buffers,
@@ -70,6 +70,18 @@ def compile_balancer(
         body_bytes_max=balancer.body_bytes_max,
         response_fields=balancer.response_headers.rule() if balancer.response_headers else None,
     )
+
+
+def _default_route(balancer: BalancerSection) -> Route:
+    """Return the route of a balancer without routes: its only pool serves all requests.
+
+    A pool for TCP serves none. It needs the route anyway, for its servers to count in the region's
+    self-report.
+    """
+    pool = next(iter(balancer.pools))
+    if any(listener.pool == pool for listener in balancer.listen):
+        return Route(pool, access=access_rule(allow=(), deny=("0.0.0.0/0", "::/0")))
+    return Route(pool)
 
 
 def compile_routes(
