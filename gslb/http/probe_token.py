@@ -6,7 +6,7 @@ ClientHello, before it spends time on the handshake.
 
 The token is derived from `secrets.cookie`, so a client can't use the reserve for probes by
 imitating one. It is not encrypted: whoever reads it on the network gains a slot in a short queue,
-and nothing else.
+and can keep requests out of the metrics.
 
 The check of a service must also pass `allow` and `deny`, so it has a signature after the token.
 That is valid only for the check's method, host and target, and TLS encrypts it. It has no time, so

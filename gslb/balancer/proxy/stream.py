@@ -51,6 +51,7 @@ from gslb.http.forwarding import (
 )
 from gslb.http.listeners.client_socket import ClientSocket
 from gslb.http.own_responses import ERRORS, HEALTH_AGENT, WELL_KNOWN
+from gslb.http.region_hop import is_check
 from gslb.http.request import Request
 from gslb.http.request_head import (
     CHUNKED,
@@ -264,7 +265,7 @@ class Stream:
             if extras.peer is not peer:
                 self._connection.mark_forwarder()
             peer = extras.peer
-            recognise_check(self.request, self._writer, head)
+            recognise_check(self.request, self._writer, data, head)
 
         # Believe the forwarding fields only if they come from a trusted proxy.
         if peer.trusted:
@@ -472,7 +473,7 @@ class Stream:
         addresses must not count instead, because these are often in an allowed network.
         """
         has_invalid_signature = (self.extras or NO_EXTRAS).peer is self._connection.peer
-        if has_invalid_signature and not self.request.is_check:
+        if has_invalid_signature and not is_check(specials):
             return NOBODY
         return parse_address(self._address(specials, NOBODY).decode()) or NOBODY
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.upstream_request import IDLE, UpstreamRequest
+from gslb.http.probe_token import has_token
 from gslb.http.region_hop import is_check
 from gslb.http.request_head import RequestHead
 
@@ -33,12 +34,14 @@ class CheckRequest(UpstreamRequest):
         self._stream.response_done(status_line, seconds, server)
 
 
-def recognise_check(request: UpstreamRequest, writer: ResponseWriter, head: RequestHead) -> None:
-    """Make `request` a CheckRequest if its head says so. It is then the last of its connection.
+def recognise_check(
+    request: UpstreamRequest, writer: ResponseWriter, data: bytes, head: RequestHead
+) -> None:
+    """Make `request` a CheckRequest if it has the mark and the token. It ends its connection.
 
     It changes the class instead of setting a flag because `response_done` is on the hot path: the
     requests of clients pay nothing for this.
     """
-    if is_check(head.specials):
+    if is_check(head.specials) and has_token(data, request.runtime.clients.probe_tokens):
         request.__class__ = CheckRequest
         writer.closing = True

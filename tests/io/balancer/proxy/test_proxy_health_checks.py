@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from gslb.common.metrics import CLASSES, TIMES
 from gslb.health.checks.http import HttpCheck
 from gslb.health.probing.probes import ProbeTarget, send_request
@@ -11,12 +13,28 @@ from tests.support.proxy_harness import one_response, plan_of, pool_of
 
 FAILS = b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 4\r\n\r\noops"
 BROKEN = b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nok"
+TOKEN = "gslb-0123456789abcdef01234567"
 
 
-async def send_check(port, check=None):
+@pytest.fixture
+def start(start):
+    async def with_token(*args):
+        running = await start(*args)
+        running.proxy.runtime.clients.probe_tokens = (TOKEN.encode(),)
+        return running
+
+    return with_token
+
+
+async def send_check(port, check=None, token=TOKEN):
     """The status that a service's check gets, as the prober sends it."""
     target = ProbeTarget(
-        check or ServiceHttpCheck(path="/healthz"), f"http://127.0.0.1:{port}", 1.0, 1.0, 5.0
+        check or ServiceHttpCheck(path="/healthz"),
+        f"http://127.0.0.1:{port}",
+        1.0,
+        1.0,
+        5.0,
+        token=token,
     )
     return (await send_request(target, target.check.request(), None)).status
 
@@ -66,13 +84,20 @@ async def test_a_client_is_counted_also_after_a_check_on_the_same_connection(sta
     """A balancer before the region may send both on one connection. Then it needs a new one after the check."""
     proxy = await start(plan_of(pool_of([await backend(reply=FAILS)])))
     reader, writer = await asyncio.open_connection("127.0.0.1", proxy.port)
-    for mark in (b"", b"X-Gslb-Hop: check\r\n"):
+    for mark in (b"", b"X-Gslb-Hop: check\r\nX-Gslb-Probe: %b\r\n" % TOKEN.encode()):
         writer.write(b"GET / HTTP/1.1\r\nHost: www.example.com\r\n" + mark + b"\r\n")
         status, fields, _ = await one_response(reader)
         assert (status, fields.get("connection")) == (500, "close" if mark else None)
     assert await reader.read() == b""
     writer.close()
     assert counted(proxy) == ({"5xx": 1}, 1, 1, 1)
+
+
+@pytest.mark.parametrize("token", ["", "gslb-" + "0" * 24])
+async def test_a_client_that_imitates_a_check_is_counted(start, backend, token):
+    proxy = await start(plan_of(pool_of([await backend()])))
+    assert await send_check(proxy.port, token=token) == 200
+    assert counted(proxy)[0] == {"2xx": 1}
 
 
 async def test_another_check_of_http_is_a_client(start, backend):
