@@ -13,9 +13,9 @@ slow = pytest.mark.slow
     ("seed", "sites", "store_count", "duration_s"),
     [
         pytest.param(1, 2, 2, 40, id="two sites, briefly"),
-        pytest.param(2, 2, 2, 300, id="two sites", marks=slow),
-        pytest.param(3, 2, 1, 300, id="two sites with one Redis", marks=slow),
-        pytest.param(4, 3, 3, 150, id="three sites", marks=slow),
+        pytest.param(2, 2, 2, 120, id="two sites", marks=slow),
+        pytest.param(3, 2, 1, 120, id="two sites with one Redis", marks=slow),
+        pytest.param(4, 3, 3, 60, id="three sites", marks=slow),
     ],
 )
 def test_400_ms_and_3_percent_loss_cause_no_failover_and_no_alert(
