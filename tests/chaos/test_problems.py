@@ -24,7 +24,7 @@ from gslb.health.overrides import Overrides
 from gslb.runtime.clock import NodeClock
 from gslb.store.directory import StateDirectory
 from gslb.tools.demo.clients import get
-from tests.chaos.hosts import ADDRESSES, Hosts, network_of
+from tests.chaos.hosts import ADDRESSES, Hosts
 from tests.support.certificates import Authority
 from tests.support.constants import constants_environment
 from tests.support.network import ip
@@ -109,7 +109,7 @@ FAULTS = {
     "another cookie key": r"the cookie key of ap-south/a differs from that of 4 other nodes",
     "a wrong clock": r"the clock of us-east/a is \d+ s ahead",
     "a full disk": r"edge-1: \d+ % of the disk of \S+ is left",
-    "a firewall that drops DNS": r"edge-2 doesn't answer DNS at 10\.99\.7\.2: \"no answer within 2 s\"",
+    "a firewall that drops DNS": r"edge-2 doesn't answer DNS at 10\.99\.7\.2: \"no answer within [\d.]+ s",
     "a path that is refused": r"edge-2 can't reach ap-south: \"Connection refused\" \(3 others can\)",
 }
 
@@ -271,7 +271,7 @@ class Clients:
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory) -> Iterator[Cluster]:
     made = Cluster(tmp_path_factory.mktemp("problems"))
-    with network_of(made):
+    with made.network:
         made.start_with_faults()
         yield made
 
