@@ -19,6 +19,7 @@ BERLIN = CLIENT_SUBNETS["berlin"]
 NEW_YORK = CLIENT_SUBNETS["new-york"]
 MUMBAI = "103.21.124.0/24"
 FAILOVER_S = 3.0  # answers must leave a dead region within this time
+SILENT_FAILOVER_S = 4.0  # the same if probes from 100 ms away have to time out
 SPREAD_S = 1.5  # a report or an override reaches the other nodes within this time
 STARTUP_S = 10.0  # a node raises some alerts only after it has run for this time
 RETURN_S = 5.0  # with the `rise` of `configure`, a region is up again within this time

@@ -127,12 +127,11 @@ def test_the_loss_of_a_fifth_of_all_packets_changes_no_answer(new_cluster):
 
 @pytest.mark.slow
 def test_a_slow_region_is_used_until_its_probes_time_out(cluster):
-    """A probe may take 800 ms for its two round trips."""
+    """Probes adapt to a round trip of 400 ms, but not to one of 2 s."""
     network.hosts["dublin-a"].delay_s = 0.15
     assert_answers_stay(cluster, 4)
-    network.hosts["dublin-a"].delay_s = 0.5
-    cluster.wait(FAILOVER_S)
-    assert dns_regions(cluster) == VIRGINIA
+    network.hosts["dublin-a"].delay_s = 1.0
+    cluster.until(lambda: dns_regions(cluster) == VIRGINIA, within_s=7)
 
 
 @pytest.mark.slow

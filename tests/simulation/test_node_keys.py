@@ -59,10 +59,12 @@ class Hosts:
 
     def assert_nodes_hear_each_other(self):
         self.cluster.wait(HEARD_S)
+        assert self._hear_each_other()
+
+    def _hear_each_other(self):
         from_region = self.status()["regions"]["dublin"]["evidence"]["self-report (dublin/a)"]
         from_edge = self.status("dublin-a")["regions"]["virginia"]["evidence"]["view of edge-1"]
-        assert from_region["age_s"] < HEARD_S / 2
-        assert from_edge["age_s"] < HEARD_S / 2
+        return max(from_region["age_s"], from_edge["age_s"]) < HEARD_S / 2
 
     def send_forged_reports(self, stolen, payloads):
         """Let an attacker report from now on, and wait until the nodes have read that.
@@ -100,7 +102,9 @@ class Hosts:
     def assert_dublin_is_unharmed(self):
         assert self.self_reports("dublin") == {"self-report (dublin/a)", "self-report (probe)"}
         assert self.status()["regions"]["dublin"]["state"] == "up"
-        self.assert_nodes_hear_each_other()
+        self.cluster.wait(HEARD_S)
+        # A forgery may overwrite a real report in Redis before the other node has read it.
+        self.cluster.until(self._hear_each_other, within_s=HEARD_S)
 
 
 def drains(*targets):

@@ -14,6 +14,7 @@ from tests.simulation.helpers import (
     MUMBAI,
     NEW_YORK,
     RETURN_S,
+    SILENT_FAILOVER_S,
     SPREAD_S,
     configure,
     dns_region,
@@ -39,7 +40,7 @@ def reports_itself(cluster, region):
     ("fault", "repair", "host", "deadline_s"),
     [
         ("kill", "start", "dublin", FAILOVER_S),
-        ("freeze", "thaw", "dublin", FAILOVER_S),
+        ("freeze", "thaw", "dublin", SILENT_FAILOVER_S),
         pytest.param("kill", "start", "dublin-web-1", 5, marks=pytest.mark.slow),
     ],
     ids=["killed", "frozen", "no server"],

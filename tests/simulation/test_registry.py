@@ -251,6 +251,7 @@ def test_commands_find_the_region_of_their_host_and_an_edge_refers_to_it(new_clu
 
 
 def test_a_drained_server_gets_no_new_requests(cluster):
+    cluster.until(lambda: FIRST in responding_servers(cluster), within_s=1)  # its first check
     assert call(cluster, "POST", f"/servers/web/{FIRST}/drain")[1]["status"] == "MAINTENANCE"
     assert set(responding_servers(cluster)) == {SECOND, THIRD}
     assert node_status(cluster, "dublin")["servers"][f"web/{FIRST}"]["state"] == "draining"
