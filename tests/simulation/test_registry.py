@@ -12,6 +12,7 @@ import pytest
 from aiohttp import web
 
 from gslb.admin import client, unix_socket
+from gslb.control.servers.component import PLAN_INTERVAL_S
 from tests.simulation.applications import Shop
 from tests.simulation.cluster import ADMIN_PORTS, address, admin_url
 from tests.simulation.config_edits import remove_redis
@@ -251,12 +252,12 @@ def test_commands_find_the_region_of_their_host_and_an_edge_refers_to_it(new_clu
 
 
 def test_a_drained_server_gets_no_new_requests(cluster):
-    cluster.until(lambda: FIRST in responding_servers(cluster), within_s=1)  # its first check
     assert call(cluster, "POST", f"/servers/web/{FIRST}/drain")[1]["status"] == "MAINTENANCE"
     assert set(responding_servers(cluster)) == {SECOND, THIRD}
     assert node_status(cluster, "dublin")["servers"][f"web/{FIRST}"]["state"] == "draining"
     assert cluster.api("/summary", on="dublin")["active_servers"] == 2
     assert call(cluster, "POST", f"/servers/web/{FIRST}/undrain")[1]["status"] == "ACTIVE"
+    cluster.wait(PLAN_INTERVAL_S)
     assert set(responding_servers(cluster)) == set(CONFIGURED)
     assert registry(cluster)["rows"] == 0
 

@@ -23,7 +23,7 @@ def test_an_override_and_the_new_state_of_its_region_are_events(new_cluster):
     cluster.wait(PEER_DISCOVERY_S)  # until then, a node distrusts its clock and stores no events
     drained_at = time.time()
     cluster.output(*DRAIN)
-    cluster.wait(1)
+    cluster.wait(2)  # a distant node writes its events, and the edge polls once a second
     events = {
         (event["kind"], event["subject"], event["state"]): event
         for event in cluster.api("/events")["events"]
