@@ -334,7 +334,7 @@ class Connections:
     ] = 3600.0
     # A server that takes longer to accept a connection is avoided, unless it always does.
     slow_s: Annotated[float, Internal()] = 0.25
-    # The servers are regions: a TLS handshake gets more time, by the distance.
+    # The servers are regions: a TLS handshake gets more time, and silent connections end.
     between_sites: Annotated[bool, Internal()] = False
 
     def __post_init__(self) -> None:

@@ -244,3 +244,31 @@ def test_the_clients_of_a_drill_bear_packet_loss_but_give_up_on_a_dead_site(new_
     cluster.freeze("dublin")
     with pytest.raises(NoAnswer, match=r"timed out after 4\.2 s"):
         visit()
+
+
+# Service checks
+
+
+def test_a_service_that_returns_a_little_later_than_its_region_sends_no_alert(new_cluster):
+    cluster = new_cluster(servers_per_region=1, round_trip_s=0.4)
+    configure(cluster, check={"type": "http", "rise": 12})
+    start(cluster)
+    with cluster.power_off("virginia"):
+        cluster.wait(12)
+    cluster.until(lambda: cluster.resolve(city="new-york") == ["virginia"], 30)
+    assert cluster.notified("service_down") == []
+
+
+def test_a_new_service_sends_no_alert_while_a_region_waits_for_the_canary(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    use_https(cluster)
+    cluster.start()
+    cluster.until(lambda: region_states(cluster) == ALL_UP, 60, poll_s=1)
+    cluster.wait(30)
+    service = {"regions": cluster.topology.regions, "check": {"type": "http"}}
+    cluster.file("gslb.yaml").add("services/api.example.com", service)
+    cluster.deploy()
+    cluster.output("reload", "--accept")
+    cluster.wait(20)
+    assert cluster.notified("service_down") == []
+    cluster.until(lambda: cluster.notified("service_down"), 30)  # the regions never get it

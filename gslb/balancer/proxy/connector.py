@@ -17,6 +17,7 @@ from functools import partial
 from typing import Protocol
 
 from gslb.balancer.own_address import HostPort, is_reached
+from gslb.balancer.proxy.dead_peers import DeadPeerDetector
 from gslb.balancer.proxy.pool import FAULTS_APART_S, ProxyPool
 from gslb.balancer.proxy.runtime import Deadlines, Runtime
 from gslb.balancer.proxy.upstream import (
@@ -91,6 +92,7 @@ class Connector:
         self._http2_contexts: dict[ServerTls, ssl.SSLContext] = {}
         self._is_closed = False
         self._close_idle = close_idle
+        self.dead_peers = DeadPeerDetector()
 
     # TLS
 
@@ -323,6 +325,8 @@ class Connector:
             )
 
         dial.tcp_connected()
+        if connections.rule.between_sites:
+            self.dead_peers.watch(transport)
         if handshake is None:
             if header:
                 transport.write(header)

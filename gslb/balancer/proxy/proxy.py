@@ -463,6 +463,7 @@ class Proxy:
 
         self.connector.keep_warm(self.pools.values(), now)
         self.connector.test_suspects(pools, now)
+        self.connector.dead_peers.sweep(now)
         self.reporter.sweep(now)
         runtime.publish_bytes()
 

@@ -13,7 +13,7 @@ import logging
 import math
 import random
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING
@@ -50,7 +50,7 @@ from gslb.control.sync.component import ReportSync
 from gslb.errors import TlsError
 from gslb.health.region_view import FRESH_S
 from gslb.http.tls.material import CertifiedKey
-from gslb.model import NodeId, Plan, RegionStatus, State
+from gslb.model import NodeId, Plan, RegionStatus, State, service_key
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -118,8 +118,8 @@ class AutomaticCertificates(Component):
         self._versions: dict[str, int] = {}  # for this node's Inventory
         self._deliveries: list[JsonObject] = []
         self._missing_in_regions: Mapping[str, set[str]] = {}
-        # When each service last lacked its certificate in a region, by its key in the Status.
-        self._uncertified_at: dict[str, float] = {}
+        # Until when a failing check may be due to a missing certificate, by its key in the Status.
+        self._uncertified_until: dict[str, float] = {}
 
         self._is_waiting = False  # for its first certificates
         self._was_incomplete_at = -math.inf
@@ -135,7 +135,9 @@ class AutomaticCertificates(Component):
         if self._plans.config is self._config:
             return
         self._config = self._plans.config
+        known = self.names.keys() | self.newest.keys()
         self.names = automatic_names(self._config, plan)
+        self._await_rollout(self.names.keys() - known)
         if self._is_edge:
             self._held_names = list(self.names)
             served = [name for name, entry in self.names.items() if entry.at_front_door]
@@ -366,6 +368,13 @@ class AutomaticCertificates(Component):
 
     # Steering
 
+    def _await_rollout(self, new_names: Iterable[str]) -> None:
+        """Expect the checks of new names to fail. A region can't report that before it knows them."""
+        until = time.monotonic() + self._plans.config.reload.canary + RECOVERY_MAX_S
+        for name in new_names if self._is_edge else ():
+            for region in self.names[name].regions:
+                self._uncertified_until[service_key(name, region)] = until
+
     def _update_waiting(self, at_edges: Mapping[str, int], now: float) -> None:
         """Decide whether this region node still waits for its first certificates.
 
@@ -408,12 +417,12 @@ class AutomaticCertificates(Component):
         result = peers.drain_services(
             self._plans.plan.services.values(), self._missing_in_regions, regions, services
         )
-        for key, at in list(self._uncertified_at.items()):
-            if now - at >= RECOVERY_MAX_S:
-                del self._uncertified_at[key]
+        for key, until in list(self._uncertified_until.items()):
+            if now >= until:
+                del self._uncertified_until[key]
         drained = [key for key, status in result.items() if status is not services.get(key)]
-        self._uncertified_at |= dict.fromkeys(drained, now)
-        for key in self._uncertified_at.keys() & result.keys():
+        self._uncertified_until |= dict.fromkeys(drained, now + RECOVERY_MAX_S)
+        for key in self._uncertified_until.keys() & result.keys():
             if result[key].state is State.DOWN:
                 reason = "its check hasn't passed since it got its certificate"
                 result[key] = replace(result[key], state=State.DRAINING, reason=reason)

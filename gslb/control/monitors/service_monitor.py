@@ -38,6 +38,8 @@ from gslb.store.store import Report
 
 RATE_MAX = 100.0  # checks a second: 4 % of a core, and up to 40 % with TLS
 RATE = 80.0  # checks a second in a steady state; the rest is for services whose state is changing
+# After a region has returned, its services have this time to pass their own checks.
+RECOVERY_S = 20.0
 
 log = logging.getLogger("gslb.control")
 
@@ -72,6 +74,7 @@ class ServiceMonitor(Component):
         self._down_services: set[OverrideTarget] = set()  # at the last evaluation
         # Detects the recovery of a `service@region`, for the setting `failback`.
         self._outages = LostRegions()
+        self._region_down_at: dict[str, float] = {}  # within RECOVERY_S
 
     def configure(self, plan: Plan) -> None:
         self.health.vantage = self._regions.health.vantage
@@ -256,8 +259,15 @@ class ServiceMonitor(Component):
         return SavedServices(sorted(self.health.down))
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
-        if self._is_edge:
-            yield from services_down(snapshot.plan.services.values(), snapshot.status)
+        if not self._is_edge:
+            return
+        now = snapshot.now
+        down_at = {name: at for name, at in self._region_down_at.items() if now - at < RECOVERY_S}
+        for name, region in snapshot.status.regions.items():
+            if region.state is State.DOWN:
+                down_at[name] = now
+        self._region_down_at = down_at
+        yield from services_down(snapshot.plan.services.values(), snapshot.status, down_at)
 
     def describe(self) -> ServiceChecksSection:
         if not self.health.options:

@@ -12,7 +12,6 @@ this module also has to redirect later requests on that connection.
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from http import HTTPStatus
@@ -43,13 +42,10 @@ from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.own_responses import WELL_KNOWN
 from gslb.http.request import Request
 from gslb.http.request_head import Field
-from gslb.http.socket_reader import set_socket_option
 from gslb.model import Address, BuiltinLimit, Forwarding, Plan, Server, State, Status, World
 
 # One request is tried in at most this many regions.
 REGIONS_TRIED_MAX = 4
-# A connection to a region that is down ends if the other host acknowledges nothing for this long.
-SILENT_S = 3
 
 
 class ForwardingProxy(Proxy):
@@ -144,10 +140,9 @@ class ForwardingProxy(Proxy):
     def _abandon_regions(self, down: Collection[str]) -> None:
         """Stop waiting for regions that have just gone down.
 
-        If their network is lost, nothing else would end the connections to them. Idle connections
-        are closed, and requests that may be sent twice go to another region. The other requests may
-        still get their response, since a region is also down while it only lacks servers. For them,
-        the kernel finds out whether the region is reachable.
+        Idle connections are closed, and requests that may be sent twice go to another region. The
+        other requests may still get their response, since a region is also down while it only lacks
+        servers. If it is unreachable, balancer/proxy/dead_peers.py ends them.
         """
         # Close the idle connections.
         for pool in self.pools.values():
@@ -159,7 +154,7 @@ class ForwardingProxy(Proxy):
                 for upstream in idle:
                     upstream.abort()
 
-        # Retry each request in another region if possible, or else let the kernel watch its peer.
+        # Retry each request in another region if possible.
         for connection in tuple(self.connections):
             request = connection.request
             if request.server is None or request.server.id not in down or request.upstream is None:
@@ -169,8 +164,6 @@ class ForwardingProxy(Proxy):
             if request.phase == WAITING and request.repeatable and stream.next_region() is not None:
                 request.upstream.abort()
                 request.upstream_lost(stale=False, unread=False)
-            else:
-                end_if_silent(request.upstream.transport)
 
 
 class ForwardingConnection(Connection):
@@ -479,16 +472,3 @@ class ForwardingStream(Stream):
 def _with_balancer(plan: Plan) -> Plan:
     """Return the Plan in the form that a Proxy expects."""
     return replace(plan, balancer=plan.forwarding.balancer)
-
-
-def end_if_silent(transport: asyncio.Transport) -> None:
-    """Let the kernel probe a connection's peer, and close it after SILENT_S without an answer."""
-    if not transport.is_closing():
-        set_socket_option(transport, socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        options = {
-            socket.TCP_KEEPIDLE: 1,
-            socket.TCP_KEEPINTVL: 1,
-            socket.TCP_USER_TIMEOUT: SILENT_S * 1000,
-        }
-        for option, value in options.items():
-            set_socket_option(transport, socket.IPPROTO_TCP, option, value)

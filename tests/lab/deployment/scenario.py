@@ -24,6 +24,7 @@ SILENCE_MAX_S = 5.0  # of an edge that is running
 REQUEST_INTERVAL_S = 2.0
 FAULT_DELAY_MAX_S = 2.0  # a multiple of the interval of probes
 TIMED_REQUESTS = 30
+REQUESTS_DURING_CUT = 4
 FAILURES = (AssertionError, ChildProcessError, subprocess.TimeoutExpired)  # of a check
 
 
@@ -216,6 +217,13 @@ class Scenario:
 
         for (home, destination), options in users.items():
             self._request(destination, served_by=home, options=options)
+
+        # No request may hang on an open connection to a region that can no longer be reached.
+        self._request(other, served_by=drained, options=users[drained, other])
+        self._deployment.cut(drained, other)
+        with afterwards(self._deployment.heal):
+            for _ in range(REQUESTS_DURING_CUT):
+                self._request(other, served_by=other, options=users[drained, other])
         return "they survive a drain, and a move between any two regions"
 
     def check_distant_redis(self) -> str:

@@ -51,8 +51,10 @@ def _why_unserved(service: Service, status: Status, new: Collection[str]) -> str
     return reason
 
 
-def services_down(services: Iterable[Service], status: Status) -> Iterator[Problem]:
-    """Report each region in which a service is down without an override.
+def services_down(
+    services: Iterable[Service], status: Status, recovering: Collection[str] = ()
+) -> Iterator[Problem]:
+    """Report each region in which a service is down without an override, except `recovering` ones.
 
     The problem pages if the service has one region left, or none.
     """
@@ -62,6 +64,8 @@ def services_down(services: Iterable[Service], status: Status) -> Iterator[Probl
         if service.home:
             continue
         for region in service.regions:
+            if region.name in recovering:
+                continue
             result = status.services.get(service_key(service.name, region.name))
             if result is not None and result.state is State.DOWN and not result.forced:
                 yield _service_down(service, region.name, result.reason, status)

@@ -6,8 +6,6 @@ An edge and three regions run in one event loop, all built from configuration fi
 import asyncio
 import json
 import ssl
-import subprocess
-import sys
 from functools import partial
 
 import pytest
@@ -241,29 +239,6 @@ async def test_requests_leave_a_region_that_hangs_when_it_is_down_but_none_is_se
     assert await get == "ap"
     go.set()
     assert await post == "eu"
-
-
-@pytest.mark.needs("namespaces", "unshare", "ip")
-def test_a_connection_to_a_region_without_a_network_ends():
-    """In a network of its own, where the region's address vanishes."""
-    program = """if True:
-        import socket, subprocess, types
-        from gslb.edge.frontdoor import forwarding
-        subprocess.run("ip link set lo up && ip address add 192.0.2.1 dev lo", shell=True, check=True)
-        region = socket.create_server(("192.0.2.1", 0))
-        sock = socket.create_connection(region.getsockname(), 100, ("127.0.0.1", 0))
-        subprocess.run("ip address del 192.0.2.1 dev lo", shell=True, check=True)
-        forwarding.SILENT_S = 1
-        forwarding.end_if_silent(types.SimpleNamespace(is_closing=bool, get_extra_info=lambda _: sock))
-        try:
-            sock.recv(1)
-        except OSError as error:
-            print(error.errno is not None)  # by the kernel, not after the 100 s
-    """
-    done = subprocess.run(
-        ["unshare", "--net", sys.executable, "-c", program], capture_output=True, check=False
-    )
-    assert done.stdout == b"True\n", done.stderr
 
 
 @pytest.mark.parametrize("region_failover", ["proxy", "redirect", "refuse"])

@@ -1,0 +1,56 @@
+"""Ends the connections to a region that has lost its power, or its route from here.
+
+Nothing closes such a connection, so its request would wait for `timeouts.first_byte`. Health checks
+can't decide this: the region may be drained, or up for all other sites.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+
+from gslb.http.socket_reader import open_socket, set_socket_option
+
+# A connection ends if the other host acknowledges nothing for this long. At 400 ms, TCP sends a
+# packet five times in that time.
+SILENT_S = 10
+CHECK_INTERVAL_S = 1.0
+_RETRANSMITS_OFFSET = 2  # in Linux's struct tcp_info
+
+
+class DeadPeerDetector:
+    """Lets the kernel close one worker's silent connections. A slow peer still acknowledges."""
+
+    def __init__(self) -> None:
+        # For each open connection, whether it was repeating a packet at the last check.
+        self._retransmitting: dict[asyncio.BaseTransport, bool] = {}
+        self._check_at = 0.0
+
+    def watch(self, transport: asyncio.BaseTransport) -> None:
+        """Watch a new TCP connection. Keepalive covers the time in which no data is in flight."""
+        set_socket_option(transport, socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        set_socket_option(transport, socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, SILENT_S // 2)
+        set_socket_option(transport, socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
+        set_socket_option(transport, socket.IPPROTO_TCP, socket.TCP_KEEPCNT, SILENT_S // 2)
+        self._retransmitting[transport] = False
+
+    def sweep(self, now: float) -> None:
+        """Limit the time of the connections that are repeating a packet.
+
+        A permanent TCP_USER_TIMEOUT would also end an upload that the server reads slowly (tcp(7)).
+        """
+        if now < self._check_at:
+            return
+        self._check_at = now + CHECK_INTERVAL_S
+
+        for transport, was_retransmitting in tuple(self._retransmitting.items()):
+            sock = open_socket(transport)
+            if sock is None:
+                del self._retransmitting[transport]
+                continue
+            tcp_info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _RETRANSMITS_OFFSET + 1)
+            is_retransmitting = tcp_info[_RETRANSMITS_OFFSET] > 0
+            if is_retransmitting != was_retransmitting:
+                self._retransmitting[transport] = is_retransmitting
+                timeout_ms = 1000 * SILENT_S if is_retransmitting else 0
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
