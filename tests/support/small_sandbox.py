@@ -31,7 +31,7 @@ class SmallSandbox(Sandbox):
         super().__init__(folder)
         if not ap_south:
             without_ap_south(self)
-        self.file("gslb.yaml").set("probe/timeout", "5s")
+        self.file("gslb.yaml").update("probe", timeout="5s")
         self.file("us-east.yaml").remove("balancer/pools/web/scaling")
         for region in self.file("gslb.yaml").get("services/www.example.com/regions"):
             file = self.file(f"{region}.yaml")
