@@ -9,6 +9,7 @@ the response, whose end is uncertain. Any other invalid head becomes a 502.
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -78,6 +79,7 @@ _ANY_RESPONSE = re.compile(
     + rb"{0,%d}\r\n" % RESPONSE_FIELDS_MAX
 ).fullmatch
 _RESPONSE_SPECIAL_LINE = re.compile(rb"\n(" + RESPONSE_SPECIAL + rb"):[ \t]*+([^\r]*+)")
+_KEEP_ALIVE_TIMEOUT = re.compile(rb"(?i)\btimeout=([0-9]{1,9})").search
 # Whether a head asks for NTLM or Kerberos (Negotiate, Nego2), which authenticate the connection and
 # not the request.
 is_connection_challenge = re.compile(rb"\n(?i:www-authenticate:[^\r\n]*\b(?:nego|ntlm))").search
@@ -107,6 +109,7 @@ class ResponseHead:
         length: The length according to the fields: bytes, CHUNKED, or UNTIL_CLOSE if there is none.
             See also `body_length`.
         close: Whether the server's connection ends with this response.
+        keep_alive_s: The timeout in the Keep-Alive field; infinite without one.
         dated: Whether there is a Date field.
         options: The options of the Connection field.
         upgrade: The Upgrade field in lower case; b"" unless Connection names it.
@@ -121,6 +124,7 @@ class ResponseHead:
     reason: bytes
     length: int
     close: bool
+    keep_alive_s: float
     dated: bool
     options: frozenset[bytes]
     upgrade: bytes
@@ -211,10 +215,13 @@ def _build_head(data: bytes, match: re.Match[bytes], *, is_clean: bool) -> Respo
             _replace_framing(data[:end], framing, length), data[end:], is_clean=is_clean
         )
     options: frozenset[bytes] = frozenset()
+    keep_alive_s = math.inf
     for field in specials:
         if field.name == b"connection":
             named = connection_options(field.value)
             options |= {b"close"} if named is None else named - _FRAMING
+        elif field.name == b"keep-alive" and (timeout := _KEEP_ALIVE_TIMEOUT(field.value)):
+            keep_alive_s = float(timeout[1])
     upgrade = b",".join(field.value.lower() for field in specials if field.name == b"upgrade")
     keep_alive = b"close" not in options and (
         minor or (length != CHUNKED and b"keep-alive" in options)
@@ -226,6 +233,7 @@ def _build_head(data: bytes, match: re.Match[bytes], *, is_clean: bool) -> Respo
         reason=match[3] or b"",
         length=length,
         close=not (is_clean and keep_alive),
+        keep_alive_s=keep_alive_s,
         dated=any(field.name == b"date" for field in specials),
         options=options,
         upgrade=upgrade if b"upgrade" in options else b"",

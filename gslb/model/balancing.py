@@ -319,10 +319,17 @@ class Connections:
         Le(IDLE_MAX),
         NullIs(IDLE_MAX),
         doc(
-            "the maximum number of idle connections; default: all are kept for `timeouts.idle`, "
+            "the maximum number of idle connections; default: all are kept for `idle_timeout`, "
             "while file descriptors are free"
         ),
     ] = IDLE_MAX
+    idle_timeout_s: Annotated[
+        LongTime,
+        doc(
+            "an idle connection is closed after this time, or 1 s before the server's "
+            "`Keep-Alive: timeout`"
+        ),
+    ] = 60.0
     warm: Annotated[
         int,
         Ge(0),

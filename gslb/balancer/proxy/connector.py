@@ -193,7 +193,7 @@ class Connector:
             failure = _unreachable("connect_failed", "server")
         elif not dial.is_wanted:
             # No request is waiting for this connection, so keep it for the next one.
-            connections.add_idle(upstream, runtime.idle_deadline)
+            connections.add_idle(upstream, runtime.now)
             opened()
 
         if request is not None and dial.is_wanted:
@@ -261,7 +261,7 @@ class Connector:
 
         # Shorten the lifetime by up to 10 % at random, so that connections don't all end at once.
         lifetime_s = connections.rule.lifetime_s * (1.0 - runtime.random() / 10)
-        keep_until = runtime.idle_deadline + lifetime_s
+        keep_until = runtime.now + lifetime_s
 
         # Upgrades use HTTP/1.1, because few servers accept WebSockets over HTTP/2.
         if connections.http2 and not (request is not None and request.wants_upgrade):

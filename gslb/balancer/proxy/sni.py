@@ -149,8 +149,8 @@ class _NamedConnections(ServerConnections):
         # The limit of private connections applies to all names together, too.
         self.private = parent.private
 
-    def add_idle(self, upstream: Upstream, until: float) -> None:
-        super().add_idle(upstream, until)
+    def add_idle(self, upstream: Upstream, now: float) -> None:
+        super().add_idle(upstream, now)
         if self.idle and self.idle[-1] is upstream:
             self.parent.note_idle(upstream)
 

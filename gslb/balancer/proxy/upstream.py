@@ -45,6 +45,10 @@ HANDSHAKES_KEPT = 32
 # the server's idle connections for this many seconds.
 UNSAFE_S = 10.0
 
+# An idle connection is closed this long before the timeout that its server has announced. The margin
+# covers a round trip of 400 ms, and the 250 ms until the next sweep.
+KEEP_ALIVE_MARGIN_S = 1.0
+
 # Response heads that are longer than this aren't cached for the next response.
 CACHED_HEAD_BYTES_MAX = 4_096
 STATUS_END = len("HTTP/1.1 200")
@@ -57,7 +61,7 @@ WRITE_BUFFER_HIGH_BYTES = 262_144
 COMPRESS_BYTES_MAX = 16_384
 
 # This value of `Upstream.keep_until` marks a connection that belongs to one client (see
-# PrivateConnections). It is earlier than any deadline, so the lifetime check in `add_idle` keeps
+# PrivateConnections). It is earlier than any time, so the lifetime check in `add_idle` keeps
 # such a connection out of the shared pool without an extra test for each request.
 PRIVATE = -math.inf
 
@@ -291,17 +295,17 @@ class ServerConnections:
         for upstream in (*self.idle, *self.private):
             upstream.abort()
 
-    def add_idle(self, upstream: Upstream, until: float) -> None:
-        """Keep an idle connection for reuse until the time `until`, or close it."""
+    def add_idle(self, upstream: Upstream, now: float) -> None:
+        """Keep an idle connection for reuse until its idle timeout, or close it."""
         # Don't share the connection if the server was removed, if enough connections are idle, or
         # if its lifetime is over. The last condition is also true for each private connection.
-        if self.retired or len(self.idle) >= self.idle_max or until > upstream.keep_until:
+        if self.retired or len(self.idle) >= self.idle_max or now > upstream.keep_until:
             if upstream.keep_until == PRIVATE and not self.retired:
                 self._keep_private(upstream)
             else:
                 upstream.abort()
         else:
-            upstream.idle_until = until
+            upstream.idle_until = now + upstream.idle_timeout_s
             self.idle.append(upstream)
 
             # Defer the handover, because the previous request is still finishing, and this turn of
@@ -348,9 +352,10 @@ class ServerConnections:
 
     def sweep(self, now: float) -> int:
         """Close the connections that have been idle for too long, and return how many are open."""
-        # The list starts with the oldest connection, and `abort` removes it from the list.
-        while self.idle and self.idle[0].idle_until < now:
-            self.idle[0].abort()
+        # Check all of them, because their timeouts may differ.
+        for upstream in tuple(self.idle):
+            if upstream.idle_until < now:
+                upstream.abort()
         return self.open
 
 
@@ -371,9 +376,9 @@ class Upstream(SocketReader, asyncio.Protocol):
         response_begun: Whether the full parser has received data for the current request.
         got_eof: Whether the server has closed its side properly. With TLS, that takes a
             close_notify alert.
+        idle_timeout_s: That of the pool, unless the server has announced a shorter one.
         idle_until: When the connection is closed if it stays idle.
-        keep_until: The end of the connection's lifetime, or PRIVATE. The connection isn't reused
-            once its idle deadline would be later than this.
+        keep_until: The end of the connection's lifetime, or PRIVATE.
     """
 
     __slots__ = (
@@ -387,6 +392,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         "established",
         "fresh",
         "got_eof",
+        "idle_timeout_s",
         "idle_until",
         "interim_count",
         "keep_until",
@@ -421,6 +427,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.interim_count = 0
         self._resume_callback = None  # see SocketReader
         self.got_eof = False
+        self.idle_timeout_s = connections.rule.idle_timeout_s
         self.idle_until = 0.0
         self.keep_until = math.inf
 
@@ -573,7 +580,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.fresh = False
         if self.paused:
             self.resume(self.paused)
-        self.connections.add_idle(self, request.runtime.idle_deadline)
+        self.connections.add_idle(self, request.runtime.now)
         request.response_done(data)
 
     # Responses that are not plain
@@ -632,6 +639,7 @@ class Upstream(SocketReader, asyncio.Protocol):
 
         length = head.body_length(request.method == b"HEAD")
         self.reusable = not head.close and length != UNTIL_CLOSE
+        self.idle_timeout_s = min(self.idle_timeout_s, head.keep_alive_s - KEEP_ALIVE_MARGIN_S)
         self.status_line = data[:STATUS_END]
 
         request.response_head(data, head, length)
@@ -731,7 +739,7 @@ class Upstream(SocketReader, asyncio.Protocol):
             self.resume(self.paused)
 
         if reusable:
-            self.connections.add_idle(self, request.runtime.idle_deadline)
+            self.connections.add_idle(self, request.runtime.now)
         else:
             self.abort()
         request.response_done(self.status_line)

@@ -375,11 +375,11 @@ async def open_stream(
         OSError: If `connect` fails, or if the server takes no HTTP/2 requests.
     """
     connections = upstream.connections
-    fresh_until = runtime.idle_deadline
+    now = runtime.now
 
     # Try again if the connection turns out to be full or retired once it is open.
     while True:
-        existing = _find_shared(connections, fresh_until)
+        existing = _find_shared(connections, now)
         connection = existing or ServerConnection(connections, upstream.keep_until)
 
         # Reserve a stream, which also keeps the connection from being closed as unused.
@@ -416,10 +416,10 @@ async def open_stream(
             connection.close_if_unused()
 
 
-def _find_shared(connections: ServerConnections, fresh_until: float) -> ServerConnection | None:
-    """Return a connection that has room, and whose `keep_until` is not before `fresh_until`."""
+def _find_shared(connections: ServerConnections, now: float) -> ServerConnection | None:
+    """Return a connection that has room, and whose lifetime isn't over."""
     for connection in cast("list[ServerConnection]", connections.shared):
-        if connection.has_room and connection.keep_until >= fresh_until:
+        if connection.has_room and connection.keep_until >= now:
             return connection
     return None
 

@@ -1,4 +1,4 @@
-"""Connections to servers: spare ones, the limit of idle ones, and their lifetime."""
+"""Connections to servers: spare ones, the limit of idle ones, their timeout and lifetime."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ from dataclasses import replace
 
 import pytest
 
+from gslb.balancer.proxy.proxy import SWEEP_INTERVAL_S
+from gslb.common.distance import ROUND_TRIP_MAX_S
 from gslb.model import Connections, State, Status, World
-from tests.support.proxy_harness import one_response, plan_of, pool_of, until
+from tests.support.proxy_harness import OK, one_response, plan_of, pool_of, until
 
 pytestmark = pytest.mark.quick_clock
 
@@ -85,6 +87,58 @@ async def test_a_connection_is_closed_after_its_lifetime(start, backend, lifetim
         assert (await one_response(reader))[0] == 200
     assert server.connections == connections
     writer.close()
+
+
+def announcing(keep_alive: bytes) -> bytes:
+    return OK.replace(b"\r\n\r\n", b"\r\nKeep-Alive: %b\r\n\r\n" % keep_alive)
+
+
+def sweep_at(proxy, now: float) -> None:
+    """Stops the proxy's clock at `now`."""
+    proxy.runtime.clock = lambda: now
+    proxy._timer.cancel()
+    proxy._sweep()
+
+
+@pytest.mark.parametrize(
+    ("options", "reply", "kept_s", "closed_s"),
+    [
+        ({}, OK, 59.9, 60.1),
+        ({"idle_timeout_s": 2.0}, OK, 1.9, 2.1),
+        ({"idle_timeout_s": 600.0}, OK, 599.9, 600.1),
+        ({"idle_timeout_s": 2.0}, announcing(b"timeout=5"), 1.9, 2.1),
+        ({}, announcing(b"timeout=5"), 3.9, 5 - ROUND_TRIP_MAX_S - SWEEP_INTERVAL_S),
+        ({}, announcing(b"max=100, Timeout=15"), 13.9, 14.1),
+        ({}, announcing(b"timeout=1"), 0.0, 1 - ROUND_TRIP_MAX_S - SWEEP_INTERVAL_S),
+        ({}, announcing(b"timeout=soon, max=5"), 59.9, 60.1),
+    ],
+)
+async def test_idle_timeout(start, backend, options, reply, kept_s, closed_s):
+    server = await backend(reply=reply)
+    running = await start(plan_of(pool_with([server], **options)))
+    now = running.proxy.runtime.now
+    for idle_s, connections in ((0.0, 1), (kept_s, 1), (kept_s, 1), (closed_s, 2)):
+        now += idle_s
+        sweep_at(running.proxy, now)
+        reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+        writer.write(GET)
+        assert (await one_response(reader))[0] == 200
+        writer.close()
+        assert server.connections == connections
+
+
+async def test_an_announced_timeout_applies_only_to_its_connection(start, backend):
+    server = await backend(reply=announcing(b"timeout=5"))
+    running = await start(plan_of(pool_with([server], warm=2)))
+    connections = running.proxy.pools["web"].connections["web-1"]
+    await until(lambda: len(connections.idle) == 2)
+    unused = connections.idle[0]
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    writer.write(GET)
+    await one_response(reader)
+    writer.close()
+    sweep_at(running.proxy, running.proxy.runtime.now + 5)
+    assert connections.idle == [unused]
 
 
 async def test_pools_with_the_same_settings_share_connections(start, backend):
