@@ -93,6 +93,16 @@ class HealthCheck:
     fall: Annotated[
         Count, doc("failed checks after which a server is down; they need not be consecutive")
     ] = 3
+    port: Annotated[
+        int,
+        Ge(1),
+        Le(PORT_MAX),
+        NullIs(0),
+        doc(
+            "another port to check, without the pool's `tls` and `proxy_protocol`; default: the "
+            "server's"
+        ),
+    ] = 0
     # The scheme, host and port to check instead of the server's own address.
     url: Annotated[str, Internal()] = ""
     initial: Annotated[
@@ -109,6 +119,10 @@ class HealthCheck:
             "`rise`"
         ),
     ] = None
+
+    def uses_other_port(self, server: Server) -> bool:
+        """Whether the check goes to another port of the server than its requests do."""
+        return self.port not in (0, server.port)
 
 
 def _parse_retry_reasons(value: Any) -> frozenset[str | int]:

@@ -370,7 +370,7 @@ def server_targets(pools: Iterable[Pool]) -> dict[Hashable, ProbeTarget]:
 
 
 def _probe_target(pool: Pool, server: Server, health: HealthCheck) -> ProbeTarget:
-    """Return a target that connects as requests do, unless the check has its own URL."""
+    """Return a target that connects as requests do, unless the check has its own URL or port."""
     fast_s = max(FAST_MIN_S, health.interval_s / FAST_INTERVAL_DIVISOR)
     times = health.interval_s, fast_s, health.timeout_s
     if health.url:
@@ -378,6 +378,10 @@ def _probe_target(pool: Pool, server: Server, health: HealthCheck) -> ProbeTarge
     tls = pool.tls_to(server)
     name = "" if tls is None else tls.server_name
     check = health.check
+
+    # The URL is plain, so only a check of the type `tls` uses the TLS settings.
+    if health.uses_other_port(server):
+        return ProbeTarget(check, _url(pool, server, health), *times, tls, name)
 
     # Such a server expects the same name in the handshake and in the request.
     if tls is not None and tls.sni_from_host and isinstance(check, HttpCheck):
@@ -387,5 +391,6 @@ def _probe_target(pool: Pool, server: Server, health: HealthCheck) -> ProbeTarge
 
 
 def _url(pool: Pool, server: Server, health: HealthCheck) -> str:
-    scheme = "http" if pool.tls_to(server) is None else "https"
-    return health.url or f"{scheme}://{host_port(server.host, server.port)}"
+    is_plain = pool.tls_to(server) is None or health.uses_other_port(server)
+    scheme = "http" if is_plain else "https"
+    return health.url or f"{scheme}://{host_port(server.host, health.port or server.port)}"
