@@ -520,3 +520,18 @@ class PoolState:
     def usable_servers(self) -> tuple[Server, ...]:
         """The servers that may get requests, including full ones."""
         return self._eligible.servers
+
+    def servers_to_close(self, *, is_status_stale: bool) -> Collection[str]:
+        """Return the ids of the servers whose active connections must end (`close_on_down`).
+
+        Args:
+            is_status_stale: The worker no longer learns of changes, so any server may be down.
+        """
+        if not self.pool.close_on_down:
+            return ()
+        if is_status_stale:
+            return self._servers_by_id.keys()
+        # Servers that are down get new requests in this mode, so they keep the old ones, too.
+        if self._eligible.panic and self.pool.panic == "all":
+            return ()
+        return {server_id for server_id, state in self._states.items() if state is State.DOWN}

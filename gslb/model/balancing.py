@@ -381,6 +381,7 @@ class Pool:
         http2_for_grpc: Without ``http2``: whether gRPC calls use it, if the server supports it.
         zone_share: While this share of the zone's servers is available, only they are used.
         body_bytes_max: The largest request body, or 0 for the limit of the balancer.
+        close_on_down: Whether the active connections to a server end when it is marked down.
     """
 
     name: str
@@ -409,6 +410,7 @@ class Pool:
     zone_share: float = 1.0
     timeouts: RouteTimeouts = field(default_factory=RouteTimeouts)
     body_bytes_max: int = 0
+    close_on_down: bool = False
 
     @property
     def wants_reports(self) -> bool:

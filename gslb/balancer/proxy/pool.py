@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from bisect import bisect_left
+from collections.abc import Collection
 
 from gslb.balancer.pool import PoolState
 from gslb.balancer.proxy.reports.outcome_reporter import OutcomeRecorder, OutcomeReporter
@@ -17,6 +18,7 @@ from gslb.balancer.selection.inflight import ALL, InflightCounters
 from gslb.balancer.selection.load_report import LoadReport, parse_report
 from gslb.balancer.server_stats import LOST, NO_LOAD, TIMES_FIRST, TOOK_US, ServerCells, write_load
 from gslb.balancer.sessions.stickiness import CookieStickiness, LearnedCookie, StickTable
+from gslb.common.logs import is_repeat
 from gslb.common.metrics import CLASSES, LOAD_REPORTS, TIMES, UPSTREAM_ERRORS
 from gslb.common.telemetry import MICROSECONDS, TIME_SUM, Counters
 from gslb.model import Plan, Pool, Server, Status
@@ -56,6 +58,7 @@ class ProxyPool:
         services: The cells that count those of each service. The proxy sets them.
         active: The requests that have a server. The proxy's sweep counts them.
         try_deadline: The deadline of a try that starts now. The proxy's sweep sets it.
+        servers_to_close: See `PoolState.servers_to_close`. The proxy keeps it up to date.
     """
 
     __slots__ = (
@@ -83,6 +86,7 @@ class ProxyPool:
         "runtime",
         "seconds",
         "servers",
+        "servers_to_close",
         "services",
         "started",
         "state",
@@ -110,6 +114,7 @@ class ProxyPool:
         self.services = ServiceCells(counters)
         self.active = 0
         self.try_deadline = 0.0
+        self.servers_to_close: Collection[str] = ()
 
         # The cells of these servers may hold a load, which `publish_loads` has to overwrite.
         self._published_servers: set[str] = set()
@@ -401,6 +406,13 @@ class ProxyPool:
             self._fault_logged_at[server_id] = now
             log.warning(
                 "server %s/%s: invalid response", self.name, server_id, extra={"reason": fault}
+            )
+
+    def log_closing(self, server: Server) -> None:
+        """Log that the connections to one of `servers_to_close` are being closed."""
+        if not is_repeat("close_on_down", self.name, server.id):
+            log.warning(
+                "server %s/%s: closing its connections (close_on_down)", self.name, server.id
             )
 
     def failed(self, reason: str) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import time
 from collections.abc import Callable, Sequence
 from typing import cast
@@ -31,7 +32,7 @@ from gslb.balancer.proxy.service_cells import ServiceCells
 from gslb.balancer.proxy.sni import ConnectionsByName
 from gslb.balancer.proxy.stream import SharedComponents
 from gslb.balancer.proxy.streams.mirror import Mirrors
-from gslb.balancer.proxy.tunnel import TunnelDrain
+from gslb.balancer.proxy.tunnel import WEBSOCKETS_LEAVE_S, TunnelDrain
 from gslb.balancer.proxy.upstream import ServerConnections
 from gslb.balancer.selection.inflight import InflightCounters
 from gslb.balancer.self_report import self_report
@@ -63,6 +64,11 @@ CONGESTED_S = 1.0
 # This replaces DRAIN_IDLE_S for the connections of another balancer, unless the node stops. If that
 # balancer is just sending a request when its connection closes, it counts this node as failed.
 BALANCER_IDLE_S = 10.0
+
+# After a restart in place, an old worker gets no new Status, and would keep clients on a server that
+# has gone down since. So it closes all connections of pools with `close_on_down` after this time,
+# when its WebSockets have left, and ordinary requests have ended.
+STATUS_STALE_S = WEBSOCKETS_LEAVE_S
 
 # The running requests and the loads of servers are published for control at this interval.
 LOADS_INTERVAL_S = 1.0
@@ -123,6 +129,7 @@ class Proxy:
         self._server_connections: dict[_ConnectionsKey, ServerConnections] = {}
 
         self._handover = False
+        self._status_stale_at = math.inf
         self._sweep_due = 0.0
         self._loads_due = 0.0
         # This records whether the previous sweep was late. See `_measure_load`.
@@ -209,6 +216,7 @@ class Proxy:
         self._choose_inspection()
         self._world = world
         self._report_region()
+        self._close_on_down(self.runtime.clock())
         self.serve_queues()
 
     def _serves_locally(self, pool: str) -> bool:
@@ -441,6 +449,7 @@ class Proxy:
             self._close_after_response()
             self._drain_sessions(now)
         self._tunnel_drain.close_late(now)
+        self._close_on_down(now)
 
         # Enforce the deadlines, and then give the slots that became free to waiting requests.
         pools = (*self.pools.values(), *self._region_pools.values())
@@ -466,6 +475,17 @@ class Proxy:
         self.connector.dead_peers.sweep(now)
         self.reporter.sweep(now)
         runtime.publish_bytes()
+
+    def _close_on_down(self, now: float) -> None:
+        """End the requests and tunnels at servers that are down. TCP sessions have their own sweep."""
+        is_stale = now >= self._status_stale_at
+        for pool in self.pools.values():
+            pool.servers_to_close = pool.state.servers_to_close(is_status_stale=is_stale)
+
+        if any(pool.servers_to_close for pool in self.pools.values()):
+            for connection in tuple(self.connections):
+                if connection.phase in (BUSY, TUNNEL):
+                    connection.request.close_if_server_down()
 
     def _sweep_server_connections(self, now: float) -> None:
         """Close expired idle connections, or all idle ones if clients need their descriptors."""
@@ -560,6 +580,7 @@ class Proxy:
         """
         self.runtime.draining = True
         self._handover = handover
+        self._status_stale_at = min(self._status_stale_at, self.runtime.clock() + STATUS_STALE_S)
         self._tunnel_drain.stop(grace_s, self.runtime.clock())
         self._report_region()
         self._close_after_response()

@@ -645,6 +645,21 @@ class UpstreamRequest:
         else:
             self.fail("total_timeout")
 
+    def close_if_server_down(self) -> None:
+        """Apply `close_on_down`: continue as if the server had closed the connection."""
+        pool = self.pool
+        server = self.server
+        if pool is None or server is None or server.id not in pool.servers_to_close:
+            return
+
+        pool.log_closing(server)
+        if self.phase == STREAMING:
+            self.cancel("truncated")
+            self._downstream.abort(truncated=True)
+        elif self.phase == WAITING:
+            self._drop_upstream()
+            self._retry_or_fail("reset", "upstream_closed")
+
     def cancel(self, reason: str = "") -> None:
         """Cancel the request in any phase; `reason` as for `release_server`."""
         self.attempt += 1

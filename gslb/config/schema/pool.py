@@ -185,6 +185,10 @@ class PoolSection(Section):
             "how servers are checked; with `none` they always count as up; default: `{type: tcp}`"
         ),
     )
+    close_on_down: bool = Field(
+        False,
+        description="close a server's active connections when it is marked down: see docs/health.md",
+    )
     retries: Annotated[Retries, AfterValidator(_separate_retry_statuses)] = Field(
         Retries(), description="when a request is sent again, if possible to another server"
     )

@@ -336,13 +336,16 @@ class TcpSession:
     # Sweeping and closing
 
     def sweep(self, now: float) -> None:
-        """Count the bytes; end the connection if it was idle for too long."""
+        """Count the bytes; end the connection if it was idle for too long, or by `close_on_down`."""
         relay = self._relay
         if relay is None:
             return
 
         self._count_bytes(relay)
-        if relay.active:
+        if self._server is not None and self._server.id in self._pool.servers_to_close:
+            self._pool.log_closing(self._server)
+            relay.abort()
+        elif relay.active:
             relay.active = False
             self._deadline = now + self._timeouts.tunnel_s
         elif now > self._deadline:

@@ -540,3 +540,26 @@ async def test_the_pools_tunnel_timeout_ends_an_idle_connection(start, server):
     with contextlib.suppress(ConnectionError):
         assert await reader.read() == b""
     writer.close()
+
+
+async def test_close_on_down_resets_only_the_connections_of_that_server(start, server):
+    ports = [(await server()).port for _ in range(2)]
+    running = await start(replace(pool_of(ports), close_on_down=True))
+    clients = {}
+    for _ in ports:
+        reader, writer = await connect(running)
+        writer.write(b"a")
+        assert await reader.read(1) == b"a"
+        (server_id,) = running.pool.state.running.keys() - clients.keys()
+        clients[server_id] = reader, writer
+
+    states = {"web/web-1": State.DOWN, "web/web-2": State.DRAINING}
+    running.proxy.swap(World(running.plan, Status(servers=states)))
+    reader, _ = clients["web-1"]
+    with pytest.raises(ConnectionResetError):
+        await asyncio.wait_for(reader.read(), 60)
+
+    reader, writer = clients["web-2"]
+    writer.write(b"b")
+    assert await reader.read(1) == b"b"
+    writer.close()
