@@ -21,8 +21,8 @@ from typing import Any
 from gslb.admin.responses import AdminSocket
 from gslb.common.json_documents import from_json
 from gslb.errors import GslbError
+from gslb.model.listeners import ADMIN_SOCKET_PREFIX
 
-PREFIX = "gslb-"  # of the file name; clients send commands to no other socket
 MODE = 0o660
 
 
@@ -84,7 +84,7 @@ def local_path(socket_info: object) -> Path | None:
     try:
         described = from_json(AdminSocket, socket_info)
         path = Path(described.path).resolve()
-        if path.name.startswith(PREFIX) and _file_mark(str(path)) == described.mark:
+        if path.name.startswith(ADMIN_SOCKET_PREFIX) and _file_mark(str(path)) == described.mark:
             return path
     except (OSError, RuntimeError, ValueError):  # this includes a node that has no socket
         pass

@@ -14,6 +14,7 @@ from dataclasses import replace
 from gslb.http.client_address import parse_address
 from gslb.model import Address, Pool
 from gslb.model.identifiers import ServerKey
+from gslb.model.listeners import ADMIN_SOCKET_PREFIX
 
 HostPort = tuple[str, int]
 _LOOPBACK = (ipaddress.IPv4Address("127.0.0.1"), ipaddress.IPv6Address("::1"))
@@ -46,6 +47,12 @@ def is_reached(peer: HostPort, source: HostPort, listening: Collection[HostPort]
     # The kernel gives both ends of a connection within a host the same address.
     stays_here = peer[0] == source[0]
     return is_own_address(*peer, listening) or (stays_here and (anywhere, peer[1]) in listening)
+
+
+def is_admin_socket(path: str) -> bool:
+    """Whether a Unix socket is named like that of a node's admin API."""
+    _, _, name = path.rpartition("/")
+    return name.startswith(ADMIN_SOCKET_PREFIX)
 
 
 def is_loopback(host: str) -> bool:

@@ -35,6 +35,7 @@ from gslb.control.servers.responses import (
 )
 from gslb.errors import GslbError
 from gslb.model import ServerKey
+from gslb.model.server_address import server_address
 
 USAGE_STATUSES = frozenset({400, 401, 403, 422})  # HTTP statuses that mean invalid input
 SERVER_COLUMNS = (
@@ -313,7 +314,7 @@ def _name(server: ServerDetails) -> str:
 
 
 def _address(server: ServerDetails) -> str:
-    return f"{server.host}:{server.port}" if server.host else ""
+    return server_address(server.host, server.port) if server.host else ""
 
 
 def _notes(server: ServerDetails) -> list[str]:

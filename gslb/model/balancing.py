@@ -51,6 +51,7 @@ class Server:
     """One server of a pool.
 
     Attributes:
+        host: An IP address, a host name or a Unix socket: see server_address.py.
         weight: Its share of requests, in units of 1 / ``scale``.
         priority: It gets requests only while no server with a lower number is available.
         health: Its own health check, or None for that of the pool.

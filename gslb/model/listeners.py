@@ -21,6 +21,7 @@ from gslb.model.types import FilePath, HostName, Name, context_of, listen_addres
 
 UNIX = "unix:"  # the prefix of a Unix socket's address
 UNIX_PATH_BYTES_MAX = 107  # sun_path, unix(7)
+ADMIN_SOCKET_PREFIX = "gslb-"  # of its file name; commands are sent to no other socket
 CERTIFICATES_MAX = 10_000  # certificates of one listener
 NETWORKS_MAX = 1000
 # Those of Mozilla's "intermediate" configuration: only with forward secrecy, and without CBC.

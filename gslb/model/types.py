@@ -53,7 +53,7 @@ _LABEL = re.compile(r"[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?")
 TOKEN = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]{1,128}").fullmatch
 _NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?").fullmatch
 _KUBERNETES_SERVICE = re.compile(r"[a-z0-9-]{1,63}/[a-z0-9-]{1,63}(:[a-z0-9-]{1,63})?").fullmatch
-_SERVER_ID = re.compile(r"[A-Za-z0-9\[][A-Za-z0-9._:\]\[-]{0,62}").fullmatch
+SERVER_ID = re.compile(r"[A-Za-z0-9\[][A-Za-z0-9._:\]\[-]{0,62}").fullmatch
 _COUNTRY = re.compile(r"[A-Z]{2}").fullmatch
 _DOMAIN = re.compile(
     r"(?:[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z0-9-]{2,63}", re.ASCII
@@ -112,7 +112,7 @@ def host_name(text: str) -> str:
     return name
 
 
-def _server_host(text: str) -> str:
+def server_host(text: str) -> str:
     """Normalize an IP address or a host name, neither of which may have a port."""
     try:
         address = ipaddress.ip_address(text)
@@ -167,7 +167,7 @@ ServerId = Annotated[
     str,
     Hint("name"),
     fitting(
-        _SERVER_ID,
+        SERVER_ID,
         "can't be a server's id",
         f"use letters, digits, '-', '_', '.', at most {NAME_MAX}",
     ),
@@ -182,7 +182,7 @@ KubernetesService = Annotated[
     ),
 ]
 HostName = Annotated[str, AfterValidator(host_name), Hint("DNS name")]
-ServerHost = Annotated[str, AfterValidator(_server_host), Hint("IP address or host name")]
+ServerHost = Annotated[str, AfterValidator(server_host), Hint("IP address or host name")]
 
 
 # Addresses
@@ -214,7 +214,7 @@ def _published_address(text: str) -> str:
 
 def _target(text: str) -> str:
     """Normalize a region's target, which is a published address or a host name."""
-    host = _server_host(text)
+    host = server_host(text)
     return _published_address(host) if ":" in host or host.rpartition(".")[2].isdigit() else host
 
 
@@ -325,7 +325,7 @@ def url(text: str) -> str:
         normalized = str(ipaddress.ip_address(host))
         normalized = f"[{normalized}]" if ":" in normalized else normalized
     except ValueError:
-        normalized = _server_host(host)
+        normalized = server_host(host)
     default = {"http": 80, "https": 443}[scheme]
     return f"{scheme}://{normalized}" + (f":{port}" if port not in {None, default} else "")
 

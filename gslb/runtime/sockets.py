@@ -22,6 +22,7 @@ from pathlib import Path
 from gslb.admin import unix_socket
 from gslb.errors import NodeError
 from gslb.model import UNIX, Listener
+from gslb.model.listeners import ADMIN_SOCKET_PREFIX
 from gslb.model.units import host_port, split_host_port
 from gslb.runtime.handover import Inherited
 from gslb.runtime.local_addresses import local_addresses
@@ -316,7 +317,7 @@ def open_admin_socket(
     directory = Path(
         environment.get("RUNTIME_DIRECTORY", "").partition(":")[0] or state_directory
     ).absolute()
-    name = f"{unix_socket.PREFIX}{state_directory.name}.sock"
+    name = f"{ADMIN_SOCKET_PREFIX}{state_directory.name}.sock"
     path = directory / name
 
     # Reuse the socket from before a restart in place, unless its file has been deleted.

@@ -17,6 +17,7 @@ import pytest
 
 from gslb.admin import client, unix_socket
 from gslb.common.json_documents import to_json
+from gslb.model.listeners import ADMIN_SOCKET_PREFIX
 from gslb.runtime.sockets import open_unix
 from tests.support.accounts import NOBODY, as_account, gslb_as
 from tests.support.reference_proxies import nginx_at
@@ -37,7 +38,7 @@ def edge(sandbox, monkeypatch):
     monkeypatch.setenv("RUNTIME_DIRECTORY", str(folder))
     with running(sandbox.cluster(), "edge-1") as cluster:
         until(lambda: sandbox.status()["incarnation"], 20, "the edge")
-        yield sandbox, cluster, str(folder / f"{unix_socket.PREFIX}edge-1.sock")
+        yield sandbox, cluster, str(folder / f"{ADMIN_SOCKET_PREFIX}edge-1.sock")
     assert list(folder.iterdir()) == []
     shutil.rmtree(folder)
 
@@ -146,7 +147,7 @@ def test_while_a_node_is_down_another_account_can_not_take_its_orders(sandbox, m
     folder, got = Path(tempfile.mkdtemp(prefix="gslb-edge-")), []
     os.chown(folder, NOBODY, NOBODY)
     os.seteuid(NOBODY)
-    path = str(folder / f"{unix_socket.PREFIX}edge-1.sock")
+    path = str(folder / f"{ADMIN_SOCKET_PREFIX}edge-1.sock")
     sock = open_unix(path, 0o666)
     os.seteuid(0)
 

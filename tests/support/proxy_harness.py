@@ -88,6 +88,10 @@ class Backend:
         self.port = self.server.sockets[0].getsockname()[1]
         return self
 
+    async def start_unix(self, path: str) -> Backend:
+        self.server = await asyncio.start_unix_server(self._serve, path, ssl=self.tls)
+        return self
+
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.connections += 1
         self.writers.add(writer)

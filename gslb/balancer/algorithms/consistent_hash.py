@@ -35,6 +35,7 @@ from annotated_types import Ge, Le
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.balancer.selection.hashed import BalanceFactor, KeyedAlgorithm, KeyedPicker
 from gslb.model import Server
+from gslb.model.server_address import unix_path
 
 POINTS_PER_WEIGHT = 160
 POINTS_MAX = 16_777_216
@@ -110,8 +111,11 @@ class ConsistentHashPicker(KeyedPicker):
         halvings = max(0, (excess_factor - 1).bit_length())
         names: dict[bytes, int] = {}
         for server in servers:
-            host = f"[{server.host}]" if ":" in server.host else server.host
-            name = b"%b\0%d" % (host.encode(), server.port)
+            if path := unix_path(server.host):
+                name = b"%b\0" % path.encode()
+            else:
+                host = f"[{server.host}]" if ":" in server.host else server.host
+                name = b"%b\0%d" % (host.encode(), server.port)
             if name in names:
                 name += b"\0" + server.id.encode()
             names[name] = max(1, points[server.id] >> halvings)

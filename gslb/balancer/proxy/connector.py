@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from typing import Protocol
 
-from gslb.balancer.own_address import HostPort, is_reached
+from gslb.balancer.own_address import HostPort, is_admin_socket, is_reached
 from gslb.balancer.proxy.dead_peers import DeadPeerDetector
 from gslb.balancer.proxy.pool import FAULTS_APART_S, ProxyPool
 from gslb.balancer.proxy.runtime import Deadlines, Runtime
@@ -38,6 +38,7 @@ from gslb.http.socket_reader import closed_by_peer
 from gslb.http.tls.contexts import HTTP, HTTP2, client_contexts, tls_reason
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import Balancer, BuiltinLimit, Server, ServerTls
+from gslb.model.server_address import server_address, unix_path
 from gslb.model.units import host_port
 
 # A connect that takes too long checks this often whether its request can go elsewhere.
@@ -206,7 +207,7 @@ class Connector:
         """Convert a failed connect to an HTTP error, and log what an operator should know."""
         connections = dial.connections
         limit_log = self._runtime.limit_log
-        server = host_port(connections.host, connections.port)
+        server = server_address(connections.host, connections.port)
 
         if isinstance(error, TimeoutError):
             if dial.is_wanted:
@@ -247,7 +248,7 @@ class Connector:
             reason = "it closed the connection in the handshake"
         if connections.parent is not None:
             reason += f" (for the host {connections.server_name})"
-        server = host_port(connections.host, connections.port)
+        server = server_address(connections.host, connections.port)
         log.warning("server %s: no TLS connection", server, extra={"reason": reason})
 
     def _create_upstream(self, dial: _Dial) -> tuple[Upstream, Callable[[], Awaitable[None]]]:
@@ -319,6 +320,8 @@ class Connector:
             transport, _ = await loop.create_connection(
                 lambda: initial_protocol, sock=await self._connect_to_any_address(connections)
             )
+        elif path := unix_path(connections.host):
+            transport, _ = await loop.create_unix_connection(lambda: initial_protocol, path)
         else:
             transport, _ = await loop.create_connection(
                 lambda: initial_protocol, connections.host, connections.port
@@ -707,7 +710,7 @@ def refuse_admin(
         admins: The addresses of the admin APIs.
 
     Raises:
-        ConnectionRefusedError: If the connection has reached one of `admins`.
+        ConnectionRefusedError: If the connection has reached one of `admins`, or an admin socket.
     """
     if isinstance(connected, socket.socket):
         peer = connected.getpeername()
@@ -716,15 +719,21 @@ def refuse_admin(
         peer = connected.get_extra_info("peername")
         source = connected.get_extra_info("sockname")
 
-    if peer and source and is_reached(peer[:2], source[:2], admins):
+    # The owner of a server's socket could replace it with a link, so use the name of the peer.
+    if isinstance(peer, str) and is_admin_socket(peer):
+        address = peer
+    elif isinstance(peer, tuple) and source and is_reached(peer[:2], source[:2], admins):
         address = host_port(*peer[:2])
-        if not is_repeat("admin address", host, address):
-            log.error(
-                "the server %s is not used: it resolves to the admin API of a node",
-                host,
-                extra={"address": address},
-            )
-        raise ConnectionRefusedError(errno.ECONNREFUSED, "this is the admin address of a node")
+    else:
+        return
+
+    if not is_repeat("admin address", host, address):
+        log.error(
+            "the server %s is not used: it resolves to the admin API of a node",
+            host,
+            extra={"address": address},
+        )
+    raise ConnectionRefusedError(errno.ECONNREFUSED, "this is the admin address of a node")
 
 
 def has_safe_idle(connections: ServerConnections, now: float) -> bool:

@@ -33,6 +33,7 @@ from gslb.http.response_head import (
 from gslb.http.scheduler import LARGE_READ_BYTES, get_scheduler
 from gslb.http.socket_reader import LONG_READ_BYTES, SocketReader
 from gslb.model import Connections, ServerTls
+from gslb.model.server_address import network_host
 
 INTERIM_RESPONSES_MAX = 16
 
@@ -165,7 +166,7 @@ class ServerConnections:
     response. The pool survives reloads as long as the Plan has this server.
 
     Args:
-        host: The server's name or address.
+        host: The server's name, address or Unix socket.
         port: Its port.
         tls: The TLS settings; None without TLS.
         proxy_protocol: The version of the PROXY protocol, if any. A connection then belongs to one
@@ -239,7 +240,7 @@ class ServerConnections:
         self.host = host
         self.port = port
         self.tls = tls
-        self.server_name = (tls.server_name if tls is not None else "") or host
+        self.server_name = (tls.server_name if tls is not None else "") or network_host(host)
         self.parent: ServerConnections | None = None
         self.proxy_protocol = proxy_protocol
         self.reports = reports

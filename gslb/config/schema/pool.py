@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import astuple, replace
 from functools import partial
+from pathlib import PurePath
 from typing import Annotated, Any, Literal
 
 from annotated_types import Ge, Le, MaxLen
 from pydantic import AfterValidator, BeforeValidator, Field, PlainValidator, Strict, model_validator
 
+from gslb.balancer.own_address import is_admin_socket
 from gslb.balancer.request_key import parse_key
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.config.schema import plugins
@@ -33,23 +35,45 @@ from gslb.model import (
     Sticky,
     Thresholds,
 )
-from gslb.model.keys import Hint, Section, fields_of, refusal
+from gslb.model.keys import Hint, NullIs, Section, fields_of, refusal
+from gslb.model.listeners import ADMIN_SOCKET_PREFIX, UNIX_PATH_BYTES_MAX
 from gslb.model.routes import BodySize
-from gslb.model.types import PORT_MAX, TOKEN, Name, Percentage, ServerHost, ServerId
+from gslb.model.server_address import unix_path
+from gslb.model.types import PORT_MAX, SERVER_ID, TOKEN, Name, Percentage, ServerId, server_host
 from gslb.model.units import host_port
 
 SERVERS_MAX = 100_000
 WEIGHT_MAX = 10_000
 
 
+def _parse_host(text: str) -> str:
+    path = unix_path(text)
+    if path is None:
+        return server_host(text)
+    if not path.startswith("/") or "\0" in path or len(path.encode()) > UNIX_PATH_BYTES_MAX:
+        remedy = (
+            f"write an absolute path of at most {UNIX_PATH_BYTES_MAX} bytes: unix:/run/app.sock"
+        )
+        raise refusal(f"{text!r} is not a Unix socket", remedy)
+    if is_admin_socket(path):
+        remedy = f"give the socket a name that doesn't begin with {ADMIN_SOCKET_PREFIX}"
+        raise refusal(f"{text!r} may be the admin API of a node", remedy)
+    return text
+
+
 class ServerSection(Section):
     """One server."""
 
     id: ServerId | None = Field(
-        None, description="its name in status, logs and sessions; default: `host:port`"
+        None,
+        description="its name in status, logs and sessions; default: `host:port`, or the socket's name",
     )
-    host: ServerHost = Field(description="its address or host name")
-    port: Annotated[int, Ge(1), Le(PORT_MAX)] = Field(description="its port")
+    host: Annotated[
+        str, AfterValidator(_parse_host), Hint("IP address, host name or unix:path")
+    ] = Field(description="its address, host name or Unix socket")
+    port: Annotated[int, Ge(1), Le(PORT_MAX), NullIs(0)] = Field(
+        0, description="its port; required, except for a Unix socket"
+    )
     weight: Annotated[int, Ge(0), Le(WEIGHT_MAX)] = Field(
         1, description="its share of requests, relative to the others; 0: no new requests"
     )
@@ -64,9 +88,23 @@ class ServerSection(Section):
     )
     zone: Name | None = Field(None, description="its zone: see the balancer's `zone`")
 
+    @model_validator(mode="after")
+    def _has_one_address(self) -> ServerSection:
+        is_socket = unix_path(self.host) is not None
+        if not is_socket and not self.port:
+            raise refusal("'port' is missing", "add its port, such as port: 8080")
+        if is_socket and self.port:
+            raise refusal_at(("port",), "a Unix socket has no port", "remove port")
+        if is_socket and not SERVER_ID(self.name):
+            raise refusal(f"{self.name!r} can't be a server's id", "add one, such as id: app-1")
+        return self
+
     @property
     def name(self) -> str:
-        """The server's ``id``, which defaults to ``host:port``."""
+        """The server's ``id``, which defaults to ``host:port``, or to its socket's file name."""
+        if path := unix_path(self.host):
+            # An id is one segment of a URL or of an override's target, so it can't have a slash.
+            return self.id or PurePath(path).name
         return self.id or host_port(self.host, self.port)
 
     def rule(self) -> Server:

@@ -32,6 +32,7 @@ from gslb.config.validate.urls import has_front_door
 from gslb.config.validate.zones import check_aliases, check_zones, key_as_written
 from gslb.health.services.reports import STATES_MAX_BYTES, packed_bytes
 from gslb.model import UNIX, Policy, SharedBytes
+from gslb.model.server_address import server_address
 from gslb.model.units import split_host_port
 from gslb.steering.geo.ipv4_in_ipv6 import is_embedded
 
@@ -302,8 +303,10 @@ def _check_balancer(
         path: KeyPath = (*prefix, "pools", name, "servers")
         _check_unique(document, path, [server.name for server in pool.servers], "server id")
         for index, server in enumerate(pool.servers):
-            if is_own_address(server.host, server.port, own):
-                message = f"{server.name} is this balancer itself, at {server.host}:{server.port}"
+            is_own_socket = any(server.host == listen.address for listen in balancer.listen)
+            if is_own_socket or is_own_address(server.host, server.port, own):
+                address = server_address(server.host, server.port)
+                message = f"{server.name} is this balancer itself, at {address}"
                 document.add_at((*path, index), message, "write the address of a server behind it")
             elif is_own_address(server.host, server.port, admins):
                 message = (

@@ -17,6 +17,7 @@ from gslb.config.schema.routes import RouteSection
 from gslb.config.validate.hosts import serves
 from gslb.config.validate.urls import takes_all
 from gslb.health.probe_options import RESPONSE_TIMEOUT_S
+from gslb.model.server_address import server_address
 
 DETECTION_MAX_S = 120.0  # a check that detects failures later is probably a mistake
 CACHED_MAX_S = 600.0
@@ -170,7 +171,7 @@ def _note_servers(balancer: BalancerSection) -> Iterator[str]:
             if first != server.name:
                 yield (
                     f"{server.name} and {first} of the pool {name} are the same server, "
-                    f"{server.host}:{server.port}"
+                    f"{server_address(server.host, server.port)}"
                 )
         check = pool.health
         if check is None:

@@ -14,6 +14,7 @@ from gslb.control.monitors.responses import AgentStatus
 from gslb.health.haproxy_agent import AgentQuery, AgentReply, update_reply
 from gslb.health.probing.probes import ProbeTarget
 from gslb.model import Balancer, Plan, ServerKey, State
+from gslb.model.server_address import network_host
 from gslb.model.units import host_port
 from gslb.runtime.component import Component
 
@@ -59,7 +60,7 @@ class AgentMonitor(Component):
         for pool in balancer.pools.values():
             if (agent := pool.agent) is not None:
                 for server in pool.servers:
-                    url = f"http://{host_port(server.host, agent.port)}"
+                    url = f"http://{host_port(network_host(server.host), agent.port)}"
                     targets[AGENT, pool.name, server.id] = ProbeTarget(
                         AgentQuery(agent.send),
                         url,

@@ -29,6 +29,7 @@ from gslb.http.request import host_name
 from gslb.model import Balancer, HealthCheck, Plan, Pool, Server, State
 from gslb.model.identifiers import ServerKey
 from gslb.model.problems import Problem
+from gslb.model.server_address import network_host, unix_path
 from gslb.model.units import host_port
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.publisher import Publisher
@@ -387,10 +388,16 @@ def _probe_target(pool: Pool, server: Server, health: HealthCheck) -> ProbeTarge
     if tls is not None and tls.sni_from_host and isinstance(check, HttpCheck):
         check = replace(check, host=check.host or name)
         name = host_name(check.host)
-    return ProbeTarget(check, _url(pool, server, health), *times, tls, name, pool.proxy_protocol)
+
+    url = _url(pool, server, health)
+    addresses = (server.host,) if unix_path(server.host) else ()
+    return ProbeTarget(check, url, *times, tls, name, pool.proxy_protocol, addresses=addresses)
 
 
 def _url(pool: Pool, server: Server, health: HealthCheck) -> str:
     is_plain = pool.tls_to(server) is None or health.uses_other_port(server)
     scheme = "http" if is_plain else "https"
-    return health.url or f"{scheme}://{host_port(server.host, health.port or server.port)}"
+    host = network_host(server.host)
+    port = health.port or server.port
+    authority = host_port(host, port) if port else host
+    return health.url or f"{scheme}://{authority}"

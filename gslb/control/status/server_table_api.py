@@ -44,6 +44,7 @@ from gslb.control.sync.store_sync import StoreSync
 from gslb.control.traffic.latency import percentile
 from gslb.errors import ChangeRefused
 from gslb.model import NodeId, OverrideTarget, Plan, ServerKey
+from gslb.model.server_address import server_address
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.store.store import Report
@@ -188,7 +189,7 @@ class ServerTables(Component):
             yield ServerRow(
                 server.pool,
                 server.server_id,
-                f"{server.host}:{server.port}",
+                server_address(server.host, server.port),
                 server.state,
                 server.reason,
                 server.check_age_s,

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from urllib.parse import urlsplit
 
+from gslb.common.server_streams import open_connection
 from gslb.common.subprocesses import kill_process_group
 from gslb.health.check import (
     BODY_MAX_BYTES,
@@ -78,7 +79,7 @@ class ProbeTarget:
         server_name: The name that is sent (SNI) and verified; "" means the URL's host.
         proxy_protocol: "v1" or "v2" to begin each connection with a PROXY header.
         overlapping: The next probe doesn't wait for a slow one, as the target may drop packets.
-        addresses: Addresses to try in turn, instead of resolving the URL's host.
+        addresses: Addresses to try in turn, or a Unix socket, instead of resolving the URL's host.
         inverted: A success counts as a failure, and a failure as a success.
         token: Identifies the probe to one of our own regions (see http/probe_token.py).
         signature: Follows the token in an HTTP request, so that it passes access rules.
@@ -203,7 +204,7 @@ def _has_gap(transport: asyncio.BaseTransport) -> bool:
     try:
         tcp_info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_BYTES)
     except OSError:
-        # The socket has been closed.
+        # The socket has been closed, or is a Unix socket.
         return False
 
     # Linux before 5.4 doesn't report packets that arrive out of order.
@@ -223,11 +224,11 @@ async def _connect_to_any_address(
     for address in others:
         target.notes.address = address
         with contextlib.suppress(OSError):
-            return await asyncio.open_connection(address, port)
+            return await open_connection(address, port)
 
     # Only the error of the last address is passed on to the caller.
     target.notes.address = last
-    return await asyncio.open_connection(last, port)
+    return await open_connection(last, port)
 
 
 async def exchange(

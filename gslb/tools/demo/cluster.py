@@ -189,7 +189,9 @@ class Cluster:
                 )
             return [stand_in or host_port(host, url.port or 80)]
         servers = (server for pool in region.balancer.pools.values() for server in pool.servers)
-        return list(dict.fromkeys(f"{server.host}:{server.port}" for server in servers))
+        # A Unix socket has no port, and gets no sample server.
+        addresses = (f"{server.host}:{server.port}" for server in servers if server.port)
+        return list(dict.fromkeys(addresses))
 
     # Starting and stopping
 

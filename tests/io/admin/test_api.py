@@ -33,6 +33,7 @@ from gslb.control.status import dashboard_feed as page_feed
 from gslb.control.status.cluster_view import cluster_view
 from gslb.errors import ConfigError, ConfigProblem, GslbError
 from gslb.model import AdminAccess, Operator
+from gslb.model.listeners import ADMIN_SOCKET_PREFIX
 from gslb.runtime.sockets import open_unix
 from tests.support.cluster_facts import facts
 from tests.support.proxy_harness import until
@@ -141,7 +142,7 @@ async def serve(tmp_path):
 
         async def start(token=None, *, trusted=False, access=AdminAccess):
             node = Node()
-            path = str(tmp_path / f"{unix_socket.PREFIX}{next(numbers)}.sock")
+            path = str(tmp_path / f"{ADMIN_SOCKET_PREFIX}{next(numbers)}.sock")
             sock = open_unix(path, unix_socket.MODE)
             if not trusted:
                 sock.close()  # its file is still there

@@ -416,7 +416,7 @@ def test_every_mistake_is_reported_in_file_order(tmp_path):
         ("gslb.yaml", "services.www.example.com.steering[0]"),
         ("gslb.yaml", "services.api.example.org"),
         ("east.yaml", "x"),
-        ("east.yaml", "balancer.pools.web.servers[1].port"),
+        ("east.yaml", "balancer.pools.web.servers[1]"),
         ("west.yaml", "balancer.routes[1].pool"),
         ("west.yaml", "balancer.pools.web.servers[0].port"),
     ]

@@ -41,8 +41,9 @@ from gslb.http.http2.multiplexer import Multiplexer
 from gslb.http.http2.stream import StreamTransport
 from gslb.http.request_head import CHUNKED, parse_length
 from gslb.http.response_head import RESPONSE_HEAD_BYTES_MAX, UNTIL_CLOSE
+from gslb.http.socket_reader import set_socket_option
 from gslb.http.tls.contexts import HTTP2
-from gslb.model.units import host_port
+from gslb.model.server_address import server_address
 
 # Clients decide how many streams we reset. Servers close a connection after a few hundred resets
 # (CVE-2023-44487), and with it the streams of other clients. So after this many, new requests use
@@ -128,9 +129,7 @@ class ServerConnection(Multiplexer):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        transport.get_extra_info("socket").setsockopt(
-            socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS
-        )
+        set_socket_option(transport, socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS)
 
         # Close the connection if the attempt was given up in the meantime, or if the server hasn't
         # chosen HTTP/2 in the TLS handshake.
@@ -229,7 +228,7 @@ class ServerConnection(Multiplexer):
                 self._has_answered
                 and self._connections.protocol is not UpstreamProtocol.HTTP2_OPTIONAL
             ):
-                _log_missing_http2(host_port(self._connections.host, self._connections.port))
+                _log_missing_http2(server_address(self._connections.host, self._connections.port))
             self.opened.set_result(NoHttp2(errno.ECONNRESET, "the server sent no settings"))
 
         super().connection_lost(self._goaway_error or exc)

@@ -15,6 +15,7 @@ from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.sni import server_name_for
 from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.common.metrics import MIRRORED
+from gslb.common.server_streams import open_connection
 from gslb.common.telemetry import Cells, Counters
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
@@ -87,7 +88,7 @@ class Mirrors:
         name = None if tls is None else server_name_for(connections, request)
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                reader, writer = await asyncio.open_connection(
+                reader, writer = await open_connection(
                     server.host, server.port, ssl=context, server_hostname=name
                 )
                 transport = writer.transport

@@ -27,7 +27,7 @@ from gslb.http.listeners.proxy_protocol_acceptor import ProxyProtocolAcceptor
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
 from gslb.http.request import Request
 from gslb.model import AccessRule, BuiltinLimit, Listener, Plan, Server, Timeouts
-from gslb.model.units import host_port
+from gslb.model.server_address import server_address, unix_path
 
 SWEEP_INTERVAL_S = 0.25
 # An established connection is recorded like this response, and counted as a 2xx of its server.
@@ -268,14 +268,19 @@ class TcpSession:
 
         try:
             async with asyncio.timeout(timeout_s):
-                candidates = await forwarder.loop.getaddrinfo(
-                    server.host, server.port, type=socket.SOCK_STREAM
-                )
-                family, kind, protocol, _, address = candidates[0]
-                sock = socket.socket(family, kind, protocol)
-                sock.setblocking(False)
-                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                await forwarder.loop.sock_connect(sock, address)
+                if path := unix_path(server.host):
+                    sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+                    # This never waits. `sock_connect` would mistake a full backlog for a success.
+                    sock.connect(path)
+                else:
+                    candidates = await forwarder.loop.getaddrinfo(
+                        server.host, server.port, type=socket.SOCK_STREAM
+                    )
+                    family, kind, protocol, _, address = candidates[0]
+                    sock = socket.socket(family, kind, protocol)
+                    sock.setblocking(False)
+                    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    await forwarder.loop.sock_connect(sock, address)
 
                 refuse_admin(server.host, sock, forwarder.admins)
                 header = self._proxy_header()
@@ -285,7 +290,7 @@ class TcpSession:
         except TimeoutError:
             reason = "connect_timeout"
             forwarder.limit_log.reached(
-                BuiltinLimit.CONNECT_TIMEOUT, server=host_port(server.host, server.port)
+                BuiltinLimit.CONNECT_TIMEOUT, server=server_address(server.host, server.port)
             )
         except OSError:
             pass

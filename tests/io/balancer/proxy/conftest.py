@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from functools import partial
 
@@ -14,7 +15,7 @@ from aiohttp import web
 
 from gslb.balancer.proxy.proxy import Proxy
 from gslb.http.listeners.http2_connection import Http2Connection
-from gslb.model import Plan, Pool, Status, World
+from gslb.model import Plan, Pool, Server, Status, World
 from tests.support.certificates import Authority
 from tests.support.counters import local_counters
 from tests.support.frontdoor_cluster import Cluster
@@ -109,6 +110,22 @@ async def backend() -> AsyncIterator[Callable[..., Awaitable[Backend]]]:
     for server in started:
         await server.stop()
     await asyncio.sleep(0.01)
+
+
+@pytest.fixture
+async def on_socket() -> AsyncIterator[Callable[..., Awaitable[Server]]]:
+    """Starts backends on Unix sockets. `tmp_path` may be too long for them."""
+    started: list[Backend] = []
+
+    async def run(server: Backend, name: str = "a.sock") -> Server:
+        started.append(await server.start_unix(f"{folder}/{name}"))
+        return Server(name, f"unix:{folder}/{name}", 0)
+
+    with tempfile.TemporaryDirectory() as folder:
+        yield run
+        for server in started:
+            await server.stop()
+        await asyncio.sleep(0.01)
 
 
 @pytest.fixture

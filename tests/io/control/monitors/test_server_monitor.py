@@ -1,6 +1,7 @@
 """Where the health checks of a configured pool connect to."""
 
 import asyncio
+import tempfile
 
 import pytest
 
@@ -8,7 +9,7 @@ from gslb.config.compile.balancer import _compile_pool
 from gslb.control.monitors.server_monitor import server_targets
 from gslb.health.probing.prober import Prober
 from tests.support.config_files import changed, loaded
-from tests.support.proxy_harness import Backend
+from tests.support.proxy_harness import Backend, until
 
 
 @pytest.fixture
@@ -41,3 +42,28 @@ async def test_a_check_that_names_the_servers_port_connects_as_requests_do(tmp_p
     servers = f"servers: [{{host: 127.0.0.1, port: {backend.port}}}], proxy_protocol: v1"
     await probe(tmp_path, f"{servers}, health: {{type: http, port: {backend.port}}}")
     assert backend.heads[0].startswith(b"PROXY ")
+
+
+@pytest.mark.parametrize(
+    "health",
+    [
+        "{type: tcp}",
+        r"{type: tcp, send: 'GET /\r\n\r\n', expect: ok}",
+        "{type: http}",
+        "{type: exec, command: [/bin/sh, -c, 'test -S ${GSLB_HOST#unix:}']}",
+    ],
+)
+async def test_a_check_of_a_unix_socket(tmp_path, health):
+    with tempfile.TemporaryDirectory() as folder:
+        settings = f"servers: [{{host: 'unix:{folder}/a.sock'}}], health: {health}"
+        assert not (await probe(tmp_path, settings)).ok
+        server = await Backend().start_unix(f"{folder}/a.sock")
+        result = await probe(tmp_path, settings)
+        await until(lambda: not server.writers)
+        await server.stop()
+    assert result.ok, result.reason
+
+
+async def test_the_other_port_of_a_unix_socket_is_on_localhost(tmp_path, backend):
+    health = f"health: {{type: http, port: {backend.port}}}"
+    assert (await probe(tmp_path, f"servers: [{{host: 'unix:/missing'}}], {health}")).ok

@@ -31,7 +31,7 @@ from gslb.model import (
 )
 from gslb.runtime.sockets import open_socket, open_unix
 from tests.support.counters import local_counters, server_stats
-from tests.support.proxy_harness import plan_of, pool_of, until
+from tests.support.proxy_harness import Backend, plan_of, pool_of, until
 
 RESET = struct.pack("ii", 1, 0)
 
@@ -563,3 +563,18 @@ async def test_close_on_down_resets_only_the_connections_of_that_server(start, s
     writer.write(b"b")
     assert await reader.read(1) == b"b"
     writer.close()
+
+
+async def test_a_server_on_a_unix_socket(start, on_socket):
+    good = await on_socket(Backend(lambda _, reader, writer: echo(reader, writer)))
+    admin = await on_socket(Backend(), "gslb-eu-west.sock")
+    missing = replace(good, id="missing", host="unix:/missing")
+    servers = missing, admin, good
+    running = await start(replace(pool_of([], attempts=3), servers=servers))
+    data = os.urandom(4 * BULK_AFTER * READ_BYTES_MAX)
+    for _ in servers:
+        reader, writer = await connect(running)
+        writer.write(data)
+        writer.write_eof()
+        assert await reader.read() == data
+        writer.close()

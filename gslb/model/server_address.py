@@ -1,0 +1,25 @@
+"""The address of a server: a host and a port, or a Unix socket.
+
+The host of a socket is `unix:` and its path, and its port is 0. Only the configuration files can
+name one: the type `ServerHost` refuses it, and discovery yields only IP addresses.
+"""
+
+from __future__ import annotations
+
+from gslb.model.listeners import UNIX
+from gslb.model.units import host_port
+
+
+def unix_path(host: str) -> str | None:
+    """Return the path of a Unix socket, or None for any other host."""
+    return host.removeprefix(UNIX) if host.startswith(UNIX) else None
+
+
+def network_host(host: str) -> str:
+    """Return the host for TLS, for a Host header, and for other ports of the server's machine."""
+    return "localhost" if unix_path(host) else host
+
+
+def server_address(host: str, port: int) -> str:
+    """Format an address for the status and the log."""
+    return host if unix_path(host) else host_port(host, port)
