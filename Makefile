@@ -165,10 +165,12 @@ deployment: .venv/.tools  ## run the tutorial's cluster on three continents thro
 		pebble:pebble dig:bind9-dnsutils curl:curl
 	exec $(BIN)/python -m tests.lab.deployment $(DEPLOYMENT)
 
-apps: .venv/.tools  ## run git, S3, Django, etcd and a browser behind a region and the front door; APPS="--only git" runs some
+apps: .venv/.tools  ## run git, S3, Django, etcd, a browser and databases behind gslb; APPS="--only git" runs some
 	.ci/apt ip:iproute2 curl:curl git:git lighttpd:lighttpd etcd:etcd-server etcdctl:etcd-client chromium:chromium \
 		/usr/lib/python3/dist-packages/gunicorn:python3-gunicorn /usr/lib/python3/dist-packages/django:python3-django \
-		/usr/lib/python3/dist-packages/boto3:python3-boto3
+		/usr/lib/python3/dist-packages/boto3:python3-boto3 redis-server:redis-server \
+		/usr/sbin/mariadbd:mariadb-server-core mariadb:mariadb-client-core \
+		/usr/share/doc/postgresql:postgresql patroni:patroni /usr/lib/python3/dist-packages/etcd:python3-etcd
 	@# Debian has no SeaweedFS. Without it and without micromamba, S3 fails.
 	-command -v weed .cache/seaweedfs/bin/weed || micromamba create -qy -p .cache/seaweedfs -c conda-forge seaweedfs
 	PATH="$$PATH:$(CURDIR)/.cache/seaweedfs/bin" $(BIN)/python -m tests.apps $(APPS)

@@ -18,7 +18,7 @@ import traceback
 from pathlib import Path
 
 from gslb.cli.options import exit_on_signals
-from tests.apps import browser, django_form, etcd, git, s3
+from tests.apps import browser, databases, django_form, etcd, git, s3
 from tests.apps.application import Application, Entry
 from tests.support.default_cluster import (
     ALIAS,
@@ -49,6 +49,7 @@ def use_own_hosts_file(site: Site) -> None:
     hosts = site.folder / "hosts"
     lines = [
         "127.0.0.1 localhost",
+        f"{site.addresses.host(1)} balancer.example.com",  # MariaDB blocks only hosts with a name
         *(f"{site.hosts[node]} {name}" for node, name in ENTRIES.values()),
     ]
     hosts.write_text("\n".join(lines) + "\n")
@@ -98,7 +99,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--only", nargs="+", choices=APPLICATIONS, default=list(APPLICATIONS))
+    names = [*APPLICATIONS, *databases.RECIPES]
+    parser.add_argument("--only", nargs="+", choices=names, default=names)
     options = parser.parse_args()
     for variable in [name for name in os.environ if name.lower().endswith("_proxy")]:
         del os.environ[variable]
@@ -107,9 +109,14 @@ def main() -> int:
     passed = []
     for name in options.only:
         try:
-            passed += check_application(name, APPLICATIONS[name], site)
+            if name in APPLICATIONS:
+                passed += check_application(name, APPLICATIONS[name], site)
+            else:
+                databases.RECIPES[name](site, site.new_folder(name))
+                print(f"{name}: a switchover with the recipe of docs/tcp.md  ok", flush=True)
+                passed.append(True)
         except (AssertionError, OSError) as error:
-            print(f"{name:9}does not start: FAILED", *describe(error), sep="\n    ")
+            print(f"{name}: FAILED", *describe(error), sep="\n    ")
             passed.append(False)
     print(f"\n{passed.count(False)} of {len(passed)} checks failed")
     if all(passed):
