@@ -86,7 +86,7 @@ def shared_cache(request, tmp_path_factory):
 def patient_redis(monkeypatch):
     """For tests in which no Redis hangs: on a busy machine, an exchange can take longer than gslb waits for it."""
     for module in (
-        "control.quotas.redis",
+        "control.limits.redis",
         "control.sessions.records",
         "control.history.redis_messages",
     ):

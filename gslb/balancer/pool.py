@@ -201,8 +201,8 @@ class PoolState:
         self._picker.update(ready)
 
         # A new picker has to learn about the requests that are already running.
-        if is_new_algorithm and self.inflight is not None and isinstance(self._picker, KeyedPicker):
-            self._picker.share_inflight(self.inflight)
+        if is_new_algorithm and self.inflight is not None:
+            self.share_inflight(self.inflight)
         if is_new_algorithm:
             for server in pool.servers:
                 for _ in range(self._active.get(server.id, 0)):
@@ -363,12 +363,12 @@ class PoolState:
         self.inflight = counters
         for server in self.pool.servers:
             self._publish(server)
-        if isinstance(self._picker, KeyedPicker):
+        if hasattr(self._picker, "share_inflight"):
             self._picker.share_inflight(counters)
 
     def _publish(self, server: Server) -> None:
-        """Write this worker's active requests on a limited server to shared memory."""
-        if server.max_connections and self.inflight is not None:
+        """Write this worker's active requests on a server to shared memory."""
+        if self.inflight is not None:
             self.inflight.put(server.id, self._active.get(server.id, 0))
 
     # Servers that could not be reached
@@ -416,6 +416,7 @@ class PoolState:
 
         if server.max_connections:
             self._update_fullness(server_id, active)
+        if server.max_connections or self._picker_counts:
             self._publish(server)
         if self._picker_counts:
             self._picker.started(server)
@@ -434,7 +435,7 @@ class PoolState:
 
         if server_id in self._full_servers:
             self._update_fullness(server_id, active)
-        if server.max_connections:
+        if server.max_connections or self._picker_counts:
             self._publish(server)
         if self._picker_counts:
             self._picker.ended(server)

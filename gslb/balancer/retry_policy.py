@@ -22,9 +22,10 @@ from gslb.model import Retries, Server
 IDEMPOTENT = frozenset({b"GET", b"HEAD", b"OPTIONS", b"PUT", b"DELETE"})  # RFC 9110 §9.2.2
 
 ATTEMPTS_MAX = 10
-BUDGET_MIN = 3  # concurrent retries that a pool may always have (Envoy's min_retry_concurrency)
-# The same for requests whose connection was lost: a dying server may lose many at once.
-LOST_MIN = 100
+# This many retries may be in progress or have failed, however few requests a pool has. It is the
+# number of requests that a browser sends at once over HTTP/2.
+BUDGET_MIN = 100
+REFILL_PER_S = 1.0  # so that the budget of a quiet pool recovers, too
 
 # Returns the next server for a session, given the ids of the servers that were tried.
 Successor = Callable[[Collection[str]], Server | None]
@@ -35,37 +36,43 @@ def _no_successor(_tried: Collection[str]) -> None:
 
 
 class RetryBudget:
-    """Limits the concurrent retries of one worker for a pool.
+    """Limits the failed retries of one worker for a pool.
 
     Without it, a failing pool would get `attempts` times its usual load when it can least bear it.
-    `share` of the active requests may be retried, and at least BUDGET_MIN.
-
-    For requests whose connection was lost, the limit is the average number of requests on two
-    servers, and at least LOST_MIN. When a server dies, its requests are no additional load for the
-    pool.
+    Each retry is withdrawn from the budget, and each request adds `share`, as in Finagle. A retry
+    that succeeds is refunded, as in the AWS SDKs: it only moved a request from a bad server to a
+    good one.
     """
 
-    __slots__ = ("share", "taken")
+    __slots__ = ("_refilled_at", "_requests", "_spent", "share")
 
     def __init__(self, share: float) -> None:
         self.share = share
-        self.taken = 0
+        self._spent = 0.0
+        self._requests = 0
+        self._refilled_at = 0.0
 
-    def acquire(self, active: int, lost_from: int = 0) -> bool:
-        """Try to reserve a retry. If this succeeds, call `release` when the request ends.
+    def withdraw(self, requests: int, active: int, now: float) -> bool:
+        """Take one retry from the budget, and return whether there was one.
 
         Args:
-            active: The number of active requests of the pool.
-            lost_from: The number of servers in the pool, if the request's connection was lost.
+            requests: How many requests of the pool have ended so far.
+            active: How many are in progress. A full budget has a retry for each of them.
+            now: The time in seconds.
         """
-        lost_max = max(LOST_MIN, 2 * active // lost_from) if lost_from else 0
-        if self.taken >= max(BUDGET_MIN, int(self.share * active), lost_max):
+        refill = self.share * (requests - self._requests) + REFILL_PER_S * (now - self._refilled_at)
+        self._requests = requests
+        self._refilled_at = now
+        self._spent = max(0.0, self._spent - refill)
+
+        if self._spent + 1 > max(BUDGET_MIN, active):
             return False
-        self.taken += 1
+        self._spent += 1
         return True
 
-    def release(self) -> None:
-        self.taken -= 1
+    def refund(self) -> None:
+        """Return a retry that has succeeded."""
+        self._spent -= 1
 
 
 class RetryState:
@@ -78,7 +85,7 @@ class RetryState:
         successor: Finds the next server for the request's session, if it has one.
     """
 
-    __slots__ = ("attempts", "budget", "deadline", "retries", "successor", "tried")
+    __slots__ = ("attempts", "deadline", "retries", "successor", "tried")
 
     def __init__(
         self, retries: Retries, deadline: float, first: Server, successor: Successor = _no_successor
@@ -88,7 +95,6 @@ class RetryState:
         self.deadline = deadline
         self.tried: tuple[str, ...] = (first.id,)  # server ids, in the order of the tries
         self.attempts = 1  # without those that only failed to connect
-        self.budget: RetryBudget | None = None  # the budget that counts this request
 
     def other_server(self, pool: PoolState, key: bytes | int | None, now: float) -> Server | None:
         """After a failed connect, return an untried server with a free slot, if there is one."""
@@ -115,35 +121,20 @@ class RetryState:
             return False
         return len(self.tried) < ATTEMPTS_MAX and now < self.deadline
 
-    def may_retry(
-        self,
-        kind: str,
-        repeatable: bool,
-        budget: RetryBudget,
-        active: int,
-        now: float,
-        servers: int = 0,
-    ) -> bool:
-        """Whether another try is allowed. A request's first retry takes from the budget.
+    def may_retry(self, kind: str, repeatable: bool, now: float) -> bool:
+        """Whether the settings allow another try. It also needs room in the RetryBudget.
 
         Args:
             kind: How the last try failed: "connect" (nothing was sent), "reset", "timeout" or
                 "status".
             repeatable: The request is idempotent (RFC 9110 §9.2.2), and still buffered completely.
-            budget: The retry budget of the pool.
-            active: The number of active requests of the pool.
             now: The time, on the clock of `deadline`.
-            servers: The number of servers in the pool.
         """
         retries = self.retries
         if kind not in retries.on or not (repeatable or kind == "connect"):
             return False
         tries = len(self.tried) if kind == "connect" else self.attempts
-        if tries >= min(retries.attempts, ATTEMPTS_MAX) or now >= self.deadline:
-            return False
-        if self.budget is None and budget.acquire(active, servers if kind == "reset" else 0):
-            self.budget = budget
-        return self.budget is not None
+        return tries < min(retries.attempts, ATTEMPTS_MAX) and now < self.deadline
 
     def delay_s(self, kind: str, chance: float) -> float:
         """Return the wait before the next try: exponential backoff with full jitter, as at AWS.
@@ -174,9 +165,3 @@ class RetryState:
             self.tried += (server.id,)
             self.attempts += 1
         return server
-
-    def finish(self) -> None:
-        """Release the budget when the request ends, whether it succeeded or not."""
-        if self.budget is not None:
-            self.budget.release()
-            self.budget = None

@@ -18,7 +18,7 @@ LOST = 0  # tries without a complete response: refused, reset, timed out or trun
 CLIENT_ERRORS = 4
 ERRORS = 5
 TOOK_US = 6  # total time of all responses
-ACTIVE = 7  # active requests; written once a second, like the next two
+ACTIVE = 7  # active requests; written at least once a second
 # The load that the server reports, in millionths plus one; 0 if it reports none.
 CPU = 8
 MEMORY = 9

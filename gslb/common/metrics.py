@@ -66,27 +66,12 @@ def _by_name(names: Callable[[Balancer], Iterable[str]]) -> Callable[[Plan], Ite
     )
 
 
-def _per_bounded_server(plan: Plan) -> Iterable[Labels]:
-    """One series for each server with max_connections or bounded loads. Workers share these."""
-    balancer = plan.balancer
-    if balancer is None:
-        return ()
-    pools = (*balancer.pools.values(), *balancer.region_failover.pools.values())
-    return (
-        (pool.name, server.id)
-        for pool in pools
-        for server in pool.servers
-        if server.max_connections or pool.bounds_loads
-    )
-
-
 _per_bounded_pool = _by_name(
     lambda balancer: [pool.name for pool in balancer.pools.values() if pool.bounds_loads]
 )
 _per_queued_pool = _by_name(
     lambda balancer: [pool.name for pool in balancer.pools.values() if pool.queue is not None]
 )
-_per_rate_limit = _by_name(lambda balancer: balancer.limits.rates)
 _per_concurrency_limit = _by_name(lambda balancer: balancer.limits.concurrency)
 _per_adaptive_limit = _by_name(
     lambda balancer: [
@@ -418,13 +403,6 @@ _ALL = (
         _per_pool,
     ),
     Metric(
-        "gslb_server_slots_in_use",
-        "gauge",
-        "Active requests on servers with max_connections or bounded loads.",
-        ("pool", "server"),
-        each=_per_bounded_server,
-    ),
-    Metric(
         "gslb_pool_slots_in_use",
         "gauge",
         "Active requests on the usable servers of a pool with bounded loads.",
@@ -508,16 +486,9 @@ _ALL = (
     Metric(
         "gslb_limit_concurrency",
         "gauge",
-        "Current value of an adaptive concurrency limit.",
+        "The sum of the workers' parts of an adaptive concurrency limit, before `max` applies.",
         ("limit",),
         each=_per_adaptive_limit,
-    ),
-    Metric(
-        "gslb_limit_keys",
-        "gauge",
-        "Keys of a rate limit in the memory of the workers.",
-        ("limit",),
-        each=_per_rate_limit,
     ),
     Metric(
         "gslb_http_loop_lag_microseconds",
@@ -781,13 +752,6 @@ _ALL = (
         "gauge",
         "1 if the limit is currently shared through Redis, 0 if it is enforced locally.",
         ("limit",),
-    ),
-    _control(
-        "gslb_limit_quotas_total",
-        "counter",
-        "Quotas that control granted to the workers.",
-        ("limit", "source"),
-        ("node", "redis"),
     ),
     _control(
         "gslb_isolated",

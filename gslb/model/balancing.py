@@ -161,10 +161,7 @@ class Retries:
     statuses: Annotated[frozenset[int], Internal()] = frozenset()
     budget: Annotated[
         Percentage,
-        doc(
-            "the maximum number of concurrent retries, as a share of the active requests; 3 are "
-            "always allowed"
-        ),
+        doc("how many retries may fail, as a share of all requests; successful ones don't count"),
     ] = 0.2
     per_try_s: Annotated[
         ShortTime,

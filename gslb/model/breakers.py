@@ -64,6 +64,13 @@ class BreakerRule:
         DurationRange("0s", "1h"),
         doc("how long a server's share then takes to grow back; 0s: no time. Routes have no ramp"),
     ] = 10.0
+    max_open_5xx: Annotated[
+        Percentage,
+        doc(
+            "the share of a pool's healthy servers whose breakers 5xx responses may open. Routes "
+            "have no such limit"
+        ),
+    ] = 0.5
     statuses: Annotated[bool, Internal()] = True  # whether a response of 500 or more is a failure
 
     def __post_init__(self) -> None:

@@ -93,6 +93,16 @@ class BuiltinLimit(Enum):
         "balancer.limits.NAME",
         "",
     )
+    RATE_LIMIT_KEYS = (
+        "the rate limits have too many keys: the least recently used ones start anew",
+        "balancer.limits.NAME.key",
+        "",
+    )
+    RETRY_BUDGET = (
+        "too many retries of a pool have failed: further requests are not retried",
+        "balancer.pools.NAME.retries.budget",
+        "",
+    )
     WORKER_CPU = (
         "requests or handshakes wait too long for the worker's CPU time: new ones are refused",
         "balancer.workers",

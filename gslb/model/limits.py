@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 
 from annotated_types import Ge, Le
 
+from gslb.model.access import NetworkSet
 from gslb.model.keys import NullIs, doc
 from gslb.model.types import FieldName, LongTime, ShortTime
 from gslb.model.units import Share
@@ -23,7 +24,6 @@ class RateLimit:
         key: "all", "route", or a key that balancer/request_key.py supports.
         burst: The size of the token bucket: how many requests may arrive at once.
         scope: "local" if each node counts by itself, "shared" if nodes count together in Redis.
-        quota: How many requests a worker may reserve, or 0 to choose this automatically.
         prefix: The length of the IPv6 prefix that counts as one client.
         status: The HTTP status with which a request over the limit is refused.
     """
@@ -35,14 +35,18 @@ class RateLimit:
     burst: int
     algorithm: Literal["token_bucket", "sliding_window"] = "token_bucket"
     scope: Literal["local", "shared"] = "local"
-    quota: int = 0
     prefix: int = 64
     status: int = 429
+
+    @property
+    def rate(self) -> float:
+        """The requests per second."""
+        return self.count / self.period_s
 
 
 @dataclass(frozen=True, slots=True)
 class Adaptive:
-    """A concurrency limit that adapts to the latency. A node's workers share its range."""
+    """A concurrency limit that adapts to the latency."""
 
     limit_min: Annotated[int, Ge(1), Le(CONCURRENCY_MAX), doc("the lowest limit", name="min")] = 10
     limit_max: Annotated[int, Ge(1), Le(CONCURRENCY_MAX), doc("the highest limit", name="max")] = (
@@ -109,12 +113,14 @@ class Limits:
         concurrency: The concurrency limits, by name.
         for_all: The names of the limits that apply to every request.
         shedding: The settings of load shedding, or None if it is off.
+        exempt: The clients to which a limit doesn't apply, by its name.
     """
 
     rates: dict[str, RateLimit] = field(default_factory=dict)
     concurrency: dict[str, ConcurrencyLimit] = field(default_factory=dict)
     for_all: tuple[str, ...] = ()
     shedding: Shedding | None = None
+    exempt: dict[str, NetworkSet] = field(default_factory=dict)
 
     @property
     def names(self) -> tuple[str, ...]:

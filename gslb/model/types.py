@@ -16,11 +16,12 @@ from pathlib import Path
 from typing import Annotated, Any, Literal, Protocol, cast
 from urllib.parse import urlsplit
 
-from annotated_types import Ge, Le
+from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import (
     AfterValidator,
     BeforeValidator,
     PlainValidator,
+    Strict,
     StringConstraints,
     ValidationInfo,
 )
@@ -43,6 +44,7 @@ TSIG_SECRET_MIN = 16  # bytes
 WORKERS_MAX = 64
 NAME_MAX = 63
 HOST_NAME_MAX = 253
+NETWORKS_MAX = 50_000
 URL_MAX = 2048
 PATH_MAX = 1024
 
@@ -254,6 +256,7 @@ def listen_address(text: str) -> str:
 Address = Annotated[str, AfterValidator(_published_address), Hint("IP address")]
 Target = Annotated[str, AfterValidator(_target), Hint("IP address or host name")]
 Network = Annotated[str, AfterValidator(network), Hint("network or address")]
+Networks = Annotated[tuple[Network, ...], Strict(False), MinLen(1), MaxLen(NETWORKS_MAX)]
 Listen = Annotated[str, AfterValidator(listen_address), Hint("address:port")]
 
 

@@ -25,6 +25,7 @@ from gslb.control.dnssec.component import DnssecKeys
 from gslb.control.floods.component import FloodControl
 from gslb.control.history.component import History
 from gslb.control.history.event_history import EventHistory
+from gslb.control.limits.component import SharedLimits
 from gslb.control.monitors.agents import AgentMonitor
 from gslb.control.monitors.breakers import BreakerControl
 from gslb.control.monitors.capacity_share import CapacityMonitor
@@ -47,7 +48,6 @@ from gslb.control.overrides.previews import OverridePreviews
 from gslb.control.plans.component import Plans
 from gslb.control.plans.prefix_tables import PrefixTables
 from gslb.control.problems.component import ProblemList
-from gslb.control.quotas.component import Quotas
 from gslb.control.rollout.component import Reloads
 from gslb.control.rollout.config_map import ConfigMapReloads
 from gslb.control.rollout.config_versions import ConfigVersions
@@ -73,7 +73,7 @@ from gslb.model import ServerKey, ZoneUpdates
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.link import unpack
-from gslb.runtime.messages import FailedTasks, FullStatus
+from gslb.runtime.messages import FailedTasks
 from gslb.runtime.publisher import Publisher
 
 
@@ -107,9 +107,7 @@ class Components:
         self.view_changed: Signal[[]] = Signal()
 
         # Read what the previous control process has left, before Plans clears `published`.
-        last_status = context.published.get(FullStatus.__name__)
         last_totals = context.published.pop(TOTALS, None)
-        self._last_servers = unpack(last_status).status.servers if last_status else {}
 
         self.plans = Plans(context, publisher, self.plan_changed.send)
         self.store = ReportSync(context, self.plans, self.all)
@@ -178,7 +176,7 @@ class Components:
             *self._probes,
             self.breakers,
             # State that workers and nodes share
-            Quotas(context, plans, publisher),
+            SharedLimits(context, plans, publisher),
             SessionSync(context, plans, publisher),
             self.store,
             # Servers at a region node, zones at an edge
@@ -237,9 +235,7 @@ class Components:
         )
         self.leaders = LeaderMonitor(context, self.services)
         self.agents = AgentMonitor(probe)
-        self.servers = ServerMonitor(
-            publisher, self.agents, self._last_servers, probe, self._server_stats
-        )
+        self.servers = ServerMonitor(publisher, self.agents, probe, self._server_stats)
         self.capacity = CapacityMonitor(context, plans)
         self.breakers = BreakerControl(restarts, publisher, self.evidence_changed.send)
         self._name_servers = NameServerMonitor(

@@ -68,6 +68,7 @@ class Control:
             with Contained(f"the start of {type(component).__name__}"):
                 await component.prepare()
         self.evaluator.apply_weights()
+        self.evaluator.restore_servers()
 
         # The signals are connected only now, so that the components get only the last of the Plans
         # that were built during `prepare`.
@@ -106,6 +107,7 @@ class Control:
         for task in self._tasks:
             task.cancel()
         self._evaluate_soon.cancel()
+        self.evaluator.save_servers()
         await self._admin.close()
         for component in self.components.all:
             with Contained(f"the end of {type(component).__name__}"):

@@ -15,7 +15,7 @@ from dataclasses import replace
 
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, to_json
-from gslb.control.monitors.models import SavedRegions, SavedServices
+from gslb.control.monitors.models import SavedRegions, SavedServers, SavedServices
 from gslb.model import RegionStatus, State, Status
 from gslb.model.steering import Claims
 from gslb.node.components import Components
@@ -126,6 +126,8 @@ class StatusEvaluator:
         elif old.draining and not new.draining:
             emit(log, "node", node, "serving", "no longer draining", level=logging.INFO)
         self._publish(new)
+        if force or new.servers != old.servers:
+            self.save_servers()
 
     def _build_status(self, now: float) -> tuple[Status, str]:
         """Return the new Status with the old generation, and why this node drains, or ""."""
@@ -266,6 +268,19 @@ class StatusEvaluator:
         components = self._components
         if self._context.role == "edge":
             self._observe_claims(components.overrides.claims(components.claims.names))
+
+    def restore_servers(self) -> None:
+        """Load the states of a region's servers. Call this before the first Plan is applied."""
+        self._context.directory.restore(
+            "server-states",
+            lambda document: self._components.servers.restore(from_json(SavedServers, document)),
+        )
+
+    def save_servers(self) -> None:
+        """Save the states of a region's servers for the next control process."""
+        if self._context.role == "region":
+            saved = self._components.servers.saved_state()
+            self._context.directory.save("server-states", to_json(saved))
 
     def restore_last_good(self) -> None:
         """Load the last good states of regions and services, for a start without any evidence."""

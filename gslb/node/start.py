@@ -222,7 +222,10 @@ def open_node(options: NodeOptions, start: StartConfig, inherited: Inherited) ->
         workers=settings.workers,
         directory=start.directory,
         scoreboard=Scoreboard(
-            1 + len(serves), serves=serves, old_workers=inherited.old_worker_table
+            1 + len(serves),
+            serves=serves,
+            old_workers=inherited.old_worker_table,
+            rate_limits=inherited.rate_limits,
         ),
         sockets=Sockets(dns_udp, dns_tcp, http, [*admin_tcp, *admin_unix], admin_path),
         dns_listen=settings.dns_listen,

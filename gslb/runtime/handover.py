@@ -20,6 +20,7 @@ from gslb.model import UNIX
 from gslb.model.units import host_port
 from gslb.runtime.context import NodeContext
 from gslb.runtime.old_worker_table import OldWorkerTable
+from gslb.runtime.shared_memory import RateLimitMemory
 
 VARIABLE = "GSLB_HANDOVER"
 
@@ -43,6 +44,7 @@ class Inherited:
         lock: The path of the state directory, and the descriptor that locks it.
         old_workers: The process ids of the predecessor's workers, which are still serving.
         old_worker_table: The shared memory in which these workers report their connections.
+        rate_limits: The counters of the rate limits, which old and new workers share.
         dry_run: Whether this program should only check that it can start.
     """
 
@@ -50,6 +52,7 @@ class Inherited:
     lock: tuple[str, int] | None = None
     old_workers: tuple[int, ...] = ()
     old_worker_table: OldWorkerTable | None = None
+    rate_limits: RateLimitMemory | None = None
     dry_run: bool = False
 
     def has(self, kind: int, host: str, port: int) -> bool:
@@ -100,14 +103,15 @@ class Inherited:
 
 
 def descriptors(context: NodeContext) -> list[int]:
-    """Return the descriptors to hand over: the sockets, the lock and the table of old workers."""
+    """Return the descriptors to hand over: the sockets, the lock and the shared tables."""
     sockets = dict.fromkeys(sock.fileno() for sock in context.sockets.every())
-    return [*sockets, context.directory.lock, context.scoreboard.old_workers.descriptor]
+    tables = (context.scoreboard.old_workers, context.scoreboard.rate_limits)
+    return [*sockets, context.directory.lock, *(table.descriptor for table in tables)]
 
 
 def pack(context: NodeContext, old_workers: tuple[int, ...], *, dry_run: bool) -> str:
     """Return the value of the environment variable, for the successor or for a dry run."""
-    *sockets, lock, table = descriptors(context)
+    *sockets, lock, table, rate_limits = descriptors(context)
     # Other versions of gslb read these keys, too, so they must not be renamed.
     return json.dumps(
         {
@@ -116,6 +120,7 @@ def pack(context: NodeContext, old_workers: tuple[int, ...], *, dry_run: bool) -
             "lock": [str(context.directory.path), lock],
             "old_workers": list(old_workers),
             "old_worker_table": table,
+            "rate_limits": rate_limits,
             "dry_run": dry_run,
         }
     )
@@ -148,6 +153,7 @@ def unpack(environment: MutableMapping[str, str]) -> Inherited:
         table = values["old_worker_table"]
         os.set_inheritable(table, False)
         inherited.old_worker_table = OldWorkerTable(table)
+        inherited.rate_limits = RateLimitMemory(values.get("rate_limits"))
     except (ValueError, KeyError, TypeError, OSError) as error:
         raise NodeError(f"{VARIABLE} can't be used: {error}: start the node without it") from error
     return inherited

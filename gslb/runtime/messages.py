@@ -13,7 +13,7 @@ from typing import Any
 
 from gslb.balancer.breakers.outcomes import Outcome
 from gslb.balancer.failed_requests import FailureCounts
-from gslb.balancer.limits.quota import QuotaGrant, QuotaRequest
+from gslb.balancer.limits.rate import Usage
 from gslb.common.tasks import TaskFailures
 from gslb.edge.dns.floods.networks import Network
 from gslb.edge.dns.floods.report import SourceReport
@@ -179,23 +179,10 @@ class FailedRequests(Message):
 
 
 @dataclass(frozen=True, slots=True)
-class QuotaRequests(Message):
-    """A worker's quotas run low. Control replies at once with QuotaGrants, which may be empty."""
+class LimitUsage(Message):
+    """The requests that a worker has admitted under shared rate limits."""
 
-    number: int
-    requests: tuple[QuotaRequest, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class QuotaGrants(Message):
-    """Quotas for a worker.
-
-    A direct reply has the number of its QuotaRequests. Quotas that control gets from the store
-    later have another number.
-    """
-
-    number: int
-    grants: tuple[QuotaGrant, ...]
+    usage: tuple[Usage, ...]
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,6 +14,8 @@ import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from gslb.balancer.limits.table import SECRET_BYTES, SIZE_BYTES, CounterTable
+from gslb.common import linux
 from gslb.common.telemetry import MAX_SERIES
 from gslb.runtime.old_worker_table import OldWorkerTable
 
@@ -111,6 +113,22 @@ def behind(control: Row, worker: Row) -> tuple[int, int] | None:
     return None
 
 
+class RateLimitMemory:
+    """The table of a node's rate limits, in a memory file that survives a restart in place."""
+
+    def __init__(self, descriptor: int | None = None) -> None:
+        """Create a table, or map the predecessor's if it has the same layout."""
+        if descriptor is not None and os.fstat(descriptor).st_size != SIZE_BYTES:
+            os.close(descriptor)
+            descriptor = None
+        if descriptor is None:
+            descriptor = linux.memfd_create("gslb-rate-limits")
+            os.pwrite(descriptor, os.urandom(SECRET_BYTES), SIZE_BYTES - SECRET_BYTES)
+        os.set_inheritable(descriptor, False)
+        self.descriptor = descriptor
+        self.table = CounterTable(mmap.mmap(descriptor, SIZE_BYTES))
+
+
 class Scoreboard:
     """Anonymous shared memory, which lives as long as a process of the node has it mapped."""
 
@@ -120,8 +138,10 @@ class Scoreboard:
         counter_cells: int = MAX_SERIES,
         serves: Sequence[str] = (),
         old_workers: OldWorkerTable | None = None,
+        rate_limits: RateLimitMemory | None = None,
     ) -> None:
-        """`serves` has Row.serves of each worker. `old_workers` comes from the predecessor."""
+        """`serves` has Row.serves of each worker. The two tables come from the predecessor."""
+        self.rate_limits = rate_limits or RateLimitMemory()
         self.old_workers = old_workers or OldWorkerTable()
         row_cells = HEADER_CELLS + counter_cells
         self._map = mmap.mmap(-1, rows * row_cells * _CELL_BYTES)

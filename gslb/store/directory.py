@@ -40,6 +40,7 @@ ENDING_S = 10.0
 MEMORY = Path("/dev/shm")  # noqa: S108 - our folders in it have unpredictable names
 StateFileName = Literal[
     "last-good",
+    "server-states",
     "scaling",
     "discovered",
     "overrides",

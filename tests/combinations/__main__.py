@@ -4,7 +4,7 @@
 
 Every pair of the values in settings.py is either refused by `gslb check`, with file, line and remedy, or works with
 real nodes: the regions are up, and requests are served directly, through the front door, and while a region drains.
-Exits with 1 if a combination does neither.
+Each feature also keeps its promise (promises.py). Exits with 1 if a combination does neither.
 """
 
 from __future__ import annotations

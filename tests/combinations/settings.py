@@ -8,7 +8,7 @@ A new setting is one more entry in `SETTINGS`, and a line in the function that w
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +20,8 @@ Combination = Mapping[str, str]  # a value for some of SETTINGS; the others have
 WWW = "www.example.com"
 REGIONS = {"eu": "127.0.0.1", "us": "127.0.0.2"}
 EDGE = "127.0.0.3"
-PORTS = ("main", "side", "plain", "admin", "door", "door_side", "dns", "server")
+MORE_SERVERS = {"a": 200, "b": 200, "c": 200, "failing": 503}  # and the status of their responses
+PORTS = ("main", "side", "plain", "staff", "admin", "door", "door_side", "dns", "server")
 
 ROUTES: dict[str, list[dict[str, Any]]] = {
     "none": [],
@@ -68,6 +69,12 @@ POOL_OPTIONS: dict[str, dict[str, Any]] = {
     "slow_start": {"slow_start": {}, "algorithm": "least_connections"},
     "maglev": {"algorithm": "maglev"},
 }
+# The options of curl for each kind of request.
+REQUESTS = {
+    "GET": (),
+    "POST": ("--data", "posted"),
+    "chunked upload": ("--data", "x" * 70_000, "-H", "Transfer-Encoding: chunked"),
+}
 SETTINGS: dict[str, tuple[str, ...]] = {
     "listener": (
         "http", "h2c", "tls", "tls, http2", "tls 1.3 beside redirect_to_https", "client_ca", "proxy_protocol",
@@ -93,7 +100,9 @@ SETTINGS: dict[str, tuple[str, ...]] = {
     "trusted_proxies": ("no", "yes"),
     "health": ("tcp", "none", "http", "tls", "grpc"),
     "buffer": ("yes", "no"),
-    "workers": ("0", "1"),
+    "workers": ("0", "1", "4"),
+    "request": tuple(REQUESTS),
+    "change": ("reload", "restart"),
 }  # fmt: skip
 # A pair that is refused beside the first values of all other settings may be accepted beside these.
 REMEDIES: tuple[Combination, ...] = (
@@ -137,7 +146,7 @@ class Site:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.ports = {name: free_port() for name in PORTS}
+        self.ports = {name: free_port() for name in (*PORTS, *MORE_SERVERS)}
         self.authority = Authority(folder / "keys")
         regions = (
             *(f"{name}.{parent}" for name in REGIONS for parent in ("example.com", WWW)),
@@ -172,7 +181,7 @@ class Files:
     def write(self, folder: Path) -> None:
         """As JSON, which is YAML too."""
         folder.mkdir(parents=True, exist_ok=True)
-        files = {"gslb": self._cluster(), **{name: self._region(name) for name in REGIONS}}
+        files = {"gslb": self._cluster(), **{name: self.region(name) for name in REGIONS}}
         for name, content in files.items():
             (folder / f"{name}.yaml").write_text(json.dumps(content, indent=1))
 
@@ -205,6 +214,13 @@ class Files:
         }[self.chosen["listener"]]
         plain = {"address": f"{REGIONS[name]}:{ports['plain']}"}
         return [*listeners, plain] if self.chosen["url of"] == "service" else listeners
+
+    def direct_listeners(self, name: str) -> list[dict[str, Any]]:
+        """Those at which clients can ask a region for the service."""
+        unfit = {"tcp"}
+        if self.chosen["certificate"] == "regions only":  # `check` wants a listener without TLS
+            unfit |= {"tls", "redirect_to_https"}
+        return [listener for listener in self.region_listeners(name) if unfit.isdisjoint(listener)]
 
     def door_listeners(self) -> list[dict[str, Any]]:
         """Clients begin at the first one."""
@@ -267,7 +283,7 @@ class Files:
             "services": {WWW: service},
         }
 
-    def _region(self, name: str) -> dict[str, Any]:
+    def region(self, name: str) -> dict[str, Any]:
         chosen = self.chosen
         ports = self.site.ports
         address = REGIONS[name]
@@ -280,10 +296,10 @@ class Files:
             "strict_targets": chosen["strict_targets, via"] == "yes",
             "via": chosen["strict_targets, via"] == "yes",
             "routes": ROUTES[chosen["routes"]],
-            "pools": {"web": self._pool(address)},
+            "pools": {"web": self.pool(address)},
         }
         if chosen["routes"] in {"mirrored", "split"}:
-            balancer["pools"]["other"] = self._pool(address)
+            balancer["pools"]["other"] = self.pool(address)
         if chosen["trusted_proxies"] == "yes":
             balancer["trusted_proxies"] = ["127.0.0.0/8"]
         if any("tcp" in listener for listener in listeners):
@@ -310,11 +326,14 @@ class Files:
             "balancer": balancer,
         }
 
-    def _pool(self, address: str) -> dict[str, Any]:
+    def pool(self, address: str, ports: Sequence[str] = ("server",)) -> dict[str, Any]:
         chosen = self.chosen
         kind = self.chosen["pool"]
         pool: dict[str, Any] = {
-            "servers": [{"host": server_address(address, kind), "port": self.site.ports["server"]}],
+            "servers": [
+                {"host": server_address(address, kind), "port": self.site.ports[port]}
+                for port in ports
+            ],
             "health": "none"
             if chosen["health"] == "none"
             else {"type": chosen["health"], "timeout": "5s"},

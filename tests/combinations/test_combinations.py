@@ -18,6 +18,13 @@ WITH_TLS_EVERYWHERE = {
     "pool": "tls, proxy_protocol",
     "health": "tls",
     "region_failover": "redirect",
+    "request": "POST",
+}
+AS_USERS_RUN_IT = {
+    "listener": "tls, http2",
+    "sticky": "cookie",
+    "workers": "4",
+    "change": "restart",
 }
 
 
@@ -36,8 +43,11 @@ def test_every_pair_is_in_a_combination_unless_it_is_refused():
 @pytest.mark.needs("curl", "haproxy")
 @pytest.mark.e2e
 @pytest.mark.slow
-def test_a_combination_that_is_accepted_works(site):
-    files = Files(site, WITH_TLS_EVERYWHERE)
+@pytest.mark.parametrize(
+    "combination", [WITH_TLS_EVERYWHERE, AS_USERS_RUN_IT], ids=["tls", "usual"]
+)
+def test_a_combination_that_is_accepted_works(site, combination):
+    files = Files(site, combination)
     assert problems_of(files, site.folder / "checked") == []
     Trial(files).run()
 
@@ -49,4 +59,4 @@ def test_regions_serve_although_their_url_leads_to_the_redirect_to_https(site):
     """`gslb check` refuses this, but it can't see it behind a mapping of ports."""
     files = Files(site, {"listener": "redirect_to_https", "frontdoor.listen": "tls, http2"})
     assert len(problems_of(files, site.folder / "checked")) == 2
-    Trial(files).run()
+    Trial(files).serve()

@@ -12,7 +12,9 @@ from urllib.parse import urlsplit
 
 from gslb.admin.client import request_json
 from gslb.tools.demo.clients import get
-from tests.combinations.settings import EDGE, REGIONS, WWW, Files, server_address
+from tests.combinations.curl import curl_command, options_for
+from tests.combinations.promises import Promises
+from tests.combinations.settings import EDGE, MORE_SERVERS, REGIONS, WWW, Files, server_address
 from tests.support.constants import NO_PREFIX_TABLES
 from tests.support.sandbox import Sandbox, until
 
@@ -34,7 +36,8 @@ frontend server-{name}
   bind {proxied}:{server} accept-proxy
   bind {proxied_tls}:{server} accept-proxy ssl crt {folder}/server.pem alpn h2,http/1.1
   http-request return content-type application/grpc file {folder}/serving hdr grpc-status 0 if {{ path_beg /grpc. }}
-  http-request return content-type text/plain lf-string "{name} %[req.body]"
+  http-request return status 500 if {{ path_end /500 }}
+  http-request return status {status} hdr x-server {name} content-type text/plain lf-string "{name} %[req.body]"
 """
 PROXY = """\
 listen proxy-{name}
@@ -63,7 +66,10 @@ def haproxy(files: Files) -> Iterator[None]:
         placeholders = {
             key: server_address(address, kind) for key, kind in kinds.items()
         } | site.ports
-        text += SERVER.format(name=name, folder=site.folder, **placeholders)
+        text += SERVER.format(name=name, folder=site.folder, status=200, **placeholders)
+        for server, status in MORE_SERVERS.items():
+            own = placeholders | {"server": site.ports[server]}
+            text += SERVER.format(name=f"{name}-{server}", folder=site.folder, status=status, **own)
         if "behind a proxy" in files.chosen["listener"]:
             node = files.region_listeners(name)[0]["address"]
             node = (
@@ -97,7 +103,7 @@ class Client:
     def request(self, listener: dict[str, Any], body: str) -> str:
         """The last response to a GET, or with a `body` to a POST. It begins at this listener, as it wants it."""
         url = f"{'https' if 'tls' in listener else 'http'}://{WWW}/page?a=1"
-        options = _options_for(listener)
+        options = options_for(listener)
         for _ in range(REDIRECTS_MAX):
             answer, status, url = self._curl(url, *options, *(["--data", body] if body else []))
             if not url:
@@ -114,25 +120,14 @@ class Client:
         )
         if parts.port is None:  # the listener with TLS stands for port 443
             listeners = self._listeners if region is None else self._files.region_listeners(region)
-            return _options_for(next(listener for listener in listeners if "tls" in listener))
+            return options_for(next(listener for listener in listeners if "tls" in listener))
         return ["--connect-to", f"::{REGIONS[region or 'eu']}:"]
 
     def _curl(self, url: str, *options: str) -> tuple[str, str, str]:
         site = self._files.site
         done = subprocess.run(
             [
-                "curl",
-                "-sS",
-                "--noproxy",
-                "*",
-                "--max-time",
-                "60",
-                "--cacert",
-                site.authority.file,
-                "--cert",
-                site.of_all.certificate,
-                "--key",
-                site.of_all.key,
+                *curl_command(site),
                 "-b",
                 self._cookies,
                 "-c",
@@ -150,20 +145,6 @@ class Client:
         return (answer or done.stderr).strip(), status, location
 
 
-def _options_for(listener: dict[str, Any]) -> list[str]:
-    address = listener["address"]
-    options = (
-        ["--unix-socket", address[5:]]
-        if address.startswith("unix:")
-        else ["--connect-to", f"::{address}"]
-    )
-    if "proxy_protocol" in listener:
-        options.append("--haproxy-protocol")
-    if listener.get("http2") and "tls" not in listener:
-        options.append("--http2-prior-knowledge")
-    return options
-
-
 class Trial:
     """One combination with real nodes."""
 
@@ -173,20 +154,38 @@ class Trial:
 
     def run(self) -> None:
         """Raises AssertionError with what doesn't work."""
+        self.serve()
+
+        box = self._sandbox()
+        promises = Promises(self._files, box)
+        promises.write()
+        with haproxy(self._files), self._nodes(box, "eu"):
+            promises.check()
+
+    def serve(self) -> None:
+        """Only check that the whole cluster serves requests."""
+        with haproxy(self._files), self._nodes(self._sandbox(), *REGIONS, "edge-1"):
+            self._use()
+
+    def _sandbox(self) -> Sandbox:
         folder = self._site.folder / "trial"
         shutil.rmtree(folder, ignore_errors=True)
         box = Sandbox(folder, files=folder / "none")
         box.constants |= NO_PREFIX_TABLES
         self._files.write(box.config)
+        return box
+
+    @staticmethod
+    @contextlib.contextmanager
+    def _nodes(box: Sandbox, *names: str) -> Iterator[None]:
         cluster = box.cluster()
-        with haproxy(self._files):
-            try:
-                cluster.start(*REGIONS, "edge-1")
-                self._use()
-            finally:
-                for name in (*REGIONS, "edge-1"):
-                    cluster.kill(name)
-        for name in (*REGIONS, "edge-1"):
+        try:
+            cluster.start(*names)
+            yield
+        finally:
+            for name in names:
+                cluster.kill(name)
+        for name in names:
             assert "Traceback" not in (log := cluster.log_tail(name, 1000)), log
 
     def _use(self) -> None:
@@ -197,13 +196,7 @@ class Trial:
             self._expect(f"the servers of {name}", partial(self._server_states, address), {"up"})
         region = files.region_listeners("eu")
         door = files.door_listeners()
-        direct = [listener for listener in region if "tcp" not in listener]
-        if chosen["certificate"] == "regions only":  # then `check` wants a listener without TLS
-            direct = [
-                listener
-                for listener in direct
-                if "tls" not in listener and "redirect_to_https" not in listener
-            ]
+        direct = files.direct_listeners("eu")
         for listener in direct:
             self._expect_served(f"at {listener['address']}", region, listener, "eu")
         self._expect_served("through the front door", door, door[0], "eu")

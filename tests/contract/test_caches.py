@@ -11,8 +11,7 @@ import pytest
 import gslb
 from gslb.balancer.algorithms.ip_hash import octets_of
 from gslb.balancer.algorithms.round_robin import RoundRobin
-from gslb.balancer.limits.quota import QuotaSpender
-from gslb.balancer.limits.rate import KEYS_MAX, LimitKey, LocalRateLimiter, meter_of
+from gslb.balancer.limits.rate import LimitKey
 from gslb.balancer.pool import PoolState
 from gslb.balancer.sessions.session import unseal
 from gslb.balancer.sessions.stickiness import ENTRIES_MAX, StickTable
@@ -22,7 +21,7 @@ from gslb.http.client_address import ADDRESS_CHARS_MAX, client_key, parse_addres
 from gslb.http.cookies import without_cookie
 from gslb.http.request import Request
 from gslb.kubernetes.objects import _shared
-from gslb.model import Pool, RateLimit, Server, Sticky
+from gslb.model import Pool, Server, Sticky
 
 CACHE_BYTES_MAX = 32 << 20
 HEAD_BYTES = 30_000
@@ -148,18 +147,12 @@ def test_the_longest_values_fit(name):
     cache.cache_clear()
 
 
-def test_tables_of_sessions_and_limits_hold_no_long_keys():
+def test_tables_of_sessions_hold_no_long_keys():
     state = PoolState(Pool("web", (Server("a", "127.0.0.1", 1),), RoundRobin()), {})
     table = StickTable(Sticky(by="header:X-User"))
-    key = LimitKey("header:X-User", 64)
-    rule = RateLimit("each", "header:X-User", 10, 1.0, 10)
-    local = LocalRateLimiter(meter_of(rule))
-    shared = QuotaSpender(rule, 2)
-    fills = (
-        lambda n: table.find(request(b"X-User: " + long(n, 250) + b"\r\n"), state, 1),
-        lambda n: local.admit(key.of(request(b"X-User: " + long(n, 2_000) + b"\r\n"), b""), 1.0),
-        lambda n: shared.admit(key.of(request(b"X-User: " + long(n, 2_000) + b"\r\n"), b""), 1.0),
-    )
-    for fill, max_size in zip(fills, (ENTRIES_MAX, KEYS_MAX, KEYS_MAX), strict=True):
-        assert held_bytes(fill, SAMPLE) / SAMPLE * max_size < CACHE_BYTES_MAX
-    assert (table.size, len(local), len(shared)) == (SAMPLE, SAMPLE, SAMPLE)
+
+    def fill(number):
+        table.find(request(b"X-User: " + long(number, 250) + b"\r\n"), state, 1)
+
+    assert held_bytes(fill, SAMPLE) / SAMPLE * ENTRIES_MAX < CACHE_BYTES_MAX
+    assert table.size == SAMPLE

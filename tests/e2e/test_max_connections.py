@@ -44,7 +44,7 @@ def test_two_workers_share_the_places_of_a_server(sandbox):
         ]
         for client in clients:
             client.start()
-        taken = 'gslb_server_slots_in_use{pool="web",server="web-1"}'
+        taken = 'gslb_server_active_requests{pool="web",server="web-1"}'
         until(lambda: sandbox.metric(taken) >= MOST, 10, "all places taken")
         until(lambda: server.active_max >= MOST, 10, "the server has what was sent to it")
         assert sandbox.metric(taken) <= MOST + WORKERS - 1

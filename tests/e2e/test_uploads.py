@@ -40,7 +40,7 @@ def test_unfinished_uploads_leave_servers_for_others(sandbox, framing):
     only_first_server(sandbox, max_connections=MOST)
     url = f"http://127.0.0.1:{sandbox.ports['8101']}/"
     head = f"POST / HTTP/1.1\r\nHost: {HOST}\r\n{framing}\r\n\r\n".encode()
-    taken = 'gslb_server_slots_in_use{pool="web",server="web-1"}'
+    taken = 'gslb_server_active_requests{pool="web",server="web-1"}'
     limited = 'gslb_limit_reached_total{key="balancer.pools.NAME.servers.max_connections",limit="server_slots"}'
     with contextlib.ExitStack() as stack:
         server = stack.enter_context(

@@ -655,17 +655,17 @@ GUARDS = [
     ),
     Guard(
         13,
-        "gslb/balancer/limits/quota_bounds.py",
-        "if share_delay_s < delay_s:",
-        "if False:",
-        "tests/unit/balancer/limits/test_quota_bounds.py",
+        "gslb/balancer/limits/rate.py",
+        "(nodes - 1) * usage.requests",
+        "total",
+        "tests/unit/balancer/limits/test_rate.py",
     ),
     Guard(
         13,
-        "gslb/balancer/limits/quota_bounds.py",
-        "allowed, max(delay_s, allowed_delay_s)",
-        "given, delay_s",
-        "tests/unit/balancer/limits/test_quota_bounds.py",
+        "gslb/balancer/limits/rate.py",
+        "if others > 0:",
+        "if True:",
+        "tests/unit/balancer/limits/test_rate.py",
     ),
     # … and who has taken over one host can't speak for another one.
     Guard(

@@ -10,6 +10,7 @@ from tests.simulation.config_edits import remove_redis
 # As from another version, or written by hand: the checksum is right, but the content isn't.
 INVALID_CONTENTS = {
     "last-good": {"regions": ["dublin"]},
+    "server-states": {"checks": 7},
     "overrides": {"overrides": 7},
     "alerts": {"alerts": {"rule": 1}, "silences": 7},
     "scaling": {"pools": {"web": 7}},
@@ -20,6 +21,7 @@ INVALID_CONTENTS = {
 }
 REPORTED_AS_CORRUPT = {
     "last-good",
+    "server-states",
     "overrides",
     "alerts",
     "scaling",

@@ -13,7 +13,7 @@ NO_PREFIX_TABLES = {"control.plans.prefix_table_builder.TIMEOUT_S": 0}
 
 
 def constants_environment(values: Mapping[str, float]) -> dict[str, str]:
-    """What a node of the fork server needs in its environment. Names are like `control.quotas.redis.TIMEOUT_S`."""
+    """What a node of the fork server needs in its environment. Names are like `control.limits.redis.TIMEOUT_S`."""
     for name in values:
         module, _, constant = name.rpartition(".")
         assert hasattr(importlib.import_module(f"gslb.{module}"), constant), name

@@ -57,7 +57,7 @@ _LOADED = (
     "gslb.store.redis",
     "gslb.control.history.redis_messages",
     "gslb.control.sessions.records",
-    "gslb.control.quotas.redis",
+    "gslb.control.limits.redis",
     "gslb.http.tls.loader",
     "gslb.config.validate.keys",
     "prometheus_client.core",

@@ -26,6 +26,7 @@ from statistics import median
 from typing import Annotated, ClassVar
 
 from gslb.balancer.selection.algorithm import ALGORITHMS
+from gslb.balancer.selection.inflight import ALONE, InflightCounters
 from gslb.balancer.selection.weighted_sampler import WeightedSampler
 from gslb.model import Server
 from gslb.model.units import Duration, DurationRange
@@ -66,6 +67,7 @@ class PeakEwmaPicker:
 
     __slots__ = (
         "_decay_s",
+        "_inflight",
         "_now",
         "_order",
         "_penalty_s",
@@ -78,6 +80,7 @@ class PeakEwmaPicker:
 
     def __init__(self, servers: tuple[Server, ...], decay_s: float, penalty_s: float) -> None:
         self._decay_s = decay_s
+        self._inflight = ALONE
         self._penalty_s = penalty_s
         self._stale_s = STALE_DECAYS * decay_s
         self._now = -math.inf  # time of the last pick
@@ -124,7 +127,12 @@ class PeakEwmaPicker:
             cost = self._penalty_s if pending else 0.0
         elif not pending:
             cost *= math.exp((state.sampled_at - now) / self._decay_s)
+        pending += self._inflight.others(state.server.id)
         return cost * (pending * state.weight_factor + 1.0)
+
+    def share_inflight(self, counters: InflightCounters) -> None:
+        """See Picker."""
+        self._inflight = counters
 
     def started(self, server: Server) -> None:
         server_id = server.id

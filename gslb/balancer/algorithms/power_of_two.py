@@ -17,6 +17,7 @@ from typing import Annotated
 from annotated_types import Ge, Le
 
 from gslb.balancer.selection.algorithm import ALGORITHMS, PICK_TRIES_MAX
+from gslb.balancer.selection.inflight import ALONE, InflightCounters
 from gslb.balancer.selection.weighted_sampler import WeightedSampler
 from gslb.model import Server
 
@@ -27,10 +28,11 @@ DRAWS_PER_CHOICE = 4
 class PowerOfTwoPicker:
     """Picks the least loaded of a few servers that are drawn by weight."""
 
-    __slots__ = ("_active", "_candidate_count", "_choices", "_sampler", "_servers")
+    __slots__ = ("_active", "_candidate_count", "_choices", "_inflight", "_sampler", "_servers")
 
     def __init__(self, servers: tuple[Server, ...], choices: int) -> None:
         self._choices = choices
+        self._inflight = ALONE
         self._active: dict[str, int] = {}  # running requests of all servers, usable or not
         self._servers: tuple[Server, ...] = ()
         self._sampler = WeightedSampler()
@@ -52,7 +54,7 @@ class PowerOfTwoPicker:
             server = servers[sampler.sample()]
             if server is best or server.id in skip:
                 continue
-            load = active.get(server.id, 0) / server.weight
+            load = (active.get(server.id, 0) + self._inflight.others(server.id)) / server.weight
             if best is None or load < lowest_load:
                 best = server
                 lowest_load = load
@@ -60,6 +62,10 @@ class PowerOfTwoPicker:
             if not choices_left:
                 break
         return best
+
+    def share_inflight(self, counters: InflightCounters) -> None:
+        """See Picker."""
+        self._inflight = counters
 
     def started(self, server: Server) -> None:
         self._active[server.id] = self._active.get(server.id, 0) + 1

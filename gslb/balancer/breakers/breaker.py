@@ -111,6 +111,10 @@ class Breaker:
         if reason:
             self._enter_phase(BreakerPhase.OPEN, reason, now)
 
+    def close(self, reason: str, now: float) -> None:
+        """Close the breaker without a probe."""
+        self._enter_phase(BreakerPhase.CLOSED, reason, now)
+
     def tick(self, now: float) -> None:
         """Advance the time: an open breaker becomes half-open, and leases expire."""
         if self.phase is BreakerPhase.OPEN and now >= self.since_s + self._open_for_s:

@@ -21,6 +21,7 @@ GATEWAY = "gateway"
 SERVER_ERROR = "5xx"
 KINDS = (CONNECT, TIMEOUT, RESET, GATEWAY, SERVER_ERROR)
 GATEWAY_KINDS = frozenset({CONNECT, TIMEOUT, RESET, GATEWAY})  # network errors, and 502, 503 or 504
+STATUS_KINDS = frozenset({GATEWAY, SERVER_ERROR})  # the server has responded
 GATEWAY_STATUSES = frozenset({b"502", b"503", b"504"})
 PROBES_MAX = 1024  # results of probes that wait to be sent
 
@@ -131,6 +132,10 @@ class OutcomeTally:
         count.run += 1
         count.gateway_run = count.gateway_run + 1 if kind in GATEWAY_KINDS else 0
         if count.window is None or count.tripped:
+            return ""
+        if kind in STATUS_KINDS and self._rule is not None and self._rule.max_open_5xx < 1:
+            # Only control knows how many breakers are open.
+            count.uncounted += 1
             return ""
         count.tripped = count.window.add(count.uncounted, 1, 1, now)
         count.uncounted = 0

@@ -60,11 +60,19 @@ def names_of(routes: Sequence[Route]) -> list[str]:
     return names
 
 
+def _for_route(rule: BreakerRule) -> BreakerRule:
+    """Let 5xx responses open the breaker, although ALL is the only server."""
+    return replace(rule, max_open_5xx=1.0)
+
+
 def pools_of(routes: Sequence[Route]) -> dict[str, Pool]:
     """Return a pool with the single server ALL for each route that has a breaker, by name."""
     return {
         name: Pool(
-            name, (Server(ALL, "", 0),), ALGORITHMS.get("round_robin")(), breaker=route.breaker
+            name,
+            (Server(ALL, "", 0),),
+            ALGORITHMS.get("round_robin")(),
+            breaker=_for_route(route.breaker),
         )
         for name, route in zip(names_of(routes), routes, strict=True)
         if route.breaker is not None
@@ -84,7 +92,7 @@ class RouteBreaker:
         self.name = name
         self.rule = rule
         self._wake = wake
-        self.tally = OutcomeTally(name, rule)
+        self.tally = OutcomeTally(name, _for_route(rule))
         self._server = Server(ALL, "", 0)
         self._state = _CLOSED
         self._tripped_until = 0.0  # because of this worker's own count

@@ -1,13 +1,13 @@
-"""Concurrency limits: a fixed limit for the whole node, or an adaptive one per worker.
+"""Concurrency limits: a fixed or an adaptive limit for the whole node.
 
 `ConcurrencyLimiter` counts this worker's requests in a cell of shared memory, and reads the cells
-of the other workers, so a fixed limit applies to the node (docs/limits.md#concurrency-limits).
+of the other workers, so a limit applies to the node (docs/limits.md#concurrency-limits).
 
 `GradientLimit` is the adaptive limit, after Netflix's concurrency-limits (Gradient2) and Envoy's
 adaptive concurrency. At each tick, it compares the mean duration of the requests that ended since
 the last tick with the lowest such mean in the window, which is the duration without queueing. The
-square root of the limit is added as headroom for a queue. Each worker has its own limit, so the
-configured minimum and maximum are divided by the number of workers.
+square root of the limit is added as headroom for a queue. Each worker adapts its own part of the
+limit. The parts of all busy workers together are the node's limit, which any of them may use.
 """
 
 from __future__ import annotations
@@ -38,26 +38,24 @@ class GradientLimit:
 
     Args:
         adaptive: The settings. Their minimum and maximum apply to the whole node.
-        workers: The number of workers among which these are divided.
+        workers: The number of workers among which the minimum is divided.
         now: The current time, in monotonic seconds.
     """
 
     __slots__ = (
-        "_adaptive",
         "_lowest_means",
         "_part_until",
         "_peak_running",
         "_sample_count",
         "_sum_s",
+        "adaptive",
         "limit",
-        "limit_max",
         "limit_min",
     )
 
     def __init__(self, adaptive: Adaptive, workers: int, now: float) -> None:
-        self._adaptive = adaptive
+        self.adaptive = adaptive
         self.limit_min = max(1, adaptive.limit_min // workers)
-        self.limit_max = max(self.limit_min, adaptive.limit_max // workers)
         self.limit = float(self.limit_min)  # starts low and grows within seconds if latency allows
         self._sum_s = 0.0
         self._sample_count = 0
@@ -76,7 +74,7 @@ class GradientLimit:
         """Adapt the limit to the requests since the last call. Call this a few times a second."""
         if now >= self._part_until:
             self._lowest_means = [*self._lowest_means[1:], math.inf]
-            self._part_until = now + self._adaptive.window_s / PARTS
+            self._part_until = now + self.adaptive.window_s / PARTS
         if self._sample_count < SAMPLES_MIN:
             return
         mean_s = max(self._sum_s / self._sample_count, 1e-6)
@@ -86,13 +84,13 @@ class GradientLimit:
         self._peak_running = 0
         self._lowest_means[-1] = min(self._lowest_means[-1], mean_s)
         gradient = max(
-            GRADIENT_MIN, min(1.0, self._adaptive.tolerance * min(self._lowest_means) / mean_s)
+            GRADIENT_MIN, min(1.0, self.adaptive.tolerance * min(self._lowest_means) / mean_s)
         )
         target = self.limit * gradient + math.sqrt(self.limit)
         if target > self.limit and peak < self.limit / 2:
             return
         target = self.limit * (1 - SMOOTHING) + target * SMOOTHING
-        self.limit = min(max(target, float(self.limit_min)), float(self.limit_max))
+        self.limit = min(max(target, float(self.limit_min)), float(self.adaptive.limit_max))
 
 
 class ConcurrencyLimiter:
@@ -103,13 +101,14 @@ class ConcurrencyLimiter:
     Args:
         name: The name of the limit.
         limit_max: How many requests may run on the node. Ignored if there is a `gradient`.
-        gradient: The adaptive limit of this worker, if any.
+        gradient: This worker's part of an adaptive limit, if it is one.
         cells: This worker's shared memory.
         cell: The index of the counter, which is the same in every worker.
         others: The shared memory of the other workers.
+        part_cell: The index at which each worker publishes the limit of its `gradient`.
     """
 
-    __slots__ = ("_cell", "_cells", "_other_workers", "gradient", "limit_max", "name")
+    __slots__ = ("_cell", "_cells", "_other_workers", "_part_cell", "gradient", "limit_max", "name")
 
     def __init__(
         self,
@@ -119,6 +118,7 @@ class ConcurrencyLimiter:
         cells: Cells,
         cell: int,
         others: Sequence[Cells] = (),
+        part_cell: int = 0,
     ) -> None:
         self.name = name
         self.limit_max = limit_max
@@ -126,6 +126,7 @@ class ConcurrencyLimiter:
         self._cells = cells
         self._cell = cell
         self._other_workers = others
+        self._part_cell = part_cell
 
     @property
     def running(self) -> int:
@@ -144,17 +145,28 @@ class ConcurrencyLimiter:
         cells = self._cells
         cell = self._cell
         running = cells[cell]
-        limit = float(self.limit_max)
-        if self.gradient is not None:
-            limit = self.gradient.limit
-        else:
-            for other in self._other_workers:
-                running += other[cell]
+        for other in self._other_workers:
+            running += other[cell]
+        limit = self.limit_max if self.gradient is None else self._adaptive_limit(self.gradient)
         # One request may always run, so that there is something to measure.
         if running + 1 > limit * share and not (running == 0 and limit >= 1):
             return LIMIT_EXCEEDED if running + 1 > limit else SHARE_EXCEEDED
         cells[cell] += 1
         return ADMITTED
+
+    def _adaptive_limit(self, gradient: GradientLimit) -> float:
+        """Return the node's limit. An idle worker measures nothing, so its part is outdated."""
+        limit = gradient.limit
+        for other in self._other_workers:
+            if other[self._cell]:
+                limit += other[self._part_cell]
+        return min(max(limit, gradient.adaptive.limit_min), gradient.adaptive.limit_max)
+
+    def tick(self, now: float) -> None:
+        """Adapt and publish this worker's part. Call this a few times a second."""
+        if self.gradient is not None:
+            self.gradient.tick(now)
+            self._cells[self._part_cell] = int(self.gradient.limit)
 
     def leave(self, seconds: float | None) -> None:
         """End an admitted request. `seconds` is its duration, or None if it failed."""

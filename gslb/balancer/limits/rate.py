@@ -1,46 +1,38 @@
-"""A rate limit that one process counts by itself, and the keys of requests.
+"""Counts requests against a rate limit, and finds their keys.
 
-`LocalRateLimiter` is used by a node's only worker, by control for its whole node, and by a worker
-for its share of the rate while control is unavailable. Several workers share a limit through quotas
-(see `quota.py`).
+All workers of a node count in one table (`table.py`), so their number doesn't matter.
+
+A limit with `scope: shared` is counted in the same way. Afterwards, the workers report their `Usage`
+to control, which adds it up in Redis, and charges the requests of other nodes to the table. So a
+slow or missing Redis lets too many requests pass, but never refuses or delays one.
 """
 
 from __future__ import annotations
 
 import ipaddress
-from collections import OrderedDict
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from dataclasses import dataclass
 from functools import lru_cache
 from hashlib import blake2b
-from typing import Any
 
 from gslb.balancer.limits.sliding_window import SlidingWindow
+from gslb.balancer.limits.table import CounterTable
 from gslb.balancer.limits.token_bucket import TokenBucket
 from gslb.balancer.request_key import KINDS, RequestKey, parse_key
 from gslb.http.request import Request
 from gslb.model import RateLimit
 
-# The keys that one limit remembers in one process. Beyond this, the least recently used key is
-# evicted, and starts with a full bucket again. So the limit doesn't hold for a client that uses
-# more keys than this in the time that a bucket takes to fill.
-KEYS_MAX = 65_536
 KEY_BYTES_MAX = 64  # longer keys are hashed: clients can't make keys expensive
 NETWORKS_MAX = 4096  # size of the cache of `network`
+# Sums of times are rounded, the more the longer the host is up. That must not shorten a burst.
+_CLOCK_SLACK_S = 1e-5
 
 EVERYBODY = b"*"
 # The key of all requests that lack one, so that a client can't escape a limit by omitting a header.
 NOBODY = b""
 
 LIMIT_KINDS = ("all", "route", *(kind for kind in KINDS if kind != "path"), "path")
-
-# The algorithm of a rate limit. The caller keeps one state for each key.
-Meter = TokenBucket | SlidingWindow
-
-
-def meter_of(limit: RateLimit) -> Meter:
-    """Return the algorithm that `limit` names."""
-    if limit.algorithm == "sliding_window":
-        return SlidingWindow(limit.count, limit.period_s)
-    return TokenBucket(limit.count / limit.period_s, limit.burst)
 
 
 # Keys
@@ -94,58 +86,130 @@ def network(address: bytes, prefix: int) -> bytes:
 # Counting
 
 
-class LocalRateLimiter:
-    """Counts requests against a rate limit, separately for each key, within one process.
+@dataclass(slots=True)
+class Usage:
+    """Requests that a shared limit has admitted, and that Redis hasn't counted yet.
 
-    Args:
-        meter: The algorithm and its rate.
-        keys_max: How many keys are remembered. The least recently used one is evicted.
+    Attributes:
+        limit: The name of the limit.
+        counter: The name of their counter, in the table and in Redis.
+        since: The time of the first one, in monotonic seconds.
+        requests: Their number.
     """
 
-    def __init__(self, meter: Meter, keys_max: int = KEYS_MAX) -> None:
-        self.meter = meter
-        self._keys_max = keys_max
-        self._states: OrderedDict[bytes, Any] = OrderedDict()  # the most recently used last
+    limit: str
+    counter: bytes
+    since: float
+    requests: int = 0
 
-    def __len__(self) -> int:
-        return len(self._states)
 
-    def _state(self, key: bytes) -> Any:
-        return self._states.get(key, self.meter.empty_state)
+class RateCounter(ABC):
+    """Counts the requests of one rate limit in a table. `now` is in monotonic seconds.
 
-    def _store(self, key: bytes, state: Any) -> None:
-        """Store the state of a key, and evict the least recently used key if necessary."""
-        states = self._states
-        states[key] = state
-        states.move_to_end(key)
-        if len(states) > self._keys_max:
-            states.popitem(last=False)
+    Attributes:
+        on_admitted: Is called for each admitted request, with the names of the limit and of the
+            counter, and the time.
+    """
 
-    def admit(self, key: bytes, now: float) -> float:
-        """Return 0.0 if the request is admitted, and otherwise the seconds to wait. O(1)."""
-        state, wait_s = self.meter.take(self._state(key), now)
-        self._store(key, state)
+    def __init__(self, limit: RateLimit, table: CounterTable) -> None:
+        self.limit = limit
+        self.on_admitted: Callable[[str, bytes, float], None] | None = None
+        self._table = table
+
+        # With other settings, a limit has other counters, so it starts anew.
+        settings = (limit.count, limit.period_s, limit.burst, limit.algorithm, limit.key)
+        digest = blake2b(repr(settings).encode(), digest_size=4).hexdigest()
+        self._prefix = f"{limit.name}:{digest}:".encode()
+
+    @abstractmethod
+    def admit(self, key: bytes, now: float, unix_s: float) -> float:
+        """Count a request and return 0.0, or return the seconds until one is admitted. O(1)."""
+
+    @abstractmethod
+    def _used(self, slot: int, now: float) -> float:
+        """Return how many requests count against a counter."""
+
+    @abstractmethod
+    def _add(self, slot: int, requests: float, now: float) -> None:
+        """Count requests, whether there is room for them or not."""
+
+    def _admitted(self, counter: bytes, slot: int, now: float) -> None:
+        self._add(slot, 1, now)
+        if self.on_admitted is not None:
+            self.on_admitted(self.limit.name, counter, now)
+
+    def charge_others(self, usage: Usage, total: float, nodes: int, now: float) -> None:
+        """Count the requests that other nodes have admitted.
+
+        Redis isn't trusted, so each own request costs at least 1 and at most `nodes`. A node thus
+        admits at least its equal share of the limit, and at most the whole limit.
+
+        Args:
+            usage: What this node has reported to Redis.
+            total: The answer: how many requests of the region count against this counter.
+            nodes: The number of nodes in the region.
+            now: When the report was sent.
+        """
+        if not usage.counter.startswith(self._prefix):  # a reload has changed the limit
+            return
+        slot = self._table.slot(usage.counter, now)
+        others = min(total - self._used(slot, now), (nodes - 1) * usage.requests)
+        if others > 0:
+            self._add(slot, others, now)
+
+
+class _BucketCounter(RateCounter):
+    """Each key has one counter: the time at which its bucket is full again."""
+
+    def __init__(self, limit: RateLimit, table: CounterTable) -> None:
+        super().__init__(limit, table)
+        self._bucket = TokenBucket(limit.rate, limit.burst + _CLOCK_SLACK_S * limit.rate)
+
+    def admit(self, key: bytes, now: float, unix_s: float) -> float:
+        counter = self._prefix + key
+        slot = self._table.slot(counter, now)
+        _, wait_s = self._bucket.take(self._table.values[slot], now)
+        if not wait_s:
+            self._admitted(counter, slot, now)
         return wait_s
 
-    def grant(
-        self, key: bytes, want: int, minimum: int, charge: int, now: float
-    ) -> tuple[int, float]:
-        """Take tokens for a worker's quota; see `TokenBucket.grant`.
+    def _used(self, slot: int, now: float) -> float:
+        return max(0.0, self._table.values[slot] - now) * self._bucket.rate
 
-        Returns:
-            The number of tokens, and the seconds until they may be spent.
-        """
-        state, given, delay_s = self.meter.grant(self._state(key), want, minimum, charge, now)
-        self._store(key, state)
-        return given, delay_s
+    def _add(self, slot: int, requests: float, now: float) -> None:
+        # Read the value again, because another worker may have added to it in the meantime.
+        values = self._table.values
+        values[slot] = self._bucket.charge(values[slot], requests, now)
+        self._table.keep(slot, values[slot])
 
-    def preview(
-        self, key: bytes, want: int, minimum: int, charge: int, now: float
-    ) -> tuple[int, float]:
-        """Return what `grant` would, without taking any tokens."""
-        _, given, delay_s = self.meter.grant(self._state(key), want, minimum, charge, now)
-        return given, delay_s
 
-    def left(self, key: bytes, now: float) -> tuple[int, float]:
-        """Return how many requests the key has left, and the seconds until it has all again."""
-        return self.meter.left(self._state(key), now)
+class _WindowCounter(RateCounter):
+    """Each key has one counter for each window. Windows follow Unix time, as on all nodes."""
+
+    def __init__(self, limit: RateLimit, table: CounterTable) -> None:
+        super().__init__(limit, table)
+        self._window = SlidingWindow(limit.count, limit.period_s)
+
+    def admit(self, key: bytes, now: float, unix_s: float) -> float:
+        number, elapsed = divmod(unix_s / self._window.window_s, 1.0)
+        previous = self._table.get(b"%b%d:%b" % (self._prefix, number - 1, key), now)
+        counter = b"%b%d:%b" % (self._prefix, number, key)
+        slot = self._table.slot(counter, now)
+        wait_s = self._window.wait_s(previous, self._table.values[slot], elapsed)
+        if not wait_s:
+            self._admitted(counter, slot, now)
+        return wait_s
+
+    def _used(self, slot: int, now: float) -> float:
+        return self._table.values[slot]
+
+    def _add(self, slot: int, requests: float, now: float) -> None:
+        self._table.values[slot] += requests
+        self._table.keep(slot, now + 2 * self._window.window_s)
+
+
+def counter_of(limit: RateLimit, table: CounterTable) -> RateCounter:
+    """Return the algorithm that `limit` names."""
+    if limit.algorithm == "sliding_window":
+        return _WindowCounter(limit, table)
+    return _BucketCounter(limit, table)

@@ -4,9 +4,7 @@ The algorithms are in `balancer/limits/`; this module connects them to the proxy
 one `Limiter`, which holds the state of all configured limits. Each route has a `RouteLimits`, which
 checks a request against the limits that apply to that route.
 
-If several workers or nodes share a rate limit, the control process hands out its tokens in
-portions, called quotas. The `Limiter` requests quotas in the background and in batches, so no HTTP
-request waits for the control process.
+The counts are in shared memory, so each limit applies to the node as a whole.
 """
 
 from __future__ import annotations
@@ -23,25 +21,27 @@ from gslb.balancer.limits.concurrency import (
     GradientLimit,
 )
 from gslb.balancer.limits.load_shedding import CRITICAL, PRIORITIES, LoadShedder, priority_of
-from gslb.balancer.limits.quota import REQUESTS_MAX, QuotaGrant, QuotaRequest, QuotaSpender
-from gslb.balancer.limits.rate import LimitKey, LocalRateLimiter, meter_of
-from gslb.common.limit_log import LimitLog
+from gslb.balancer.limits.rate import LimitKey, Usage, counter_of
+from gslb.balancer.limits.table import CounterTable
+from gslb.balancer.proxy.runtime import Runtime
 from gslb.common.metrics import LIMITED
 from gslb.common.telemetry import Cells, Counters
 from gslb.http.own_responses import RETRY_AFTER_S
 from gslb.http.probe_token import has_token
 from gslb.http.request import Request
-from gslb.model import Balancer, BuiltinLimit, ConcurrencyLimit, Limits, RateLimit, Route
+from gslb.model import (
+    Address,
+    Balancer,
+    BuiltinLimit,
+    ConcurrencyLimit,
+    Limits,
+    NetworkSet,
+    RateLimit,
+    Route,
+)
 
-# Quota requests are collected for this time, and then sent in one message.
-FLUSH_S = 0.004
-
-# The control process counts as unreachable if it doesn't answer a message within this time.
-CONTROL_TIMEOUT_S = 1.0
-
-# Messages to the control process are numbered from 1. This number marks an empty message, which
-# only tests whether the control process answers.
-PING = 0
+# The usage of shared limits is collected for this time, and then sent to control in one message.
+FLUSH_S = 0.005
 
 # Load shedding has no name in the configuration. The metrics count its refusals under this one.
 SHEDDING = "shedding"
@@ -71,59 +71,38 @@ class Refusal(NamedTuple):
 class RateLimiter:
     """Enforces one configured rate limit in one worker.
 
-    If the node has a single worker and the limit isn't shared with other nodes, the worker sees all
-    requests and counts them exactly. Otherwise it spends quotas that the control process grants.
-
-    Args:
-        limit: The settings of the limit.
-        workers: The number of workers of the node.
-
     Attributes:
         key: Extracts the value by which requests are counted, such as the client's address.
         counter: Admits or refuses a request.
-        spender: The same object as `counter` if it spends quotas, and otherwise None.
         policy: The RateLimit-Policy header line that is sent with refusals.
     """
 
-    __slots__ = ("counter", "key", "limit", "policy", "spender")
+    __slots__ = ("counter", "key", "limit", "policy")
 
-    def __init__(self, limit: RateLimit, workers: int) -> None:
+    def __init__(self, limit: RateLimit, table: CounterTable) -> None:
         self.limit = limit
         self.key = LimitKey(limit.key, limit.prefix)
-
-        self.spender: QuotaSpender | None = None
-        self.counter: LocalRateLimiter | QuotaSpender
-        if workers > 1 or limit.scope == "shared":
-            self.spender = QuotaSpender(limit, workers)
-            self.counter = self.spender
-        else:
-            self.counter = LocalRateLimiter(meter_of(limit))
-
-        quota, window_s = self.counter.meter.quota_and_window
+        self.counter = counter_of(limit, table)
         self.policy = b'RateLimit-Policy: "%b";q=%d;w=%d\r\n' % (
             limit.name.encode(),
-            quota,
-            window_s,
+            limit.burst,
+            math.ceil(limit.burst * limit.period_s / limit.count),
         )
 
-    def refusal(self, key: bytes, wait_s: float, now: float) -> Refusal:
+    def refusal(self, wait_s: float) -> Refusal:
         """Build the response to a request that exceeds the limit.
 
         The response has Retry-After (RFC 9110 §10.2.3), and the RateLimit fields of
         draft-ietf-httpapi-ratelimit-headers-09.
 
         Args:
-            key: The value by which the request was counted.
             wait_s: How long the client has to wait until a request is admitted.
-            now: The current time, in monotonic seconds.
         """
         retry_after_s = max(1, math.ceil(wait_s))
-        remaining, _ = self.counter.left(key, now)
-        fields = b'Retry-After: %d\r\n%bRateLimit: "%b";r=%d;t=%d\r\n' % (
+        fields = b'Retry-After: %d\r\n%bRateLimit: "%b";r=0;t=%d\r\n' % (
             retry_after_s,
             self.policy,
             self.limit.name.encode(),
-            remaining,
             retry_after_s,
         )
         return Refusal(self.limit.status, "rate_limited", fields)
@@ -141,19 +120,21 @@ class RouteLimits:
         names: The names of the limits, in the order in which they are checked.
         limiter: The worker's limiter, which holds the state of these limits.
         check_overload: Whether to refuse requests while the worker is overloaded, too.
+
+    Attributes:
+        exempt: The networks to which a limit doesn't apply, by its name.
     """
 
     __slots__ = (
         "_check_overload",
         "_concurrency_limiters",
-        "_count_refusal",
-        "_flush_soon",
         "_limiter",
         "_priority",
         "_priority_header",
         "_rate_limiters",
         "_route_id",
         "_shedder",
+        "exempt",
     )
 
     def __init__(
@@ -164,6 +145,7 @@ class RouteLimits:
         self._concurrency_limiters = tuple(
             limiter.concurrency[name] for name in names if name in limiter.concurrency
         )
+        self.exempt = {name: limiter.exempt[name] for name in names if name in limiter.exempt}
 
         # Limits that count by route use this hash as their key. It is the same on every node.
         self._route_id = blake2b(repr(route).encode(), digest_size=8).hexdigest().encode()
@@ -178,17 +160,13 @@ class RouteLimits:
         if shedding is not None and shedding.header:
             self._priority_header = shedding.header.lower().encode()
 
-        # These are bound in advance to save attribute lookups while a request is checked.
-        self._count_refusal = limiter.count_refusal
-        self._flush_soon = limiter.flush_soon
-
     @property
     def needed(self) -> bool:
         """Whether a rate limit or a concurrency limit applies to the route."""
         return bool(self._rate_limiters or self._concurrency_limiters)
 
     def admit(
-        self, request: Request, trusted: bool, now: float
+        self, request: Request, client: Address, trusted: bool
     ) -> tuple[ConcurrencyLimiter, ...] | Refusal:
         """Check a request against all limits of the route.
 
@@ -197,9 +175,9 @@ class RouteLimits:
 
         Args:
             request: The request as the client sent it.
+            client: The verified address of the client, or NOBODY.
             trusted: Whether the request comes from a trusted proxy, which may raise its priority
                 with a header.
-            now: The current time, in monotonic seconds.
 
         Returns:
             A `Refusal` if the request exceeds a limit. Otherwise the concurrency limits that now
@@ -216,28 +194,34 @@ class RouteLimits:
         if priority != CRITICAL and self._check_overload and shedder.refuses(priority):
             return self._refuse(SHEDDING, Refusal(503, "overloaded", _RETRY_AFTER_FIELD))
 
-        for rate_limiter in self._rate_limiters:
-            key = rate_limiter.key.of(request, self._route_id)
-            wait_s = rate_limiter.counter.admit(key, now)
-            # Ask the control process for more tokens if the quota is running low.
-            if rate_limiter.spender is not None and rate_limiter.spender.wanted:
-                self._flush_soon()
-            if wait_s:
-                return self._refuse(rate_limiter.limit.name, rate_limiter.refusal(key, wait_s, now))
+        rate_limiters = self._rate_limiters
+        concurrency = self._concurrency_limiters
+        if self.exempt and not client.is_unspecified:
+            skipped = {name for name, networks in self.exempt.items() if client in networks}
+            rate_limiters = tuple(rate for rate in rate_limiters if rate.limit.name not in skipped)
+            concurrency = tuple(limiter for limiter in concurrency if limiter.name not in skipped)
 
-        for index, limiter in enumerate(self._concurrency_limiters):
+        runtime = self._limiter.runtime
+        for rate_limiter in rate_limiters:
+            key = rate_limiter.key.of(request, self._route_id)
+            # Not the start of the request: other workers may have counted later ones since then.
+            wait_s = rate_limiter.counter.admit(key, runtime.clock(), runtime.wall_clock())
+            if wait_s:
+                return self._refuse(rate_limiter.limit.name, rate_limiter.refusal(wait_s))
+
+        for index, limiter in enumerate(concurrency):
             exceeded = limiter.enter(shedder.shares[priority])
             if exceeded:
                 # The request won't run, so the limits that admitted it must stop counting it.
-                for earlier in self._concurrency_limiters[:index]:
+                for earlier in concurrency[:index]:
                     earlier.leave(None)
                 refusal = Refusal(503, _CONCURRENCY_REASONS[exceeded], _RETRY_AFTER_FIELD)
                 return self._refuse(limiter.name, refusal)
 
-        return self._concurrency_limiters
+        return concurrency
 
     def _refuse(self, name: str, refusal: Refusal) -> Refusal:
-        self._count_refusal(name, refusal.reason)
+        self._limiter.count_refusal(name, refusal.reason)
         return refusal
 
 
@@ -247,18 +231,11 @@ class Limiter:
     The proxy calls `configure` with each new configuration, and `tick` several times a second.
     Requests aren't checked here, but by the objects that `route_limits` and `pool_limits` return.
 
-    The limiter also requests quotas from the control process, whose answers arrive at
-    `receive_grants`. While the control process is unreachable, the worker counts by itself, with its
-    share of each rate.
-
     Args:
-        clock: Returns the current time, in monotonic seconds.
-        workers: The number of workers of the node.
+        runtime: The clocks, the event loop and the log of the worker.
         others: The counters of the other workers, in shared memory.
-        call_later: Schedules a callback, like the event loop's method of this name.
-        limit_log: The log in which refusals are reported.
-        request_quotas: Sends a message with a number and quota requests to the control process. It
-            returns False if that process is unreachable.
+        table: The counters of the node's rate limits.
+        send_usage: Reports the requests of shared limits to the control process.
 
     Attributes:
         rates: The rate limits, by name.
@@ -270,41 +247,37 @@ class Limiter:
 
     def __init__(
         self,
-        clock: Callable[[], float],
-        workers: int,
+        runtime: Runtime,
         others: Sequence[Cells],
-        call_later: Callable[..., object],
-        limit_log: LimitLog,
-        request_quotas: Callable[[int, tuple[QuotaRequest, ...]], bool],
+        table: CounterTable,
+        send_usage: Callable[[tuple[Usage, ...]], bool],
     ) -> None:
-        self._clock = clock
-        self._workers = workers
+        self.runtime = runtime
+        self._workers = len(others) + 1
         self._other_workers = others
-        self._call_later = call_later
-        self._request_quotas = request_quotas
+        self._table = table
+        self._send_usage = send_usage
         self.rates: dict[str, RateLimiter] = {}
         self.concurrency: dict[str, ConcurrencyLimiter] = {}
         self.shedder = LoadShedder(None)
-        self.limit_log = limit_log
         self.probe_tokens: Sequence[bytes] = ()
         self._limits = Limits()
 
-        # The rate limits that spend quotas, by name.
-        self._spenders: dict[str, QuotaSpender] = {}
-        self._is_flush_scheduled = False
-        self._last_message_number = 0
-        # When each unanswered message was sent to the control process, by message number.
-        self._unanswered: dict[int, float] = {}
+        # What control hasn't been told yet, by the name of the counter.
+        self._usage: dict[bytes, Usage] = {}
 
         # Each metric is a cell of shared memory. `configure` looks up the indexes of these cells.
         self._cells: Cells
         # The keys are the name of a limit and the reason for the refusal.
         self._refusal_cells: dict[tuple[str, str], int] = {}
-        self._adaptive_limit_cells: dict[str, int] = {}
-        self._key_count_cells: dict[str, int] = {}
         self._lag_cell = 0
         # The cells of concurrency limits that this process has already reset to zero.
         self._reset_cells: set[int] = set()
+
+    @property
+    def exempt(self) -> Mapping[str, NetworkSet]:
+        """The networks to which a limit doesn't apply, by its name."""
+        return self._limits.exempt
 
     # Configuration
 
@@ -313,16 +286,12 @@ class Limiter:
         old_limits = self._limits
         new_limits = balancer.limits
 
-        old_rates = self.rates
-        self.rates = {}
-        for name, limit in new_limits.rates.items():
-            if old_limits.rates.get(name) == limit:
-                self.rates[name] = old_rates[name]
-            else:
-                self.rates[name] = RateLimiter(limit, self._workers)
-        self._spenders = {
-            name: rate.spender for name, rate in self.rates.items() if rate.spender is not None
+        self.rates = {
+            name: RateLimiter(limit, self._table) for name, limit in new_limits.rates.items()
         }
+        for rate in self.rates.values():
+            if rate.limit.scope == "shared":
+                rate.counter.on_admitted = self._note_usage
 
         if old_limits.shedding != new_limits.shedding:
             self.shedder = LoadShedder(new_limits.shedding)
@@ -350,7 +319,9 @@ class Limiter:
                 previous = self.concurrency.get(name)
                 if previous is not None and old.get(name) == limit:
                     gradient = previous.gradient
-                gradient = gradient or GradientLimit(limit.adaptive, self._workers, self._clock())
+                gradient = gradient or GradientLimit(
+                    limit.adaptive, self._workers, self.runtime.clock()
+                )
 
             if cell not in self._reset_cells:
                 self._reset_cells.add(cell)
@@ -358,7 +329,13 @@ class Limiter:
                 counters.cells[cell] = 0
 
             concurrency[name] = ConcurrencyLimiter(
-                name, limit.limit_max, gradient, counters.cells, cell, self._other_workers
+                name,
+                limit.limit_max,
+                gradient,
+                counters.cells,
+                cell,
+                self._other_workers,
+                counters.index("gslb_limit_concurrency", limit=name),
             )
         self.concurrency = concurrency
 
@@ -370,14 +347,6 @@ class Limiter:
             (name, reason): counters.index("gslb_http_limited_total", limit=name, reason=reason)
             for name in names
             for reason in LIMITED
-        }
-        self._adaptive_limit_cells = {
-            name: counters.index("gslb_limit_concurrency", limit=name)
-            for name, limiter in self.concurrency.items()
-            if limiter.gradient is not None
-        }
-        self._key_count_cells = {
-            name: counters.index("gslb_limit_keys", limit=name) for name in self.rates
         }
         self._lag_cell = counters.index("gslb_http_loop_lag_microseconds")
 
@@ -412,81 +381,28 @@ class Limiter:
         """Count and log that the limit called `name` has refused a request."""
         self._cells[self._refusal_cells[name, reason]] += 1
         if name == SHEDDING:
-            self.limit_log.reached(BuiltinLimit.WORKER_CPU)
+            self.runtime.limit_log.reached(BuiltinLimit.WORKER_CPU)
         else:
-            self.limit_log.reached(BuiltinLimit.CONFIGURED_LIMIT, limit_name=name)
+            self.runtime.limit_log.reached(BuiltinLimit.CONFIGURED_LIMIT, limit_name=name)
 
-    # Quotas
+    # Shared limits
 
-    def flush_soon(self) -> None:
-        """Schedule a message with the quota requests of all limits that are low on tokens.
-
-        The message is sent after FLUSH_S. Further calls before then have no effect.
-        """
-        if not self._is_flush_scheduled:
-            self._is_flush_scheduled = True
-            self._call_later(FLUSH_S, self._flush)
+    def _note_usage(self, limit: str, counter: bytes, now: float) -> None:
+        if not self._usage:
+            self.runtime.loop.call_later(FLUSH_S, self._flush)
+        if counter not in self._usage:
+            self._usage[counter] = Usage(limit, counter, now)
+        self._usage[counter].requests += 1
 
     def _flush(self) -> None:
-        """Send the pending quota requests, or fall back to local counting if that fails."""
-        self._is_flush_scheduled = False
-        requests: list[QuotaRequest] = []
-        for spender in self._spenders.values():
-            requests += spender.take_requests(REQUESTS_MAX - len(requests))
-        if not requests:
-            return
-
-        self._last_message_number += 1
-        if not self._request_quotas(self._last_message_number, tuple(requests)):
-            self._count_locally()
-            return
-        self._unanswered[self._last_message_number] = self._clock()
-
-        # A message has a maximum size, so some quota requests may be left for the next one.
-        if any(spender.wanted for spender in self._spenders.values()):
-            self.flush_soon()
-
-    def receive_grants(self, number: int, grants: Sequence[QuotaGrant]) -> None:
-        """Handle the control process's answer to a message with quota requests.
-
-        An answer to PING shows that the control process is back, which ends local counting.
-
-        Args:
-            number: The number of the message that is answered.
-            grants: The granted quotas. Those of limits that no longer exist are ignored.
-        """
-        now = self._clock()
-        sent_at = self._unanswered.pop(number, None)
-        if sent_at is not None and number == PING:
-            for spender in self._spenders.values():
-                spender.use_shared()
-
-        for grant in grants:
-            if grant.limit in self._spenders:
-                self._spenders[grant.limit].granted(grant.key, grant.given, grant.delay_s, now)
-
-    def _count_locally(self) -> None:
-        """Count requests in this worker alone, until the control process answers again."""
-        self._unanswered.clear()
-        for spender in self._spenders.values():
-            spender.use_local()
-
-    def _check_control(self, now: float) -> None:
-        """Fall back to local counting if an answer is overdue, and ping while it lasts."""
-        if not self._spenders:
-            return
-
-        if any(now - sent_at > CONTROL_TIMEOUT_S for sent_at in self._unanswered.values()):
-            self._count_locally()
-
-        is_counting_locally = any(spender.local is not None for spender in self._spenders.values())
-        if is_counting_locally and not self._unanswered and self._request_quotas(PING, ()):
-            self._unanswered[PING] = now
+        """Report the usage. If control is unreachable, only this node has counted it."""
+        self._send_usage(tuple(self._usage.values()))
+        self._usage.clear()
 
     # Periodic work
 
     def tick(self, now: float, late_s: float) -> None:
-        """Update load shedding, adaptive limits and metrics, and check the control process.
+        """Update load shedding, adaptive limits and metrics.
 
         Args:
             now: The current time, in monotonic seconds.
@@ -494,13 +410,10 @@ class Limiter:
         """
         self.shedder.measure(late_s)
 
-        cells = self._cells
-        for name, limiter in self.concurrency.items():
-            if limiter.gradient is not None:
-                limiter.gradient.tick(now)
-                cells[self._adaptive_limit_cells[name]] = int(limiter.gradient.limit)
-        for name, rate_limiter in self.rates.items():
-            cells[self._key_count_cells[name]] = len(rate_limiter.counter)
-        cells[self._lag_cell] = int(self.shedder.lag_s * MICROSECONDS)
+        for limiter in self.concurrency.values():
+            limiter.tick(now)
+        self._cells[self._lag_cell] = int(self.shedder.lag_s * MICROSECONDS)
 
-        self._check_control(now)
+        if self._table.evictions:
+            self.runtime.limit_log.reached(BuiltinLimit.RATE_LIMIT_KEYS)
+            self._table.evictions = 0

@@ -15,7 +15,15 @@ from gslb.balancer.request_key import RequestKey, parse_key
 from gslb.balancer.retry_policy import RetryBudget
 from gslb.balancer.selection.inflight import ALL, InflightCounters
 from gslb.balancer.selection.load_report import LoadReport, parse_report
-from gslb.balancer.server_stats import LOST, NO_LOAD, TIMES_FIRST, TOOK_US, ServerCells, write_load
+from gslb.balancer.server_stats import (
+    ACTIVE,
+    LOST,
+    NO_LOAD,
+    TIMES_FIRST,
+    TOOK_US,
+    ServerCells,
+    write_load,
+)
 from gslb.balancer.sessions.stickiness import CookieStickiness, LearnedCookie, StickTable
 from gslb.common.metrics import CLASSES, LOAD_REPORTS, TIMES, UPSTREAM_ERRORS
 from gslb.common.telemetry import MICROSECONDS, TIME_SUM, Counters
@@ -140,11 +148,12 @@ class ProxyPool:
             counters: The worker's metrics, as the new Plan lays them out.
             plan: The new Plan, which has the secrets and regions for sticky sessions.
         """
-        # Share the counts of active requests with the other workers where a limit needs them.
-        cells = {
-            server.id: counters.own("gslb_server_slots_in_use", pool=pool.name, server=server.id)
+        # Share the counts of active requests with the other workers.
+        self._bind_metrics(counters)
+        cells: dict[str, int | None] = {
+            server.id: first + ACTIVE
             for server in pool.servers
-            if server.max_connections or pool.bounds_loads
+            if (first := self.servers[server.id])
         }
         if pool.bounds_loads:
             cells[ALL] = counters.own("gslb_pool_slots_in_use", pool=pool.name)
@@ -152,8 +161,8 @@ class ProxyPool:
         self.state.update(pool, status.servers, status.breakers, self.runtime.clock())
         self.state.share_inflight(self.inflight)
 
-        # A server that has come back may have old numbers in its cells.
-        self._published_servers |= connections.keys() - self.connections.keys()
+        # The cells of these servers were just written, and may need clearing later.
+        self._published_servers |= connections.keys() | self.connections.keys()
         self.connections = connections
 
         # Forget the servers that were removed.
@@ -187,7 +196,6 @@ class ProxyPool:
         self.report = self.state.report
         key_text = getattr(pool.algorithm, "key", None)
         self.key = parse_key(key_text) if key_text is not None else None
-        self._bind_metrics(counters)
 
     @property
     def slots(self) -> int:
@@ -205,6 +213,11 @@ class ProxyPool:
             in_use = self.state.active(server.id) + self.inflight.others(server.id)
             free += max(0, server.max_connections - in_use)
         return free
+
+    @property
+    def responses(self) -> int:
+        """The number of responses that this worker has sent for the pool."""
+        return sum(self.cells[cell] for cell in self.classes.values())
 
     def bind_pick(self) -> None:
         """Choose the functions behind `pick` and `ended`.

@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import cast
 
 from gslb.balancer.failed_requests import FailureCounts
+from gslb.balancer.limits.table import CounterTable, private_table
 from gslb.balancer.limits.uploads import MEMORY_DEFAULT_BYTES
 from gslb.balancer.pool import PoolState
 from gslb.balancer.proxy.connection import CLIENT_LEFT, Connection
@@ -88,8 +89,8 @@ class Proxy:
         counters: The counters of this worker.
         clock: Returns monotonic seconds.
         wall_clock: Returns Unix time, as other nodes have it.
-        workers: The number of the node's workers, which share its limits.
         others: The cells of the other workers.
+        rate_limits: The counters of the node's rate limits.
         wake: Makes another worker, by its index in `others`, call `serve_queues` soon.
         default_buffer_bytes: `buffers.memory`, if that isn't configured.
         clients: The connections of all listeners of the worker; by default, only the proxy's.
@@ -103,8 +104,8 @@ class Proxy:
         *,
         clock: Callable[[], float] = time.monotonic,
         wall_clock: Callable[[], float] = time.time,
-        workers: int = 1,
         others: Sequence[Cells] = (),
+        rate_limits: CounterTable | None = None,
         wake: Callable[[int], None] = lambda _: None,
         default_buffer_bytes: int = MEMORY_DEFAULT_BYTES,
         clients: ClientConnections | None = None,
@@ -134,15 +135,8 @@ class Proxy:
         # These are the cells of the gauges for connections, requests and tunnels.
         self._active_cells: list[int] = []
 
-        self.guard = ResourceGuard(runtime, workers)
-        self.limiter = Limiter(
-            clock,
-            workers,
-            others,
-            runtime.loop.call_later,
-            runtime.limit_log,
-            control.request_quotas,
-        )
+        self.guard = ResourceGuard(runtime, len(others) + 1)
+        self.limiter = Limiter(runtime, others, rate_limits or private_table(), control.send_usage)
         self.sessions = SessionSender(
             runtime.loop, self._stick_tables, runtime.wall_clock, control.send_sessions
         )

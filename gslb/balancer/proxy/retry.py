@@ -10,7 +10,7 @@ from gslb.balancer.proxy.runtime import Deadlines, Runtime
 from gslb.balancer.proxy.upstream import ServerConnections
 from gslb.balancer.retry_policy import RetryState, Successor
 from gslb.http import grpc
-from gslb.model import Server
+from gslb.model import BuiltinLimit, Server
 
 REFUSALS_MAX = 10  # after more refused streams, the server counts as unreachable
 
@@ -41,7 +41,7 @@ class RequestRetries:
 
     The request creates this object at its first failure, and calls `retry` after each failed try.
     `RetryState` decides whether and where to retry; this class sets the timers and counts the
-    metrics. The request must call `end` to return its share of the retry budget.
+    metrics. The request calls `answered` when a response is passed on to its client.
 
     Args:
         request: The request.
@@ -55,7 +55,16 @@ class RequestRetries:
         unread: The last server has exited without reading the request.
     """
 
-    __slots__ = ("_pool", "_refusals", "_request", "_state", "lost_at", "tried_at", "unread")
+    __slots__ = (
+        "_is_refundable",
+        "_pool",
+        "_refusals",
+        "_request",
+        "_state",
+        "lost_at",
+        "tried_at",
+        "unread",
+    )
 
     def __init__(
         self, request: RetriedRequest, pool: ProxyPool, first: Server, successor: Successor
@@ -65,6 +74,7 @@ class RequestRetries:
         self._pool = pool
         self._state = RetryState(pool.state.pool.retries, deadline, first, successor)
         self._refusals = 0
+        self._is_refundable = False  # whether the current try was taken from the budget
         self.lost_at: frozenset[str] = frozenset()
         self.tried_at = request.started
         self.unread = False
@@ -101,10 +111,10 @@ class RequestRetries:
             self._count_retry(reason)
             request.enqueue(pool)
             return True
-        usable = pool.state.usable
         # All gRPC calls are POSTs. The pool's statuses say after which ones a retry is safe.
         repeatable = request.repeatable or (kind == "status" and grpc.is_call(request.message))
-        if not self._state.may_retry(kind, repeatable, pool.budget, pool.active, now, usable):
+        self._is_refundable = self._state.may_retry(kind, repeatable, now) and self._withdraw(now)
+        if not self._is_refundable:
             if kind != "status":
                 request.release_server(reason)
             return False
@@ -117,6 +127,14 @@ class RequestRetries:
             reason,
         )
         return True
+
+    def _withdraw(self, now: float) -> bool:
+        """Take a retry from the pool's budget, or report that it is used up."""
+        pool = self._pool
+        if pool.budget.withdraw(pool.responses, pool.active, now):
+            return True
+        pool.runtime.limit_log.reached(BuiltinLimit.RETRY_BUDGET, pool=pool.name)
+        return False
 
     def after_refusal(self, connections: ServerConnections) -> None:
         """Resend a request of any method that the server has not processed (RFC 9113 §8.7)."""
@@ -198,6 +216,8 @@ class RequestRetries:
         else:
             request.enqueue(self._pool)
 
-    def end(self) -> None:
-        """Return the share of the retry budget. There will be no other try."""
-        self._state.finish()
+    def answered(self) -> None:
+        """Refund the last retry, unless its response was a failure, too."""
+        if self._is_refundable:
+            self._is_refundable = False
+            self._pool.budget.refund()

@@ -33,11 +33,12 @@ from gslb.balancer.routing.split import TrafficSplitter
 from gslb.balancer.sessions.session import ID_BYTES, Session, session_unit
 from gslb.balancer.sessions.stickiness import MOVES, NONE, STAYS, CookieStickiness, StickTable
 from gslb.errors import HttpError
+from gslb.http.client_address import NOBODY
 from gslb.http.compression import Coder, Compression, coded_head, not_modified_head
 from gslb.http.cookies import cookie_set_by, set_cookie, with_cookie, without_cookie
 from gslb.http.request import Request
 from gslb.http.response_head import ResponseHead
-from gslb.model import Balancer, HeadEdits, Route, Server
+from gslb.model import Address, Balancer, HeadEdits, Route, Server
 
 _NOT_MODIFIED = b"HTTP/1.1 304 "
 
@@ -145,6 +146,7 @@ class RouteEntry:
         # `Rules.configure` adds the reasons that don't depend on this route alone.
         self.is_screened = (
             has_timeouts
+            or any(limits.exempt for limits in (self.limits, *self.pool_limits.values()))
             or bool(self.request_limits.body_bytes_max)
             or (self.actions is not None and self.actions.has_variables)
         )
@@ -188,6 +190,7 @@ class RoutedRequest:
     Attributes:
         received: The request as the client sent it.
         request: The request as it is forwarded.
+        client: The verified address of the client if the route is screened, or else NOBODY.
         server: Its server; None if all servers are full.
         key: The value that the pool's algorithm hashes.
         inspects_response: See RouteEntry.
@@ -201,6 +204,7 @@ class RoutedRequest:
 
     __slots__ = (
         "actions",
+        "client",
         "coding",
         "compressible",
         "compression",
@@ -217,7 +221,10 @@ class RoutedRequest:
         "session",
     )
 
-    def __init__(self, entry: RouteEntry, received: Request, request: bytes) -> None:
+    def __init__(
+        self, entry: RouteEntry, received: Request, request: bytes, client: Address = NOBODY
+    ) -> None:
+        self.client = client
         self.received = received
         self.request = request
         self.pool = entry.pool
@@ -392,7 +399,14 @@ class Rules:
         return entry.pool if entry is not None else None
 
     def apply(
-        self, entry: RouteEntry, request: Request, forwarded: bytes, *, trusted: bool, now: float
+        self,
+        entry: RouteEntry,
+        request: Request,
+        forwarded: bytes,
+        *,
+        client: Address,
+        trusted: bool,
+        now: float,
     ) -> RoutedRequest | Refusal | FixedResponse | str:
         """Apply the rules of a route and its pool in their order, then pick a server.
 
@@ -400,6 +414,7 @@ class Rules:
             entry: The result of `find`.
             request: The request as the client sent it.
             forwarded: The same request as it would be forwarded, with the first part of its body.
+            client: See RoutedRequest.
             trusted: Whether a header field may raise the request's priority.
             now: Monotonic seconds.
 
@@ -412,7 +427,7 @@ class Rules:
         if route_entry is None:
             return "no_route"
 
-        routed = RoutedRequest(route_entry, request, forwarded)
+        routed = RoutedRequest(route_entry, request, forwarded, client)
         refused = self._admit(route_entry, request, routed, trusted, now)
         if refused is not None:
             # The limits that admitted the request before the refusal must stop counting it.
@@ -431,7 +446,7 @@ class Rules:
         self, entry: RouteEntry, request: Request, routed: RoutedRequest, trusted: bool, now: float
     ) -> Refusal | FixedResponse | str | None:
         """Apply the route's limits, breaker and actions. Return the refusal, if there is one."""
-        refusal = _apply_limits(entry.limits, request, routed, trusted, now)
+        refusal = _apply_limits(entry.limits, request, routed, trusted)
         if refusal is not None:
             return refusal
 
@@ -448,7 +463,7 @@ class Rules:
         # The limits of the pool come last, because a split among the actions chooses the pool.
         if entry.pool_limits:
             return _apply_limits(
-                entry.pool_limits[routed.pool.state.pool.name], request, routed, trusted, now
+                entry.pool_limits[routed.pool.state.pool.name], request, routed, trusted
             )
         return None
 
@@ -652,10 +667,10 @@ def _with_session(
 
 
 def _apply_limits(
-    limits: RouteLimits, request: Request, routed: RoutedRequest, trusted: bool, now: float
+    limits: RouteLimits, request: Request, routed: RoutedRequest, trusted: bool
 ) -> Refusal | None:
     """Return the refusal of a limit; None if all limits admit the request."""
-    admission = limits.admit(request, trusted, now)
+    admission = limits.admit(request, routed.client, trusted)
     if isinstance(admission, Refusal):
         return admission
     routed.concurrency = (*routed.concurrency, *admission)

@@ -427,7 +427,7 @@ class Stream:
         request = self.request
         if not (entry.applies_rules or request.private):
             return False
-        self._apply_rules(entry, received)
+        self._apply_rules(entry, received, self._verified(specials))
         if request.deadlines is not self._runtime:
             request.apply_route_timeout()
         return True
@@ -500,7 +500,7 @@ class Stream:
             region=self._runtime.balancer.region,
         )
 
-    def _apply_rules(self, entry: RouteEntry, received: Request) -> None:
+    def _apply_rules(self, entry: RouteEntry, received: Request, client: Address = NOBODY) -> None:
         """Apply the rules of the route and its pool, and carry out their decision."""
         request = self.request
         extras = self._make_extras()
@@ -524,7 +524,9 @@ class Stream:
         # An edge or a region passes on the fields of its client, even if its own address is among
         # the trusted proxies.
         is_trusted = self._connection.peer.trusted and extras.peer is None
-        routed = self._rules.apply(entry, received, request.message, trusted=is_trusted, now=now)
+        routed = self._rules.apply(
+            entry, received, request.message, client=client, trusted=is_trusted, now=now
+        )
         if not isinstance(routed, RoutedRequest):
             self._answer_by_rule(routed, received)
             return
@@ -791,7 +793,7 @@ class Stream:
             return False
 
         # The region of the session has failed. Serve this request here, but don't move the session.
-        request.end_retries()
+        request.retries = None
         self._rules.pick_by_session(routed, self._runtime.clock(), STAYS)
         request.message = routed.request
         request.key = routed.key
@@ -834,7 +836,7 @@ class Stream:
     def _send_to_region(self, decision: Forward | RegionRedirect) -> None:
         """Carry out the decision to forward the request or to redirect the client."""
         request = self.request
-        request.end_retries()
+        request.retries = None
 
         if isinstance(decision, Forward):
             request.message = decision.request
@@ -959,7 +961,7 @@ class Stream:
         # Save the servers that were tried for the access log, before the retries are discarded.
         if request.retries is not None and self._logger.target:
             self._logger.tried = request.retries.tried
-        request.end_retries()
+        request.retries = None
 
         extras = self.extras
         if extras is None:

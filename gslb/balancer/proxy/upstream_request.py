@@ -381,7 +381,7 @@ class UpstreamRequest:
         self.phase = STREAMING
         self.message = b""
         if self.retries is not None:
-            self.retries.end()
+            self.retries.answered()
 
     def error_received(self, data: bytes, head: ResponseHead) -> None:
         """Evaluate a status above 400: the server has failed, or may begin a connection login."""
@@ -690,9 +690,3 @@ class UpstreamRequest:
             if pool.recorder is not None:
                 pool.recorder.ended(server, reason, self._tried_at)
             self.server = None
-
-    def end_retries(self) -> None:
-        """Return the request's share of the retry budget. There will be no other try."""
-        if self.retries is not None:
-            self.retries.end()
-            self.retries = None

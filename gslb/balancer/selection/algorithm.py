@@ -29,6 +29,9 @@ class Picker(Protocol):
     The state of a server is kept by `Server.id`, and survives `update`. All methods except `update`
     are O(1) or O(log n) in the number of servers. If the class sets `ignores_load = True`, requests
     skip the calls of `started` and `ended`.
+
+    `started` and `ended` count only this worker's requests. A picker that compares loads also has a
+    method `share_inflight`, which gets the InflightCounters with those of the other workers.
     """
 
     def pick(self, key: bytes | int | None, now: float, skip: Container[str]) -> Server | None:

@@ -224,20 +224,17 @@ class KeyedPicker(ABC):
             del self._active[server_id]
         if server_id in self._usable_ids:
             self._running_total += change
-        self._publish(server_id)
+        self._publish_total()
 
-    def _publish(self, server_id: str) -> None:
-        """Share the counts of active requests with the other workers."""
+    def _publish_total(self) -> None:
         if self.inflight is not None:
-            self.inflight.put(server_id, self._active.get(server_id, 0))
             self.inflight.put(ALL, self._running_total)
 
     def share_inflight(self, counters: InflightCounters) -> None:
-        """Start sharing the counts of active requests. Overwrites those of a dead worker."""
+        """See Picker. Overwrites the total of a dead worker."""
         if self._balance_factor:
             self.inflight = counters
-            for server in self._servers:
-                self._publish(server.id)
+            self._publish_total()
 
     def configure(self, servers: tuple[Server, ...]) -> None:
         """Set all servers that have a weight, in configured order. Call `update` next."""

@@ -1,6 +1,6 @@
 """Counts the active requests of all workers of a node, in shared memory.
 
-This is used for servers with max_connections, and by algorithms with bounded loads. Each worker
+This is used for servers with max_connections, and by algorithms that compare loads. Each worker
 writes its counts, per server and in total (`ALL`), into its own cells, and reads those of the other
 workers. Workers that check at the same moment may all admit the last request, so a limit can be
 exceeded by up to workers - 1 requests.
@@ -32,6 +32,11 @@ class InflightCounters:
         self._others = others
         self._cell_by_server: Mapping[str, int] = {}  # by server id
 
+    @property
+    def has_others(self) -> bool:
+        """Whether the node has more than one worker."""
+        return bool(self._others)
+
     def update(self, index: Mapping[str, int]) -> None:
         """Set the index of each server's cell. Only the pool writes to these cells."""
         self._cell_by_server = index
@@ -48,7 +53,10 @@ class InflightCounters:
 
     def sum_others(self, cell: int) -> int:
         """Return the sum of this cell over the other workers."""
-        return sum(cells[cell] for cells in self._others)
+        total = 0
+        for cells in self._others:
+            total += cells[cell]
+        return total
 
     def least_other(self, cell: int) -> int:
         """Return the lowest non-zero value of this cell in the other workers, or 0."""
@@ -70,3 +78,6 @@ class InflightCounters:
         """Return the number of the other workers' active requests on the server."""
         index = self._cell_by_server.get(server_id)
         return self.sum_others(index) if index is not None else 0
+
+
+ALONE = InflightCounters([], ())  # for a picker until `share_inflight` is called

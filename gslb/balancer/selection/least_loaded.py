@@ -1,7 +1,6 @@
 """The picker of `least_connections`, which works like `least_conn` in nginx.
 
-It picks the server with the fewest active requests per unit of weight. Only the requests of this
-worker are counted.
+It picks the server with the fewest active requests per unit of weight.
 
 Servers of equal load take turns by weight: among idle servers, one of weight 3 is picked three
 times as often as one of weight 1. So light servers get their share even while there are fewer
@@ -14,19 +13,26 @@ several requests in a row.
 All servers are in one heap, by load and deadline. A request that starts or ends adds a new entry
 for its server, and the old entry is dropped when it reaches the top, so no operation looks at all
 servers. The loads are correctly rounded quotients, so equal fractions are equal floats.
+
+The requests of other workers are read from shared memory before each pick: for REFRESH_MAX servers
+in turn, and for the one that would be picked. So in a larger pool, it takes a few picks to notice
+that a server has become less busy.
 """
 
 from __future__ import annotations
 
 import heapq
-from collections.abc import Container
+from collections.abc import Container, Iterator
+from itertools import cycle, islice
 
 from gslb.balancer.selection.algorithm import PICK_TRIES_MAX
+from gslb.balancer.selection.inflight import ALONE, InflightCounters
 from gslb.model import Server
 
 # Outdated entries are dropped when they come to the top of the heap, or all at once if there are
 # more than this.
 OUTDATED_MAX = 1024
+REFRESH_MAX = 16
 
 # A server's load, its deadline, its position in the pool, and the server. Each request creates
 # two entries, so this is a plain tuple.
@@ -36,16 +42,40 @@ _Entry = tuple[float, float, int, Server]
 class LeastLoadedPicker:
     """Picks the server with the fewest active requests per unit of weight."""
 
-    __slots__ = ("_active", "_entries", "_heap", "_now")
+    __slots__ = ("_active", "_entries", "_heap", "_inflight", "_now", "_others", "_refresh_order")
 
     def __init__(self, servers: tuple[Server, ...]) -> None:
         self._active: dict[str, int] = {}  # running requests of all servers, usable or not
         self._entries: dict[str, _Entry] = {}  # the valid entries, of the usable servers
         self._heap: list[_Entry] = []
         self._now = 0.0  # the latest deadline that was met
+        self._inflight = ALONE
+        self._others: dict[str, int] = {}  # the requests of other workers, as in the entries
+        self._refresh_order: Iterator[str] = iter(())
         self.update(servers)
 
     def pick(self, key: bytes | int | None, now: float, skip: Container[str]) -> Server | None:
+        if not self._inflight.has_others:
+            return self._least_loaded(skip)
+
+        for server_id in islice(self._refresh_order, min(len(self._entries), REFRESH_MAX)):
+            self._refresh(server_id)
+        for _ in range(PICK_TRIES_MAX):
+            server = self._least_loaded(skip)
+            if server is None or not self._refresh(server.id):
+                break
+        return server
+
+    def _refresh(self, server_id: str) -> bool:
+        """Read the other workers' requests on a usable server. Return whether they have changed."""
+        others = self._inflight.others(server_id)
+        if others == self._others[server_id]:
+            return False
+        self._others[server_id] = others
+        self._update_load(server_id)
+        return True
+
+    def _least_loaded(self, skip: Container[str]) -> Server | None:
         heap = self._heap
         entries = self._entries
         while heap:
@@ -74,6 +104,10 @@ class LeastLoadedPicker:
             heapq.heappush(self._heap, entry)
         return best
 
+    def share_inflight(self, counters: InflightCounters) -> None:
+        """See Picker."""
+        self._inflight = counters
+
     def started(self, server: Server) -> None:
         server_id = server.id
         active = self._active.get(server_id, 0) + 1
@@ -85,7 +119,8 @@ class LeastLoadedPicker:
         if deadline > self._now:  # noqa: PLR1730 - max() would cost more than the rest
             self._now = deadline
         weight = usable.weight
-        entry = (active / weight, self._now + 1 / weight, position, usable)
+        load = (active + self._others[server_id]) / weight
+        entry = (load, self._now + 1 / weight, position, usable)
         self._entries[server_id] = entry
         if self._heap[0] is old:
             heapq.heapreplace(self._heap, entry)
@@ -101,12 +136,15 @@ class LeastLoadedPicker:
             del self._active[server_id]
         else:
             return  # a surplus call
-        old = self._entries.get(server_id)
-        if old is not None:
-            _, deadline, position, usable = old
-            entry = (active / usable.weight, deadline, position, usable)
-            self._entries[server_id] = entry
-            self._push(entry)
+        if server_id in self._entries:
+            self._update_load(server_id)
+
+    def _update_load(self, server_id: str) -> None:
+        _, deadline, position, server = self._entries[server_id]
+        load = (self._active.get(server_id, 0) + self._others[server_id]) / server.weight
+        entry = (load, deadline, position, server)
+        self._entries[server_id] = entry
+        self._push(entry)
 
     def _push(self, entry: _Entry) -> None:
         heapq.heappush(self._heap, entry)
@@ -124,12 +162,14 @@ class LeastLoadedPicker:
         start = self._now
         self._entries = {}
         self._now = 0.0
+        self._others = {server.id: self._inflight.others(server.id) for server in servers}
+        self._refresh_order = cycle(self._others)
         for position, server in enumerate(servers):
             if server.id in old:
                 _, deadline, _, old_server = old[server.id]
                 wait = max(0.0, (deadline - start) * old_server.weight)
             else:
                 wait = (position + 0.5) / len(servers)
-            load = self._active.get(server.id, 0) / server.weight
+            load = (self._active.get(server.id, 0) + self._others[server.id]) / server.weight
             self._entries[server.id] = load, wait / server.weight, position, server
         self._drop_outdated()

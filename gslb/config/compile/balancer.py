@@ -17,6 +17,7 @@ from gslb.model import (
     Balancer,
     ConcurrencyLimit,
     Limits,
+    NetworkSet,
     Pool,
     RateLimit,
     Redirect,
@@ -152,6 +153,11 @@ def _compile_limits(balancer: BalancerSection) -> Limits:
         },
         for_all=tuple(name for name, section in balancer.limits.items() if section.apply == "all"),
         shedding=balancer.shedding,
+        exempt={
+            name: NetworkSet.of(section.exempt)
+            for name, section in balancer.limits.items()
+            if section.exempt
+        },
     )
 
 

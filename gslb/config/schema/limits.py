@@ -11,6 +11,7 @@ from gslb.balancer.limits.rate import LIMIT_KINDS, LimitKey
 from gslb.model import Adaptive, ConcurrencyLimit, RateLimit
 from gslb.model.keys import Hint, Section, refusal
 from gslb.model.limits import CONCURRENCY_MAX
+from gslb.model.types import Networks
 from gslb.model.units import Rate, parse_rate
 
 LIMITS_MAX = 256  # limits of a balancer
@@ -67,13 +68,6 @@ class LimitSection(Section):
             "`local`: for this node's workers together; `shared`: for all nodes of the region"
         ),
     )
-    quota: Annotated[int, Ge(1), Le(COUNT_MAX)] | None = Field(
-        None,
-        description=(
-            "how many requests of a key a worker may reserve; default: half of its even share of "
-            "`burst`"
-        ),
-    )
     prefix: Annotated[int, Ge(16), Le(128)] = Field(
         64, description="length of the IPv6 prefix that counts as one client"
     )
@@ -83,10 +77,7 @@ class LimitSection(Section):
     )
     adaptive: Adaptive | None = Field(
         None,
-        description=(
-            "a concurrency limit that adapts to the latency; its range applies to the node, and "
-            "is divided among its workers"
-        ),
+        description="a concurrency limit of the node that adapts to the latency",
     )
     apply: Literal["named", "all"] = Field(
         "named",
@@ -94,6 +85,9 @@ class LimitSection(Section):
             "`all`: the limit applies to every request; `named`: only where a route or a pool "
             "names it"
         ),
+    )
+    exempt: Networks = Field(
+        (), description="requests from these networks are neither counted nor refused"
     )
 
     @model_validator(mode="after")
@@ -108,17 +102,12 @@ class LimitSection(Section):
                 "for each"
             )
         if kinds != ["rate"]:
-            extra = sorted(self.model_fields_set - {"concurrency", "adaptive", "apply"})
+            extra = sorted(self.model_fields_set - {"concurrency", "adaptive", "apply", "exempt"})
             if extra:
                 raise ValueError(f"{extra[0]!r} applies only to a rate: leave it out")
         elif self.algorithm == "sliding_window" and self.burst is not None:
             raise ValueError(
                 "a sliding window has no burst: leave it out, or write algorithm: token_bucket"
-            )
-        elif self.quota is not None and self.quota > self.burst_or_default:
-            raise ValueError(
-                f"a quota of {self.quota} is more than the burst: write at most "
-                f"{self.burst_or_default}"
             )
         return self
 
@@ -141,7 +130,6 @@ class LimitSection(Section):
             burst=self.burst_or_default,
             algorithm=self.algorithm,
             scope=self.scope,
-            quota=self.quota or 0,
             prefix=self.prefix,
             status=self.status,
         )

@@ -14,7 +14,7 @@ from gslb.config.schema.limits import LIMITS_MAX, LimitSection
 from gslb.config.schema.listeners import Listeners, OptionalAccessLog, RealIpHeader, TrustedProxies
 from gslb.config.schema.plugins import refusal_at
 from gslb.config.schema.pool import PoolSection
-from gslb.config.schema.routes import Networks, ResponseHeaders, RouteSection
+from gslb.config.schema.routes import ResponseHeaders, RouteSection
 from gslb.health.check import CHECKS, CheckRule
 from gslb.model import Buffers, InternalAddresses, Location, Shedding, Timeouts
 from gslb.model.keys import Hint, Section, refusal
@@ -25,6 +25,7 @@ from gslb.model.types import (
     Listen,
     Name,
     Network,
+    Networks,
     RedisUrl,
     RegionFailback,
     Target,

@@ -40,10 +40,9 @@ from gslb.model import (
 )
 from gslb.model.keys import Hint, Section, refusal
 from gslb.model.routes import BodySize
-from gslb.model.types import PORT_MAX, URL_MAX, FieldName, Name, Network, host_name
+from gslb.model.types import PORT_MAX, URL_MAX, FieldName, Name, Networks, host_name
 
 FIELDS_MAX = 32
-NETWORKS_MAX = 50_000
 NETWORK_SETS_KEPT = 64
 WEIGHT_MAX = 10_000
 DESTINATIONS = ("pool", "pools", "redirect", "respond")
@@ -315,7 +314,6 @@ def _check_editable(path: tuple[str, ...], names: Any, untouchable: frozenset[st
 
 # Access rules
 
-Networks = Annotated[tuple[Network, ...], Strict(False), MinLen(1), MaxLen(NETWORKS_MAX)]
 
 # Routes often share a long list, and each Plan needs it again.
 _network_set = lru_cache(NETWORK_SETS_KEPT)(NetworkSet.of)

@@ -6,7 +6,7 @@ unreachable, its last reply stays in effect.
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Mapping
 from typing import NamedTuple
 
 from gslb.control.monitors.probes import Probes, SendProbe
@@ -46,8 +46,13 @@ class AgentMonitor(Component):
     def __init__(self, probe: SendProbe | None = None) -> None:
         self.probes = Probes(self.record_reply, is_changing=lambda _: False, probe=probe)
         self._agents: dict[ServerKey, _AgentState] = {}
+        self._restored: dict[ServerKey, State] = {}
         self._shares: dict[ServerKey, float] = {}
         self._shares_changed_at = -SHARE_CHANGE_INTERVAL_S
+
+    def restore(self, states: Mapping[str, State]) -> None:
+        """Use the `states` of the last run until the agents have been queried."""
+        self._restored = {ServerKey.parse(key): state for key, state in states.items()}
 
     def configure(self, plan: Plan) -> None:
         if plan.balancer is not None:
@@ -70,6 +75,9 @@ class AgentMonitor(Component):
         self._agents = {
             key: agent for key, agent in self._agents.items() if (AGENT, *key) in targets
         }
+        self._restored = {
+            key: state for key, state in self._restored.items() if (AGENT, *key) in targets
+        }
         return targets
 
     def record_reply(
@@ -88,11 +96,8 @@ class AgentMonitor(Component):
 
     def states(self) -> dict[str, State]:
         """Return the states that agents set for their servers, by `pool/server id`."""
-        return {
-            str(key): agent.reply.state
-            for key, agent in self._agents.items()
-            if agent.reply.state is not None
-        }
+        states = self._restored | {key: agent.reply.state for key, agent in self._agents.items()}
+        return {str(key): state for key, state in states.items() if state is not None}
 
     def shares(self, now: float) -> dict[ServerKey, float]:
         """Return the weight factors that agents request, by pool and server id.

@@ -46,6 +46,14 @@ class SavedRegions:
 
 
 @dataclass(frozen=True, slots=True)
+class SavedServers:
+    """The state file `server-states`: what checks and agents last said, by `pool/server id`."""
+
+    checks: Mapping[str, State] = field(default_factory=dict)
+    agents: Mapping[str, State] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
 class SavedServices:
     """The services' part of the state file `last-good`: the checks that are down."""
 

@@ -17,6 +17,7 @@ from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject
 from gslb.common.text import counted
 from gslb.control.monitors.agents import AgentMonitor
+from gslb.control.monitors.models import SavedServers
 from gslb.control.monitors.probes import Probes, SendProbe
 from gslb.control.monitors.problems.checks import region_capacity_short, servers_down
 from gslb.control.monitors.problems.state_changes import StateChanges, flapping_servers
@@ -83,7 +84,6 @@ class ServerMonitor(Component):
     Args:
         publisher: Provides the current Status.
         agents: Provides the states that the servers' agents report.
-        before: `Status.servers` of the previous control process; empty at node start.
         probe: Sends one probe; by default, from this process.
         stats_of: Returns the counters of a server.
     """
@@ -92,14 +92,13 @@ class ServerMonitor(Component):
         self,
         publisher: Publisher,
         agents: AgentMonitor,
-        before: Mapping[str, State],
         probe: SendProbe | None = None,
         stats_of: Callable[[ServerKey], ServerStats] = lambda _: NOTHING,
     ) -> None:
         self._stats_of = stats_of
         self._publisher = publisher
         self._agents = agents
-        self._previous_states = before
+        self._restored: Mapping[str, State] = {}
         self.probes = Probes(self._record_result, self._is_changing, probe=probe)
         # The servers that have a health check. All servers are identified by `pool/server id`.
         self._watched: dict[str, WatchedServer] = {}
@@ -110,6 +109,16 @@ class ServerMonitor(Component):
         self._balancer: Balancer | None = None
         self._generation = 0
         self._state_changes = StateChanges()
+
+    def restore(self, saved: SavedServers) -> None:
+        """Continue with the `saved_state` of the last run. Call this before `configure`."""
+        self._restored = saved.checks
+        self._agents.restore(saved.agents)
+
+    def saved_state(self) -> SavedServers:
+        """Return the states that must survive a restart."""
+        checks = {key: watched.state for key, watched in self._watched.items()}
+        return SavedServers(checks, self._agents.states())
 
     def configure(self, plan: Plan) -> None:
         """Start to check the servers of a Plan. Servers without a health check count as up."""
@@ -147,12 +156,17 @@ class ServerMonitor(Component):
                     old.timeout_s = health.timeout_s
                     self._watched[key] = old
                     continue
-                # At the start, only servers that were not up before wait for a check.
+                initial = State(health.initial)
                 if is_first_plan:
-                    is_new = self._previous_states.get(key, State.UP) in (State.UNKNOWN, State.DOWN)
+                    restored = self._restored.get(key)
+                    is_new = restored is State.UNKNOWN
+                    if restored is not None:
+                        # A server that was up gets requests, and is shown as not checked yet.
+                        initial = State.DOWN if restored is State.DOWN else State.UNKNOWN
                 else:
                     is_new = old is None or old.address != address or old.state is not State.UP
-                initial = State(health.initial) if is_first_plan or is_new else State.UNKNOWN
+                    if not is_new:
+                        initial = State.UNKNOWN
                 tracker = Tracker(
                     health.rise, health.fall, initial=initial, rise_max=health.rise_max
                 )
@@ -194,7 +208,8 @@ class ServerMonitor(Component):
         )
 
     def _is_changing(self, key: Hashable) -> bool:
-        return self._watched[str(key)].tracker.changing
+        watched = self._watched[str(key)]
+        return watched.at is None or watched.tracker.changing
 
     # Evaluation
 

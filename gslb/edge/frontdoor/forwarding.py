@@ -359,7 +359,7 @@ class ForwardingStream(Stream):
         )
 
         self._proxy.cells[choice.cell] += 1
-        self.request.end_retries()
+        self.request.retries = None
         self._logger.tried = (choice.region,)
         status = HTTPStatus.FOUND if safe else HTTPStatus.TEMPORARY_REDIRECT
         self._respond(

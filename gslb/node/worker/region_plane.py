@@ -21,11 +21,10 @@ from gslb.runtime.messages import (
     FailedRequests,
     FoundSessions,
     Lease,
+    LimitUsage,
     Message,
     NewKeys,
     Outcomes,
-    QuotaGrants,
-    QuotaRequests,
     Sessions,
     UsedSessions,
     WantSessions,
@@ -63,8 +62,8 @@ class RegionPlane(DataPlane):
                 counters,
                 clock=time.monotonic,
                 wall_clock=self._context.unix_s,
-                workers=max(1, self._context.workers),
                 others=[row.cells for row in others],
+                rate_limits=self._context.scoreboard.rate_limits.table,
                 wake=lambda index: others[index].wake(),
                 default_buffer_bytes=self._listeners.default_buffer_bytes,
                 clients=self._listeners.clients,
@@ -105,7 +104,7 @@ class RegionPlane(DataPlane):
         return ControlChannel(
             send_outcomes=lambda outcomes: send(Outcomes(outcomes)),
             send_failures=lambda failures: send(FailedRequests(failures)),
-            request_quotas=lambda number, requests: send(QuotaRequests(number, requests)),
+            send_usage=lambda usage: send(LimitUsage(usage)),
             send_sessions=lambda pool, entries: send(Sessions(pool, entries)),
             look_up_sessions=lambda pool, keys: send(WantSessions(pool, keys)),
             send_used_sessions=lambda ids: send(UsedSessions(ids)),
@@ -131,8 +130,6 @@ class RegionPlane(DataPlane):
             proxy.sessions.take(message.pool, message.entries)
         elif isinstance(message, FoundSessions):
             proxy.lookups.take(message.pool, message.entries)
-        elif isinstance(message, QuotaGrants):
-            proxy.limiter.receive_grants(message.number, message.grants)
         elif isinstance(message, Lease):
             proxy.reporter.lease(message.pool, message.server, message.epoch, message.lease)
 

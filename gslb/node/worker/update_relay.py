@@ -166,8 +166,8 @@ class UpdateRelay:
                 f"more than {RATE.rate:.0f} updates a second by {key.name}",
             )
             return
-        self._buckets[bucket], _, _ = RATE.grant(
-            self._buckets[bucket], 0, 0, len(request.wire) // BYTES_PER_TOKEN, now
+        self._buckets[bucket] = RATE.charge(
+            self._buckets[bucket], len(request.wire) // BYTES_PER_TOKEN, now
         )
         try:
             message = parse_update(request.wire)

@@ -12,8 +12,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from redis import Redis
 
-from gslb.balancer.limits.quota import QuotaRequest
-from gslb.control.quotas.redis import RedisQuotas
+from gslb.balancer.limits.rate import Usage
+from gslb.control.limits.redis import RedisLimits
 from gslb.control.sessions.records import RedisSessions, SessionRecord
 from gslb.control.sessions.store import SessionStore
 from gslb.control.sync.store_sync import FAREWELL_MAX_S, LocalNode, StoreSync
@@ -589,15 +589,15 @@ async def test_an_odd_answer_makes_that_redis_unavailable_and_nothing_else(
             "an exchange",
         )
         assert not first.task.done()
-        quotas = RedisQuotas(odd.url, "test", "eu")
+        limits = RedisLimits(odd.url, "test", "eu")
         sessions = RedisSessions(odd.url, SIGNER)
         with pytest.raises(StoreUnavailable):
-            await quotas.grant([(limit, QuotaRequest("api", b"x", 1, 0, 0))])
+            await limits.add([(limit, Usage("api", b"x", 0.0, 1))], 1, 0.0)
         with contextlib.suppress(StoreUnavailable):
             await sessions.write([session(1)])
         with contextlib.suppress(StoreUnavailable):
             assert await sessions.read([("web", "a")], 1) == [None]
-        await quotas.close()
+        await limits.close()
         await sessions.close()
 
 
@@ -606,16 +606,16 @@ async def test_a_reply_gets_no_memory_for_the_length_that_it_claims(server, monk
     """To free 800 MB would stop the process for half a second."""
     monkeypatch.setattr("gslb.store.redis_client.CONNECT_TIMEOUT_S", 0.5)
     async with OddServer(server, b"*99999999\r\n") as odd:
-        quotas = RedisQuotas(odd.url, "test", "eu")
+        limits = RedisLimits(odd.url, "test", "eu")
         limit = RateLimit("api", "client_ip", 10, 1.0, 10)
         tracemalloc.start()
         try:
             with pytest.raises(StoreUnavailable):
-                await quotas.grant([(limit, QuotaRequest("api", b"x", 1, 0, 0))])
+                await limits.add([(limit, Usage("api", b"x", 0.0, 1))], 1, 0.0)
             assert tracemalloc.get_traced_memory()[1] < 50_000_000, "run: pip uninstall hiredis"
         finally:
             tracemalloc.stop()
-            await quotas.close()
+            await limits.close()
 
 
 @pytest.mark.needs("redis-server")

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from gslb.balancer.limits.quota import QuotaRequest
-from gslb.control.quotas import redis as quotas
-from gslb.control.quotas.redis import RedisQuotas
+from gslb.balancer.limits.rate import Usage
+from gslb.control.limits import redis as limits
+from gslb.control.limits.redis import RedisLimits
 from gslb.control.sessions import records as session_records
 from gslb.control.sessions.records import RedisSessions, SessionRecord
 from gslb.control.sync.store_sync import LocalNode, StoreSync
@@ -32,7 +32,7 @@ PATIENT_S = 20.0  # in place of 0.5 s: the machine may be busy
 
 @pytest.fixture(autouse=True)
 def patient(monkeypatch):
-    for module in (quotas, session_records):
+    for module in (limits, session_records):
         monkeypatch.setattr(module, "TIMEOUT_S", PATIENT_S)
     # Clients without PATIENT_S meet frozen servers, and should give up soon.
     monkeypatch.setattr("gslb.store.redis_client.CONNECT_TIMEOUT_S", 1.0)
@@ -43,20 +43,20 @@ def report(sequence=1, state="up"):
 
 
 async def works(url):
-    """A store, leases and sessions at this URL do what they should."""
+    """A store, counts and sessions at this URL do what they should."""
     store = RedisStore(url, SIGNER, timeout_s=PATIENT_S)
     assert await store.publish(report(), 5.0) == (1, 1)
     assert [stored.node for stored in await reports_in(store, "view")] == ["edge-1"]
     await store.remove("view", "edge-1")
     assert await reports_in(store, "view") == ()
     await store.close()
-    leases = RedisQuotas(url, "example", "eu")
+    counts = RedisLimits(url, "example", "eu")
     limit = RateLimit("api", "client_ip", 10, 1.0, 10)
-    granted = await leases.grant(
-        [(limit, QuotaRequest("api", key, 3, 1, 0)) for key in (b"one", b"two")]
+    totals = await counts.add(
+        [(limit, Usage("api", key, 0.0, 3)) for key in (b"one", b"two")], 1, 0.0
     )
-    assert [given for given, _ in granted] == [3, 3]
-    await leases.close()
+    assert totals == pytest.approx([3, 3], abs=0.01)
+    await counts.close()
     sessions = RedisSessions(url, SIGNER)
     records = [SessionRecord("web", key, "eu", "web-1", 1, 61) for key in ("a", "b")]
     await sessions.write(records)
@@ -104,32 +104,32 @@ async def is_told_of_the_loss_in_one_way(servers, url):
     used, fresh = [
         (
             RedisStore(url, SIGNER, timeout_s=PATIENT_S),
-            RedisQuotas(url, "example", "eu"),
+            RedisLimits(url, "example", "eu"),
             RedisSessions(url, SIGNER),
         )
         for _ in range(2)
     ]
-    asks = [(RateLimit("api", "client_ip", 10, 1.0, 10), QuotaRequest("api", b"one", 3, 1, 0))]
+    asks = [(RateLimit("api", "client_ip", 10, 1.0, 10), Usage("api", b"one", 0.0, 3))]
     await used[0].publish(report(), 60.0)
-    await used[1].grant(asks)
+    await used[1].add(asks, 1, 0.0)
     await used[2].write([SessionRecord("web", "a", "eu", "web-1", 1, 61)])
     servers.stop()
     asyncio.get_running_loop().speed = QUICK  # redis-py pauses between its tries
-    for store, leases, sessions in (used, fresh):
+    for store, counts, sessions in (used, fresh):
         for _ in range(2):
             with pytest.raises(StoreUnavailable):
                 await store.publish(report(), 60.0)
             with pytest.raises(StoreUnavailable):
                 await reports_in(store, "view")
             with pytest.raises(StoreUnavailable):
-                await leases.grant(asks)
+                await counts.add(asks, 1, 0.0)
             with pytest.raises(StoreUnavailable):
                 await sessions.write([SessionRecord("web", "a", "eu", "web-1", 1, 61)])
             # a Cluster's client has nothing to listen to
             with contextlib.suppress(StoreUnavailable):
                 assert [hint async for hint in store.hints()] == []
         await store.close()
-        await leases.close()
+        await counts.close()
         await sessions.close()
 
 

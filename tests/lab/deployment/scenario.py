@@ -238,7 +238,7 @@ class Scenario:
         problems = [
             f"sessions by key are lost when they move to {site.name}",
             # Shared limits use the first site's Redis by default, so this is already true.
-            f"each node of {site.name} counts shared rate limits on its own",
+            f"bursts can exceed the shared rate limits of {site.name}",
             "Redis in this region",
         ]
 

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.balancer.pool import PoolState
-from gslb.balancer.retry_policy import ATTEMPTS_MAX, BUDGET_MIN, LOST_MIN, RetryBudget, RetryState
+from gslb.balancer.retry_policy import ATTEMPTS_MAX, BUDGET_MIN, RetryBudget, RetryState
 from gslb.model import Backoff, Pool, Retries, Server, State
 
 ALL = frozenset({"connect", "reset", "timeout", "status"})
@@ -27,8 +27,7 @@ def exchange(**options) -> RetryState:
 def test_never_the_same_server_twice_while_another_is_left(servers, attempts):
     retry = exchange(attempts=attempts)
     state = pool(servers)
-    budget = RetryBudget(1.0)
-    while retry.may_retry("connect", False, budget, 0, 0.0):
+    while retry.may_retry("connect", False, 0.0):
         assert retry.next_server(state, None, 0.0) is not None
     assert len(retry.tried) == min(attempts, ATTEMPTS_MAX)
     assert len(set(retry.tried)) == min(servers, len(retry.tried))
@@ -60,12 +59,24 @@ def test_other_servers_are_not_tried_after_the_deadline():
     assert exchange().other_server(pool(4), None, 10.0) is None
 
 
-def test_the_requests_of_a_dead_server_fit_into_the_budget():
+@pytest.mark.parametrize(("active", "retries"), [(900, 900), (0, BUDGET_MIN)])
+def test_the_requests_of_a_dead_server_fit_into_the_budget(active, retries):
     budget = RetryBudget(0.2)
-    assert sum(budget.acquire(900, lost_from=3) for _ in range(900)) == 600
-    assert not budget.acquire(900)
+    assert sum(budget.withdraw(0, active, 0.0) for _ in range(2000)) == retries
+
+
+def test_an_empty_budget_is_refilled_by_requests_successes_and_time():
     budget = RetryBudget(0.2)
-    assert sum(budget.acquire(0, lost_from=3) for _ in range(900)) == LOST_MIN
+
+    def use_up(requests, now):
+        return sum(budget.withdraw(requests, 0, now) for _ in range(1000))
+
+    use_up(0, 0.0)
+    assert use_up(50, 0.0) == 10
+    budget.refund()
+    assert use_up(50, 0.0) == 1
+    assert use_up(50, 3.0) == 3
+    assert use_up(1_000_000, 3.0) == BUDGET_MIN
 
 
 @pytest.mark.parametrize(
@@ -81,37 +92,15 @@ def test_the_requests_of_a_dead_server_fit_into_the_budget():
     ],
 )
 def test_after_what_another_try_may_be_made(kind, on, repeatable, again):
-    assert exchange(on=frozenset(on)).may_retry(kind, repeatable, RetryBudget(1.0), 0, 0.0) is again
+    assert exchange(on=frozenset(on)).may_retry(kind, repeatable, 0.0) is again
 
 
 def test_no_try_starts_after_the_deadline():
     retry = exchange(attempts=5)
-    assert retry.may_retry("connect", False, RetryBudget(1.0), 0, 9.9)
+    assert retry.may_retry("connect", False, 9.9)
     assert retry.next_server(pool(2), None, 9.9) is not None
-    assert not retry.may_retry("connect", False, RetryBudget(1.0), 0, 10.0)
+    assert not retry.may_retry("connect", False, 10.0)
     assert retry.next_server(pool(2), None, 10.0) is None
-
-
-@given(
-    st.floats(0, 1),
-    st.integers(0, 1000),
-    st.lists(st.tuples(st.booleans(), st.integers(0, 30)), max_size=200),
-)
-def test_retries_under_way_never_exceed_the_budget_and_none_is_lost(share, active, moves):
-    budget = RetryBudget(share)
-    under_way = []
-    for start, index in moves:
-        if start:
-            retry = exchange(attempts=3, on=ALL)
-            if retry.may_retry("connect", True, budget, active, 0.0):
-                # a second retry needs no second place
-                assert retry.may_retry("reset", True, budget, active, 0.0)
-                under_way.append(retry)
-        elif under_way:
-            retry = under_way.pop(index % len(under_way))
-            retry.finish()
-            retry.finish()  # once is enough
-        assert budget.taken == len(under_way) <= max(BUDGET_MIN, int(share * active))
 
 
 def test_the_pause_doubles_up_to_its_most_and_chance_takes_a_part_of_it():

@@ -186,7 +186,7 @@ class RegionNode:
             role="region", node=f"{name}/a", region=name, unix_s=lambda: shop.now
         )
         self.traffic = TrafficMonitor(context, self.plans, self.publisher, None, self.summary)
-        self.servers = ServerMonitor(self.publisher, AgentMonitor(), {})
+        self.servers = ServerMonitor(self.publisher, AgentMonitor())
         self.configure(replaced=False)
         self.problems = problem_list.ProblemList(
             context, self.plans, self.publisher, [self], UnreachableNodes(15.0), set

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from gslb.balancer.breakers.outcomes import Outcome
 from gslb.balancer.failed_requests import FailureCounts
-from gslb.balancer.limits.quota import QuotaRequest
+from gslb.balancer.limits.rate import Usage
 
 
 def _unreachable(*_: object) -> bool:
@@ -23,7 +23,7 @@ class ControlChannel:
     Attributes:
         send_outcomes: Reports the results of requests, for circuit breakers.
         send_failures: Reports failed requests by server, path and client.
-        request_quotas: Requests quotas of rate limits, under a number that the answer repeats.
+        send_usage: Reports the requests that shared rate limits have admitted.
         send_sessions: Reports the new and changed sessions of a pool.
         look_up_sessions: Requests the sessions of a pool with these keys.
         send_used_sessions: Reports the sessions that are used while the region drains.
@@ -31,7 +31,7 @@ class ControlChannel:
 
     send_outcomes: Callable[[tuple[Outcome, ...]], bool] = _unreachable
     send_failures: Callable[[FailureCounts], bool] = _unreachable
-    request_quotas: Callable[[int, tuple[QuotaRequest, ...]], bool] = _unreachable
+    send_usage: Callable[[tuple[Usage, ...]], bool] = _unreachable
     send_sessions: Callable[[str, tuple[tuple[bytes, str], ...]], bool] = _unreachable
     look_up_sessions: Callable[[str, tuple[bytes, ...]], bool] = _unreachable
     send_used_sessions: Callable[[frozenset[bytes]], bool] = _unreachable

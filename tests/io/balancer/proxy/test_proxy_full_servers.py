@@ -76,11 +76,10 @@ async def retried(start, backend, queue=None):
 
 
 async def test_a_retry_that_finds_all_servers_full_says_so(start, backend):
-    busy, running, held_request, request = await retried(start, backend)
+    busy, _, held_request, request = await retried(start, backend)
     assert parsed(await request).getheader("X-Gslb-Error") == "servers_full"
     busy.release.set()
     assert parsed(await held_request).status == 200
-    assert running.proxy.pools["web"].budget.taken == 0
 
 
 async def test_a_retry_that_finds_all_servers_full_waits_in_the_queue(start, backend):
@@ -92,7 +91,6 @@ async def test_a_retry_that_finds_all_servers_full_waits_in_the_queue(start, bac
     # the server's own, of the second try
     assert (reply.status, reply.getheader("X-Gslb-Error")) == (503, None)
     assert running.count("gslb_http_queued_total", pool="web", result="served") == 1
-    assert running.proxy.pools["web"].budget.taken == 0
 
 
 async def test_another_region_takes_the_request_or_says_that_it_is_full_too(start, backend):

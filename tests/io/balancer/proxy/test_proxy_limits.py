@@ -9,10 +9,12 @@ from dataclasses import replace
 
 import pytest
 
+from gslb.balancer.limits import table
 from gslb.model import (
     Adaptive,
     ConcurrencyLimit,
     Limits,
+    NetworkSet,
     RateLimit,
     Respond,
     Route,
@@ -205,3 +207,36 @@ async def test_a_new_plan_keeps_the_state_of_limits(start, backend):
     other = replace(plan, generation=3, balancer=replace(plan.balancer, limits=rate(burst=3)))
     running.proxy.swap(World(other, Status()))
     assert await statuses(running.port, b"") == [200]
+
+
+async def test_exempt_networks_are_neither_counted_nor_refused(start, backend):
+    limits = replace(rate(burst=1), exempt={"r": NetworkSet.of(["192.0.2.0/24", "127.0.0.0/8"])})
+    running = await start(
+        plan_of(pool_of([await backend()]), limits=limits, trusted_proxies=("127.0.0.1",))
+    )
+    exempt = b"X-Forwarded-For: 192.0.2.1\r\n"
+    other = b"X-Forwarded-For: 192.0.2.1, 198.51.100.1\r\n"
+    assert await statuses(running.port, exempt, other, exempt, other) == [200, 200, 200, 429]
+    # An unknown client doesn't inherit the exemption of its proxy.
+    assert await statuses(running.port, b"X-Forwarded-For: nonsense\r\n") == [429]
+
+
+async def test_an_exempt_client_takes_no_part_of_a_concurrency_limit(start, backend):
+    exempt = {"c": NetworkSet.of(["127.0.0.1"])}
+    limits = Limits(concurrency={"c": ConcurrencyLimit("c", 1)}, for_all=("c",), exempt=exempt)
+    hanging = await backend(hang)
+    running = await start(plan_of(pool_of([hanging]), limits=limits))
+    requests = [asyncio.create_task(talk(running.port, GET % b"")) for _ in range(3)]
+    await until(lambda: len(hanging.heads) == 3)
+    assert running.count("gslb_limit_active_requests", limit="c") == 0
+    for request in requests:
+        request.cancel()
+
+
+async def test_the_log_says_when_keys_are_evicted(start, backend, monkeypatch, caplog):
+    monkeypatch.setattr(table, "SIZE_BYTES", 32 * table.WAYS + table.SECRET_BYTES)
+    limits = rate(key="header:X-Key", period_s=3600.0)
+    running = await start(plan_of(pool_of([await backend()]), limits=limits))
+    keys = [b"X-Key: %d\r\n" % number for number in range(table.WAYS + 1)]
+    assert set(await statuses(running.port, *keys)) == {200}
+    await until(lambda: "too many keys" in caplog.text)

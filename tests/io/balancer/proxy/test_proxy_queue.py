@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 
 from gslb.balancer.proxy import request_queue
+from gslb.balancer.server_stats import ACTIVE
 from gslb.model import BreakerRule, Limits, Queue, State, Status, World
 from gslb.model.limits import ConcurrencyLimit
 from tests.support.proxy_harness import (
@@ -179,7 +180,7 @@ async def test_a_server_that_another_worker_frees_is_used(start, backend):
     pool = running.proxy.pools["web"]
     other = array("q", bytes(8 * len(running.counters.cells)))
     pool.inflight._others = (other,)
-    cell = running.counters.index("gslb_server_slots_in_use", pool="web", server="web-1")
+    cell = running.counters.slots["web/web-1"] + ACTIVE
     other[cell] = 1
     request = asyncio.create_task(talk(running.port, GET % 0))
     await until(lambda: waiting(running) == 1)
@@ -202,7 +203,7 @@ async def test_a_new_request_does_not_overtake_when_another_worker_frees_the_ser
     pool = running.proxy.pools["web"]
     other = array("q", bytes(8 * len(running.counters.cells)))
     pool.inflight._others = (other,)
-    cell = running.counters.index("gslb_server_slots_in_use", pool="web", server="web-1")
+    cell = running.counters.slots["web/web-1"] + ACTIVE
     other[cell] = 1
     first = asyncio.create_task(talk(running.port, GET % 0))
     await until(lambda: waiting(running) == 1)

@@ -32,6 +32,7 @@ END = b"Host: a\r\nConnection: close\r\n"
 GET = b"GET / HTTP/1.1\r\n" + END + b"\r\n"
 POST = b"POST / HTTP/1.1\r\n" + END + b"Content-Length: 3\r\n\r\nabc"
 BUSY = b"HTTP/1.1 503 Busy\r\nDate: x\r\nContent-Length: 4\r\n\r\nbusy"
+ON_503 = Retries(3, frozenset({"status"}), frozenset({503}))
 ALL = Retries(
     3, frozenset({"connect", "reset", "timeout", "status"}), frozenset({503}), per_try_s=0.4
 )
@@ -72,7 +73,6 @@ async def test_an_idempotent_request_is_tried_on_another_server(kind, start, bac
     assert running.count("gslb_http_upstream_errors_total", pool="web", reason=counted) == len(
         bad.heads
     )
-    assert running.proxy.pools["web"].budget.taken == 0
 
 
 @pytest.mark.parametrize("kind", BAD)
@@ -106,7 +106,6 @@ async def test_the_last_response_goes_to_the_client_whatever_its_status(start, b
         assert (status, body) == (503, b"busy")
         assert sum(len(server.heads) for server in servers) == 3 * number
     writer.close()
-    assert running.proxy.pools["web"].budget.taken == 0
 
 
 async def test_all_tries_share_one_deadline(start, backend):
@@ -121,16 +120,23 @@ async def test_all_tries_share_one_deadline(start, backend):
     )
 
 
-async def test_the_budget_limits_the_retries_of_a_failing_pool(start, backend):
-    servers = [await backend(hangs) for _ in range(2)]
-    patient = Retries(2, ALL.on, budget=0.0, per_try_s=1.0)  # all requests must come in this time
-    running = await start(
-        plan_of(pool_of(servers, retries=patient), timeouts=Timeouts(first_byte_s=60))
-    )
-    replies = await asyncio.gather(*(talk(running.port, GET) for _ in range(20)))
-    assert {parsed(reply).status for reply in replies} == {504}
-    assert running.count("gslb_http_retries_total", pool="web") == BUDGET_MIN
-    assert running.proxy.pools["web"].budget.taken == 0
+async def test_the_budget_limits_the_retries_of_a_failing_pool(start, backend, caplog, monkeypatch):
+    monkeypatch.setattr("gslb.balancer.retry_policy.REFILL_PER_S", 0.0)
+    servers = [await backend(BAD["status"][0]) for _ in range(3)]
+    running = await start(plan_of(pool_of(servers, retries=ON_503)))
+    for _ in range(10):
+        await asyncio.gather(*(talk(running.port, GET) for _ in range(30)))
+    retries = running.count("gslb_http_retries_total", pool="web")
+    assert BUDGET_MIN < retries <= BUDGET_MIN + 0.2 * 300
+    assert "retry_budget" in [getattr(record, "limit", "") for record in caplog.records]
+
+
+async def test_the_budget_allows_all_retries_while_one_server_fails(start, backend):
+    servers = [await backend(BAD["status"][0]), await backend()]
+    running = await start(plan_of(pool_of(servers, retries=ON_503)))
+    for _ in range(6):
+        replies = await asyncio.gather(*(talk(running.port, GET) for _ in range(100)))
+        assert {parsed(reply).status for reply in replies} == {200}
 
 
 async def test_no_retry_for_a_client_that_disconnects_during_the_pause(start, backend, free_port):
@@ -145,7 +151,6 @@ async def test_no_retry_for_a_client_that_disconnects_during_the_pause(start, ba
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     writer.transport.abort()
     await until(lambda: running.proxy.active == 0)
-    assert running.proxy.pools["web"].budget.taken == 0
     await asyncio.sleep(0.6)  # longer than the pause
     assert running.count("gslb_http_upstream_connections_total", pool="web") == 1
 
@@ -203,7 +208,6 @@ async def test_a_server_that_dies_costs_no_get_and_no_post_is_sent_twice(start, 
     assert statuses["POST"].count(502) <= 60  # only those that the server had when it died
     sent = [body for server in servers for body in server.bodies if body]
     assert len(sent) == len(set(sent))
-    await until(lambda: running.proxy.pools["web"].budget.taken == 0)
 
 
 async def test_a_post_is_not_sent_on_a_connection_that_its_server_has_closed(start, backend):

@@ -38,7 +38,7 @@ def test_runs_continue_after_a_report():
 
 def test_its_own_count_suffices_once():
     tally = OutcomeTally("web", RULE)
-    results = [tally.failed(A, SERVER_ERROR, 0.0) for _ in range(5)]
+    results = [tally.failed(A, CONNECT, 0.0) for _ in range(5)]
     assert results == ["", "", "3 failures in a row", "", ""]
     assert tally.take()[0].tripped == "3 failures in a row"
 
@@ -53,7 +53,7 @@ def test_successes_between_end_the_row():
 
 def test_without_a_rule_nothing_trips():
     tally = OutcomeTally("web", None)
-    assert [tally.failed(A, SERVER_ERROR, 0.0) for _ in range(9)] == [""] * 9
+    assert [tally.failed(A, CONNECT, 0.0) for _ in range(9)] == [""] * 9
 
 
 def test_only_results_of_the_epoch_that_is_now_count():
@@ -110,4 +110,9 @@ def test_a_server_that_is_back_in_starts_anew():
     for _ in range(3):
         tally.failed(A, SERVER_ERROR, 0.0)
     tally.forget("a")
-    assert [tally.failed(A, SERVER_ERROR, 0.0) for _ in range(3)][-1] == "3 failures in a row"
+    assert [tally.failed(A, CONNECT, 0.0) for _ in range(3)][-1] == "3 failures in a row"
+
+
+def test_a_worker_leaves_the_decision_about_5xx_responses_to_control():
+    tally = OutcomeTally("web", BreakerRule(failures=3))
+    assert not any(tally.failed(A, kind, 0.0) for kind in [SERVER_ERROR] * 9 + [CONNECT])

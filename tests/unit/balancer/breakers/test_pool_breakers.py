@@ -1,5 +1,6 @@
 from dataclasses import replace
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -150,3 +151,43 @@ def test_epochs_only_rise_and_begin_with_every_move(events):
             before = previous.get(name)
             assert before is None or state == before or state.epoch > before.epoch
         previous = dict(breakers.states)
+
+
+def open_servers(breakers: PoolBreakers) -> list[str]:
+    return [server for server, phase in phases(breakers).items() if phase is BreakerPhase.OPEN]
+
+
+@pytest.mark.parametrize(
+    ("count", "share", "opened"), [(1, 0.5, 0), (2, 0.5, 1), (3, 0.5, 1), (3, 0.0, 0), (3, 1.0, 3)]
+)
+def test_5xx_responses_open_only_a_share_of_the_breakers(count, share, opened):
+    rule = replace(RULE, max_open_5xx=share)
+    breakers = guards(replace(POOL, servers=SERVERS[:count], breaker=rule))
+    for server in SERVERS[:count]:
+        failures(breakers, server.id)
+    assert len(open_servers(breakers)) == opened
+    assert breakers.has_ignored_5xx == (opened < count)
+
+
+def test_failed_connections_open_all_breakers():
+    breakers = guards()
+    for server in "abc":
+        breakers.add(Outcome("web", server, 0, 0, {CONNECT: 3}, (3, 3)), {}, 0.0)
+    breakers.tick({}, 1.0)
+    assert open_servers(breakers) == ["a", "b", "c"]
+
+
+def test_ignored_5xx_responses_do_not_add_up_with_another_failure():
+    breakers = guards(replace(POOL, servers=SERVERS[:1]))
+    failures(breakers, count=9)
+    breakers.add(Outcome("web", "a", 0, 0, {CONNECT: 1}, (10, 1)), {}, 0.0)
+    assert open_servers(breakers) == []
+
+
+def test_a_breaker_that_5xx_responses_opened_closes_when_the_other_servers_are_down():
+    breakers = guards()
+    failures(breakers)
+    breakers.tick({"b": State.DOWN}, 1.0)
+    assert open_servers(breakers) == ["a"]
+    breakers.tick({"b": State.DOWN, "c": State.DOWN}, 2.0)
+    assert open_servers(breakers) == []

@@ -106,9 +106,20 @@ def test_what_was_fast_long_ago_is_forgotten():
     assert gradient.limit > 100
 
 
-def test_limits_are_divided_among_workers():
-    gradient = GradientLimit(Adaptive(10, 100), 4, 0.0)
-    assert (gradient.limit_min, gradient.limit_max) == (2, 25)
+def test_one_worker_can_use_the_whole_range_of_an_adaptive_limit():
+    rows = [[0, 0] for _ in range(4)]
+    busy, other, *_ = (
+        ConcurrencyLimiter(
+            "a", 0, GradientLimit(Adaptive(20, 100), 4, 0.0), row, 0, rows[:n] + rows[n + 1 :], 1
+        )
+        for n, row in enumerate(rows)
+    )
+    assert [busy.enter(1.0) for _ in range(30)].count(0) == 20
+    assert other.enter(1.0) != 0
+
+    run(busy.gradient, 0.01, 100, 400)
+    busy.tick(100.0)
+    assert [other.enter(1.0) for _ in range(200)].count(0) == 80
 
 
 def test_a_gate_goes_by_what_its_gradient_found():

@@ -1,3 +1,5 @@
+from dataclasses import replace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -5,13 +7,13 @@ from hypothesis import strategies as st
 from gslb.balancer.limits.rate import (
     KEY_BYTES_MAX,
     LimitKey,
-    LocalRateLimiter,
-    meter_of,
+    RateCounter,
+    Usage,
+    counter_of,
     network,
     short,
 )
-from gslb.balancer.limits.sliding_window import SlidingWindow
-from gslb.balancer.limits.token_bucket import TokenBucket
+from gslb.balancer.limits.table import private_table
 from gslb.http.request import Request
 from gslb.model import RateLimit
 
@@ -64,33 +66,65 @@ def test_networks():
     assert network(b"nonsense:", 48) == b"nonsense:"
 
 
-def test_meters():
-    assert meter_of(RateLimit("a", "all", 120, 60.0, 5)) == TokenBucket(2.0, 5)
-    assert meter_of(RateLimit("a", "all", 120, 60.0, 5, "sliding_window")) == SlidingWindow(
-        120, 60.0
-    )
+BUCKET = RateLimit("a", "client_ip", 12, 10.0, 12)
+WINDOW = replace(BUCKET, algorithm="sliding_window")
+BOTH = pytest.mark.parametrize("limit", [BUCKET, WINDOW], ids=lambda limit: limit.algorithm)
 
 
-def test_each_key_counts_by_itself():
-    counted = LocalRateLimiter(TokenBucket(1.0, 2.0))
-    assert [counted.admit(b"a", 0.0) for _ in range(3)] == [0.0, 0.0, pytest.approx(1.0)]
-    assert counted.admit(b"b", 0.0) == 0.0
-    assert counted.left(b"a", 0.0)[0] == 0
-    assert counted.left(b"new", 0.0) == (2, 0.0)
+def admitted(counter: RateCounter, count: int, now: float = 100.0, key: bytes = b"k") -> int:
+    return sum(counter.admit(key, now, now) == 0.0 for _ in range(count))
 
 
-def test_the_table_is_bounded_and_forgets_who_was_away_longest():
-    counted = LocalRateLimiter(TokenBucket(1.0, 1.0), keys_max=3)
-    for key in (b"a", b"b", b"c"):
-        counted.admit(key, 0.0)
-    counted.admit(b"a", 0.0)  # refused, but used
-    counted.admit(b"d", 0.0)
-    assert len(counted) == 3
-    assert counted.admit(b"a", 0.0) > 0.0
-    assert counted.admit(b"b", 0.0) == 0.0  # forgotten: full again
+@BOTH
+def test_each_key_and_each_limit_counts_by_itself(limit):
+    table = private_table()
+    assert admitted(counter_of(limit, table), 20) == 12
+    assert admitted(counter_of(limit, table), 20, key=b"other") == 12
+    assert admitted(counter_of(replace(limit, name="b"), table), 20) == 12
+    assert admitted(counter_of(limit, table), 20) == 0
+    assert admitted(counter_of(limit, table), 20, now=120.0) == 12
 
 
-def test_quotas_come_from_the_same_bucket():
-    counted = LocalRateLimiter(TokenBucket(10.0, 10.0))
-    assert counted.grant(b"a", 6, 1, 0, 0.0) == (6, 0.0)
-    assert [counted.admit(b"a", 0.0) for _ in range(5)][-1] > 0.0
+@BOTH
+@given(st.lists(st.tuples(st.integers(0, 3), st.floats(0, 1)), min_size=20, max_size=100))
+def test_four_workers_decide_like_one(limit, requests):
+    alone = counter_of(limit, private_table())
+    table = private_table()
+    workers = [counter_of(limit, table) for _ in range(4)]
+    now = 100.0
+    for worker, pause_s in requests:
+        now += pause_s
+        assert workers[worker].admit(b"k", now, now) == alone.admit(b"k", now, now)
+
+
+@BOTH
+@given(st.lists(st.floats(0, 1), min_size=20, max_size=100))
+def test_a_client_that_waits_as_told_is_admitted_but_never_at_twice_the_limit(limit, pauses):
+    counter = counter_of(limit, private_table())
+    now = 100.0
+    times = []
+    for pause_s in pauses:
+        now += pause_s
+        if wait_s := counter.admit(b"k", now, now):
+            now += wait_s + 1e-6
+            assert counter.admit(b"k", now, now) == 0.0
+        times.append(now)
+        assert sum(at > now - 10.0 for at in times) <= 24
+
+
+@given(st.floats(0, 1e8))
+def test_a_whole_burst_passes_however_long_the_host_is_up(now):
+    counter = counter_of(RateLimit("a", "all", 100, 1.0, 200), private_table())
+    assert admitted(counter, 300, now) == 200
+
+
+@BOTH
+@pytest.mark.parametrize(("others", "expected"), [(0, 12), (5, 7), (1e9, 4), (-1e9, 12)])
+def test_whatever_redis_says_a_node_admits_between_its_share_and_the_limit(limit, others, expected):
+    counter = counter_of(limit, private_table())
+    reports: list[Usage] = []
+    counter.on_admitted = lambda *usage: reports.append(Usage(*usage, requests=1))
+    for _ in range(20):
+        if admitted(counter, 1):
+            counter.charge_others(reports[-1], len(reports) + others, nodes=3, now=100.0)
+    assert len(reports) == expected

@@ -44,44 +44,7 @@ def test_in_any_time_at_most_burst_and_rate_and_never_less_for_who_waits(rate, b
             assert last - first + 1 <= burst + rate * (admitted_at[last] - start) + 1e-6
 
 
-@given(
-    st.lists(
-        st.tuples(st.floats(0, 2), st.integers(0, 30), st.integers(0, 5), st.integers(0, 9)),
-        max_size=40,
-    )
-)
-def test_quotas_are_the_same_tokens(requests):
-    """What is given by quotas, from when on it may be spent, keeps to burst + rate · t as single tokens do."""
-    rate = 20.0
-    burst = 30.0
-    bucket = TokenBucket(rate, burst)
-    state = 0.0
-    now = 50.0
-    spent: list[tuple[float, int]] = []
-    for pause, want, at_least, charge in requests:
-        now += pause
-        minimum = min(at_least, want)
-        state, given_now, delay = bucket.grant(state, want, minimum, charge, now)
-        assert minimum <= given_now <= max(want, minimum)
-        spent += [(now, charge), (now + delay, given_now)]
-    total = sum(count for _, count in spent)
-    if spent:
-        end = max(at for at, _ in spent)
-        assert (
-            total
-            <= burst + rate * (end - 50.0) + sum(charge for _, _, _, charge in requests) + 1e-6
-        )
-
-
-def test_what_is_there_and_when_it_is_full():
+def test_a_debt_is_paid_off_first():
     bucket = TokenBucket(10.0, 5.0)
-    state, _ = bucket.take(0.0, 100.0)
-    assert bucket.left(state, 100.0) == (4, pytest.approx(0.1))
-    assert bucket.left(state, 200.0) == (5, 0.0)
-    assert bucket.quota_and_window == (5, 1)
-    assert TokenBucket(0.1, 6.0).quota_and_window == (6, 60)
-
-
-def test_a_share():
-    assert TokenBucket(10.0, 6.0).share(3) == TokenBucket(10.0 / 3, 2.0)
-    assert TokenBucket(10.0, 2.0).share(4) == TokenBucket(2.5, 1.0)
+    state = bucket.charge(bucket.empty_state, 14, 100.0)
+    assert bucket.take(state, 100.0)[1] == pytest.approx(1.0)

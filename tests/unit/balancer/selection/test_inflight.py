@@ -1,9 +1,14 @@
 from array import array
+from collections import Counter
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.balancer.algorithms.consistent_hash import ConsistentHash
+from gslb.balancer.algorithms.least_connections import LeastConnections
+from gslb.balancer.algorithms.peak_ewma import PeakEwma
+from gslb.balancer.algorithms.power_of_two import PowerOfTwo
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.balancer.pool import PoolState
 from gslb.balancer.selection.inflight import ALL, InflightCounters
@@ -18,12 +23,12 @@ SERVERS = (
 INDEX = {"a": 2, "b": 5}
 
 
-def workers(index=INDEX, servers=SERVERS):
+def workers(index=INDEX, servers=SERVERS, algorithm=None):
     """The pools of a node's workers, over one board."""
-    rows = [array("q", bytes(8 * 8)) for _ in range(WORKERS)]
+    rows = [array("q", bytes(8 * 100)) for _ in range(WORKERS)]
     pools = []
     for row in rows:
-        pool = PoolState(Pool("web", servers, RoundRobin()), {})
+        pool = PoolState(Pool("web", servers, algorithm or RoundRobin()), {})
         counters = InflightCounters(row, [other_row for other_row in rows if other_row is not row])
         counters.update(index)
         pool.share_inflight(counters)
@@ -104,7 +109,7 @@ EQUALS = tuple(Server(name, "127.0.0.1", port) for port, name in enumerate("abcd
 
 def bounded():
     """Pools of a node's workers whose algorithm bounds loads, over one board."""
-    rows = [array("q", bytes(8 * 8)) for _ in range(WORKERS)]
+    rows = [array("q", bytes(8 * 100)) for _ in range(WORKERS)]
     pools = []
     for row in rows:
         pool = PoolState(Pool("web", EQUALS, ConsistentHash(balance_factor=FACTOR)), {})
@@ -157,3 +162,47 @@ def test_with_another_algorithm_counting_goes_on():
     assert sum(rows[0][:5]) == 2  # the server's and all of them
     pool.ended(server)
     assert sum(rows[0][:5]) == 0
+
+
+# Algorithms that compare loads
+
+
+def workers_with(algorithm, count):
+    servers = tuple(Server(str(number), "127.0.0.1", number) for number in range(count))
+    return workers({server.id: server.port for server in servers}, servers, algorithm), servers
+
+
+@given(st.integers(1, 16), st.lists(st.tuples(st.integers(0, WORKERS - 1), st.integers(0, 40))))
+def test_least_connections_counts_the_requests_of_all_workers(count, moves):
+    pools, servers = workers_with(LeastConnections(), count)
+    running: list = []
+    for worker, ending in moves:
+        if ending < len(running):
+            pool, server = running.pop(ending)
+            pool.ended(server)
+        loads = Counter(server.id for _, server in running)
+        picked = pools[worker].pick(None, 0.0)
+        assert loads[picked.id] == min(loads[server.id] for server in servers)
+        pools[worker].started(picked)
+        running.append((pools[worker], picked))
+
+
+def test_least_connections_fills_a_large_pool_evenly():
+    pools, servers = workers_with(LeastConnections(), 100)
+    for number in range(200):
+        pool = pools[number % WORKERS]
+        pool.started(pool.pick(None, 0.0))
+    assert {sum(pool.active(server.id) for pool in pools) for server in servers} == {2}
+
+
+@pytest.mark.parametrize("algorithm", [PowerOfTwo(), PeakEwma()])
+def test_a_server_that_another_worker_keeps_busy_is_avoided(algorithm):
+    (pool, other, *_), servers = workers_with(algorithm, 2)
+    pool.pick(None, 0.0)
+    for server in servers:
+        pool.started(server)
+        if pool.observe is not None:
+            pool.observe(server.id, 0.1, True, 0.0)
+        pool.ended(server)
+    other.started(servers[0])
+    assert sum(pool.pick(None, 0.0) == servers[0] for _ in range(200)) < 20

@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.config.compile.plan import compile_plan
-from gslb.model import Adaptive, ConcurrencyLimit, Limits, RateLimit, Shedding
+from gslb.model import Adaptive, ConcurrencyLimit, Limits, NetworkSet, RateLimit, Shedding
 from tests.support.config_files import changed, loaded, problems
 
 
@@ -31,8 +31,11 @@ def with_limits(settings: str, more: str = "") -> dict[str, str]:
             ),
         ),
         (
-            "{a: {rate: 9/s, burst: 8, quota: 2, key: client_ip, prefix: 56}}",
-            Limits({"a": RateLimit("a", "client_ip", 9, 1.0, 8, quota=2, prefix=56)}),
+            "{a: {rate: 9/s, burst: 8, exempt: [10.0.0.0/8], key: client_ip, prefix: 56}}",
+            Limits(
+                {"a": RateLimit("a", "client_ip", 9, 1.0, 8, prefix=56)},
+                exempt={"a": NetworkSet.of(["10.0.0.0/8"])},
+            ),
         ),
         ("{c: {concurrency: 50}}", Limits(concurrency={"c": ConcurrencyLimit("c", 50)})),
         (
@@ -77,11 +80,6 @@ def test_shedding_and_who_names_limits(tmp_path):
             "{a: {rate: 9/s, algorithm: sliding_window, burst: 3}}",
             "a sliding window has no burst",
             "leave it out",
-        ),
-        (
-            "{a: {rate: 9/s, burst: 3, quota: 4}}",
-            "a quota of 4 is more than the burst",
-            "at most 3",
         ),
         ("{a: {adaptive: {min: 9, max: 3}}}", "min is greater than max", "smaller one"),
         ("{a: {rate: 9/s, scope: global}}", "'global' is not a valid value", "shared"),

@@ -7,6 +7,7 @@ import pytest
 from gslb.balancer.server_stats import ServerStats
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.monitors.agents import AgentMonitor
+from gslb.control.monitors.models import SavedServers
 from gslb.control.monitors.server_monitor import ServerMonitor
 from gslb.health.checks.http import HttpCheck
 from gslb.model import HealthCheck, Server, ServerTls, State
@@ -23,7 +24,8 @@ def plan(health, *servers):
 
 
 def monitor_of(health, *servers, before=None):
-    monitor = ServerMonitor(Publisher(), AgentMonitor(), before or {})
+    monitor = ServerMonitor(Publisher(), AgentMonitor())
+    monitor.restore(before or SavedServers())
     monitor.configure(plan(health, *servers))
     return monitor
 
@@ -51,10 +53,28 @@ def test_the_servers_of_the_start_are_up_until_checks_fail():
     assert monitor.evaluate({}) == {"web/web-1": State.DOWN}
 
 
-def test_a_new_control_continues_with_the_states_of_the_last_one():
-    monitor = monitor_of(HEALTH, WEB_1, WEB_2, before={"web/web-1": State.DOWN})
-    assert monitor.evaluate({}) == {"web/web-1": State.UNKNOWN}
-    result(monitor, True, 1.0)
+@pytest.mark.parametrize("initial", ["unknown", "up", "down"])
+def test_a_new_control_continues_with_the_states_of_the_last_one(initial):
+    health = replace(HEALTH, initial=initial)
+    old = monitor_of(health, WEB_1, WEB_2)
+    for now in (1.0, 2.0):
+        result(old, False, now)
+        result(old, True, now, "web/web-2")
+
+    monitor = monitor_of(health, WEB_1, WEB_2, before=old.saved_state())
+    assert monitor.evaluate({}) == {"web/web-1": State.DOWN}
+    for now in (3.0, 4.0):
+        result(monitor, True, now)
+    assert monitor.evaluate({}) == {}
+
+
+def test_what_an_agent_said_before_a_restart_holds_until_it_is_asked_again():
+    agents = AgentMonitor()
+    monitor = ServerMonitor(Publisher(), agents)
+    monitor.restore(SavedServers(agents={"web/web-1": State.DOWN}))
+    monitor.configure(plan(HEALTH))
+    assert monitor.evaluate({}) == {"web/web-1": State.DOWN}
+    agents.record_reply(("agent", "web", "web-1"), True, "", b"up", 1.0)
     assert monitor.evaluate({}) == {}
 
 
@@ -101,7 +121,7 @@ def test_pools_that_ask_the_same_have_equal_targets_so_that_one_check_serves_bot
         replace(pool_of([], name), servers=(Server("x", "127.0.0.1", 1),), health=health)
         for name in "ab"
     ]
-    monitor = ServerMonitor(Publisher(), AgentMonitor(), {})
+    monitor = ServerMonitor(Publisher(), AgentMonitor())
     monitor.configure(plan_of(*pools))
     (shared,) = monitor.probes.runner._groups.values()
     assert shared.members.keys() == {"a/x", "b/x"}
@@ -110,7 +130,7 @@ def test_pools_that_ask_the_same_have_equal_targets_so_that_one_check_serves_bot
 @pytest.mark.parametrize(("tls_connects", "states"), [(1000, {}), (0, {"web/web-1": State.DOWN})])
 def test_timeouts_behind_our_own_handshakes_take_no_server_down(tls_connects, states):
     stats = (ServerStats(answers=count, tls_connects=count * tls_connects) for count in range(9))
-    monitor = ServerMonitor(Publisher(), AgentMonitor(), {}, stats_of=lambda _: next(stats))
+    monitor = ServerMonitor(Publisher(), AgentMonitor(), stats_of=lambda _: next(stats))
     monitor.configure(
         plan_of(replace(pool_of([]), servers=(WEB_1,), health=HEALTH, tls=ServerTls()))
     )
@@ -123,7 +143,7 @@ def test_timeouts_behind_our_own_handshakes_take_no_server_down(tls_connects, st
 
 def test_a_server_that_has_recovered_since_the_last_status_is_not_blamed_on_an_agent():
     publisher = Publisher()
-    monitor = ServerMonitor(publisher, AgentMonitor(), {})
+    monitor = ServerMonitor(publisher, AgentMonitor())
     monitor.configure(plan(HEALTH))
 
     def texts():

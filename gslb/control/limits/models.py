@@ -18,7 +18,7 @@ class RateLimitStatus:
 
 
 @dataclass(frozen=True, slots=True)
-class QuotasStatus:
+class LimitsStatus:
     """The rate limits of a region node."""
 
     limits: Annotated[Mapping[str, RateLimitStatus], doc("by name")] = field(default_factory=dict)

@@ -1,0 +1,1 @@
+"""Shares rate limits among the nodes of a region."""

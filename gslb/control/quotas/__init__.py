@@ -1,1 +1,0 @@
-"""Grants the workers their quotas of shared rate limits."""
