@@ -23,6 +23,7 @@ from gslb.config.files.zone_cache import ZoneCache
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import MAIN_FILE, Config
 from gslb.config.schema.region import RegionFile
+from gslb.config.validate.client_certificates import check_client_certificates
 from gslb.config.validate.config import check_all
 from gslb.config.validate.hosts import check_hosts
 from gslb.config.validate.keys import check_keys
@@ -123,6 +124,7 @@ def load(
     if keys is not None and keys.now is not None:
         check_urls(main, regions)
         check_hosts(main, regions)
+        check_client_certificates(regions)
         check_reachability(main, regions, keys)
     documents = [main.document, *(source.document for source in regions)]
     problems = [problem for document in documents for problem in document.problems]

@@ -19,6 +19,7 @@ RETRY_AFTER_S = 1
 # The codes of the proxy's own errors, with their status and detail.
 ERRORS = {
     "forbidden": (403, "this client's address is not allowed here"),
+    "certificate_required": (403, "a client certificate is required here"),
     "no_route": (404, "no route matches this request"),
     "request_timeout": (408, "the request did not arrive in time"),
     "body_too_large": (413, "the request's body is larger than is allowed here"),

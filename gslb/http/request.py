@@ -71,18 +71,26 @@ class Request:
         head: The whole head, including the request line and the empty line at its end.
         address: The client's address as canonical text; behind trusted proxies, the one that they
             report.
+        listener: The name of the listener that got it, if that has one.
     """
 
-    __slots__ = ("address", "head", "host", "method", "target")
+    __slots__ = ("address", "head", "host", "listener", "method", "target")
 
     def __init__(
-        self, method: bytes, host: str, target: bytes, head: bytes, address: bytes
+        self,
+        method: bytes,
+        host: str,
+        target: bytes,
+        head: bytes,
+        address: bytes,
+        listener: str = "",
     ) -> None:
         self.method = method
         self.host = host
         self.target = target
         self.head = head
         self.address = address
+        self.listener = listener
 
     @property
     def path(self) -> bytes:

@@ -32,7 +32,12 @@ class RequestVariables(Request):
 
     def __init__(self, request: Request, *, has_tls: bool, request_id: bytes, region: str) -> None:
         super().__init__(
-            request.method, request.host, request.target, request.head, request.address
+            request.method,
+            request.host,
+            request.target,
+            request.head,
+            request.address,
+            request.listener,
         )
         self.scheme = b"https" if has_tls else b"http"
         self.request_id = request_id

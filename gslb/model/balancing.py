@@ -570,6 +570,7 @@ class Balancer:
         access: The clients that may send requests, or None for all.
         body_bytes_max: The largest request body, or 0 for no limit.
         response_fields: Changes to the responses of all routes, and to the proxy's own ones.
+        listener_names: The names of the listeners, by address.
     """
 
     region: str
@@ -590,6 +591,7 @@ class Balancer:
     access: AccessRule | None = None
     body_bytes_max: int = 0
     response_fields: HeadEdits | None = None
+    listener_names: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def server_tls(self) -> set[ServerTls]:

@@ -219,6 +219,11 @@ class Listener:
     http2: Annotated[
         bool, doc("whether clients may speak HTTP/2, too; without `tls` h2c: see docs/http2.md")
     ] = False
+    name: Annotated[
+        Name,
+        NullIs(""),
+        doc("for `match.listener` in a region's routes; several listeners may have the same name"),
+    ] = ""
 
     def __post_init__(self) -> None:
         """Raise `ValueError` for settings that exclude each other."""
@@ -239,6 +244,14 @@ class Listener:
     @property
     def scheme(self) -> bytes:
         return b"http" if self.tls is None else b"https"
+
+    @property
+    def client_ca(self) -> str:
+        return "" if self.tls is None else self.tls.client_ca
+
+    @property
+    def requires_client_certificate(self) -> bool:
+        return self.tls is not None and self.tls.requires_client_certificate
 
 
 # To servers

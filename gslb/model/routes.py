@@ -105,13 +105,13 @@ class RouteTimeouts:
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """A condition for a header field (`name` in lower case) or a query parameter.
+    """A condition for a header field (`name` in lower case), a query parameter or the listener.
 
     ``text`` is the value, its prefix, or a regular expression for the whole value. It is empty for
-    "present" and "absent".
+    "present" and "absent". A listener has only a name, and the kind "present".
     """
 
-    source: Literal["header", "query"]
+    source: Literal["header", "query", "listener"]
     name: str
     kind: Literal["exact", "present", "absent", "prefix", "regex"]
     text: str = ""
@@ -234,13 +234,14 @@ class Route:
         path: The path to match, or "" for any. A final ``*`` makes it a prefix, others a glob.
         pattern: A regular expression for the whole path, used instead of ``path``.
         methods: The methods to match, or () for any.
-        conditions: Tests of header fields and query parameters, all of which must pass.
+        conditions: Tests of header fields, query parameters and the listener. All must pass.
         action: What happens instead of sending the request to ``pool``.
         forward_host: The Host that servers get, or "" to keep the client's.
         limits: The names of the limits that its requests must pass.
         priority: Decides how early its requests are refused under overload.
         access: The clients that may use it, or None for all.
         body_bytes_max: The largest request body, or 0 for the limit of the pool.
+        requires_certificate: Whether the client must have presented a certificate to this node.
     """
 
     pool: str = ""
@@ -262,6 +263,22 @@ class Route:
     access: AccessRule | None = None
     timeouts: RouteTimeouts = RouteTimeouts()
     body_bytes_max: int = 0
+    requires_certificate: bool = False
+
+    @property
+    def listener(self) -> str:
+        """The name of the listeners that it matches, or "" for any."""
+        return next((one.name for one in self.conditions if one.source == "listener"), "")
+
+    @property
+    def is_restricted(self) -> bool:
+        """Whether it refuses some clients."""
+        return self.access is not None or self.requires_certificate
+
+    @property
+    def stays_in_region(self) -> bool:
+        """Whether it depends on the client's connection, which another region wouldn't have."""
+        return self.requires_certificate or bool(self.listener)
 
     @property
     def conditional(self) -> bool:

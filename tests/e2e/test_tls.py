@@ -116,6 +116,7 @@ def secure(tmp_path_factory):
             },
             {
                 "address": address["mtls"],
+                "name": "staff",
                 "tls": tls | {"min_version": "1.3", "client_ca": authority.file},
             },
             {"address": "unix:http.sock", "mode": "600"},
@@ -127,6 +128,8 @@ def secure(tmp_path_factory):
         "health": {"type": "tls", "interval": "1s"},
     }
     west.add("balancer/pools/checked", checked)
+    staff = {"match": {"listener": "staff", "path": "/staff"}, "respond": {"status": 202}}
+    west.prepend("balancer/routes", staff | {"client_certificate": "required"})
     front_door = [
         f"127.0.0.1:{box.ports['8080']}",
         {"address": address["front"], "tls": tls, "http2": True},
@@ -342,6 +345,14 @@ def test_clients_show_a_certificate_where_they_must(secure):
     shown = ("--cert", str(stranger.certificate), "--key", str(stranger.key))
     assert secure.curl("www.example.com", *shown, port="mtls").returncode != 0
     assert secure.curl("www.example.com", "--tls-max", "1.2", port="mtls").returncode != 0
+
+
+def test_a_route_matches_its_listener(secure):
+    client = secure.authority.issue("client")
+    shown = ("--cert", str(client.certificate), "--key", str(client.key))
+    for port, matches in (("mtls", True), ("tls", False)):
+        response = secure.curl("www.example.com", *shown, port=port, path="/staff").stdout
+        assert (response.split()[1] == "202") is matches
 
 
 def test_http_is_redirected_to_https(secure):

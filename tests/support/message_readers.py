@@ -152,7 +152,7 @@ def read_request(data: bytes) -> None:
     escaped(data)
     Details().with_headers(request.header)
     TEMPLATE.of(RequestVariables(request, has_tls=False, request_id=b"id", region="eu"))
-    ACCESS.permits(RESTRICTED, request, NOBODY)
+    ACCESS.refusal(RESTRICTED, request, NOBODY, has_certificate=False)
     check_signature(b"secret", head.method, request.host, head.target)
     is_chunked(sent)
     FailureTable().add("pool", "server", "500", "host", sent, b"192.0.2.1")

@@ -100,15 +100,18 @@ function trafficSection(region) {
   );
 }
 
+function conditionText({ source, name, kind }) {
+  if (source === "listener") return `listener ${name}`;
+  return `${source} ${name} ${CONDITION_TEXTS[kind]}`;
+}
+
 // Describes the requests that a route matches. The API doesn't reveal the values of conditions.
 function matchText(route) {
   const criteria = [
     route.methods.join(" or "),
     route.host,
     route.regex ? `~ ${route.regex}` : route.path,
-    ...route.conditions.map(
-      ({ source, name, kind }) => `${source} ${name} ${CONDITION_TEXTS[kind]}`,
-    ),
+    ...route.conditions.map(conditionText),
   ];
   return criteria.filter(Boolean).join(", ") || "all requests";
 }

@@ -92,6 +92,7 @@ class Connection(HttpConnection):
         shared: The components of the worker's proxy.
         scheme: `https` if the connection has TLS.
         source: The client's address, if a PROXY header names it.
+        listener_address: The address of its listener, as it is configured.
     """
 
     __slots__ = (
@@ -106,6 +107,7 @@ class Connection(HttpConnection):
         "_shared",
         "_suffix",
         "is_invalid",
+        "listener_address",
         "peer",
         "request",
         "stream",
@@ -115,9 +117,16 @@ class Connection(HttpConnection):
     write_buffer_bytes = WRITE_BUFFER_HIGH_BYTES
     runtime: Runtime
 
-    def __init__(self, shared: SharedComponents, scheme: bytes = b"http", source: str = "") -> None:
+    def __init__(
+        self,
+        shared: SharedComponents,
+        scheme: bytes = b"http",
+        source: str = "",
+        listener_address: str = "",
+    ) -> None:
         super().__init__(shared.runtime, scheme, source)
         self._shared = shared
+        self.listener_address = listener_address
 
         # `_suffix` holds the forwarding fields that are appended to plain heads. It is valid as
         # long as the Host field equals `_host`.

@@ -347,9 +347,11 @@ class Proxy:
 
     # For the worker
 
-    def protocol(self, scheme: bytes = b"http", source: str = "") -> asyncio.Protocol:
+    def protocol(
+        self, scheme: bytes = b"http", source: str = "", listener_address: str = ""
+    ) -> asyncio.Protocol:
         """Create the protocol for a client connection. See Connection for the arguments."""
-        return Connection(self._shared, scheme, source)
+        return Connection(self._shared, scheme, source, listener_address)
 
     @property
     def active(self) -> int:

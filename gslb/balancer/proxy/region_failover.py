@@ -332,6 +332,9 @@ class RegionFailover:
         if (hop is not None and not hop.from_edge) or session is None or stickiness is None:
             return STAYS if hop is not None and hop.keeps_session else MOVES
 
+        if extras.stays_in_region:
+            return MOVES
+
         # Don't forward a request for an unknown host, for which the other region may serve
         # something else.
         service, named = self._find_service(host)

@@ -55,7 +55,7 @@ class RouteEntry:
         request_limits: Its timeouts and its limit on the size of bodies.
         deadlines: The Runtime, unless its timeouts differ from the balancer's.
         is_screened: Whether requests pass through `Stream._screen`: because of access rules, a body
-            size limit, their own timeouts, variables, or headers in the access log.
+            size limit, their own timeouts, a listener, variables, or headers in the access log.
         is_checked: Whether requests are screened or validated strictly.
         inspects_response: Whether a rule reads or changes the heads of responses.
         has_rules: Whether a rule reads or changes requests.
@@ -146,6 +146,7 @@ class RouteEntry:
         self.is_screened = (
             has_timeouts
             or bool(self.request_limits.body_bytes_max)
+            or route.stays_in_region
             or (self.actions is not None and self.actions.has_variables)
         )
         self.is_checked = self.is_screened
@@ -350,7 +351,7 @@ class Rules:
         self.find = router.find
         self.choose = router.choose
 
-        has_access_rules = balancer.access or any(route.access for route in balancer.routes)
+        has_access_rules = balancer.access or any(route.is_restricted for route in balancer.routes)
         self.access = AccessControl(balancer, secrets) if has_access_rules else None
         self.own_edits = own_response_edits(balancer.response_fields)
         self._choose_screening(strict_targets=balancer.strict_targets)

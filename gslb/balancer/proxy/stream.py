@@ -80,6 +80,7 @@ class StreamConnection(Downstream, UploadSource, Protocol):
     """What a Stream and its components need from the client's connection."""
 
     socket: ClientSocket
+    listener_address: str
     is_invalid: bool
 
     def response_done(self) -> None: ...
@@ -228,6 +229,12 @@ class Stream:
     def _client_uses_tls(self) -> bool:
         """Whether the client's own connection has TLS. It may end at a proxy or another node."""
         return uses_tls((self.extras or NO_EXTRAS).scheme or self._connection.peer.scheme)
+
+    @property
+    def _has_certificate(self) -> bool:
+        """Whether the client has presented a valid certificate on this very connection."""
+        is_forwarded = (self.extras or NO_EXTRAS).peer is not None
+        return not is_forwarded and bool(self._connection.peer.certificate.lines)
 
     @property
     def wants_upgrade(self) -> bool:
@@ -399,8 +406,7 @@ class Stream:
         if session is not None and session.send(entry, request, self._runtime.wall_s):
             return True
 
-        address = self._address(specials)
-        self._apply_rules(entry, Request(request.method, request.host, target, data[:end], address))
+        self._apply_rules(entry, self._as_received(target, data[:end], specials))
         return True
 
     def _refuse_without_route(self, target: bytes, head: bytes, specials: Sequence[Field]) -> None:
@@ -445,9 +451,12 @@ class Stream:
 
         access = self._rules.access
         route = entry.route if entry is not None else None
-        if access is not None and not access.permits(route, received, self._verified(specials)):
-            self.shed("forbidden")
-            return False
+        if access is not None:
+            client = self._verified(specials)
+            reason = access.refusal(route, received, client, has_certificate=self._has_certificate)
+            if reason is not None:
+                self.shed(reason)
+                return False
         if entry is None:
             return True
 
@@ -479,7 +488,10 @@ class Stream:
 
     def _as_received(self, target: bytes, head: bytes, specials: Sequence[Field]) -> Request:
         request = self.request
-        return Request(request.method, request.host, target, head, self._address(specials))
+        address = self._address(specials)
+        # A reload may rename the listener of an open connection.
+        listener = self._runtime.balancer.listener_names.get(self._connection.listener_address, "")
+        return Request(request.method, request.host, target, head, address, listener)
 
     def _describe(self, received: Request) -> RequestVariables:
         """Keep the request in the extras, for variables and for the access log."""
@@ -761,6 +773,9 @@ class Stream:
         if failover.is_session_pool(request.pool):
             return True
 
+        if (self.extras or NO_EXTRAS).stays_in_region:
+            return False
+
         # A request that came from another region is never forwarded a second time.
         hop = (self.extras or NO_EXTRAS).peer
         is_second_hop = hop is not None and not hop.from_edge
@@ -821,6 +836,9 @@ class Stream:
         if failover.draining and self.request.private is None:
             self._writer.closing = True
             self._connection.socket.go_away()
+
+        if (self.extras or NO_EXTRAS).stays_in_region:
+            return False
 
         decision = failover.decide(
             self.request.host, message, self._connection.peer, hop, keeps_session=keeps_session

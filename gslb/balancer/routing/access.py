@@ -1,4 +1,4 @@
-"""Decides whether a client may send a request: the keys `allow` and `deny`.
+"""Decides whether a client may send a request: `allow`, `deny` and `client_certificate`.
 
 A request must pass the rule of the balancer and that of its route. But servers get the path as the
 client sent it, and they don't all read it as routes do (normal_path.py):
@@ -22,7 +22,7 @@ from gslb.balancer.routing.normal_path import has_parent_segment, lenient_paths,
 from gslb.balancer.routing.router import Router
 from gslb.http.probe_token import is_signed_check
 from gslb.http.request import Request
-from gslb.model import AccessRule, Address, Balancer, Route
+from gslb.model import Address, Balancer, Route
 
 
 class AccessControl:
@@ -39,24 +39,38 @@ class AccessControl:
         self._for_all = balancer.access
         self._secrets = secrets
         self._lenient_router: Router[Route] | None = None
-        if any(route.access is not None for route in balancer.routes):
+        if any(route.is_restricted for route in balancer.routes):
             pairs = [(form, route) for route in balancer.routes for form in _lenient_forms(route)]
             forms, routes = zip(*pairs, strict=True)
             self._lenient_router = Router(forms, routes)
 
-    def permits(self, route: Route | None, request: Request, client: Address) -> bool:
-        """Return whether a request may pass.
+    def refusal(
+        self, route: Route | None, request: Request, client: Address, *, has_certificate: bool
+    ) -> str | None:
+        """Return why a request is refused, as in `own_responses.ERRORS`; None if it may pass.
 
         Args:
             route: The request's route, if it has one.
             request: The request as the client sent it.
             client: The verified address of the client, or NOBODY.
+            has_certificate: Whether the request's listener has verified the client's certificate.
         """
-        routes = (route, *self._other_routes(route, request))
-        rules: list[AccessRule | None] = [route.access for route in routes if route is not None]
-        if all(rule.permits(client) for rule in (self._for_all, *rules) if rule is not None):
-            return True
-        return is_signed_check(request, self._secrets)
+        routes = list(self._other_routes(route, request))
+        if route is not None:
+            routes.append(route)
+
+        # Health checks are not exempt from this, because their signature can be replayed.
+        for one in routes:
+            if one.requires_certificate:
+                # Another listener may trust other authorities.
+                is_its_listener = one.listener in ("", request.listener)
+                if not (has_certificate and is_its_listener):
+                    return "certificate_required"
+
+        rules = [self._for_all, *(one.access for one in routes)]
+        if all(rule.permits(client) for rule in rules if rule is not None):
+            return None
+        return None if is_signed_check(request, self._secrets) else "forbidden"
 
     def _other_routes(self, own: Route | None, request: Request) -> Iterator[Route]:
         """Yield the routes to which a server may think that the request's path belongs."""
@@ -91,5 +105,5 @@ def _lenient_forms(route: Route) -> Iterator[Route]:
     path = normal_path(route.path.lower())
     yield replace(route, path=path)
     is_file_name = "." in path.rpartition("/")[2] and not path.endswith("*")
-    if route.access is not None and is_file_name:
+    if route.is_restricted and is_file_name:
         yield replace(route, path=f"{path}/**" if "*" in path else f"{path}/*")

@@ -182,7 +182,10 @@ def compile_conditions(route: Route) -> Test:
 
 
 def _compile_condition(condition: Condition) -> Test:
-    """Compile a condition on a header or a query parameter into a test of a request."""
+    """Compile a condition into a test of a request."""
+    if condition.source == "listener":
+        return lambda request: request.listener == condition.name
+
     name = condition.name.encode("ascii")
     matches = _compile_value_test(condition)
     if condition.source == "header":

@@ -69,6 +69,7 @@ def compile_balancer(
         access=access_rule(balancer.allow, balancer.deny),
         body_bytes_max=balancer.body_bytes_max,
         response_fields=balancer.response_headers.rule() if balancer.response_headers else None,
+        listener_names={listener.address: listener.name for listener in balancer.listen},
     )
 
 
@@ -117,6 +118,7 @@ def compile_routes(
         access=access_rule(route.allow, route.deny),
         timeouts=route.timeouts,
         body_bytes_max=route.body_bytes_max,
+        requires_certificate=route.requires_certificate,
     )
     return [
         replace(for_any_path, pattern=path.text)

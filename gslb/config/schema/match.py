@@ -16,7 +16,7 @@ from gslb.common.patterns import compile_pattern, is_glob
 from gslb.config.schema.plugins import refusal_at, suggest
 from gslb.model import Condition
 from gslb.model.keys import Hint, Section, refusal
-from gslb.model.types import HOST_NAME_MAX, URL_MAX, FieldName, host_name
+from gslb.model.types import HOST_NAME_MAX, URL_MAX, FieldName, Name, host_name
 
 T = TypeVar("T")
 
@@ -200,7 +200,7 @@ def _refuse_client_cert(name: str) -> str:
     if name.lower() in {"client-cert", "client-cert-subject"}:
         raise refusal(
             f"a route would match the {name} that a client has written, not its certificate",
-            "check this header in the server, or use a listener that requires client certificates",
+            "check this header in the server, or write client_certificate: required in the route",
         )
     return name
 
@@ -254,6 +254,9 @@ class MatchSection(Section):
     query: Query | None = Field(
         None, description="conditions for query parameters, which are compared without decoding"
     )
+    listener: Name | None = Field(
+        None, description="the `name` of the listener that got the request"
+    )
 
     @property
     def host_patterns(self) -> tuple[str, ...]:
@@ -267,10 +270,12 @@ class MatchSection(Section):
 
     @property
     def conditions(self) -> tuple[Condition, ...]:
-        """The conditions on header fields and query parameters."""
+        """The conditions on header fields, query parameters and the listener."""
         conditions = []
         for name, (kind, text) in (self.headers or {}).items():
             conditions.append(Condition("header", name.lower(), kind, text))
         for name, (kind, text) in (self.query or {}).items():
             conditions.append(Condition("query", name, kind, text))
+        if self.listener:
+            conditions.append(Condition("listener", self.listener, "present"))
         return tuple(conditions)

@@ -16,7 +16,7 @@ from gslb.config.schema.plugins import refusal_at
 from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.routes import Networks, ResponseHeaders, RouteSection
 from gslb.health.check import CHECKS, CheckRule
-from gslb.model import Buffers, InternalAddresses, Location, Shedding, Timeouts
+from gslb.model import Buffers, InternalAddresses, Listener, Location, Shedding, Timeouts
 from gslb.model.keys import Hint, Section, refusal
 from gslb.model.routes import BodySize
 from gslb.model.types import (
@@ -254,6 +254,11 @@ class BalancerSection(Section):
         RegistrySection(),
         description="servers that are added at run time, and samples of all servers' traffic",
     )
+
+    def http_listeners(self, name: str | None = None) -> list[Listener]:
+        """Return the listeners that serve routes: all, or those with this name."""
+        serving = [one for one in self.listen if not (one.pool or one.redirect)]
+        return [one for one in serving if name is None or one.name == name]
 
 
 # A balancer that is not ours

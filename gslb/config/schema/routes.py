@@ -395,6 +395,13 @@ class RouteSection(Section):
     deny: Networks = Field(
         (), description="clients in these networks get 403, even if they are in `allow`"
     )
+    client_certificate: Literal["required", "optional"] | None = Field(
+        None,
+        description=(
+            "`required`: requests get 403 unless their own connection has a verified certificate; "
+            "`optional` tells `gslb check` that the route is public: see docs/tls.md"
+        ),
+    )
     timeouts: RouteTimeouts = Field(
         RouteTimeouts(), description="timeouts that replace those of the pool and the balancer"
     )
@@ -448,6 +455,14 @@ class RouteSection(Section):
             raise refusal_at(("pools",), "no pool has a weight", "give one of them a weight over 0")
         self._check_url_parts()
         return self
+
+    @property
+    def requires_certificate(self) -> bool:
+        return self.client_certificate == "required"
+
+    @property
+    def pool_names(self) -> tuple[str, ...]:
+        return (self.pool,) if self.pool else tuple(self.pools or ())
 
     def _check_url_parts(self) -> None:
         """Ensure that redirects and rewrites use only parts of the URL that the match defines."""

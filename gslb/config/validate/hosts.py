@@ -12,7 +12,8 @@ from urllib.parse import urlsplit
 from gslb.config.files.source import Source
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.plugins import suggest
-from gslb.config.schema.region import RegionFile
+from gslb.config.schema.region import BalancerSection, RegionFile
+from gslb.config.schema.routes import RouteSection
 from gslb.config.validate.urls import has_front_door
 
 
@@ -47,3 +48,8 @@ def serves(hosts: set[str], name: str | None) -> bool:
     labels = (name or "").split(".")
     wildcards = ("*." + ".".join(labels[start:]) for start in range(1, len(labels)))
     return not hosts.isdisjoint({"*", name, *wildcards})
+
+
+def routes_serving(balancer: BalancerSection, service: str) -> list[RouteSection]:
+    """Return the routes whose hosts match the name of a service."""
+    return [route for route in balancer.routes if serves({*route.match.host_patterns}, service)]

@@ -22,10 +22,11 @@ from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.services import ServiceSection
+from gslb.config.validate.hosts import routes_serving
 from gslb.config.validate.urls import has_front_door
 from gslb.config.validate.zones import key_as_written
 from gslb.errors import TlsError
-from gslb.health.check import Handshake
+from gslb.health.check import CheckRule, Handshake
 from gslb.http.tls.contexts import certificates_by_name, verification_error
 from gslb.model import UNIX, Listener, ListenTls, Service, host_of
 from gslb.model.units import host_port
@@ -166,10 +167,12 @@ def _node_conflict(listener: Listener) -> Conflict | None:
         return Conflict(
             "which forwards TCP connections to servers", "write the port of a listener for HTTP"
         )
-    if listener.tls is not None and listener.tls.requires_client_certificate:
+    if listener.requires_client_certificate:
         remedy = (
-            "nodes have none: give the region's url a listener without client_ca. Send clients to "
-            "this one by the `urls` of their service, with frontdoor: {mode: redirect}"
+            "nodes have none: give the region's url a listener without client_ca, and write "
+            "client_certificate: required in the routes, so that it doesn't serve them. Send "
+            "clients to this listener by the `urls` of their service, with "
+            "frontdoor: {mode: redirect}"
         )
         return Conflict("which requires a client certificate", remedy)
     return None
@@ -239,6 +242,7 @@ def _check_service(
 
     if service.check is not None and (
         conflict := _check_conflict(cluster, name, region, has_keys=has_keys)
+        or _route_conflict(service.check, name, region)
     ):
         document.add_at(
             (*path, "check"),
@@ -310,6 +314,25 @@ def _check_conflict(
             listener.tls, server_name or "", rule.ca or cluster.probe.ca
         )
     return _with_listener(listener, url, conflict)
+
+
+def _route_conflict(rule: CheckRule, service: str, region: RegionFile) -> Conflict | None:
+    """Return why the routes of a region refuse the check of a service."""
+    assert region.balancer is not None
+    if rule.invert or rule.check.name not in {"http", "grpc"}:
+        return None
+
+    # A check with a URL of its own may be answered by something else.
+    if rule.url and _listener_at(region, rule.url) is None:
+        return None
+
+    routes = routes_serving(region.balancer, service)
+    if routes and all(route.requires_certificate for route in routes):
+        return Conflict(
+            "all routes of this service require a client certificate, and nodes have none",
+            "add a route for only the check's path, with client_certificate: optional",
+        )
+    return None
 
 
 # Pools

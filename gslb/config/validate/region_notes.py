@@ -14,7 +14,7 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import RouteSection
-from gslb.config.validate.hosts import serves
+from gslb.config.validate.hosts import routes_serving, serves
 from gslb.config.validate.urls import takes_all
 from gslb.health.probe_options import RESPONSE_TIMEOUT_S
 
@@ -38,10 +38,12 @@ def region_notes(config: Config) -> Iterator[str]:
             *_note_servers(balancer),
             *_note_redirects(balancer),
             *_note_paths(config, name),
+            *_note_other_listeners(balancer),
         )
         yield from (f"{name}: {note}" for note in notes)
     yield from _note_sessions(config)
     yield from _note_unrestricted_regions(config)
+    yield from _note_regions_without_certificates(config)
 
 
 def _note_addresses(config: Config) -> Iterator[str]:
@@ -212,7 +214,7 @@ def _note_paths(config: Config, region: str) -> Iterator[str]:
         if takes_all(route):
             taken.update(route.match.host_patterns)
     for name, service in config.services.items():
-        routes = _routes_serving(config.balancers[region], name)
+        routes = routes_serving(config.balancers[region], name)
         paths = {path for route in routes for path in route.match.path_patterns}
         exact = {path for path in paths if isinstance(path, str) and "*" not in path}
         directories = sorted(path for path in exact if path.endswith("/"))
@@ -224,8 +226,42 @@ def _note_paths(config: Config, region: str) -> Iterator[str]:
             )
 
 
-def _routes_serving(balancer: BalancerSection, service: str) -> list[RouteSection]:
-    return [route for route in balancer.routes if serves({*route.match.host_patterns}, service)]
+def _note_other_listeners(balancer: BalancerSection) -> Iterator[str]:
+    """Note protected routes whose requests fall through to an open route at other listeners."""
+    open_routes = [
+        route for route in balancer.routes if takes_all(route) and not route.requires_certificate
+    ]
+    exposed = {pool for route in open_routes for pool in route.pool_names}
+    answered = {
+        (route.match.hosts, route.match.paths) for route in balancer.routes if route.respond
+    }
+    for route in balancer.routes:
+        if not (route.requires_certificate and route.match.listener):
+            continue
+        if (route.match.hosts, route.match.paths) in answered:
+            continue
+        for pool in sorted(exposed.intersection(route.pool_names)):
+            yield (
+                f"the pool {pool} requires a client certificate at the listener "
+                f"{route.match.listener}, but another route serves all its paths without one. "
+                "For other listeners, add a route with the same host and path that responds 403"
+            )
+
+
+def _note_regions_without_certificates(config: Config) -> Iterator[str]:
+    """Note services whose routes require client certificates in some of their regions only."""
+    for name, service in config.services.items():
+        regions = [region for region in service.regions if region in config.balancers]
+        unprotected = []
+        for region in regions:
+            routes = routes_serving(config.balancers[region], name)
+            if not any(route.requires_certificate for route in routes):
+                unprotected.append(region)
+        if unprotected and unprotected != regions:
+            yield (
+                f"{name}: no route requires a client certificate in {', '.join(unprotected)}, so "
+                "clients that other regions refuse are served there"
+            )
 
 
 def _note_unrestricted_regions(config: Config) -> Iterator[str]:
@@ -245,7 +281,7 @@ def _note_unrestricted_regions(config: Config) -> Iterator[str]:
 
 
 def _parts_serving(balancer: BalancerSection, service: str) -> list[BalancerSection | RouteSection]:
-    return [balancer, *_routes_serving(balancer, service)]
+    return [balancer, *routes_serving(balancer, service)]
 
 
 def _note_sessions(config: Config) -> Iterator[str]:
@@ -294,8 +330,8 @@ def _note_sessions(config: Config) -> Iterator[str]:
 
 def _sticky_pools(balancer: BalancerSection, service: str) -> dict[str, PoolSection]:
     """Return the pools with sticky sessions that serve a service."""
-    routes = _routes_serving(balancer, service)
-    named = {name for route in routes for name in (route.pool, *(route.pools or ()))}
+    routes = routes_serving(balancer, service)
+    named = {name for route in routes for name in route.pool_names}
     return {
         name: pool
         for name, pool in balancer.pools.items()

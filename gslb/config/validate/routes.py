@@ -53,6 +53,7 @@ def check_routes(
                 (*_ROUTES, index, "mirror", "pool"), message, "mirror to a pool without http2"
             )
         _check_pools_agree(document, index, route, balancer)
+        _check_listener(document, index, route, balancer)
     _check_access_rules(document, balancer)
     _check_reachability(document, balancer, aliases)
 
@@ -64,6 +65,18 @@ def _pools_named(route: RouteSection) -> Iterator[tuple[KeyPath, str]]:
         yield ("pools", name), name
     if route.mirror is not None:
         yield ("mirror", "pool"), route.mirror.pool
+
+
+def _check_listener(
+    document: Document, index: int, route: RouteSection, balancer: BalancerSection
+) -> None:
+    if document.any_invalid_in(("balancer", "listen")):
+        return
+    name = route.match.listener
+    if name and not balancer.http_listeners(name):
+        message = f"no listener that serves routes has the name {name!r}"
+        remedy = f"write name: {name} in a listener without tcp and redirect_to_https"
+        document.add_at((*_ROUTES, index, "match", "listener"), message, remedy)
 
 
 def _check_pools_agree(

@@ -66,7 +66,7 @@ class ClusterServers:
 class ConditionSummary:
     """A condition of a route, without its value, which may be a secret."""
 
-    source: Literal["header", "query"]
+    source: Literal["header", "query", "listener"]
     name: str
     kind: Literal["exact", "present", "absent", "prefix", "regex"]
 

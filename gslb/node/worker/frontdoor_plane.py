@@ -47,7 +47,7 @@ class FrontDoorPlane(DataPlane):
             self._frontdoor = frontdoor
             frontdoor.proxy.certify(self._keys)
             await self._listeners.open(
-                world.plan, frontdoor.protocol, frontdoor.count, frontdoor.head_s
+                world.plan, lambda _: frontdoor.protocol, frontdoor.count, frontdoor.head_s
             )
         else:
             self._frontdoor.swap(world, locator, counters)

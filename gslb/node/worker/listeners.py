@@ -55,7 +55,7 @@ class Listeners:
     async def open(
         self,
         plan: Plan,
-        serve: Serve,
+        serve_at: Callable[[str], Serve],
         count: Callable[[int], None],
         head_s: float,
         forwarder: Forwarder | None = None,
@@ -64,8 +64,7 @@ class Listeners:
 
         Args:
             plan: The first Plan.
-            serve: Creates the protocol of a connection, given its scheme and the client's address
-                from a PROXY header.
+            serve_at: Returns the protocol factory for the listener with this address.
             count: Counts the responses of HTTPS redirects by status.
             head_s: The timeout for a TLS handshake, and for a PROXY header.
             forwarder: Serves the connections of TCP listeners.
@@ -75,7 +74,7 @@ class Listeners:
             if listener.redirect:
                 self._redirects[listener.address] = HttpsRedirect(
                     count,
-                    serve,
+                    serve_at(listener.address),
                     clock=time.monotonic,
                     wall_clock=self._context.unix_s,
                     clients=self.clients,
@@ -89,9 +88,8 @@ class Listeners:
             if listener.pool and forwarder is not None:
                 self._stop_accepting_callbacks.append(forwarder.open(sock, listener, head_s).close)
                 continue
-            await self._open_listener(
-                listener, sock, serve if redirect is None else redirect.protocol, head_s
-            )
+            serve = serve_at(listener.address) if redirect is None else redirect.protocol
+            await self._open_listener(listener, sock, serve, head_s)
 
     async def _open_listener(
         self, listener: Listener, sock: socket.socket, serve: Serve, head_s: float

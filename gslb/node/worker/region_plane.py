@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import os
 import time
+from functools import partial
 
 from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.proxy.reports.channel import ControlChannel
@@ -83,7 +84,11 @@ class RegionPlane(DataPlane):
             # Its access rules must apply to the first connection.
             forwarder.swap(world.plan, Counters(self._row.cells, world.plan.counters))
             await self._listeners.open(
-                world.plan, proxy.protocol, proxy.runtime.count_refused, head_s, forwarder
+                world.plan,
+                lambda address: partial(proxy.protocol, listener_address=address),
+                proxy.runtime.count_refused,
+                head_s,
+                forwarder,
             )
         else:
             self._proxy.swap(world)

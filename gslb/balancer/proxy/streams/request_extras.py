@@ -58,5 +58,10 @@ class RequestExtras:
         self.mirrored: MirroredRequest | None = None
         self.unfinished: UnfinishedRequest | None = None
 
+    @property
+    def stays_in_region(self) -> bool:
+        """Whether the request's route rules out region failover."""
+        return self.screened_for is not None and self.screened_for.route.stays_in_region
+
 
 NO_EXTRAS = RequestExtras()  # shared by all requests that need none; never modified

@@ -420,9 +420,11 @@ async def test_a_reload_changes_the_settings_of_an_open_connection(region):
 
 async def test_an_upload_is_screened_once_unless_a_reload_replaces_its_route(region, monkeypatch):
     screened = []
-    permits = AccessControl.permits
+    refusal = AccessControl.refusal
     monkeypatch.setattr(
-        AccessControl, "permits", lambda *args: screened.append(args) or permits(*args)
+        AccessControl,
+        "refusal",
+        lambda *args, **more: screened.append(args) or refusal(*args, **more),
     )
     await region.run(route("/*", deny=[OUTSIDE]))
 

@@ -6,22 +6,35 @@ import gc
 import socket
 import ssl
 import subprocess
+import time
 import weakref
 from dataclasses import dataclass
 from functools import partial
 
 import pytest
 
+from gslb.http import region_hop
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.handshakes import Handshakes
+from gslb.http.probe_token import check_signature
 from gslb.http.tls.contexts import TlsTerminator
 from gslb.http.tls.loader import read_pair
 from gslb.http.tls.material import TlsSecrets
-from gslb.model import KeyPair, ListenTls
+from gslb.model import KeyPair, ListenTls, World
 from tests.support.certificates import Authority, Issued
-from tests.support.frontdoor_cluster import WWW, request
+from tests.support.frontdoor_cluster import WWW, request, states
 from tests.support.http2_client import Http2Client
-from tests.support.proxy_harness import OK, fields_of, plan_of, pool_of, read_head, talk, until
+from tests.support.proxy_harness import (
+    OK,
+    fields_of,
+    one_response,
+    parsed,
+    plan_of,
+    pool_of,
+    read_head,
+    talk,
+    until,
+)
 
 FORGED = (
     "Client-Cert: :forged:",
@@ -79,9 +92,10 @@ class TlsListener:
         self.terminator.update(tls, keys, http2=True)
         self.handshakes.context = self.terminator.context
 
-    async def send(self, context, *fields, session=None):
+    async def send(self, context, *fields, session=None, target="/"):
         """Sends a request. Returns its status, or 0 if TLS fails, and the session."""
-        return await asyncio.to_thread(self._send, context, request("GET", *fields), session)
+        message = request("GET", *fields, target=target)
+        return await asyncio.to_thread(self._send, context, message, session)
 
     def _send(self, context, message, session):
         with socket.create_connection(("127.0.0.1", self.port), 60) as raw:
@@ -92,8 +106,8 @@ class TlsListener:
             except (ssl.SSLError, ConnectionError):
                 return 0, None
 
-    async def status(self, issued=None, *fields):
-        return (await self.send(client_context(issued), *fields))[0]
+    async def status(self, issued=None, *fields, target="/"):
+        return (await self.send(client_context(issued), *fields, target=target))[0]
 
 
 @pytest.fixture
@@ -101,10 +115,11 @@ async def listen(authority):
     """Opens a TLS listener for a proxy or a front door."""
     servers = []
 
-    async def open_listener(node, *certificates, **settings):
+    async def open_listener(node, *certificates, address="", **settings):
+        serve = partial(node.protocol, listener_address=address) if address else node.protocol
         terminator = TlsTerminator()
         handshakes = Handshakes(
-            node.protocol, ClientConnections(), scheme=b"https", context=None, head_s=60.0
+            serve, ClientConnections(), scheme=b"https", context=None, head_s=60.0
         )
         loop = asyncio.get_running_loop()
         servers.append(await loop.create_server(handshakes.protocol, "127.0.0.1", 0))
@@ -297,6 +312,126 @@ async def test_the_signature_of_an_edge_covers_the_certificate(cluster, backend,
         await talk(cluster.ports["eu"], head + b"\r\n")
     received = [identity_in(head) for head in cluster.servers["eu"].heads]
     assert received == [identity_of(alice), {}, {}, {}]
+
+
+# Routes that require a certificate
+
+PROTECTED = {"pool": "web", "client_certificate": "required"}
+STAFF = "0.0.0.0:443"
+PARTNERS = "0.0.0.0:444"
+NAMED = [{"address": STAFF, "name": "staff"}, {"address": PARTNERS, "name": "partners"}]
+FOR_STAFF = PROTECTED | {"match": {"listener": "staff"}}
+
+
+async def test_the_advised_configuration_serves_only_clients_with_a_certificate(
+    cluster, listen, authority, alice
+):
+    await cluster.run(balancer={"routes": [PROTECTED]})
+    listener = await listen(cluster.regions["eu"][0], client_ca=authority.file)
+    assert await listener.status(alice) == 200
+
+    check = "X-Gslb-Probe: " + check_signature(b"shared", b"GET", WWW, b"/").decode()
+    upload = ("Content-Length: 9", "Expect: 100-continue")
+    upgrade = ("Connection: Upgrade", "Upgrade: websocket")
+    for fields in ((), FORGED, (check,), upload, upgrade):
+        response = await talk(cluster.ports["eu"], request("GET", CLOSE, *fields, target="/"))
+        assert response.startswith(b"HTTP/1.1 403 ")
+        assert b"X-Gslb-Error: certificate_required" in response
+    assert len(cluster.servers["eu"].heads) == 1
+
+    probe = request("GET", CLOSE, target="/.well-known/gslb")
+    assert b'"state": "up"' in await talk(cluster.ports["eu"], probe)
+
+
+async def test_other_spellings_of_a_path_need_the_certificate_too(cluster, optional, alice):
+    admin = PROTECTED | {"match": {"path": ["/admin/*", "/setup.php"]}}
+    await cluster.run(balancer={"routes": [admin, {"pool": "web"}]})
+    listener = await optional(cluster.regions["eu"][0])
+    assert await listener.status() == 200
+    for target in ("/admin/x", "/ADMIN/x", "/admin/..%2fx", "/setup.php/x"):
+        assert await listener.status(target=target) == 403
+        assert await listener.status(alice, target=target) == 200
+
+
+async def test_a_forwarded_request_gets_403(cluster, optional, alice):
+    await cluster.run(service={"frontdoor": {"mode": "proxy"}}, balancer={"routes": [PROTECTED]})
+    assert await (await optional(cluster.door)).status(alice) == 403
+
+    # The certificate of the forwarding connection says nothing about the client, either.
+    client = region_hop.RegionHop(b"192.0.2.7", b"https")
+    signed = region_hop.sign(request(target="/"), "us", client, b"shared", int(time.time()))
+    hop = "X-Gslb-Hop: " + fields_of(signed)["x-gslb-hop"]
+    assert await (await optional(cluster.regions["eu"][0])).status(alice, hop) == 403
+
+
+@pytest.mark.parametrize("route", [PROTECTED, {"match": {"listener": "staff"}, "pool": "web"}])
+async def test_a_request_that_depends_on_its_connection_stays_in_its_region(
+    cluster, optional, alice, route
+):
+    balancer = {"listen": NAMED, "routes": [{"match": {"path": "/open"}, "pool": "web"}, route]}
+    await cluster.run(balancer=balancer, pool={"sticky": {}})
+    listener = await optional(cluster.regions["eu"][0], address=STAFF)
+    elsewhere = await talk(cluster.ports["us"], request("GET", CLOSE, target="/open"))
+    cookie = parsed(elsewhere).getheader("Set-Cookie").partition(";")[0]
+    assert await listener.status(alice, f"Cookie: {cookie}") == 200
+
+    cluster.region_sees("eu", draining=True)
+    assert await listener.status(alice) == 200
+    assert len(cluster.servers["eu"].heads) == 2
+
+    await cluster.servers["eu"].stop()
+    cluster.region_sees("eu")
+    assert await listener.status(alice) == 502
+    assert await listener.status(alice, target="/open") == 200
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+async def test_a_certificate_counts_only_at_its_own_listener(
+    cluster, listen, optional, alice, tmp_path, version
+):
+    for_partners = PROTECTED | {"match": {"listener": "partners", "path": "/orders/*"}}
+    await cluster.run(balancer={"listen": NAMED, "routes": [for_partners, FOR_STAFF]})
+    proxy = cluster.regions["eu"][0]
+    other = Authority(tmp_path / "keys", "another")
+    staff = await optional(proxy, address=STAFF)
+    partners = await listen(proxy, address=PARTNERS, client_ca=other.file)
+    bob = client_context(other.issue("bob"), version)
+
+    status, session = await partners.send(bob, target="/orders/1")
+    assert status == 200
+    assert (await partners.send(bob))[0] == 404
+    assert (await partners.send(bob, target="/admin/..%2forders/1"))[0] == 403
+    assert (await staff.send(bob, session=session))[0] == 0
+    assert await staff.status(alice) == 200
+
+
+async def test_a_reload_protects_a_route_from_open_connections_with_a_session(cluster):
+    await cluster.run(pool={"sticky": {}})
+    reader, writer = await asyncio.open_connection("127.0.0.1", cluster.ports["eu"])
+    cluster.stops.append(writer.close)
+    writer.write(request())
+    _, fields, _ = await one_response(reader)
+    repeated = request("GET", "Cookie: " + fields["set-cookie"].partition(";")[0])
+    for _ in range(4):
+        writer.write(repeated)
+        assert (await one_response(reader))[0] == 200
+
+    plan = cluster.plan("eu", pool={"sticky": {}}, balancer={"routes": [PROTECTED]})
+    cluster.regions["eu"][0].swap(World(plan, states()))
+    writer.write(repeated)
+    assert (await one_response(reader))[0] == 403
+
+
+@pytest.mark.needs("curl")
+async def test_http2_streams_have_the_listener_and_certificate_of_their_connection(
+    cluster, optional, alice
+):
+    await cluster.run(balancer={"listen": NAMED, "routes": [FOR_STAFF]})
+    listener = await optional(cluster.regions["eu"][0], address=STAFF)
+    curl = "curl", "-ski", "--http2", f"https://127.0.0.1:{listener.port}/"
+    shown = "--cert", alice.certificate, "--key", alice.key
+    assert (await run(*curl, *shown)).startswith("HTTP/2 200")
+    assert (await run(*curl)).startswith("HTTP/2 403")
 
 
 # Certificates and ciphers of the listener

@@ -39,7 +39,8 @@ def permits(target, client=OUTSIDE, *, method=b"GET", host="a.test", lines=b"", 
     control = AccessControl(Balancer("eu", ROUTES, {}, access=for_all), (b"new", b"old"))
     head = b"%b %b HTTP/1.1\r\n%b\r\n" % (method, target.encode(), lines)
     request = Request(method, host, target.encode(), head, client.encode())
-    return control.permits(Router(ROUTES, ROUTES).choose(request), request, ip_address(client))
+    route = Router(ROUTES, ROUTES).choose(request)
+    return control.refusal(route, request, ip_address(client), has_certificate=False) is None
 
 
 @pytest.mark.parametrize(
