@@ -325,6 +325,7 @@ class Rules:
         self._lookups = lookups
         self.pools: Mapping[str, ProxyPool] = {}
         self._entries: list[RouteEntry] = []
+        self._pools_with_own_route: set[str] = set()
         self.access: AccessControl | None = None
         self.own_edits: HeaderEdits | None = None
         self.screens = False
@@ -343,6 +344,7 @@ class Rules:
         `breakers` has an entry for each route, in order. For `secrets`, see AccessControl.
         """
         self.pools = pools
+        self._pools_with_own_route = {route.pool for route in balancer.routes if route.pool}
         self._entries = [
             RouteEntry(route, self._runtime, pools, self._limiter, breaker)
             for route, breaker in zip(balancer.routes, breakers, strict=True)
@@ -472,9 +474,29 @@ class Rules:
         return None
 
     def _choose_split_pool(self, split: TrafficSplitter, request: Request) -> ProxyPool:
-        """Return the pool that the split chooses, or the next one that has a usable server."""
+        """Return the pool of the request's session, or else the split's first usable choice."""
+        name = self._pool_of_session(split.pools, request)
+        if name is not None:
+            return self.pools[name]
+
         pools = [self.pools[name] for name in split.order(request)]
         return next((pool for pool in pools if pool.state.usable), pools[0])
+
+    def _pool_of_session(self, names: Sequence[str], request: Request) -> str | None:
+        """Return the usable one of these pools in which the request has a cookie session.
+
+        A client that had to leave a pool still has its cookie, so the newest cookie wins. One that
+        another route may have set says nothing about the split, and counts as the oldest.
+        """
+        issued: dict[str, int] = {}
+        for name in names:
+            pool = self.pools[name]
+            if pool.stickiness is None or not pool.state.usable:
+                continue
+            session = pool.stickiness.read(request, self._runtime.wall_s)
+            if session is not None:
+                issued[name] = 0 if name in self._pools_with_own_route else session.issued
+        return max(issued, key=issued.__getitem__, default=None)
 
     def pick_by_session(self, routed: RoutedRequest, now: float, guest: str = "") -> None:
         """Set `routed.server` to the server of its session. The algorithm picks for a new session.
@@ -572,7 +594,12 @@ class Rules:
         if route_entry is None:
             return True
 
-        for name in route_entry.route.pools:
+        # In a split, only the session that would serve the request counts.
+        names = route_entry.route.pools
+        if current := self._pool_of_session(names, request):
+            names = (current,)
+
+        for name in names:
             session = self._session_in(self.pools[name], request)
             # None means that the session may live elsewhere, and b"" that the pool has none.
             if session is None:

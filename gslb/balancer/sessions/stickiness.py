@@ -459,6 +459,13 @@ class StickTable:
             return SessionLookup(server, self.cookie.begin_for(key, server, now))
         return SessionLookup(server, self.cookie.changed(session, server, now))
 
+    def read(self, request: Request, now: int) -> Session | None:
+        """Return the session in our own cookie, if that belongs to the request's learned one."""
+        if self.cookie is None:
+            return None
+        key = self.key.of(request)
+        return None if key is None else self.cookie.read_for(key, request, now)
+
     def _on_new_server(self, session: Session | None, now: int) -> bool:
         """Whether our cookie names a server that this node may not know yet."""
         return self.cookie is not None and session is not None and self.cookie.is_new(session, now)

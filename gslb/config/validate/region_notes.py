@@ -39,6 +39,7 @@ def region_notes(config: Config) -> Iterator[str]:
             *_note_redirects(balancer),
             *_note_paths(config, name),
             *_note_other_listeners(balancer),
+            *_note_splits(balancer),
         )
         yield from (f"{name}: {note}" for note in notes)
     yield from _note_sessions(config)
@@ -223,6 +224,20 @@ def _note_paths(config: Config, region: str) -> Iterator[str]:
             yield (
                 f"{name}: routes serve only {only}, and other paths get 404. Write "
                 f"{directories[0]}* for all below it"
+            )
+
+
+def _note_splits(balancer: BalancerSection) -> Iterator[str]:
+    """Note splits in which only some pools keep their users, and so collect all of them."""
+    sticky = {
+        name for name, pool in balancer.pools.items() if pool.sticky and pool.sticky.sets_cookie
+    }
+    for route in balancer.routes:
+        pools = {name for name, weight in (route.pools or {}).items() if weight}
+        if route.by == "request" and pools & sticky and pools - sticky:
+            yield (
+                f"all users of a split end up in {', '.join(sorted(pools & sticky))}, because its "
+                "other pools set no session cookie. Give them `sticky`, or write `by` in the route"
             )
 
 

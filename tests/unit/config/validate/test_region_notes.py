@@ -153,3 +153,11 @@ def test_a_sound_configuration_has_no_note(tmp_path, files):
 
 def test_the_sample_has_no_note():
     assert list(region_notes(load(regions_directory(), environment={}))) == []
+
+
+@pytest.mark.parametrize(("canary", "count"), [("", 1), (", sticky: {}", 0)])
+def test_a_split_with_only_one_sticky_pool_is_noted(tmp_path, canary, count):
+    pool = f"    canary: {{servers: [{{host: canary.example.net, port: 80}}]{canary}}}\n"
+    routes = "  routes: [{pools: {web: 9, canary: 1}}]\n"
+    notes = notes_of(tmp_path, east=EAST + STICKY + pool + routes)
+    assert sum("all users of a split end up in web," in note for note in notes) == count
