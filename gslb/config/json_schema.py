@@ -111,6 +111,7 @@ DELAY = _matching(r"(after )?\s*(\d+(\.\d+)?(ms|s|m|h|d))+", "after 10m")
 # What is written for the values that have a parser of their own, by the text of their `Hint`.
 PARSED_VALUES: dict[str, Schema] = {
     "text": TEXT,
+    "path": TEXT,
     "text with [variables](routing.md#variables)": TEXT,
     "DNS name, or `*.` and one; or list of them": _one_or_list(TEXT),
     "path, glob or `{regex: …}`; or list of them": _one_or_list(PATH_PATTERN),

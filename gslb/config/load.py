@@ -47,12 +47,16 @@ class ConfigFolder:
 
     directory: Path
     environment: Mapping[str, str] | None
+    texts: ConfigTexts
 
     def resolve(self, path: str) -> Path:
         """Resolve a path, which may start with systemd's credentials directory."""
         name, _, rest = path.partition("/")
         credentials = (self.environment or {}).get(CREDENTIALS[1:]) if name == CREDENTIALS else None
         return Path(self.directory, path) if credentials is None else Path(credentials, rest)
+
+    def read_file(self, path: Path, size_max: int) -> bytes:
+        return self.texts.read(path, size_max)
 
     def read_secret(self, path: Path) -> str:
         return read_text(path, SECRET_BYTES_MAX) if self.has_secrets else _placeholder(str(path))
@@ -115,7 +119,7 @@ def load(
     """
     texts = texts or ConfigTexts(directory)
     read_files = _read_documents(directory, texts)
-    folder = ConfigFolder(directory.absolute(), environment)
+    folder = ConfigFolder(directory.absolute(), environment, texts)
     main = _validate_document(read_files.pop(MAIN_FILE), ClusterFile, folder)
     regions = [_validate_document(document, RegionFile, folder) for document in read_files.values()]
     config = check_all(main, regions, texts, zones, geo_files=geo_files)

@@ -10,11 +10,13 @@ import json
 from http import HTTPStatus
 
 from gslb.http.request_head import ALLOWED_METHODS
+from gslb.model.routes import ErrorPage
 
 WELL_KNOWN = b"/.well-known/gslb"
 HEALTH_AGENT = b"\r\nUser-Agent: gslb-health\r\n"  # identifies health checks
 PADDING = b" " * 1500  # makes a response longer than one packet
 RETRY_AFTER_S = 1
+_JSON = b"application/json"
 
 # The codes of the proxy's own errors, with their status and detail.
 ERRORS = {
@@ -66,6 +68,7 @@ def error_response(
     close: bool,
     to_head: bool,
     fields: bytes | None = None,
+    page: ErrorPage | None = None,
 ) -> bytes:
     """Build a complete error response.
 
@@ -78,6 +81,7 @@ def error_response(
         close: Whether the connection closes after this response.
         to_head: Whether the request was HEAD, so that there is no body.
         fields: Whole lines that replace the default fields for the status.
+        page: Replaces the JSON body.
     """
     error = {
         "error": reason,
@@ -87,24 +91,32 @@ def error_response(
     }
     lines = b"X-Gslb-Error: %b\r\nX-Request-Id: %b\r\n" % (reason.encode(), request_id)
     lines += _DEFAULT_FIELDS.get(status, b"") if fields is None else fields
-    return _json_response(
-        status, json.dumps(error).encode() + b"\n", date, lines, close=close, to_head=to_head
+    page = page or ErrorPage(_JSON, json.dumps(error).encode() + b"\n")
+    return _response(
+        status, page.content_type, page.body, date, lines, close=close, to_head=to_head
     )
 
 
 def self_report_response(report: bytes, date: bytes, *, close: bool, to_head: bool) -> bytes:
     """Build a complete response with the body `report`."""
-    return _json_response(200, report, date, b"", close=close, to_head=to_head)
+    return _response(200, _JSON, report, date, b"", close=close, to_head=to_head)
 
 
-def _json_response(
-    status: int, body: bytes, date: bytes, fields: bytes, *, close: bool, to_head: bool
+def _response(
+    status: int,
+    content_type: bytes,
+    body: bytes,
+    date: bytes,
+    fields: bytes,
+    *,
+    close: bool,
+    to_head: bool,
 ) -> bytes:
     return b"".join(
         (
             b"HTTP/1.1 %d %b\r\nDate: %b\r\n" % (status, HTTPStatus(status).phrase.encode(), date),
-            b"Content-Type: application/json\r\nContent-Length: %d\r\nCache-Control: no-store\r\n"
-            % len(body),
+            b"Content-Type: %b\r\nContent-Length: %d\r\nCache-Control: no-store\r\n"
+            % (content_type, len(body)),
             fields,
             b"Connection: close\r\n\r\n" if close else b"\r\n",
             b"" if to_head else body,

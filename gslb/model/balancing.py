@@ -17,7 +17,7 @@ from gslb.model.identifiers import ServerKey
 from gslb.model.keys import IN_FILES, FromText, Hint, Internal, NullIs, doc, refusal
 from gslb.model.limits import Limits
 from gslb.model.listeners import ServerTls
-from gslb.model.routes import HeadEdits, Route, RouteTimeouts
+from gslb.model.routes import ErrorPage, HeadEdits, Route, RouteTimeouts
 from gslb.model.steering import Service
 from gslb.model.types import (
     PORT_MAX,
@@ -571,6 +571,7 @@ class Balancer:
         body_bytes_max: The largest request body, or 0 for no limit.
         response_fields: Changes to the responses of all routes, and to the proxy's own ones.
         listener_names: The names of the listeners, by address.
+        error_pages: The bodies of the proxy's own errors, by status.
     """
 
     region: str
@@ -592,6 +593,7 @@ class Balancer:
     body_bytes_max: int = 0
     response_fields: HeadEdits | None = None
     listener_names: Mapping[str, str] = field(default_factory=dict)
+    error_pages: Mapping[int, ErrorPage] = field(default_factory=dict)
 
     @property
     def server_tls(self) -> set[ServerTls]:

@@ -157,6 +157,14 @@ class Respond:
 
 
 @dataclass(frozen=True, slots=True)
+class ErrorPage:
+    """The body of the proxy's own errors with one status."""
+
+    content_type: bytes
+    body: bytes
+
+
+@dataclass(frozen=True, slots=True)
 class Rewrite:
     r"""Changes the path that the server receives.
 

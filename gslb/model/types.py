@@ -66,6 +66,9 @@ class ValidationContext(Protocol):
     def resolve(self, path: str) -> Path:
         """Resolve a path relative to the configuration directory."""
 
+    def read_file(self, path: Path, size_max: int) -> bytes:
+        """Read up to ``size_max`` + 1 bytes as a part of the configuration, or raise `OSError`."""
+
     def read_secret(self, path: Path) -> str:
         """Read a small file, or raise `ValueError` with a message for users."""
 

@@ -142,6 +142,7 @@ class ResponseWriter:
             close=self.closing,
             to_head=to_head,
             fields=fields,
+            page=self.runtime.balancer.error_pages.get(status),
         )
 
     def fixed(

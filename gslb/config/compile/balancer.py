@@ -70,6 +70,7 @@ def compile_balancer(
         body_bytes_max=balancer.body_bytes_max,
         response_fields=balancer.response_headers.rule() if balancer.response_headers else None,
         listener_names={listener.address: listener.name for listener in balancer.listen},
+        error_pages={int(status): page for status, page in balancer.error_pages.items()},
     )
 
 

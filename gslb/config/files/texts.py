@@ -1,4 +1,4 @@
-"""The source texts of a configuration: its YAML files and the master files of its zones.
+"""The source texts of a configuration: its YAML files, zone files and error pages.
 
 They are kept after reading, so that a node can use them again when the files on disk have changed.
 Secrets, certificates and databases are not included: they are always read from disk.

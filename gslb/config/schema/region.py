@@ -10,6 +10,7 @@ from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import AfterValidator, Field, PlainValidator, ValidationInfo, model_validator
 
 from gslb.config.schema import plugins
+from gslb.config.schema.error_pages import ErrorPages
 from gslb.config.schema.limits import LIMITS_MAX, LimitSection
 from gslb.config.schema.listeners import Listeners, OptionalAccessLog, RealIpHeader, TrustedProxies
 from gslb.config.schema.plugins import refusal_at
@@ -215,6 +216,9 @@ class BalancerSection(Section):
     )
     deny: Networks = Field(
         (), description="clients in these networks are refused, even if they are in `allow`"
+    )
+    error_pages: ErrorPages = Field(
+        {}, description="files that replace the JSON of gslb's own errors: see docs/proxy.md"
     )
     response_headers: ResponseHeaders | None = Field(
         None,

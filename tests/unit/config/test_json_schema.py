@@ -9,6 +9,7 @@ from jsonschema import Draft7Validator
 from pydantic import ValidationError
 
 from gslb.cli.main import cli
+from gslb.config.files.texts import ConfigTexts
 from gslb.config.json_schema import FILES, json_schema
 from gslb.config.load import ConfigFolder
 from tests.support.json_schema import parse_yaml, schema_errors, validator
@@ -100,7 +101,9 @@ def verdicts(kind: str, text: str) -> tuple[bool, bool]:
     """Whether gslb accepts a file, and whether the schema does."""
     document = parse_yaml(text)
     try:
-        FILES[kind].model_validate_json(json.dumps(document), context=ConfigFolder(ROOT, None))
+        FILES[kind].model_validate_json(
+            json.dumps(document), context=ConfigFolder(ROOT, None, ConfigTexts(ROOT))
+        )
     except ValidationError:
         return False, validator(kind).is_valid(document)
     return True, validator(kind).is_valid(document)

@@ -146,6 +146,22 @@ async def test_several_hosts_and_paths(region):
     assert [head.split()[1] for head in region.server.heads] == [b"/new/1", b"/new/2"]
 
 
+async def test_an_error_page_replaces_the_body_of_our_own_errors(region, tmp_path):
+    settings = {"error_pages": {404: "404.html"}, "response_headers": HSTS}
+    (tmp_path / "404.html").write_text("<p>Sorry")
+    await region.run(route("/a"), reply=OK.replace(b"200 OK", b"404 Not Found"), **settings)
+    reply = await region.ask("/b")
+    assert (reply.status, reply.body) == (404, b"<p>Sorry")
+    assert reply.fields["content-type"] == "text/html; charset=utf-8"
+    assert reply.fields["x-gslb-error"] == "no_route"
+    assert "strict-transport-security" in reply.fields
+    assert (await region.ask("/a")).body == b"ok"
+
+    (tmp_path / "404.html").write_text("<p>New")
+    region.running.proxy.swap(World(region.plan(route("/a"), **settings), Status()))
+    assert (await region.ask("/b")).body == b"<p>New"
+
+
 # Allow and deny
 
 
