@@ -119,7 +119,10 @@ class ForwardingProxy(Proxy):
         if newly_down:
             self._abandon_regions(newly_down)
 
-    def protocol(self, scheme: bytes = b"http", source: str = "") -> asyncio.Protocol:
+    def protocol(
+        self, scheme: bytes = b"http", source: str = "", listener_address: str = ""
+    ) -> asyncio.Protocol:
+        del listener_address  # only the routes of a region match listeners
         return ForwardingConnection(self, self._shared, scheme, source)
 
     def _report_region(self) -> None:
