@@ -16,6 +16,7 @@ from gslb.balancer.proxy.protocols import UpstreamProtocol, needs_alternative
 from gslb.balancer.proxy.sni import server_name_for
 from gslb.balancer.proxy.upstream import ServerConnections
 from gslb.balancer.routing.access import AccessControl
+from gslb.balancer.routing.location import LocationRewrite
 from gslb.balancer.routing.rewrite import HeaderEdits, RequestRewrite, TargetRewrite
 from gslb.balancer.selection.load_report import REPORT_BYTES_MAX, parse_report
 from gslb.balancer.sessions.session import session_of
@@ -178,6 +179,7 @@ def read_response(data: bytes) -> None:
         switch_head(data, head, b"websocket")
     sent = EDITS.apply_to_message(response_head(data, head, CHUNKED, close=False, date=b"today"))
     EDITS.apply_constants(sent, len(sent))
+    LocationRewrite("/app/*", "/").apply(sent, "host", ())
     COMPRESSION.applies(sent, head, 10_000)
     coded_head(sent, "gzip")
     not_modified_head(sent, "gzip", b'"a"')
@@ -246,6 +248,7 @@ Content-Length: 9
 Connection: close, x-a
 Vary: a, b
 ETag: "a"
+Location: http://host/a/b?c
 Set-Cookie: session=a; Path=/
 Cache-Control: no-store, max-age=1
 

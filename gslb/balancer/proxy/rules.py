@@ -38,6 +38,7 @@ from gslb.http.cookies import cookie_set_by, set_cookie, with_cookie, without_co
 from gslb.http.request import Request
 from gslb.http.response_head import ResponseHead
 from gslb.model import Balancer, HeadEdits, Route, Server
+from gslb.model.units import host_port
 
 _NOT_MODIFIED = b"HTTP/1.1 304 "
 
@@ -120,6 +121,7 @@ class RouteEntry:
         self.compression = Compression(route.compression) if route.compression is not None else None
         self.inspects_response = (
             (self.actions is not None and self.actions.response is not None)
+            or (self.actions is not None and self.actions.location is not None)
             or self.compression is not None
             or any(map(_inspects_response, route_pools))
         )
@@ -639,6 +641,11 @@ class Rules:
         if routed.compression is not None:
             head = routed.coded(head)
 
+        actions = routed.actions
+        if actions is not None and actions.location is not None:
+            origins = _server_origins(routed.pool, server, actions.forward_host)
+            head = actions.location.apply(head, routed.received.host, origins)
+
         # The edits come before the cookie, which depends on the final Cache-Control.
         if routed.edits is not None:
             head = routed.edits.apply(head, routed.received)
@@ -668,6 +675,13 @@ class Rules:
                 return _with_session(head, stickiness.cookie, changed, wall_s, secure=secure)
 
         return head
+
+
+def _server_origins(pool: ProxyPool, server: Server, forward_host: str) -> tuple[str, str]:
+    """Return the URLs by which a server may refer to itself: its address, and the route's `host`."""
+    scheme = "http" if pool.state.pool.tls_to(server) is None else "https"
+    address = host_port(server.host, server.port)
+    return f"{scheme}://{address}", f"{scheme}://{forward_host or address}"
 
 
 def _with_session(

@@ -7,6 +7,7 @@ names a pool has no RouteActions. The proxy executes them in balancer/proxy/rule
 from __future__ import annotations
 
 from gslb.balancer.routing.fixed_response import FixedResponse
+from gslb.balancer.routing.location import LocationRewrite
 from gslb.balancer.routing.rewrite import HeaderEdits, RequestRewrite, TargetRewrite, combined_edits
 from gslb.balancer.routing.split import PercentSampler, TrafficSplitter
 from gslb.model import HeadEdits, Route, Split
@@ -23,6 +24,8 @@ class RouteActions:
         split: Chooses one of the route's pools.
         answer: The redirect or fixed response that is sent instead of using a pool.
         request: Changes the request before it is forwarded.
+        location: Corrects the Location of the response.
+        forward_host: See Route.
         response: Changes the headers of the response.
         mirror: Selects the requests that are copied to the pool named `mirror_pool`.
 
@@ -30,7 +33,16 @@ class RouteActions:
         ValueError: A pattern or a redirect is invalid. Validation rejects such routes earlier.
     """
 
-    __slots__ = ("answer", "mirror", "mirror_pool", "request", "response", "split")
+    __slots__ = (
+        "answer",
+        "forward_host",
+        "location",
+        "mirror",
+        "mirror_pool",
+        "request",
+        "response",
+        "split",
+    )
 
     def __init__(self, route: Route, for_all: HeadEdits | None = None) -> None:
         action = route.action
@@ -42,6 +54,9 @@ class RouteActions:
         edits = HeaderEdits(route.request_fields) if route.request_fields is not None else None
         is_changed = target is not None or edits is not None or route.forward_host
         self.request = RequestRewrite(target, route.forward_host, edits) if is_changed else None
+        prefix = route.rewrite.prefix if route.rewrite is not None else None
+        self.location = LocationRewrite(route.path, prefix) if prefix is not None else None
+        self.forward_host = route.forward_host
         response_fields = combined_edits(for_all, route.response_fields)
         self.response = HeaderEdits(response_fields) if response_fields is not None else None
         self.mirror = PercentSampler(route.mirror.percent) if route.mirror is not None else None

@@ -162,6 +162,16 @@ async def test_an_error_page_replaces_the_body_of_our_own_errors(region, tmp_pat
     assert (await region.ask("/b")).body == b"<p>New"
 
 
+@pytest.mark.parametrize("origin", ["", "http://app.internal", "http://127.0.0.1:{port}"])
+async def test_a_redirect_gets_the_stripped_prefix_back(region, origin):
+    await region.run(route("/app/*", rewrite={"prefix": "/"}, host="app.internal"), route("/*"))
+    location = origin.format(port=region.server.port) + "/login"
+    region.server.reply = OK.replace(b"200 OK", f"302 Found\r\nLocation: {location}".encode())
+    connection = await region.connect()
+    for path, expected in (("/a", location), ("/app/a", "/app/login")) * 2:
+        assert (await region.ask(path, connection=connection)).fields["location"] == expected
+
+
 # Allow and deny
 
 
