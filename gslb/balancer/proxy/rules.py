@@ -39,6 +39,7 @@ from gslb.http.cookies import cookie_set_by, set_cookie, with_cookie, without_co
 from gslb.http.request import Request
 from gslb.http.response_head import ResponseHead
 from gslb.model import Address, Balancer, HeadEdits, Route, Server
+from gslb.model.units import host_port
 
 _NOT_MODIFIED = b"HTTP/1.1 304 "
 
@@ -56,7 +57,7 @@ class RouteEntry:
         request_limits: Its timeouts and its limit on the size of bodies.
         deadlines: The Runtime, unless its timeouts differ from the balancer's.
         is_screened: Whether requests pass through `Stream._screen`: because of access rules, a body
-            size limit, their own timeouts, variables, or headers in the access log.
+            size limit, their own timeouts, a listener, variables, or headers in the access log.
         is_checked: Whether requests are screened or validated strictly.
         inspects_response: Whether a rule reads or changes the heads of responses.
         has_rules: Whether a rule reads or changes requests.
@@ -121,6 +122,7 @@ class RouteEntry:
         self.compression = Compression(route.compression) if route.compression is not None else None
         self.inspects_response = (
             (self.actions is not None and self.actions.response is not None)
+            or (self.actions is not None and self.actions.location is not None)
             or self.compression is not None
             or any(map(_inspects_response, route_pools))
         )
@@ -148,6 +150,7 @@ class RouteEntry:
             has_timeouts
             or any(limits.exempt for limits in (self.limits, *self.pool_limits.values()))
             or bool(self.request_limits.body_bytes_max)
+            or route.stays_in_region
             or (self.actions is not None and self.actions.has_variables)
         )
         self.is_checked = self.is_screened
@@ -331,6 +334,7 @@ class Rules:
         self._lookups = lookups
         self.pools: Mapping[str, ProxyPool] = {}
         self._entries: list[RouteEntry] = []
+        self._pools_with_own_route: set[str] = set()
         self.access: AccessControl | None = None
         self.own_edits: HeaderEdits | None = None
         self.screens = False
@@ -349,6 +353,7 @@ class Rules:
         `breakers` has an entry for each route, in order. For `secrets`, see AccessControl.
         """
         self.pools = pools
+        self._pools_with_own_route = {route.pool for route in balancer.routes if route.pool}
         self._entries = [
             RouteEntry(route, self._runtime, pools, self._limiter, breaker)
             for route, breaker in zip(balancer.routes, breakers, strict=True)
@@ -357,7 +362,7 @@ class Rules:
         self.find = router.find
         self.choose = router.choose
 
-        has_access_rules = balancer.access or any(route.access for route in balancer.routes)
+        has_access_rules = balancer.access or any(route.is_restricted for route in balancer.routes)
         self.access = AccessControl(balancer, secrets) if has_access_rules else None
         self.own_edits = own_response_edits(balancer.response_fields)
         self._choose_screening(strict_targets=balancer.strict_targets)
@@ -486,9 +491,29 @@ class Rules:
         return None
 
     def _choose_split_pool(self, split: TrafficSplitter, request: Request) -> ProxyPool:
-        """Return the pool that the split chooses, or the next one that has a usable server."""
+        """Return the pool of the request's session, or else the split's first usable choice."""
+        name = self._pool_of_session(split.pools, request)
+        if name is not None:
+            return self.pools[name]
+
         pools = [self.pools[name] for name in split.order(request)]
         return next((pool for pool in pools if pool.state.usable), pools[0])
+
+    def _pool_of_session(self, names: Sequence[str], request: Request) -> str | None:
+        """Return the usable one of these pools in which the request has a cookie session.
+
+        A client that had to leave a pool still has its cookie, so the newest cookie wins. One that
+        another route may have set says nothing about the split, and counts as the oldest.
+        """
+        issued: dict[str, int] = {}
+        for name in names:
+            pool = self.pools[name]
+            if pool.stickiness is None or not pool.state.usable:
+                continue
+            session = pool.stickiness.read(request, self._runtime.wall_s)
+            if session is not None:
+                issued[name] = 0 if name in self._pools_with_own_route else session.issued
+        return max(issued, key=issued.__getitem__, default=None)
 
     def pick_by_session(self, routed: RoutedRequest, now: float, guest: str = "") -> None:
         """Set `routed.server` to the server of its session. The algorithm picks for a new session.
@@ -586,7 +611,12 @@ class Rules:
         if route_entry is None:
             return True
 
-        for name in route_entry.route.pools:
+        # In a split, only the session that would serve the request counts.
+        names = route_entry.route.pools
+        if current := self._pool_of_session(names, request):
+            names = (current,)
+
+        for name in names:
             session = self._session_in(self.pools[name], request)
             # None means that the session may live elsewhere, and b"" that the pool has none.
             if session is None:
@@ -626,6 +656,11 @@ class Rules:
         if routed.compression is not None:
             head = routed.coded(head)
 
+        actions = routed.actions
+        if actions is not None and actions.location is not None:
+            origins = _server_origins(routed.pool, server, actions.forward_host)
+            head = actions.location.apply(head, routed.received.host, origins)
+
         # The edits come before the cookie, which depends on the final Cache-Control.
         if routed.edits is not None:
             head = routed.edits.apply(head, routed.received)
@@ -655,6 +690,13 @@ class Rules:
                 return _with_session(head, stickiness.cookie, changed, wall_s, secure=secure)
 
         return head
+
+
+def _server_origins(pool: ProxyPool, server: Server, forward_host: str) -> tuple[str, str]:
+    """Return the URLs by which a server may refer to itself: its address, and the route's `host`."""
+    scheme = "http" if pool.state.pool.tls_to(server) is None else "https"
+    address = host_port(server.host, server.port)
+    return f"{scheme}://{address}", f"{scheme}://{forward_host or address}"
 
 
 def _with_session(
