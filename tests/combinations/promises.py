@@ -166,24 +166,20 @@ class Promises:
         self, listener: dict[str, Any], path: str, count: int, *options: str
     ) -> list[tuple[int, str]]:
         """Return the status and the server of each request."""
-        url = f"{'https' if 'tls' in listener else 'http'}://{WWW}{path}"
-        request = [
+        origin = f"{'https' if 'tls' in listener else 'http'}://{WWW}"
+        if "--parallel" in options:
+            urls = f"{origin}{path}?[1-{count}]"
+        else:
+            # All ports lead to the listener, but curl opens a connection for each.
+            urls = f"{origin}:[1-{count}]{path}"
+        command = [
             *curl_command(self._site),
             *options_for(listener),
             *REQUESTS[self._chosen["request"]],
             *("-o", "/dev/null", "-w", "%{http_code},%header{x-server}\n"),
             *options,
         ]
-        if "--parallel" in options:
-            commands = [[*request, f"{url}?[1-{count}]"]]
-        else:
-            commands = [[*request, url]] * count
-
-        responses = []
-        for command in commands:
-            done = subprocess.run(command, capture_output=True, text=True, check=False)
-            assert done.returncode == 0, f"{path}: {done.stderr[-300:]}"
-            for line in done.stdout.splitlines():
-                status, server = line.split(",")
-                responses.append((int(status), server))
-        return responses
+        done = subprocess.run([*command, urls], capture_output=True, text=True, check=False)
+        assert done.returncode == 0, f"{path}: {done.stderr[-300:]}"
+        rows = [line.split(",") for line in done.stdout.splitlines()]
+        return [(int(status), server) for status, server in rows]
