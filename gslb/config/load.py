@@ -23,6 +23,7 @@ from gslb.config.files.zone_cache import ZoneCache
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import MAIN_FILE, Config
 from gslb.config.schema.region import RegionFile
+from gslb.config.validate.client_certificates import check_client_certificates
 from gslb.config.validate.config import check_all
 from gslb.config.validate.hosts import check_hosts
 from gslb.config.validate.keys import check_keys
@@ -46,12 +47,16 @@ class ConfigFolder:
 
     directory: Path
     environment: Mapping[str, str] | None
+    texts: ConfigTexts
 
     def resolve(self, path: str) -> Path:
         """Resolve a path, which may start with systemd's credentials directory."""
         name, _, rest = path.partition("/")
         credentials = (self.environment or {}).get(CREDENTIALS[1:]) if name == CREDENTIALS else None
         return Path(self.directory, path) if credentials is None else Path(credentials, rest)
+
+    def read_file(self, path: Path, size_max: int) -> bytes:
+        return self.texts.read(path, size_max)
 
     def read_secret(self, path: Path) -> str:
         return read_text(path, SECRET_BYTES_MAX) if self.has_secrets else _placeholder(str(path))
@@ -114,7 +119,7 @@ def load(
     """
     texts = texts or ConfigTexts(directory)
     read_files = _read_documents(directory, texts)
-    folder = ConfigFolder(directory.absolute(), environment)
+    folder = ConfigFolder(directory.absolute(), environment, texts)
     main = _validate_document(read_files.pop(MAIN_FILE), ClusterFile, folder)
     regions = [_validate_document(document, RegionFile, folder) for document in read_files.values()]
     config = check_all(main, regions, texts, zones, geo_files=geo_files)
@@ -123,6 +128,7 @@ def load(
     if keys is not None and keys.now is not None:
         check_urls(main, regions)
         check_hosts(main, regions)
+        check_client_certificates(regions)
         check_reachability(main, regions, keys)
     documents = [main.document, *(source.document for source in regions)]
     problems = [problem for document in documents for problem in document.problems]

@@ -33,11 +33,13 @@ from gslb.balancer.routing.split import TrafficSplitter
 from gslb.balancer.sessions.session import ID_BYTES, Session, session_unit
 from gslb.balancer.sessions.stickiness import MOVES, NONE, STAYS, CookieStickiness, StickTable
 from gslb.errors import HttpError
+from gslb.http.client_address import NOBODY
 from gslb.http.compression import Coder, Compression, coded_head, not_modified_head
 from gslb.http.cookies import cookie_set_by, set_cookie, with_cookie, without_cookie
 from gslb.http.request import Request
 from gslb.http.response_head import ResponseHead
-from gslb.model import Balancer, HeadEdits, Route, Server
+from gslb.model import Address, Balancer, HeadEdits, Route, Server
+from gslb.model.units import host_port
 
 _NOT_MODIFIED = b"HTTP/1.1 304 "
 
@@ -55,7 +57,7 @@ class RouteEntry:
         request_limits: Its timeouts and its limit on the size of bodies.
         deadlines: The Runtime, unless its timeouts differ from the balancer's.
         is_screened: Whether requests pass through `Stream._screen`: because of access rules, a body
-            size limit, their own timeouts, variables, or headers in the access log.
+            size limit, their own timeouts, a listener, variables, or headers in the access log.
         is_checked: Whether requests are screened or validated strictly.
         inspects_response: Whether a rule reads or changes the heads of responses.
         has_rules: Whether a rule reads or changes requests.
@@ -120,6 +122,7 @@ class RouteEntry:
         self.compression = Compression(route.compression) if route.compression is not None else None
         self.inspects_response = (
             (self.actions is not None and self.actions.response is not None)
+            or (self.actions is not None and self.actions.location is not None)
             or self.compression is not None
             or any(map(_inspects_response, route_pools))
         )
@@ -145,7 +148,9 @@ class RouteEntry:
         # `Rules.configure` adds the reasons that don't depend on this route alone.
         self.is_screened = (
             has_timeouts
+            or any(limits.exempt for limits in (self.limits, *self.pool_limits.values()))
             or bool(self.request_limits.body_bytes_max)
+            or route.stays_in_region
             or (self.actions is not None and self.actions.has_variables)
         )
         self.is_checked = self.is_screened
@@ -188,6 +193,7 @@ class RoutedRequest:
     Attributes:
         received: The request as the client sent it.
         request: The request as it is forwarded.
+        client: The verified address of the client if the route is screened, or else NOBODY.
         server: Its server; None if all servers are full.
         key: The value that the pool's algorithm hashes.
         inspects_response: See RouteEntry.
@@ -201,6 +207,7 @@ class RoutedRequest:
 
     __slots__ = (
         "actions",
+        "client",
         "coding",
         "compressible",
         "compression",
@@ -217,7 +224,10 @@ class RoutedRequest:
         "session",
     )
 
-    def __init__(self, entry: RouteEntry, received: Request, request: bytes) -> None:
+    def __init__(
+        self, entry: RouteEntry, received: Request, request: bytes, client: Address = NOBODY
+    ) -> None:
+        self.client = client
         self.received = received
         self.request = request
         self.pool = entry.pool
@@ -324,6 +334,7 @@ class Rules:
         self._lookups = lookups
         self.pools: Mapping[str, ProxyPool] = {}
         self._entries: list[RouteEntry] = []
+        self._pools_with_own_route: set[str] = set()
         self.access: AccessControl | None = None
         self.own_edits: HeaderEdits | None = None
         self.screens = False
@@ -342,6 +353,7 @@ class Rules:
         `breakers` has an entry for each route, in order. For `secrets`, see AccessControl.
         """
         self.pools = pools
+        self._pools_with_own_route = {route.pool for route in balancer.routes if route.pool}
         self._entries = [
             RouteEntry(route, self._runtime, pools, self._limiter, breaker)
             for route, breaker in zip(balancer.routes, breakers, strict=True)
@@ -350,7 +362,7 @@ class Rules:
         self.find = router.find
         self.choose = router.choose
 
-        has_access_rules = balancer.access or any(route.access for route in balancer.routes)
+        has_access_rules = balancer.access or any(route.is_restricted for route in balancer.routes)
         self.access = AccessControl(balancer, secrets) if has_access_rules else None
         self.own_edits = own_response_edits(balancer.response_fields)
         self._choose_screening(strict_targets=balancer.strict_targets)
@@ -392,7 +404,14 @@ class Rules:
         return entry.pool if entry is not None else None
 
     def apply(
-        self, entry: RouteEntry, request: Request, forwarded: bytes, *, trusted: bool, now: float
+        self,
+        entry: RouteEntry,
+        request: Request,
+        forwarded: bytes,
+        *,
+        client: Address,
+        trusted: bool,
+        now: float,
     ) -> RoutedRequest | Refusal | FixedResponse | str:
         """Apply the rules of a route and its pool in their order, then pick a server.
 
@@ -400,6 +419,7 @@ class Rules:
             entry: The result of `find`.
             request: The request as the client sent it.
             forwarded: The same request as it would be forwarded, with the first part of its body.
+            client: See RoutedRequest.
             trusted: Whether a header field may raise the request's priority.
             now: Monotonic seconds.
 
@@ -412,7 +432,7 @@ class Rules:
         if route_entry is None:
             return "no_route"
 
-        routed = RoutedRequest(route_entry, request, forwarded)
+        routed = RoutedRequest(route_entry, request, forwarded, client)
         refused = self._admit(route_entry, request, routed, trusted, now)
         if refused is not None:
             # The limits that admitted the request before the refusal must stop counting it.
@@ -431,7 +451,7 @@ class Rules:
         self, entry: RouteEntry, request: Request, routed: RoutedRequest, trusted: bool, now: float
     ) -> Refusal | FixedResponse | str | None:
         """Apply the route's limits, breaker and actions. Return the refusal, if there is one."""
-        refusal = _apply_limits(entry.limits, request, routed, trusted, now)
+        refusal = _apply_limits(entry.limits, request, routed, trusted)
         if refusal is not None:
             return refusal
 
@@ -448,7 +468,7 @@ class Rules:
         # The limits of the pool come last, because a split among the actions chooses the pool.
         if entry.pool_limits:
             return _apply_limits(
-                entry.pool_limits[routed.pool.state.pool.name], request, routed, trusted, now
+                entry.pool_limits[routed.pool.state.pool.name], request, routed, trusted
             )
         return None
 
@@ -471,9 +491,29 @@ class Rules:
         return None
 
     def _choose_split_pool(self, split: TrafficSplitter, request: Request) -> ProxyPool:
-        """Return the pool that the split chooses, or the next one that has a usable server."""
+        """Return the pool of the request's session, or else the split's first usable choice."""
+        name = self._pool_of_session(split.pools, request)
+        if name is not None:
+            return self.pools[name]
+
         pools = [self.pools[name] for name in split.order(request)]
         return next((pool for pool in pools if pool.state.usable), pools[0])
+
+    def _pool_of_session(self, names: Sequence[str], request: Request) -> str | None:
+        """Return the usable one of these pools in which the request has a cookie session.
+
+        A client that had to leave a pool still has its cookie, so the newest cookie wins. One that
+        another route may have set says nothing about the split, and counts as the oldest.
+        """
+        issued: dict[str, int] = {}
+        for name in names:
+            pool = self.pools[name]
+            if pool.stickiness is None or not pool.state.usable:
+                continue
+            session = pool.stickiness.read(request, self._runtime.wall_s)
+            if session is not None:
+                issued[name] = 0 if name in self._pools_with_own_route else session.issued
+        return max(issued, key=issued.__getitem__, default=None)
 
     def pick_by_session(self, routed: RoutedRequest, now: float, guest: str = "") -> None:
         """Set `routed.server` to the server of its session. The algorithm picks for a new session.
@@ -571,7 +611,12 @@ class Rules:
         if route_entry is None:
             return True
 
-        for name in route_entry.route.pools:
+        # In a split, only the session that would serve the request counts.
+        names = route_entry.route.pools
+        if current := self._pool_of_session(names, request):
+            names = (current,)
+
+        for name in names:
             session = self._session_in(self.pools[name], request)
             # None means that the session may live elsewhere, and b"" that the pool has none.
             if session is None:
@@ -611,6 +656,11 @@ class Rules:
         if routed.compression is not None:
             head = routed.coded(head)
 
+        actions = routed.actions
+        if actions is not None and actions.location is not None:
+            origins = _server_origins(routed.pool, server, actions.forward_host)
+            head = actions.location.apply(head, routed.received.host, origins)
+
         # The edits come before the cookie, which depends on the final Cache-Control.
         if routed.edits is not None:
             head = routed.edits.apply(head, routed.received)
@@ -642,6 +692,13 @@ class Rules:
         return head
 
 
+def _server_origins(pool: ProxyPool, server: Server, forward_host: str) -> tuple[str, str]:
+    """Return the URLs by which a server may refer to itself: its address, and the route's `host`."""
+    scheme = "http" if pool.state.pool.tls_to(server) is None else "https"
+    address = host_port(server.host, server.port)
+    return f"{scheme}://{address}", f"{scheme}://{forward_host or address}"
+
+
 def _with_session(
     head: bytes, stickiness: CookieStickiness, session: Session, now: int, *, secure: bool
 ) -> bytes:
@@ -652,10 +709,10 @@ def _with_session(
 
 
 def _apply_limits(
-    limits: RouteLimits, request: Request, routed: RoutedRequest, trusted: bool, now: float
+    limits: RouteLimits, request: Request, routed: RoutedRequest, trusted: bool
 ) -> Refusal | None:
     """Return the refusal of a limit; None if all limits admit the request."""
-    admission = limits.admit(request, trusted, now)
+    admission = limits.admit(request, routed.client, trusted)
     if isinstance(admission, Refusal):
         return admission
     routed.concurrency = (*routed.concurrency, *admission)

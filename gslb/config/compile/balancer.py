@@ -17,6 +17,7 @@ from gslb.model import (
     Balancer,
     ConcurrencyLimit,
     Limits,
+    NetworkSet,
     Pool,
     RateLimit,
     Redirect,
@@ -69,6 +70,8 @@ def compile_balancer(
         access=access_rule(balancer.allow, balancer.deny),
         body_bytes_max=balancer.body_bytes_max,
         response_fields=balancer.response_headers.rule() if balancer.response_headers else None,
+        listener_names={listener.address: listener.name for listener in balancer.listen},
+        error_pages={int(status): page for status, page in balancer.error_pages.items()},
     )
 
 
@@ -117,6 +120,7 @@ def compile_routes(
         access=access_rule(route.allow, route.deny),
         timeouts=route.timeouts,
         body_bytes_max=route.body_bytes_max,
+        requires_certificate=route.requires_certificate,
     )
     return [
         replace(for_any_path, pattern=path.text)
@@ -152,6 +156,11 @@ def _compile_limits(balancer: BalancerSection) -> Limits:
         },
         for_all=tuple(name for name, section in balancer.limits.items() if section.apply == "all"),
         shedding=balancer.shedding,
+        exempt={
+            name: NetworkSet.of(section.exempt)
+            for name, section in balancer.limits.items()
+            if section.exempt
+        },
     )
 
 

@@ -10,13 +10,14 @@ from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import AfterValidator, Field, PlainValidator, ValidationInfo, model_validator
 
 from gslb.config.schema import plugins
+from gslb.config.schema.error_pages import ErrorPages
 from gslb.config.schema.limits import LIMITS_MAX, LimitSection
 from gslb.config.schema.listeners import Listeners, OptionalAccessLog, RealIpHeader, TrustedProxies
 from gslb.config.schema.plugins import refusal_at
 from gslb.config.schema.pool import PoolSection
-from gslb.config.schema.routes import Networks, ResponseHeaders, RouteSection
+from gslb.config.schema.routes import ResponseHeaders, RouteSection
 from gslb.health.check import CHECKS, CheckRule
-from gslb.model import Buffers, InternalAddresses, Location, Shedding, Timeouts
+from gslb.model import Buffers, InternalAddresses, Listener, Location, Shedding, Timeouts
 from gslb.model.keys import Hint, Section, refusal
 from gslb.model.routes import BodySize
 from gslb.model.types import (
@@ -25,6 +26,7 @@ from gslb.model.types import (
     Listen,
     Name,
     Network,
+    Networks,
     RedisUrl,
     RegionFailback,
     Target,
@@ -216,6 +218,9 @@ class BalancerSection(Section):
     deny: Networks = Field(
         (), description="clients in these networks are refused, even if they are in `allow`"
     )
+    error_pages: ErrorPages = Field(
+        {}, description="files that replace the JSON of gslb's own errors: see docs/proxy.md"
+    )
     response_headers: ResponseHeaders | None = Field(
         None,
         description="changes of the responses of all routes, and of gslb's errors and redirects",
@@ -254,6 +259,11 @@ class BalancerSection(Section):
         RegistrySection(),
         description="servers that are added at run time, and samples of all servers' traffic",
     )
+
+    def http_listeners(self, name: str | None = None) -> list[Listener]:
+        """Return the listeners that serve routes: all, or those with this name."""
+        serving = [one for one in self.listen if not (one.pool or one.redirect)]
+        return [one for one in serving if name is None or one.name == name]
 
 
 # A balancer that is not ours

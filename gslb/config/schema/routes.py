@@ -40,10 +40,9 @@ from gslb.model import (
 )
 from gslb.model.keys import Hint, Section, refusal
 from gslb.model.routes import BodySize
-from gslb.model.types import PORT_MAX, URL_MAX, FieldName, Name, Network, host_name
+from gslb.model.types import PORT_MAX, URL_MAX, FieldName, Name, Networks, host_name
 
 FIELDS_MAX = 32
-NETWORKS_MAX = 50_000
 NETWORK_SETS_KEPT = 64
 WEIGHT_MAX = 10_000
 DESTINATIONS = ("pool", "pools", "redirect", "respond")
@@ -315,7 +314,6 @@ def _check_editable(path: tuple[str, ...], names: Any, untouchable: frozenset[st
 
 # Access rules
 
-Networks = Annotated[tuple[Network, ...], Strict(False), MinLen(1), MaxLen(NETWORKS_MAX)]
 
 # Routes often share a long list, and each Plan needs it again.
 _network_set = lru_cache(NETWORK_SETS_KEPT)(NetworkSet.of)
@@ -395,6 +393,13 @@ class RouteSection(Section):
     deny: Networks = Field(
         (), description="clients in these networks get 403, even if they are in `allow`"
     )
+    client_certificate: Literal["required", "optional"] | None = Field(
+        None,
+        description=(
+            "`required`: requests get 403 unless their own connection has a verified certificate; "
+            "`optional` tells `gslb check` that the route is public: see docs/tls.md"
+        ),
+    )
     timeouts: RouteTimeouts = Field(
         RouteTimeouts(), description="timeouts that replace those of the pool and the balancer"
     )
@@ -448,6 +453,14 @@ class RouteSection(Section):
             raise refusal_at(("pools",), "no pool has a weight", "give one of them a weight over 0")
         self._check_url_parts()
         return self
+
+    @property
+    def requires_certificate(self) -> bool:
+        return self.client_certificate == "required"
+
+    @property
+    def pool_names(self) -> tuple[str, ...]:
+        return (self.pool,) if self.pool else tuple(self.pools or ())
 
     def _check_url_parts(self) -> None:
         """Ensure that redirects and rewrites use only parts of the URL that the match defines."""

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import os
 import time
+from functools import partial
 
 from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.proxy.reports.channel import ControlChannel
@@ -21,11 +22,10 @@ from gslb.runtime.messages import (
     FailedRequests,
     FoundSessions,
     Lease,
+    LimitUsage,
     Message,
     NewKeys,
     Outcomes,
-    QuotaGrants,
-    QuotaRequests,
     Sessions,
     UsedSessions,
     WantSessions,
@@ -63,8 +63,8 @@ class RegionPlane(DataPlane):
                 counters,
                 clock=time.monotonic,
                 wall_clock=self._context.unix_s,
-                workers=max(1, self._context.workers),
                 others=[row.cells for row in others],
+                rate_limits=self._context.scoreboard.rate_limits.table,
                 wake=lambda index: others[index].wake(),
                 default_buffer_bytes=self._listeners.default_buffer_bytes,
                 clients=self._listeners.clients,
@@ -83,7 +83,11 @@ class RegionPlane(DataPlane):
             # Its access rules must apply to the first connection.
             forwarder.swap(world.plan, Counters(self._row.cells, world.plan.counters))
             await self._listeners.open(
-                world.plan, proxy.protocol, proxy.runtime.count_refused, head_s, forwarder
+                world.plan,
+                lambda address: partial(proxy.protocol, listener_address=address),
+                proxy.runtime.count_refused,
+                head_s,
+                forwarder,
             )
         else:
             self._proxy.swap(world)
@@ -105,7 +109,7 @@ class RegionPlane(DataPlane):
         return ControlChannel(
             send_outcomes=lambda outcomes: send(Outcomes(outcomes)),
             send_failures=lambda failures: send(FailedRequests(failures)),
-            request_quotas=lambda number, requests: send(QuotaRequests(number, requests)),
+            send_usage=lambda usage: send(LimitUsage(usage)),
             send_sessions=lambda pool, entries: send(Sessions(pool, entries)),
             look_up_sessions=lambda pool, keys: send(WantSessions(pool, keys)),
             send_used_sessions=lambda ids: send(UsedSessions(ids)),
@@ -131,8 +135,6 @@ class RegionPlane(DataPlane):
             proxy.sessions.take(message.pool, message.entries)
         elif isinstance(message, FoundSessions):
             proxy.lookups.take(message.pool, message.entries)
-        elif isinstance(message, QuotaGrants):
-            proxy.limiter.receive_grants(message.number, message.grants)
         elif isinstance(message, Lease):
             proxy.reporter.lease(message.pool, message.server, message.epoch, message.lease)
 

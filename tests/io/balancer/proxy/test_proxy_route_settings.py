@@ -146,6 +146,32 @@ async def test_several_hosts_and_paths(region):
     assert [head.split()[1] for head in region.server.heads] == [b"/new/1", b"/new/2"]
 
 
+async def test_an_error_page_replaces_the_body_of_our_own_errors(region, tmp_path):
+    settings = {"error_pages": {404: "404.html"}, "response_headers": HSTS}
+    (tmp_path / "404.html").write_text("<p>Sorry")
+    await region.run(route("/a"), reply=OK.replace(b"200 OK", b"404 Not Found"), **settings)
+    reply = await region.ask("/b")
+    assert (reply.status, reply.body) == (404, b"<p>Sorry")
+    assert reply.fields["content-type"] == "text/html; charset=utf-8"
+    assert reply.fields["x-gslb-error"] == "no_route"
+    assert "strict-transport-security" in reply.fields
+    assert (await region.ask("/a")).body == b"ok"
+
+    (tmp_path / "404.html").write_text("<p>New")
+    region.running.proxy.swap(World(region.plan(route("/a"), **settings), Status()))
+    assert (await region.ask("/b")).body == b"<p>New"
+
+
+@pytest.mark.parametrize("origin", ["", "http://app.internal", "http://127.0.0.1:{port}"])
+async def test_a_redirect_gets_the_stripped_prefix_back(region, origin):
+    await region.run(route("/app/*", rewrite={"prefix": "/"}, host="app.internal"), route("/*"))
+    location = origin.format(port=region.server.port) + "/login"
+    region.server.reply = OK.replace(b"200 OK", f"302 Found\r\nLocation: {location}".encode())
+    connection = await region.connect()
+    for path, expected in (("/a", location), ("/app/a", "/app/login")) * 2:
+        assert (await region.ask(path, connection=connection)).fields["location"] == expected
+
+
 # Allow and deny
 
 
@@ -420,9 +446,11 @@ async def test_a_reload_changes_the_settings_of_an_open_connection(region):
 
 async def test_an_upload_is_screened_once_unless_a_reload_replaces_its_route(region, monkeypatch):
     screened = []
-    permits = AccessControl.permits
+    refusal = AccessControl.refusal
     monkeypatch.setattr(
-        AccessControl, "permits", lambda *args: screened.append(args) or permits(*args)
+        AccessControl,
+        "refusal",
+        lambda *args, **more: screened.append(args) or refusal(*args, **more),
     )
     await region.run(route("/*", deny=[OUTSIDE]))
 
