@@ -54,6 +54,7 @@ class Control:
         self.publisher = Publisher()
         self.components = Components(context, self.publisher, restarts)
         self.evaluator = StatusEvaluator(context, self.publisher, self.components)
+        self.evaluator.restore_servers(is_recent=bool(restarts or context.old_workers))
         self._admin = AdminAddresses(
             context.sockets, self.components.reloads, self.components.certificates
         )
@@ -68,7 +69,6 @@ class Control:
             with Contained(f"the start of {type(component).__name__}"):
                 await component.prepare()
         self.evaluator.apply_weights()
-        self.evaluator.restore_servers()
 
         # The signals are connected only now, so that the components get only the last of the Plans
         # that were built during `prepare`.

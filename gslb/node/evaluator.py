@@ -269,12 +269,13 @@ class StatusEvaluator:
         if self._context.role == "edge":
             self._observe_claims(components.overrides.claims(components.claims.names))
 
-    def restore_servers(self) -> None:
+    def restore_servers(self, *, is_recent: bool) -> None:
         """Load the states of a region's servers. Call this before the first Plan is applied."""
-        self._context.directory.restore(
-            "server-states",
-            lambda document: self._components.servers.restore(from_json(SavedServers, document)),
-        )
+
+        def restore(document: JsonObject) -> None:
+            self._components.servers.restore(from_json(SavedServers, document), is_recent=is_recent)
+
+        self._context.directory.restore("server-states", restore)
 
     def save_servers(self) -> None:
         """Save the states of a region's servers for the next control process."""

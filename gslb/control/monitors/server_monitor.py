@@ -111,9 +111,17 @@ class ServerMonitor(Component):
         self._generation = 0
         self._state_changes = StateChanges()
 
-    def restore(self, saved: SavedServers) -> None:
-        """Continue with the `saved_state` of the last run. Call this before `configure`."""
-        self._restored = saved.checks
+    def restore(self, saved: SavedServers, *, is_recent: bool) -> None:
+        """Continue with the `saved_state` of the last run. Call this before `configure`.
+
+        Args:
+            saved: The states.
+            is_recent: The node has kept running. Otherwise `initial` applies to the servers that
+                were up: one may be a database that is no longer the primary.
+        """
+        self._restored = {
+            key: state for key, state in saved.checks.items() if is_recent or state is State.DOWN
+        }
         self._agents.restore(saved.agents)
 
     def saved_state(self) -> SavedServers:

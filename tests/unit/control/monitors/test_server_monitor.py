@@ -23,9 +23,9 @@ def plan(health, *servers):
     return plan_of(replace(pool_of([]), servers=servers or (WEB_1,), health=health))
 
 
-def monitor_of(health, *servers, before=None):
+def monitor_of(health, *servers, before=None, is_recent=True):
     monitor = ServerMonitor(Publisher(), AgentMonitor())
-    monitor.restore(before or SavedServers())
+    monitor.restore(before or SavedServers(), is_recent=is_recent)
     monitor.configure(plan(health, *servers))
     return monitor
 
@@ -68,10 +68,16 @@ def test_a_new_control_continues_with_the_states_of_the_last_one(initial):
     assert monitor.evaluate({}) == {}
 
 
+def test_after_a_downtime_initial_applies_to_the_servers_that_were_up():
+    saved = SavedServers({"web/web-1": State.UP})
+    monitor = monitor_of(replace(HEALTH, initial="down"), before=saved, is_recent=False)
+    assert monitor.evaluate({}) == {"web/web-1": State.DOWN}
+
+
 def test_what_an_agent_said_before_a_restart_holds_until_it_is_asked_again():
     agents = AgentMonitor()
     monitor = ServerMonitor(Publisher(), agents)
-    monitor.restore(SavedServers(agents={"web/web-1": State.DOWN}))
+    monitor.restore(SavedServers(agents={"web/web-1": State.DOWN}), is_recent=True)
     monitor.configure(plan(HEALTH))
     assert monitor.evaluate({}) == {"web/web-1": State.DOWN}
     agents.record_reply(("agent", "web", "web-1"), True, "", b"up", 1.0)
