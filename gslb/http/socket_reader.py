@@ -2,8 +2,7 @@
 
 libuv reads 256 KB at a time, and up to 32 times from one socket before others get a turn. That is
 fine while the data is only copied. Code that parses or compresses data handles at most one read,
-and then calls `end_turn`. TLS data is decrypted in small parts, because 256 KB in records of one
-byte take 35 ms.
+and then calls `end_turn`.
 """
 
 from __future__ import annotations
@@ -11,14 +10,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import fcntl
+import logging
 import os
 import select
 import socket
-import ssl
 import sys
 import termios
 from collections.abc import Callable, Iterable
 
+from gslb.common.logs import is_repeat
 from gslb.http.scheduler import get_scheduler
 
 # The reasons to pause reading are bits. Users of SocketReader define the others, up to 128.
@@ -26,24 +26,17 @@ SLOW_SINK = 256  # the data is written to a connection that accepts it slowly
 OTHERS_TURN = 512
 LONG_READ_BYTES = 65_536  # a read of this size is usually followed by more
 UNREAD_BYTES_MAX = 262_144
-# Up to TLS_READ_BYTES are decrypted at once. Of longer data, it is one record, and the following
-# ones up to TLS_PART_BYTES.
-TLS_READ_BYTES = 8_192
-TLS_PART_BYTES = 512
-CLOSING_BUFFER_BYTES = 8_192
-# How long a closed TLS connection waits for the peer's close_notify, once all data is delivered.
+# How long a closing connection waits for the peer to close, once all data is delivered.
 SHUTDOWN_S = 2.0
 UNREAD_S = 60.0  # how long it waits for a peer that reads none of its last data
-# Shared by all connections: each uses it only until its protocol has the data.
-_decrypted = memoryview(bytearray(16_384 + TLS_READ_BYTES))
-_CLOSED = asyncio.BufferedProtocol()  # the protocol of all TLS connections that have ended
+
+log = logging.getLogger("gslb.limits")
 
 
 def open_socket(transport: asyncio.BaseTransport) -> socket.socket | None:
     """Return the socket of a connection, or None if it is closed.
 
-    `is_closing` is not enough: a TLS connection and an HTTP/2 stream learn only a turn later that
-    their socket is closed.
+    `is_closing` is not enough: an HTTP/2 stream learns only a turn later that its socket is closed.
     """
     sock: socket.socket | None = transport.get_extra_info("socket")
     return sock if sock is not None and sock.fileno() >= 0 else None
@@ -102,17 +95,6 @@ class SocketReader:
         self.paused = 0  # the reasons that apply now
         self._resume_callback: Callable[[], None] | None = None  # see `end_turn`
 
-    def attach(self, protocol: asyncio.Protocol) -> None:
-        """Make `protocol` the receiver of the connection's data."""
-        tls: ssl.SSLObject | None = self.transport.get_extra_info("ssl_object")
-        if tls is None:
-            self.transport.set_protocol(protocol)
-            return
-        # When uvloop sees the end of the socket, it discards what a paused TLS connection has not
-        # delivered. With these limits, it doesn't read ahead, so it doesn't see the end too early.
-        self.transport.set_read_buffer_limits(1, 0)  # type: ignore[attr-defined]  # TLS only
-        self.transport.set_protocol(_TlsChunkReader(self, tls, protocol))
-
     def pause(self, reason: int) -> None:
         """Pause reading for a reason, which is one bit."""
         if not self.paused and not self.transport.is_closing():
@@ -125,14 +107,6 @@ class SocketReader:
             self.paused &= ~reasons
             if not self.paused and not self.transport.is_closing():
                 self.transport.resume_reading()
-
-    def close(self) -> None:
-        """Close the connection after everything that was written has been sent."""
-        if self.transport.is_closing():
-            return
-        if isinstance(protocol := self.transport.get_protocol(), _TlsChunkReader):
-            protocol.watch_shutdown()
-        self.transport.close()
 
     def is_paused(self, reason: int) -> bool:
         return bool(self.paused & reason)
@@ -170,83 +144,43 @@ class SocketReader:
             callback()
 
 
-class _TlsChunkReader(asyncio.BufferedProtocol):
-    """Passes the data from a TLS connection to `protocol`, one part in each turn."""
+class CloseTimeout:
+    """Aborts a closing connection when everything is delivered, or when the peer stops reading.
 
-    __slots__ = ("_protocol", "_reader", "_shutdown_timer", "_size", "_tls")
+    A fixed timeout would truncate a response to a slow client.
+    """
 
-    def __init__(
-        self, reader: SocketReader, tls: ssl.SSLObject, protocol: asyncio.Protocol
-    ) -> None:
-        self._reader = reader
-        self._tls = tls
-        self._protocol = protocol
-        self._size = 0
-        self._shutdown_timer: asyncio.TimerHandle | None = None
+    __slots__ = ("_stalled_s", "_timer", "_transport", "_undelivered")
 
-    def get_buffer(self, sizehint: int) -> memoryview:
-        """See BufferedProtocol. `sizehint` is the size of the encrypted data that has arrived."""
-        if sizehint <= TLS_READ_BYTES:
-            self._size = sizehint
+    def __init__(self, transport: asyncio.Transport) -> None:
+        self._transport = transport
+        self._undelivered = self._undelivered_bytes()
+        self._stalled_s = 0.0  # for how long `_undelivered` hasn't changed
+        self._timer = asyncio.get_running_loop().call_later(SHUTDOWN_S, self._check)
+
+    def cancel(self) -> None:
+        self._timer.cancel()
+
+    def _undelivered_bytes(self) -> int:
+        return self._transport.get_write_buffer_size() + unacknowledged_bytes(self._transport)
+
+    def _check(self) -> None:
+        undelivered = self._undelivered_bytes()
+        if undelivered == self._undelivered:
+            self._stalled_s += SHUTDOWN_S
         else:
-            self._size = self._tls.pending() + TLS_PART_BYTES
-        return _decrypted[: self._size]
+            self._stalled_s = 0.0
+        self._undelivered = undelivered
 
-    def buffer_updated(self, nbytes: int) -> None:
-        if nbytes == self._size:  # there is more
-            self._reader.end_turn()
-        self._protocol.data_received(bytes(_decrypted[:nbytes]))
-
-    def eof_received(self) -> bool | None:
-        self.watch_shutdown()  # uvloop closes the connection after the peer's close_notify
-        return self._protocol.eof_received()
-
-    def pause_writing(self) -> None:
-        self._protocol.pause_writing()
-
-    def resume_writing(self) -> None:
-        self._protocol.resume_writing()
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        if self._shutdown_timer is not None:
-            self._shutdown_timer.cancel()
-        self._protocol.connection_lost(exc)
-
-        # uvloop keeps the methods of its last protocol, which refers to the transport. This cycle
-        # would hold the TLS buffers until a garbage collection, and those are rare in a worker.
-        self._reader.transport.set_protocol(_CLOSED)
-
-    def watch_shutdown(self) -> None:
-        """Limit the duration of the shutdown that begins now.
-
-        uvloop waits for the peer's close_notify, which comes only after the peer has read
-        everything. So a fixed timeout would truncate a response to a slow client.
-        """
-        if self._shutdown_timer is not None:
+        timeout_s = UNREAD_S if undelivered else SHUTDOWN_S
+        if self._stalled_s < timeout_s:
+            self._timer = asyncio.get_running_loop().call_later(SHUTDOWN_S, self._check)
             return
-        transport = self._reader.transport
-        # uvloop decrypts and discards all that comes before the close_notify, up to 8 MB in one
-        # turn.
-        set_socket_option(transport, socket.SOL_SOCKET, socket.SO_RCVBUF, CLOSING_BUFFER_BYTES)
-        loop = asyncio.get_running_loop()
-        self._shutdown_timer = loop.call_later(
-            SHUTDOWN_S, self._check_shutdown, unacknowledged_bytes(transport), 0.0
-        )
 
-    def _check_shutdown(self, last_undelivered: int, stalled_s: float) -> None:
-        """Abort the connection if everything is delivered, or if the peer has stopped reading.
-
-        Args:
-            last_undelivered: The number of undelivered bytes at the last check.
-            stalled_s: For how long that number had not changed.
-        """
-        undelivered = unacknowledged_bytes(self._reader.transport)
-        stalled_s = stalled_s + SHUTDOWN_S if undelivered == last_undelivered else 0.0
-        loop = asyncio.get_running_loop()
-        self._shutdown_timer = loop.call_later(
-            SHUTDOWN_S, self._check_shutdown, undelivered, stalled_s
-        )
-        # Wait for two checks: after the kernel's buffer was empty once, uvloop may have more.
-        is_delivered = not undelivered and not last_undelivered
-        if is_delivered or stalled_s >= UNREAD_S:
-            self._reader.transport.abort()
+        if undelivered and not is_repeat("close timeout"):
+            log.warning(
+                "close timeout: the peer of a closing connection has read nothing for %g s",
+                UNREAD_S,
+                extra={"undelivered_bytes": undelivered},
+            )
+        self._transport.abort()

@@ -6,7 +6,6 @@ that it can reach must serve the TXT record.
 
 from __future__ import annotations
 
-import asyncio.sslproto
 import contextlib
 import socket
 import ssl
@@ -22,7 +21,6 @@ from gslb.cli.keys import generate_key_pair
 from gslb.control.acme import issuer
 from gslb.control.acme.models import OrderError, RenewalWindow
 from gslb.edge.dns.wire import TXT
-from gslb.http.listeners import tls_handshake
 from tests.simulation.cluster import Cluster, address
 from tests.simulation.network import network
 from tests.simulation.processes import UNIX_TIME_AT_START_S, clock, current_process
@@ -181,18 +179,8 @@ def _serial(chain: str) -> int:
     return x509.load_pem_x509_certificate(chain.encode()).serial_number
 
 
-class _SslProtocol(asyncio.sslproto.SSLProtocol):
-    """Stands in for that of uvloop, which needs its own event loop."""
-
-    def _do_read__buffered(self) -> None:
-        # Without data, gslb offers an empty buffer, and asyncio would take that for the end.
-        if self._incoming.pending:
-            super()._do_read__buffered()
-
-
 def use_automatic_certificates(cluster: Cluster) -> SimulatedCa:
     """Give each region an HTTPS listener for one service. The edges stand in for resolvers."""
-    tls_handshake._SSLProtocol = _SslProtocol
     topology = cluster.topology
     cluster.file("cluster.key").path.write_text(CLUSTER_KEY)
     file = cluster.file("gslb.yaml")

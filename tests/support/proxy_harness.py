@@ -14,6 +14,8 @@ from dataclasses import dataclass, field
 from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.common.telemetry import Counters
+from gslb.http.listeners.client_connections import ClientConnections
+from gslb.http.listeners.handshakes import Handshakes, Serve
 from gslb.model import Balancer, Location, Plan, Pool, Region, Retries, Route, Server, Timeouts
 
 Handler = Callable[["Backend", asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
@@ -185,6 +187,13 @@ def parsed(reply: bytes, method: str = "GET") -> http.client.HTTPResponse:
     response.begin()
     response.whole = response.read()
     return response
+
+
+async def open_listener(serve: Serve, tls: ssl.SSLContext | None, port: int = 0) -> asyncio.Server:
+    """Opens a listener as a worker does. `create_server(ssl=...)` would bypass gslb's TLS transport."""
+    scheme = b"http" if tls is None else b"https"
+    handshakes = Handshakes(serve, ClientConnections(), scheme=scheme, context=tls, head_s=60.0)
+    return await asyncio.get_running_loop().create_server(handshakes.protocol, "127.0.0.1", port)
 
 
 async def until(condition: Callable[[], bool], timeout_s: float = 60.0) -> None:

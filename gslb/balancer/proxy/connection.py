@@ -675,7 +675,7 @@ class Connection(HttpConnection):
     def eof_received(self) -> bool:
         """Handle the client's half-close, and return whether the connection stays open.
 
-        With TLS, asyncio closes the connection in any case.
+        With TLS, the transport closes the connection in any case.
         """
         if self.phase == DEFERRED and self._scheme != b"https":
             # The EOF is read again when the request has started.
@@ -793,7 +793,7 @@ class Connection(HttpConnection):
 
 
 def _buffered_bytes(transport: asyncio.Transport) -> int:
-    """Return the bytes that a transport has in memory. Only an HTTP/2 stream reads ahead."""
+    """Return the bytes that a transport has in memory. Only TLS and HTTP/2 read ahead."""
     size_bytes = transport.get_write_buffer_size()
     read_buffer_size = getattr(transport, "get_read_buffer_size", None)
     return size_bytes if read_buffer_size is None else size_bytes + int(read_buffer_size())

@@ -76,8 +76,8 @@ class Tunnel:
 
         # Take over both transports, and forward what the server has sent already.
         client.deadline = client.runtime.tunnel_deadline
-        reader.attach(self.client_end)
-        upstream.attach(server_end)
+        reader.transport.set_protocol(self.client_end)
+        upstream.transport.set_protocol(server_end)
         if early:
             server_end.data_received(early)
 
@@ -93,11 +93,11 @@ class Tunnel:
         if isinstance(server_end, WebSocketEnd):
             server_end.leave()
         else:
-            self.client_end.reader.close()
+            self.client_end.transport.close()
 
     def lost(self, end: TunnelEnd) -> None:
         """Flush and close the other end, after `end` has closed."""
-        end.other.reader.close()
+        end.other.transport.close()
         self._open_ends -= 1
         if not self._open_ends:
             self.client.tunnel_ended(self.upstream)
@@ -302,7 +302,7 @@ class WebSocketEnd(TunnelEnd):
         end.other = self.other
         self.other.other = end
         end.start(self._frame_remaining, self._partial_header)
-        self.reader.attach(end)
+        self.transport.set_protocol(end)
 
 
 class LeavingEnd(TunnelEnd):

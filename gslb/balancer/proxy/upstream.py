@@ -434,10 +434,6 @@ class Upstream(SocketReader, asyncio.Protocol):
         # Bind the method in advance to save an attribute lookup for each request.
         self.write = self.transport.write
 
-        # With TLS, read through SocketReader, which decrypts large amounts of data in parts.
-        if self.connections.tls is not None:
-            self.attach(self)
-
     def connection_lost(self, exc: Exception | None) -> None:
         """Handle a close by the server (`exc` is None), a reset, or our own `abort`."""
         # A server may answer and close the connection while the request is still being sent. The

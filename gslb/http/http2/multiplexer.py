@@ -20,7 +20,7 @@ from gslb.http.http2.messages import Fields
 from gslb.http.http2.stream import StreamTransport
 from gslb.http.http2.window import Windows
 from gslb.http.scheduler import get_scheduler
-from gslb.http.socket_reader import SocketReader
+from gslb.http.socket_reader import CloseTimeout, SocketReader
 
 # In one turn, a connection decodes for this long, and delivers for this long. A limit in bytes
 # would not do: 30 bytes can open a stream, and HPACK can expand them to a head of 128 KiB.
@@ -35,7 +35,6 @@ TURN_NEW_TRANSPORTS_MAX = 15
 TURN_CONNECTIONS_MAX = 64
 UNDECODED = 1  # a reason to pause reading: see SocketReader
 WRITE_BUFFER_BYTES = 65_536
-UNREAD_S = 60.0  # how long a closed connection waits for a peer that doesn't read its last frames
 
 _scheduled = NodeLocal[list["Multiplexer"]](list)  # see `flush_soon`
 
@@ -79,7 +78,7 @@ class Multiplexer(asyncio.Protocol, ABC):
         self.transport = cast("asyncio.Transport", transport)
         self.transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
         self._reader = SocketReader(self.transport)
-        self._reader.attach(self)
+        self.transport.set_protocol(self)
         self._settings_sent_at = self.loop.time()
         self.flush_soon()
 
@@ -268,8 +267,8 @@ class Multiplexer(asyncio.Protocol, ABC):
             self._output += self.codec.take()
             self._write()
             if self.transport.get_write_buffer_size():
-                self.loop.call_later(UNREAD_S, self.transport.abort)
-            self._reader.close()
+                CloseTimeout(self.transport)  # without TLS, the transport has none
+            self.transport.close()
         self.connection_lost(None)
 
 

@@ -39,7 +39,7 @@ class ClientSocket(SocketReader):
 
     def __init__(self, transport: asyncio.Transport, protocol: asyncio.Protocol) -> None:
         super().__init__(transport)
-        self.attach(protocol)
+        transport.set_protocol(protocol)
         self._discarded_bytes = 0
 
     def addresses(self, client: str, *, has_port: bool) -> ConnectionAddresses:
@@ -90,7 +90,7 @@ class ClientSocket(SocketReader):
     def _close_when_quiet(self, discarded_bytes: int) -> None:
         """Close if nothing has arrived since `discarded_bytes` were counted, or check later."""
         if discarded_bytes == self._discarded_bytes:
-            self.close()
+            self.transport.close()
         elif not self.transport.is_closing():
             loop = asyncio.get_running_loop()
             loop.call_later(QUIET_S, self._close_when_quiet, self._discarded_bytes)

@@ -205,18 +205,16 @@ class _ClientHandshake(TlsHandshake):
         else:
             self.abort()
 
-    def _start(self) -> None:
+    def _admit(self) -> bool:
         if closed_by_peer((self.transport,)):  # the client gave up while it waited in the queue
-            self.abort()
-            return
+            return False
         in_progress = self._handshakes.in_progress
         surplus = None
         if in_progress is not None and not self._is_probe:
             surplus = in_progress.add(self, self._address, time.monotonic(), may_overflow=False)
         if surplus is not None:
             surplus.abort()
-        if surplus is not self:
-            super()._start()
+        return surplus is not self
 
     def _enqueue(self, step: Task, data: bytes) -> None:
         scheduler = get_scheduler()

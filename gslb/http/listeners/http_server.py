@@ -378,7 +378,7 @@ class HttpConnection(asyncio.Protocol, ABC):
             self.socket.linger(expects_body=expects_body)
         else:
             self.deadline = runtime.idle_deadline
-            self.socket.close()
+            self.transport.close()
 
     def _linger_deadline(self) -> float:
         """Return the new deadline after the client has sent more data."""

@@ -1,8 +1,8 @@
 """A TLS handshake, as a server or as a client, whose steps wait in a run queue.
 
 The event loop would run each step as soon as its data arrives, and a thousand handshakes at once
-would block it for a second. Here, the same TLS protocol gets the data when the queue has time for
-it (see http/scheduler.py). A handshake that waits for its peer is in no queue.
+would block it for a second. Here, a step runs when the queue has time for it (see
+http/scheduler.py). A handshake that waits for its peer is in no queue.
 """
 
 from __future__ import annotations
@@ -10,25 +10,17 @@ from __future__ import annotations
 import asyncio
 import ssl
 from abc import ABC, abstractmethod
-from collections.abc import Callable
-from typing import Any, cast
-
-import uvloop.loop
+from typing import cast
 
 from gslb.http.scheduler import Task
+from gslb.http.socket_reader import open_socket
+from gslb.http.tls.transport import RECORD_BYTES_MAX, TlsTransport
 
-# The callers limit the time of a handshake, and `SocketReader.close` that of a shutdown.
-NO_TIMEOUT_S = 86_400.0
 READ_BYTES = 16_384  # for one step; while that waits in a queue, the rest stays in the kernel
 HANDSHAKE_RECORD = 22
 RECORD_HEADER_BYTES = 5
-RECORD_BYTES_MAX = 16_384
 
 _read_buffer = memoryview(bytearray(READ_BYTES))  # used by one connection at a time
-
-# The protocol that `loop.start_tls` creates. That method can't be used here, because it passes the
-# data to the protocol at once.
-_SSLProtocol: Any = uvloop.loop.SSLProtocol  # type: ignore[attr-defined]  # not in the stubs
 
 
 def is_partial_record(data: bytes) -> bool:
@@ -50,7 +42,7 @@ class TlsHandshake(asyncio.BufferedProtocol, ABC):
     def __init__(self, context: ssl.SSLContext, server_hostname: str | None = None) -> None:
         self._context = context
         self._server_hostname = server_hostname
-        self._tls: Any = None  # created at the first step, as it allocates 256 KiB
+        self._tls: TlsTransport | None = None  # created at the first step, to save memory
         self._received = b""
         self.is_queued = False  # a step waits for us, not for the peer
 
@@ -64,7 +56,7 @@ class TlsHandshake(asyncio.BufferedProtocol, ABC):
 
     @abstractmethod
     def _failed(self, error: Exception) -> None:
-        """Called with an `ssl.SSLError`, or with another OSError if the connection was closed."""
+        """Called if TLS fails, and also when the connection closes during the handshake."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
@@ -83,9 +75,7 @@ class TlsHandshake(asyncio.BufferedProtocol, ABC):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._received = b""
-        if self._tls is not None:
-            self._tls.connection_lost(exc)
-            self._tls = None
+        self._tls = None
         self._failed(
             exc or ConnectionResetError("the connection was closed during the TLS handshake")
         )
@@ -97,45 +87,29 @@ class TlsHandshake(asyncio.BufferedProtocol, ABC):
 
     def _step(self) -> None:
         self.is_queued = False
-        if self.transport.is_closing():
+        # After a cancelled connect, uvloop has closed the socket, but `is_closing` denies it.
+        if self.transport.is_closing() or open_socket(self.transport) is None:
             return
-        if self._tls is None:
-            self._start()
-        tls = self._tls
+        if self._tls is None and not self._admit():
+            self.transport.abort()
+            return
+
         data = self._received
         self._received = b""
-        if data and tls is not None:
-            tls.get_buffer(len(data))[: len(data)] = data
-            tls.buffer_updated(len(data))
-        if self._tls is not None and not self.transport.is_closing():  # incomplete
+        try:
+            if self._tls is None:
+                self._tls = TlsTransport(self.transport, self._context, self._server_hostname)
+            is_complete = self._tls.do_handshake(data)
+        except (ssl.SSLError, ValueError) as error:
+            self._failed(error)
+            self.transport.abort()
+            return
+
+        if is_complete:
+            self._succeeded(self._tls)
+        else:
             self.transport.resume_reading()
 
-    def _start(self) -> None:
-        self._tls = _SSLProtocol(
-            asyncio.get_running_loop(),
-            _Established(self._complete),
-            self._context,
-            None,
-            server_side=self._server_hostname is None,
-            server_hostname=self._server_hostname,
-            ssl_handshake_timeout=NO_TIMEOUT_S,
-            ssl_shutdown_timeout=NO_TIMEOUT_S,
-        )
-        self._tls.connection_made(self.transport)
-
-    def _complete(self, encrypted: asyncio.Transport) -> None:
-        """Let the event loop pass data to the TLS protocol directly from now on."""
-        self.transport.set_protocol(self._tls)
-        self.transport.resume_reading()
-        self._tls = None
-        self._succeeded(encrypted)
-
-
-class _Established(asyncio.Protocol):
-    """The first protocol of the encrypted connection. It only reports the handshake's end."""
-
-    def __init__(self, callback: Callable[[asyncio.Transport], None]) -> None:
-        self._callback = callback
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._callback(cast("asyncio.Transport", transport))
+    def _admit(self) -> bool:
+        """Called before the first step. Return whether the handshake may start."""
+        return True

@@ -1,1 +1,1 @@
-"""TLS: loads certificates and keys, creates contexts, and selects a certificate by SNI."""
+"""TLS: certificates and keys, contexts that select a certificate by SNI, and the transport."""

@@ -17,9 +17,9 @@ from gslb.runtime.shared_memory import Row
 # connections.
 SPARE_DESCRIPTOR_DIVISOR = 8
 BUFFER_MEMORY_DIVISOR = 4  # a quarter of the host's memory is for the buffers of all workers
-# The memory that one TLS handshake may need: uvloop's buffer of 256 KiB, plus what OpenSSL
-# allocates as soon as a message announces 128 KiB.
-HANDSHAKE_BYTES = 416 * 1024
+# The memory that one TLS handshake may need. OpenSSL takes 55 KiB for a small ClientHello, and
+# 248 KiB for the largest. The data of the next step comes on top.
+HANDSHAKE_BYTES = 288 * 1024
 HANDSHAKES_MIN = 16
 MEMORY_ASSUMED_BYTES = 4 << 30  # if /proc can't be read
 
@@ -88,8 +88,8 @@ class ClientLimits:
         self.limit_log.configure(self._counters, at_edge=plan.balancer is None)
         balancer = plan.balancer or plan.forwarding.balancer
         memory_bytes = balancer.buffers.memory_bytes or self.default_buffer_bytes
-        # Each connection may hold a whole request head. With TLS, an idle one needs about as much
-        # as the smallest head buffer.
+        # Each connection may hold a whole request head. With TLS, an idle one needs about as much,
+        # or twice that after large transfers.
         self.clients.capacity = min(
             self._descriptor_limit, memory_bytes // balancer.buffers.head_bytes
         )

@@ -218,7 +218,8 @@ async def test_a_drain_waits_for_a_client_that_reads_slowly(http2, backend):
 
 
 async def test_a_client_that_never_reads_is_closed_in_the_end(http2, backend, monkeypatch):
-    monkeypatch.setattr(multiplexer, "UNREAD_S", 0.2)
+    monkeypatch.setattr("gslb.http.socket_reader.SHUTDOWN_S", 0.1)
+    monkeypatch.setattr("gslb.http.socket_reader.UNREAD_S", 0.2)
     reply = b"HTTP/1.1 200 OK\r\nContent-Length: 120000\r\n\r\n" + b"x" * 120_000
     running = await http2(await backend(reply=reply), timeouts=FAST)
     async with Http2Client(running.port, reads=False) as client:

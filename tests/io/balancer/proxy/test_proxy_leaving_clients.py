@@ -7,13 +7,20 @@ import fcntl
 import ssl
 import termios
 from dataclasses import replace
-from functools import partial
 
 import pytest
 
 from gslb.balancer.proxy.upstream_request import QUEUED, SLOW_SERVER
 from gslb.model import Queue
-from tests.support.proxy_harness import OK, one_response, plan_of, pool_of, read_head, until
+from tests.support.proxy_harness import (
+    OK,
+    one_response,
+    open_listener,
+    plan_of,
+    pool_of,
+    read_head,
+    until,
+)
 
 pytestmark = pytest.mark.quick_clock
 
@@ -32,9 +39,7 @@ async def connect(request, context):
     async def opened(running):
         if request.param == "http":
             return await asyncio.open_connection("127.0.0.1", running.port)
-        protocol = partial(running.proxy.protocol, b"https")
-        serve = asyncio.get_running_loop().create_server
-        listeners.append(await serve(protocol, "127.0.0.1", 0, ssl=context))
+        listeners.append(await open_listener(running.proxy.protocol, context))
         return await asyncio.open_connection(
             "127.0.0.1", listeners[-1].sockets[0].getsockname()[1], ssl=client
         )

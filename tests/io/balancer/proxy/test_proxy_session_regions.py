@@ -14,7 +14,7 @@ from gslb.http.region_hop import RegionHop, sign
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import RegionStatus, RequestLogRule, State, Status, World
 from tests.support.certificates import Authority
-from tests.support.proxy_harness import fields_of, parsed, talk, until
+from tests.support.proxy_harness import fields_of, open_listener, parsed, talk, until
 from tests.support.session_region_plans import ALIAS, HOST, NAMES, SECRET, region_plan, status
 from tests.support.sticky_sessions import Browser, heard, sending
 
@@ -377,7 +377,7 @@ async def test_over_tls_a_request_reaches_its_region_by_tls(cluster, tmp_path):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(issued.certificate, issued.key)
     serve = asyncio.get_running_loop().create_server
-    other = await serve(partial(there.protocol, b"https"), "127.0.0.1", 0, ssl=context)
+    other = await open_listener(there.protocol, context)
     secure = await serve(partial(here.proxy.protocol, b"https"), "127.0.0.1", 0)
     ports = {"eu-west": other.sockets[0].getsockname()[1]}
     here.last = region_plan(

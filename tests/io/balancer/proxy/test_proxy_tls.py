@@ -21,6 +21,7 @@ from tests.support.proxy_harness import (
     OK,
     fields_of,
     one_response,
+    open_listener,
     parsed,
     plan_of,
     pool_of,
@@ -70,13 +71,7 @@ async def dial(authority, issued):
     client = ssl.create_default_context(cafile=str(authority.file))
 
     async def connect(proxy: Proxy):
-        listener = await asyncio.get_running_loop().create_server(
-            lambda: proxy.protocol(b"https"),
-            "127.0.0.1",
-            0,
-            ssl=side.context,
-            ssl_shutdown_timeout=2.0,
-        )
+        listener = await open_listener(proxy.protocol, side.context)
         listeners.append(listener)
         port = listener.sockets[0].getsockname()[1]
         return await asyncio.open_connection(

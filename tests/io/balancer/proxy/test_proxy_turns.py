@@ -24,7 +24,7 @@ from gslb.model import CompressionRule, Route, Status, World
 from tests.support.certificates import Authority, Issued
 from tests.support.counters import local_counters
 from tests.support.cpu_time import slowness
-from tests.support.proxy_harness import plan_of, pool_of
+from tests.support.proxy_harness import open_listener, plan_of, pool_of
 
 pytestmark = pytest.mark.timed
 
@@ -57,7 +57,7 @@ def serve(report: Connection, server: int, certificate: Issued | None) -> None:
             times.append(time.thread_time())  # of the CPU: others use it, too
             loop.call_later(0.001, note)
 
-        listener = await loop.create_server(proxy.protocol, "127.0.0.1", 0, ssl=tls)
+        listener = await open_listener(proxy.protocol, tls)
         over = asyncio.Event()
         loop.add_reader(report, over.set)
         note()

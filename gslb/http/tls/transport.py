@@ -1,0 +1,287 @@
+"""TLS on a TCP transport, for connections to clients and to servers.
+
+The TLS transports of asyncio and uvloop never shrink their buffers, so an idle connection keeps
+half a megabyte after one large transfer. An `ssl.MemoryBIO` doesn't shrink either. This transport
+therefore passes only one record at a time through them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+import sys
+import time
+from collections.abc import Iterable
+from typing import Any, cast
+
+from gslb.http.scheduler import get_scheduler
+from gslb.http.socket_reader import LONG_READ_BYTES, CloseTimeout
+
+RECORD_BYTES_MAX = 16_384  # of plaintext (RFC 8446 §5.1)
+ENCRYPTED_RECORD_BYTES = RECORD_BYTES_MAX + 256
+# A connection decrypts for this long in one turn. 256 KB in records of one byte would take 35 ms.
+STEP_S = 0.001
+
+_NO_PROTOCOL = asyncio.Protocol()
+
+
+class TlsTransport(asyncio.Transport, asyncio.Protocol):
+    """The protocol of a TCP transport, and the transport of the application's protocol.
+
+    That protocol gets `eof_received` only for a close_notify, so it can detect truncation. The
+    connection then closes, whatever the method returns.
+
+    Args:
+        tcp: The TCP transport. It buffers what was written, and so controls the back-pressure.
+        context: The TLS context.
+        server_hostname: The name that the server's certificate must have; None on the server side.
+
+    Raises:
+        ValueError: `server_hostname` is invalid.
+    """
+
+    def __init__(
+        self, tcp: asyncio.Transport, context: ssl.SSLContext, server_hostname: str | None
+    ) -> None:
+        self._tcp = tcp
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
+        self._tls = context.wrap_bio(
+            self._incoming,
+            self._outgoing,
+            server_side=server_hostname is None,
+            server_hostname=server_hostname or None,
+        )
+        self._tls_info: dict[str, object] = {"ssl_object": self._tls, "sslcontext": context}
+        self._protocol: asyncio.Protocol | asyncio.BufferedProtocol = _NO_PROTOCOL
+        # The part of the last read that isn't in `_incoming` yet. The socket isn't read again until
+        # everything is delivered, so that its end can't overtake the data.
+        self._backlog: bytes | memoryview = b""
+        self._is_paused = False
+        self._is_scheduled = False  # `_continue_reading` will be called
+        self._has_close_notify = False
+        self._error: ssl.SSLError | None = None
+        self._close_timeout: CloseTimeout | None = None
+
+    def do_handshake(self, data: bytes) -> bool:
+        """Do one step of the handshake, and return whether it is complete. Raises SSLError.
+
+        Reading from `tcp` must be paused. After the last step, this transport takes it over.
+        """
+        self._incoming.write(data)
+        try:
+            self._tls.do_handshake()
+        except ssl.SSLWantReadError:
+            return False
+        finally:
+            self._flush()  # after an error, this is the alert
+
+        self._tls_info["peercert"] = self._tls.getpeercert()
+        self._tcp.set_protocol(self)
+        self.resume_reading()
+        return True
+
+    # Reading
+
+    def data_received(self, data: bytes) -> None:
+        if self._close_timeout is None:
+            self._backlog = data
+            self._deliver()
+        if len(data) > LONG_READ_BYTES:
+            self._end_turn()
+
+    def _deliver(self) -> None:
+        """Pass what can be decrypted in this turn to the protocol, and then the end, if any."""
+        protocol = self._protocol
+        if isinstance(protocol, asyncio.BufferedProtocol):
+            buffer = memoryview(protocol.get_buffer(-1))
+            if plaintext := self._decrypt(len(buffer)):
+                buffer[: len(plaintext)] = plaintext
+                protocol.buffer_updated(len(plaintext))
+        elif plaintext := self._decrypt():
+            protocol.data_received(plaintext)
+
+        if self._error is not None:
+            self.abort()
+        elif self._has_close_notify:
+            if not self._is_paused and not self.is_closing():
+                self._protocol.eof_received()
+                self.close()
+        elif self.get_read_buffer_size():
+            self._end_turn()
+
+    def _decrypt(self, room: int = sys.maxsize) -> bytes:
+        """Decrypt up to `room` bytes for up to STEP_S, and note a close_notify or an error."""
+        records = []
+        ends_at = time.monotonic() + STEP_S
+        while room and not self._has_close_notify:
+            self._refill_incoming()
+            try:
+                record = self._tls.read(min(room, RECORD_BYTES_MAX))
+            except ssl.SSLWantReadError:
+                break
+            except ssl.SSLError as error:
+                self._error = error.with_traceback(None)  # which would be a reference cycle
+                break
+
+            records.append(record)
+            room -= len(record)
+            self._has_close_notify = not record
+            has_more = self._backlog or self._incoming.pending
+            if not has_more or time.monotonic() > ends_at:
+                break
+
+        self._flush()  # TLS may have an answer of its own, such as an alert
+        return b"".join(records)
+
+    def _refill_incoming(self) -> None:
+        """Move enough of the backlog to `_incoming` for one whole record."""
+        room = ENCRYPTED_RECORD_BYTES - self._incoming.pending
+        if len(self._backlog) <= room:
+            self._incoming.write(self._backlog)
+            self._backlog = b""
+        elif room > 0:
+            backlog = memoryview(self._backlog)
+            self._incoming.write(backlog[:room])
+            self._backlog = backlog[room:]
+
+    def _end_turn(self) -> None:
+        """Read no more until the other connections have had their turn."""
+        self._tcp.pause_reading()
+        if not self._is_paused and not self._is_scheduled:
+            self._is_scheduled = True
+            get_scheduler().transfers.submit(self._continue_reading)
+
+    def _continue_reading(self) -> None:
+        """Deliver what is left of the last read, and go on with the socket if that was all."""
+        self._is_scheduled = False
+        if self._is_paused or self._tcp.is_closing():
+            return
+
+        if self._has_undelivered():
+            try:
+                self._deliver()
+            except Exception:
+                self.abort()  # as the event loop does if `data_received` fails
+                raise
+        if not self._is_paused and not self._is_scheduled:
+            self._tcp.resume_reading()
+
+    def _has_undelivered(self) -> bool:
+        if self._close_timeout is not None:
+            return False
+        return self._has_close_notify or self.get_read_buffer_size() > 0
+
+    def pause_reading(self) -> None:
+        self._is_paused = True
+        self._tcp.pause_reading()
+
+    def resume_reading(self) -> None:
+        self._is_paused = False
+        if self._is_scheduled:
+            return
+        if self._has_undelivered():
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self._continue_reading)
+        else:
+            self._tcp.resume_reading()
+
+    def get_read_buffer_size(self) -> int:
+        """Return the size of the data that was read, but not yet delivered."""
+        return len(self._backlog) + self._incoming.pending + self._tls.pending()
+
+    # Writing
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        if not data or self.is_closing():
+            return
+        try:
+            if len(data) <= RECORD_BYTES_MAX:
+                self._tcp.write(self._encrypt(data))
+                return
+
+            view = memoryview(data)
+            starts = range(0, len(view), RECORD_BYTES_MAX)
+            records = [self._encrypt(view[start : start + RECORD_BYTES_MAX]) for start in starts]
+            self._tcp.writelines(records)
+        except ssl.SSLError as error:
+            self._error = error.with_traceback(None)
+            self.abort()
+
+    def writelines(self, list_of_data: Iterable[bytes | bytearray | memoryview]) -> None:
+        self.write(b"".join(list_of_data))
+
+    def _encrypt(self, plaintext: bytes | bytearray | memoryview) -> bytes:
+        self._tls.write(plaintext)
+        return self._outgoing.read()
+
+    def _flush(self) -> None:
+        if self._outgoing.pending:
+            self._tcp.write(self._outgoing.read())
+
+    def pause_writing(self) -> None:
+        self._protocol.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._protocol.resume_writing()
+
+    def get_write_buffer_size(self) -> int:
+        return self._tcp.get_write_buffer_size()
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        self._tcp.set_write_buffer_limits(high, low)
+
+    def can_write_eof(self) -> bool:
+        return False
+
+    # Closing
+
+    def close(self) -> None:
+        """Send a close_notify after what was written, and discard what arrives from now on."""
+        if self.is_closing():
+            return
+        self._close_timeout = CloseTimeout(self._tcp)
+
+        self._backlog = b""
+        self._incoming.read()
+        with contextlib.suppress(ssl.SSLError):  # it asks for the peer's close_notify
+            self._tls.unwrap()
+        self._flush()
+
+        if self._has_close_notify:
+            self._tcp.close()
+        else:
+            # Let the peer close first. It may still be sending, and a closed socket would answer
+            # with a reset, which destroys the data that is on its way to the peer.
+            self.resume_reading()
+
+    def abort(self) -> None:
+        self._tcp.abort()
+
+    def is_closing(self) -> bool:
+        return self._close_timeout is not None or self._tcp.is_closing()
+
+    def eof_received(self) -> None:
+        """Let the TCP transport close itself, when it has sent what was written."""
+        if self._close_timeout is None:
+            self._close_timeout = CloseTimeout(self._tcp)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if self._close_timeout is not None:
+            self._close_timeout.cancel()
+
+        # Break the reference cycle, because garbage collections are rare in a worker.
+        protocol = self._protocol
+        self._protocol = _NO_PROTOCOL
+        protocol.connection_lost(self._error or exc)
+
+    # The rest of the transport's interface
+
+    def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
+        self._protocol = cast("asyncio.Protocol | asyncio.BufferedProtocol", protocol)
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        if name in self._tls_info:
+            return self._tls_info[name]
+        return self._tcp.get_extra_info(name, default)

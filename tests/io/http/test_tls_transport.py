@@ -1,0 +1,292 @@
+"""The TLS transport behind a real listener: memory, back-pressure, truncation and closing."""
+
+import asyncio
+import contextlib
+import ctypes
+import gc
+import os
+import socket
+import ssl
+import weakref
+
+import pytest
+
+from gslb.http import socket_reader
+from tests.support.certificates import Authority
+from tests.support.proxy_harness import open_listener, until
+
+pytestmark = pytest.mark.quick_clock
+
+LARGE = os.urandom(1 << 20)
+UNREAD_S = 5.0
+
+
+class Application(asyncio.Protocol):
+    """Records what the transport tells it."""
+
+    def __init__(self):
+        self.received = bytearray()
+        self.events = []
+        self.pauses_after_read = False
+        self.lost = asyncio.get_running_loop().create_future()
+
+    def connection_made(self, transport):
+        self.transport = transport
+        transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 65_536)
+
+    def data_received(self, data):
+        self.received += data
+        if self.pauses_after_read:
+            self.transport.pause_reading()
+
+    def eof_received(self):
+        self.events.append("eof")
+
+    def pause_writing(self):
+        self.events.append("pause")
+
+    def resume_writing(self):
+        self.events.append("resume")
+
+    def connection_lost(self, exc):
+        self.lost.set_result(exc)
+
+
+class Client:
+    """A TLS client that reads, writes and closes only when the test says so."""
+
+    def __init__(self, sock, context):
+        self.sock = sock
+        self.incoming = ssl.MemoryBIO()
+        self.outgoing = ssl.MemoryBIO()
+        self.tls = context.wrap_bio(self.incoming, self.outgoing, server_hostname="127.0.0.1")
+
+    def encrypt(self, data):
+        self.tls.write(data)
+        return self.outgoing.read()
+
+    def close_notify(self):
+        with contextlib.suppress(ssl.SSLWantReadError):
+            self.tls.unwrap()
+        return self.outgoing.read()
+
+    async def send(self, records):
+        await asyncio.get_running_loop().sock_sendall(self.sock, records)
+
+    async def complete(self, operation, *arguments):
+        while True:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                return operation(*arguments)
+            await self.send(self.outgoing.read())
+            data = await asyncio.get_running_loop().sock_recv(self.sock, 16_384)
+            assert data, "closed without close_notify"
+            self.incoming.write(data)
+
+    async def read(self, size):
+        """Returns fewer bytes only after a close_notify."""
+        data = bytearray()
+        while len(data) < size and (part := await self.complete(self.tls.read, size - len(data))):
+            data += part
+        return data
+
+
+@pytest.fixture
+async def connect(tmp_path, monkeypatch):
+    """Returns both ends of a new connection. `early` is sent with the end of the handshake."""
+    monkeypatch.setattr(socket_reader, "SHUTDOWN_S", 0.5)
+    monkeypatch.setattr(socket_reader, "UNREAD_S", UNREAD_S)
+    authority = Authority(tmp_path)
+    issued = authority.issue("127.0.0.1")
+    server_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server_context.load_cert_chain(issued.certificate, issued.key)
+    client_context = ssl.create_default_context(cafile=authority.file)
+    accepted = asyncio.Queue()
+    sockets = []
+    ends = []
+
+    def serve(scheme, source):
+        application = Application()
+        accepted.put_nowait(application)
+        ends.append(application.lost)
+        return application
+
+    async def open_connection(early=b""):
+        sock = socket.socket()
+        sockets.append(sock)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16_384)
+        sock.connect(listener.sockets[0].getsockname())
+        sock.setblocking(False)
+        client = Client(sock, client_context)
+        await client.complete(client.tls.do_handshake)
+        await client.send(client.encrypt(early))
+        return client, await accepted.get()
+
+    listener = await open_listener(serve, server_context)
+    yield open_connection
+    listener.close()
+    for sock in sockets:
+        sock.close()
+    await asyncio.gather(*ends)
+
+
+def allocated_bytes():
+    """Asks glibc, because tracemalloc doesn't see the memory of OpenSSL."""
+
+    class Mallinfo(ctypes.Structure):
+        _fields_ = [("values", ctypes.c_uint * 10)]
+
+    mallinfo = ctypes.CDLL(None).mallinfo
+    mallinfo.restype = Mallinfo
+    gc.collect()
+    values = mallinfo().values
+    return values[4] + values[7]  # hblkhd and uordblks
+
+
+async def test_an_idle_connection_keeps_little_memory_after_large_transfers(connect):
+    async def use_connection():
+        client, application = await connect()
+        await client.send(client.encrypt(LARGE))
+        application.transport.write(LARGE)
+        assert await client.read(len(LARGE)) == LARGE
+        await until(lambda: application.received == LARGE)
+        application.received.clear()
+
+    await use_connection()
+    before = allocated_bytes()
+    for _ in range(20):
+        await use_connection()
+    assert (allocated_bytes() - before) / 20 < 128 * 1024
+
+
+async def test_a_closed_connection_is_freed_without_a_garbage_collection(connect):
+    client, application = await connect()
+    tls = weakref.ref(application.transport.get_extra_info("ssl_object"))
+    client.sock.close()
+    await application.lost
+    del application
+    assert tls() is None
+
+
+async def test_data_that_comes_with_the_handshake_is_delivered(connect):
+    _, application = await connect(early=b"request")
+    await until(lambda: application.received == b"request")
+
+
+async def test_a_buffered_protocol_gets_no_more_than_it_asks_for(connect):
+    """The admin API limits its work in this way."""
+
+    class Buffered(Application, asyncio.BufferedProtocol):
+        buffer = bytearray(1_000)
+
+        def get_buffer(self, sizehint):
+            return self.buffer
+
+        def buffer_updated(self, nbytes):
+            parts.append(self.buffer[:nbytes])
+
+    parts = []
+    client, application = await connect()
+    buffered = Buffered()
+    buffered.lost = application.lost
+    application.transport.set_protocol(buffered)
+    await client.send(client.encrypt(LARGE[:40_500]))
+    await until(lambda: b"".join(parts) == LARGE[:40_500])
+
+
+async def test_a_slow_client_pauses_the_writer(connect):
+    client, application = await connect()
+    application.transport.write(LARGE)
+    assert application.events == ["pause"]
+    assert application.transport.get_write_buffer_size() > len(LARGE) / 2
+    assert await client.read(len(LARGE)) == LARGE
+    assert application.events == ["pause", "resume"]
+
+
+async def test_a_paused_reader_stops_the_client(connect):
+    client, application = await connect()
+    client.sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 65_536)
+    application.pauses_after_read = True
+    sending = asyncio.create_task(client.send(client.encrypt(8 * LARGE)))
+    await asyncio.wait([sending], timeout=1.0)
+    assert not sending.done()
+    assert len(application.received) + application.transport.get_read_buffer_size() < 300_000
+
+    application.pauses_after_read = False
+    application.transport.resume_reading()
+    await sending
+    await until(lambda: application.received == 8 * LARGE)
+
+
+@pytest.mark.parametrize("pauses", [False, True])
+@pytest.mark.parametrize("end", ["close_notify", "nothing", "half a record", "forged record"])
+async def test_all_data_arrives_and_only_close_notify_is_a_proper_end(
+    connect, monkeypatch, end, pauses
+):
+    monkeypatch.setattr("gslb.http.tls.transport.STEP_S", -1.0)  # one record in each turn
+    client, application = await connect()
+    application.pauses_after_read = pauses
+    records = b"".join(client.encrypt(b"%d" % digit) for digit in range(10))
+    if end == "close_notify":
+        records += client.close_notify()
+    elif end == "half a record":
+        records += client.encrypt(b"cut")[:-8]
+    elif end == "forged record":
+        records += client.encrypt(b"forged")[:-8] + bytes(8)
+    await client.send(records)
+    client.sock.shutdown(socket.SHUT_WR)
+
+    for count in range(1, 11) if pauses else ():
+        await until(lambda count=count: len(application.received) >= count)
+        assert len(application.received) == count
+        application.transport.resume_reading()
+    error = await application.lost
+    assert application.received == b"0123456789"
+    assert application.events == (["eof"] if end == "close_notify" else [])
+    assert isinstance(error, ssl.SSLError) == (end == "forged record")
+
+
+async def test_an_abort_sends_no_close_notify(connect):
+    client, application = await connect()
+    application.transport.write(b"part")
+    application.transport.abort()
+    with pytest.raises(AssertionError, match="without close_notify"):
+        await client.read(5)
+
+
+async def test_closing_waits_for_a_slow_download_whose_client_keeps_sending(connect):
+    client, application = await connect()
+    application.transport.write(LARGE)
+    application.transport.close()
+    received = b""
+    while part := await client.read(len(LARGE) // 16):
+        received += part
+        if len(received) < len(LARGE):
+            await client.send(client.encrypt(b"a WINDOW_UPDATE, for example"))
+            await asyncio.wait([application.lost], timeout=UNREAD_S / 8)
+    assert received == LARGE
+    assert not application.received
+
+
+@pytest.mark.parametrize("cause", ["close", "close_notify", "FIN"])
+async def test_closing_gives_up_on_a_client_that_does_not_read(connect, caplog, monkeypatch, cause):
+    monkeypatch.setattr(socket_reader, "is_repeat", lambda *_: False)
+    client, application = await connect()
+    application.transport.write(LARGE)
+    if cause == "close":
+        application.transport.close()
+    elif cause == "close_notify":
+        await client.send(client.close_notify())
+    else:
+        client.sock.shutdown(socket.SHUT_WR)
+    await until(application.lost.done)
+    assert "close timeout" in caplog.text
+
+
+async def test_closing_does_not_wait_for_a_client_that_has_everything(connect, caplog, monkeypatch):
+    monkeypatch.setattr(socket_reader, "UNREAD_S", 86_400.0)
+    client, application = await connect()
+    application.transport.write(b"all")
+    application.transport.close()
+    assert await client.read(4) == b"all"
+    await until(application.lost.done)
+    assert not caplog.records
