@@ -67,6 +67,11 @@ def demo(once: bool, redis: str | None, directory: Path, as_json: bool) -> int:
     regions = {region.name: region for region in plan.services[first_service].regions}
     edge_count = 1 if once else EDGES
     edges = list(config.edges)[:edge_count] or ["edge-1"]
+    if not edge_settings(config, edges[0]).listeners:
+        raise NodeError(
+            f"the demo needs a front door: in {directory}/gslb.yaml, "
+            'set edge.frontdoor.listen to ["127.0.0.1:8080"]'
+        )
     with contextlib.ExitStack() as stack:
         signals = stack.enter_context(exit_on_signals()) if once else _Signals()
         stack.enter_context(demo_lock(edge_settings(config, edges[0]).admin))

@@ -44,3 +44,10 @@ def test_a_busy_port_is_named(sandbox):
         out = sandbox.gslb("demo", "--once")
     assert out.returncode == 2
     assert f"127.0.0.1:{sandbox.ports['8102']}" in out.stderr
+
+
+def test_a_configuration_without_a_front_door_is_refused(sandbox):
+    sandbox.file("gslb.yaml").remove("edge/frontdoor")
+    out = sandbox.gslb("demo", "--once")
+    assert out.returncode == 2
+    assert "the demo needs a front door" in out.stderr

@@ -70,7 +70,7 @@ class Cluster:
         files = {
             "gslb": {
                 "cluster": "test",
-                "edge": {"frontdoor": dict(door)},
+                "edge": {"frontdoor": {"listen": ["127.0.0.1:8080"], **dict(door)}},
                 "secrets": {"cookie": {"env": "KEY"}},
                 "zones": {"example.com": {"nameservers": {"ns1": ["192.0.2.53"]}}},
                 **dict(top),

@@ -33,7 +33,7 @@ from gslb.config.schema.services import (
 )
 from gslb.health.overrides import SafetyRule
 from gslb.health.probe_options import ProbeOptions
-from gslb.model import AdminAccess, Buffers, FrontDoorMode, Listener, Timeouts
+from gslb.model import AdminAccess, Buffers, FrontDoorMode, Timeouts
 from gslb.model.keys import Hint, Section, fitting, refusal
 from gslb.model.regions import REGIONS_MAX
 from gslb.model.routes import UNLIMITED_BYTES, or_unlimited
@@ -149,7 +149,8 @@ class FrontDoorSection(Section):
     """The HTTP front door of an edge, which redirects or forwards requests to a region."""
 
     listen: Listeners = Field(
-        (Listener("127.0.0.1:8080"),), description="where HTTP requests are accepted"
+        (),
+        description="where HTTP requests are accepted; without a listener, the front door is off",
     )
     mode: FrontDoorMode = Field(
         "auto", description="for services without a `frontdoor.mode` of their own"

@@ -87,13 +87,8 @@ def _suggest_own_urls(
 
 
 def has_front_door(cluster: ClusterFile) -> bool:
-    """Return whether the configuration explicitly gives any edge a front door."""
-    return any(
-        "frontdoor" in edge.model_fields_set
-        and "listen" in edge.frontdoor.model_fields_set
-        and edge.frontdoor.listen
-        for edge in (cluster.edge, *cluster.edges.values())
-    )
+    """Return whether the configuration gives any edge a front door."""
+    return any(edge.frontdoor.listen for edge in (cluster.edge, *cluster.edges.values()))
 
 
 def forwarding_notes(config: Config) -> Iterator[str]:

@@ -48,7 +48,6 @@ def _cluster_file(
         "",
         "edge:",
         f"  dns: {{listen: {_list(f'{host}:53' for host in _wildcards(addresses))}}}",
-        "  frontdoor: {listen: []}\t# no HTTP at the edges: clients find their region by DNS",
         f"  admin: {_admin(next(iter(layout.edges.values())))}\t# for gslb apply and the dashboard",
         "edges:\t# what differs from `edge`",
         *_edge_entries(layout),

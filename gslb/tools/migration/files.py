@@ -106,7 +106,7 @@ def config_files(
 def _new_main(zone: str) -> str:
     return (
         f"cluster: {flow(zone[:CLUSTER_MAX].strip('.-_'))}\n"
-        'edge: {dns: {listen: ["0.0.0.0:53"]}, frontdoor: {listen: []}}    # no redirects by HTTP\n'
+        'edge: {dns: {listen: ["0.0.0.0:53"]}}\n'
     )
 
 

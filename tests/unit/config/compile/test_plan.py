@@ -16,7 +16,7 @@ from gslb.edge.dns.zone_image import ZoneImage
 from gslb.edge.dns.zones import Zones
 from gslb.errors import UnknownName
 from gslb.model import GeoSource, Location, Plan, Region
-from tests.support.config_files import changed, loaded
+from tests.support.config_files import CLUSTER, changed, loaded
 
 ROOT = Path(__file__).resolve().parents[4]
 
@@ -269,3 +269,8 @@ def test_secondaries_may_be_known_by_their_addresses_alone(tmp_path, has_two_edg
         for note in notes(loaded(tmp_path, {"gslb.yaml": text}))
     )
     assert has_note == has_two_edges, "one edge needs no Redis"
+
+
+def test_an_edge_has_no_front_door_unless_it_has_a_listener(tmp_path):
+    text = CLUSTER.replace('listen: ["127.0.0.1:8080"], ', "")
+    assert edge_settings(loaded(tmp_path, {"gslb.yaml": text}), "edge-1").listeners == ()
