@@ -118,23 +118,41 @@ def test_a_script_parses_and_may_be_run(script: str) -> None:
     assert run("bash", "-n", script).returncode == 0
 
 
-def test_ci_holds_every_commit_to_all_of_it_and_ends_with_the_tests() -> None:
-    commands = [
-        line for line in (ROOT / ".ci/run").read_text().splitlines() if line.startswith("make ")
+def run_ci(folder: Path, failing: str = "none") -> subprocess.CompletedProcess[str]:
+    """Runs .ci/run with a `make` that prints its arguments, and fails for one target."""
+    scripts = {
+        ".ci/run": (ROOT / ".ci/run").read_text(),
+        ".ci/apt": "#!/bin/sh\n",
+        "make": f'#!/bin/sh\necho "$@"\n[ "$1" != {failing} ]\n',
+    }
+    (folder / ".ci").mkdir()
+    for name, text in scripts.items():
+        (folder / name).write_text(text)
+        (folder / name).chmod(0o755)
+    return run(str(folder / ".ci/run"), PATH=f"{folder}:{os.defpath}")
+
+
+def test_ci_holds_every_commit_to_all_of_it_and_ends_with_the_tests(tmp_path: Path) -> None:
+    done = run_ci(tmp_path)
+    assert done.returncode == 0, done.stderr
+    assert done.stdout.splitlines() == [
+        ".venv",
+        "drill-report RUNS=1 KINDS=kill,partition",
+        "soak MINUTES=1 SEED=1",
+        "deployment DEPLOYMENT=--short",
+        "lint lint-ci docs guards PYTEST=-k test_a_test_fails",
+        "attack ATTACK=--short",
+        "differential DIFFERENTIAL=--ci",
+        "failover-load FAILOVER=--short",
+        "test-all PYTEST=--require-programs",
     ]
-    assert commands == [
-        "make lint",
-        "make lint-ci",
-        "make docs",
-        'make guards PYTEST="-k test_a_test_fails"',
-        "make drill-report RUNS=1 KINDS=kill,partition",
-        "make soak MINUTES=1 SEED=1",
-        "make attack ATTACK=--short",
-        "make differential DIFFERENTIAL=--ci",
-        "make failover-load FAILOVER=--short",
-        "make deployment DEPLOYMENT=--short",
-        "make test-all PYTEST=--require-programs  # includes the tests of `make test`",
-    ]
+
+
+@pytest.mark.parametrize("target", ["lint", "soak", "test-all"])
+def test_ci_ends_with_the_check_that_fails(tmp_path: Path, target: str) -> None:
+    done = run_ci(tmp_path, failing=target)
+    assert done.returncode == 1
+    assert done.stdout.splitlines()[-1].startswith(target)
 
 
 def test_apt_does_nothing_where_every_command_is_there() -> None:
