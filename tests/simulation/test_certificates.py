@@ -1,9 +1,13 @@
 """Automatic certificates: who orders them, and how they reach the nodes despite faults."""
 
+import asyncio
 import shutil
 import time
 from dataclasses import replace
 
+import dns.message
+import dns.rcode
+import dns.rrset
 import pytest
 
 from gslb.common.json_documents import to_json
@@ -181,6 +185,67 @@ def test_nothing_is_ordered_until_resolvers_reach_the_edges(new_cluster):
     file.add("zones/example.org", {"nameservers": {"ns.example.net.": []}, "records": records})
     reload_all(cluster)
     wait_for_serial(cluster, 2, name="shop.example.org")
+
+
+class FixedDns(Program, asyncio.DatagramProtocol):
+    """Denies all but its records, as a resolver with cached NSEC records does (RFC 8198)."""
+
+    def __init__(self, host):
+        super().__init__(host)
+        self.records = {}
+
+    async def main(self):
+        loop = asyncio.get_running_loop()
+        self.transport, _ = await loop.create_datagram_endpoint(lambda: self, ("0.0.0.0", 53))
+        await asyncio.Event().wait()
+
+    def datagram_received(self, data, source):
+        response = dns.message.make_response(dns.message.from_wire(data))
+        name = response.question[0].name
+        if record := self.records.get(name.to_text(omit_final_dot=True)):
+            response.answer.append(dns.rrset.from_text(name, 60, "IN", *record))
+        else:
+            response.set_rcode(dns.rcode.NXDOMAIN)
+        self.transport.sendto(response.to_wire(), source)
+
+
+def use_caching_resolver(cluster, *name_servers):
+    resolver = cluster.add("resolver", FixedDns)
+    resolver.records["example.com"] = "NS", "ns.example.com."
+    resolver.records["ns.example.com"] = "A", *name_servers
+    file = cluster.file("gslb.yaml")
+    file.set("probe/resolvers", [address("resolver")])
+    file.set("zones/example.com/nameservers", {"ns": name_servers})
+    return resolver
+
+
+@pytest.mark.parametrize("is_behind_nat", [False, True])
+def test_a_resolver_that_denies_the_challenge_prevents_no_order(new_cluster, is_behind_nat):
+    cluster, ca = small(new_cluster)
+    use_caching_resolver(cluster, "192.0.2.53" if is_behind_nat else address("edge-1"))
+    cluster.start("redis", "resolver", "edge-1")
+    cluster.until(lambda: ca.orders and ca.orders[0].serial, ORDERED_S + 4)
+
+
+def test_a_cname_counts_although_its_target_is_denied_and_an_edge_is_off(new_cluster):
+    cluster, ca = small(new_cluster, edge_count=2)
+    resolver = use_caching_resolver(cluster, address("edge-1"), address("edge-2"))
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", aliases=["shop.example.org"])
+    cluster.start("redis", "resolver", "edge-1")
+    [line] = cluster.until(lambda: cluster.logged("edge-1", " CNAME "), 2 * ORDERED_S)
+    resolver.records["_acme-challenge.shop.example.org"] = line.split()[-4:-2]
+    cluster.until(lambda: ca.orders_for("shop.example.org"), ORDERED_S)
+
+
+@pytest.mark.parametrize("hosts", [["resolver"], ["resolver", "edge-1"], ["redis"]], ids="+".join)
+def test_nothing_is_ordered_while_the_zone_has_another_provider(new_cluster, hosts):
+    """The resolver plays that provider, too. The host of Redis answers no queries."""
+    cluster, ca = small(new_cluster)
+    resolver = use_caching_resolver(cluster, address("edge-1"))
+    resolver.records["ns.example.com"] = "A", *map(address, hosts)
+    cluster.start("redis", "resolver", "edge-1")
+    cluster.until(lambda: cluster.logged("edge-1", "is example.com delegated"), ORDERED_S)
+    assert ca.orders == []
 
 
 def test_another_edge_takes_over_from_one_that_dies_halfway(new_cluster):
@@ -464,7 +529,7 @@ def test_a_compromised_edge_can_not_stop_renewals_after_it_is_gone(new_cluster):
     intruder = cluster.add("edge-2", lambda host: Intruder(host, keys["edge-2"], "edge-2"))
     intruder.claim({NEAREST: 0})
     cluster.start("redis", "edge-1", "dublin")
-    wait_for_serial(cluster, 1)
+    wait_for_serial(cluster, 1, within_s=ORDERED_S + 2)  # edge-2 is the first resolver
     cluster.start("edge-2")
     cluster.until(lambda: intruder.received, 5)
 

@@ -21,6 +21,7 @@ from gslb.runtime.context import NodeContext
 TRANSFER_MAX_S = 120.0  # how long secondaries may take to fetch the zone
 POLL_S = 1.0
 SERVERS_MAX = 32
+DNS_PORT = 53
 
 Address = tuple[str, int]
 
@@ -43,18 +44,47 @@ class DnsChallenges:
             raise OrderError("there is no zone in which the edges could answer its challenge")
         text = f"gslb-test-{secrets.token_hex(8)}"
         async with self._record(entry, text):
-            servers = await self._wait_for_servers(entry, text, await self._servers(entry.zone))
-            try:
-                is_found = text in (await lookup(self._resolvers(), entry.queried, "TXT")).texts
-                reason = ""
-            except NoReply as error:
-                is_found = False
-                reason = f" ({error})"
-        if is_found:
-            return servers
-        if entry.cname:
-            raise OrderError(f"the record {entry.cname} is missing{reason}")
-        raise OrderError(f"resolvers don't reach the edges: is {entry.zone} delegated?{reason}")
+            configured = await self._servers(entry.zone)
+            reachable = await self._wait_for_servers(entry, text, configured)
+            await self._verify_nameservers(entry, text, configured)
+            if entry.cname:
+                await self._verify_cname(entry)
+        return reachable
+
+    async def _verify_nameservers(
+        self, entry: AutomaticName, text: str, configured: Collection[Address]
+    ) -> None:
+        """Verify that the name servers which resolvers use are ours, or serve `text`.
+
+        A resolver isn't asked for the text: a cached NSEC record may deny its name (RFC 8198).
+        """
+        problem = f"resolvers don't reach the edges: is {entry.zone} delegated?"
+        try:
+            reply = await lookup(self._resolvers(), entry.zone, "NS")
+        except NoReply as error:
+            raise OrderError(f"{problem} ({error})") from None
+        delegated = await self._addresses(reply.nameservers)
+
+        # Ours count even if they are silent: behind NAT, an edge may not reach its own address.
+        ours = delegated & {address for address, _ in configured}
+        others = sorted(delegated - ours)[:SERVERS_MAX]
+        queries = (_has_text((address, DNS_PORT), entry.record, text) for address in others)
+        results = await asyncio.gather(*queries)
+        for address, has_text in zip(others, results, strict=True):
+            if has_text is False:
+                raise OrderError(f"{problem} (its name server {address} lacks the challenge)")
+        if not ours and not any(results):
+            raise OrderError(problem)
+
+    async def _verify_cname(self, entry: AutomaticName) -> None:
+        """Verify the CNAME to our zone. A reply has it even if it denies the target (RFC 6604)."""
+        problem = f"the record {entry.cname} is missing"
+        try:
+            reply = await lookup(self._resolvers(), entry.queried, "TXT")
+        except NoReply as error:
+            raise OrderError(f"{problem} ({error})") from None
+        if entry.record not in reply.aliases:
+            raise OrderError(problem)
 
     @contextlib.asynccontextmanager
     async def answered(
@@ -105,15 +135,23 @@ class DnsChallenges:
         zone = self._plans.config.zones.get(origin)
         if zone is None:  # a reload has removed it
             return []
-        port = next((split_host_port(listen)[1] for listen in self._context.dns_listen), 53)
+        port = next((split_host_port(listen)[1] for listen in self._context.dns_listen), DNS_PORT)
         servers = [address for secondary in zone.secondaries for address in secondary.notify]
         for host, glue in nameservers(zone, origin).items():
-            servers += [(address, port) for address in glue or await self._addresses(host)]
+            servers += [
+                (address, port) for address in glue or sorted(await self._addresses([host]))
+            ]
         return list(dict.fromkeys(servers))[:SERVERS_MAX]
 
-    async def _addresses(self, host: str) -> tuple[str, ...]:
+    async def _addresses(self, hosts: Collection[str]) -> set[str]:
+        """Return the IPv4 and IPv6 addresses of these hosts, as far as they can be resolved."""
+        hosts = sorted(hosts)[:SERVERS_MAX]
+        lookups = (self._resolve(host, kind) for host in hosts for kind in ("A", "AAAA"))
+        return {address for found in await asyncio.gather(*lookups) for address in found}
+
+    async def _resolve(self, host: str, kind: str) -> tuple[str, ...]:
         try:
-            return (await lookup(self._resolvers(), host, "A")).addresses
+            return (await lookup(self._resolvers(), host, kind)).addresses
         except NoReply:
             return ()
 
