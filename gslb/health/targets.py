@@ -44,7 +44,10 @@ def options_of(rule: CheckRule, options: ProbeOptions) -> ProbeOptions:
 
 @dataclass(frozen=True, slots=True)
 class RegionResult:
-    """The result of one round of probes, for RegionHealth. `body` is the best self-report."""
+    """The result of one round of probes, for RegionHealth.
+
+    `body` is the best self-report. Without one, it is empty, or None if no address has responded.
+    """
 
     ok: bool
     reason: str
@@ -58,6 +61,7 @@ class _AddressResult(NamedTuple):
     ok: bool
     reason: str
     sent_at: float
+    responded: bool
 
 
 class _AddressReport(NamedTuple):
@@ -179,7 +183,7 @@ class Targets:
             reason: The reason.
             now: The time at which the probe ended.
             took_s: The duration of the probe.
-            body: The self-report, if the address is one of our nodes.
+            body: The self-report, if the address is one of our nodes. None without a response.
 
         Returns:
             The result for the region if this probe completes a round, otherwise None.
@@ -188,7 +192,7 @@ class Targets:
             return None
         needed = [other for other in self.trackers if not self._is_down(other)] or [*self.trackers]
         self.trackers[address].observe(ok, now)
-        self._round[address] = _AddressResult(ok, reason, now - took_s)
+        self._round[address] = _AddressResult(ok, reason, now - took_s, responded=body is not None)
         self._last_results[address] = describe_result(reason, self.trackers[address], ok=ok)
         report = parse_self_report(body) if ok and body else None
         if report is not None and body is not None:
@@ -208,5 +212,7 @@ class Targets:
         best = None
         if reports:
             best = min(reports, key=lambda report: tuple(SelfReportState).index(report.state)).body
+        elif any(result.responded for result in results.values()):
+            best = b""  # even an error proves that this node's network works
         started = min(result.sent_at for result in results.values())
         return RegionResult(bool(answering), reason, now - started, best)

@@ -23,6 +23,7 @@ from tests.simulation.helpers import (
     redirect_region,
     region_status,
     start,
+    use_other_balancer,
 )
 from tests.simulation.processes import clock
 
@@ -130,3 +131,20 @@ def test_with_manual_failback_a_region_waits_for_the_operator(new_cluster):
     cluster.output("undrain", "dublin")
     assert destinations(cluster) == {"dublin"}
     cluster.until(lambda: alert not in cluster.alerts(), within_s=10, poll_s=1)
+
+
+def test_a_lone_edge_uses_when_all_down_if_the_regions_respond_with_503(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    configure(cluster, when_all_down="primary")
+    remove_redis(cluster)
+    for region in cluster.topology.regions:
+        use_other_balancer(cluster, region)
+    start(cluster)
+    assert dns_regions(cluster, NEW_YORK) == ["virginia"]
+
+    for server in ("dublin-web-1", "virginia-web-1"):
+        cluster.programs[server].statuses["/health"] = 503
+    cluster.wait(25)  # within `probe.hold`
+    assert dns_regions(cluster, NEW_YORK) == ["virginia"]
+    cluster.until(lambda: dns_regions(cluster, NEW_YORK) == ["dublin"], within_s=10)
+    assert not cluster.notified("isolated")
