@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from gslb.common.patterns import wildcard_matcher
 from gslb.config.compile.plan import compile_plan
@@ -15,8 +15,8 @@ from gslb.config.schema.plugins import suggest
 from gslb.config.schema.services import UpdateKeySection
 from gslb.config.validate.region_notes import region_notes
 from gslb.config.validate.urls import forwarding_notes, frontdoor_timeout_notes, has_front_door
-from gslb.edge.dns.records import tokens
-from gslb.edge.dns.wire import ALIAS, CNAME, HTTPS, MX, NS, SRV, decode_name
+from gslb.edge.dns.records import tokens, type_name
+from gslb.edge.dns.wire import ALIAS, CNAME, HTTPS, MX, NS, SRV, SVCB, decode_name
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zone_image import ZoneImage
 from gslb.edge.dns.zones import Zones
@@ -66,6 +66,7 @@ def notes(config: Config) -> list[str]:
         *_note_acme_challenges(config),
         *_note_unencrypted_failover(config),
         *_note_https_records(config),
+        *_note_address_hints(config, plan),
         *_note_unquoted_txt(config),
         *_note_missing_targets(config, plan),
         *_note_public_names(config, plan),
@@ -332,6 +333,41 @@ def _note_https_records(config: Config) -> Iterator[str]:
                 f"{name}: browsers use TLS alone, since it has an HTTPS record. Their url is "
                 f"http: {', '.join(unencrypted)}"
             )
+
+
+def _note_address_hints(config: Config, plan: Plan) -> Iterator[str]:
+    """Note HTTPS and SVCB records with a region's address as a hint, which never fails over."""
+    of_services = (service.regions for service in plan.services.values())
+    region_at = {
+        address: region.name
+        for region in itertools.chain(plan.regions.values(), *of_services)
+        for address in (*region.ipv4, *region.ipv6)
+    }
+    for records in config.zone_images.values():
+        image = ZoneImage(records.data)
+        for owner, kinds in image.types():
+            for kind in kinds & {HTTPS, SVCB}:
+                hints = _address_hints((image.get(owner) or {})[kind].rdatas)
+                regions = sorted({region_at[hint] for hint in hints if hint in region_at})
+                if regions:
+                    yield (
+                        f"{decode_name(owner)[:-1]}: the address hints of its {type_name(kind)} "
+                        f"record lead clients to {_abbreviate(regions)} even during an outage "
+                        "there. Remove ipv4hint and ipv6hint"
+                    )
+
+
+def _address_hints(rdatas: Iterable[bytes]) -> Iterator[str]:
+    """Yield the hints in HTTPS or SVCB records, which have the same format (RFC 9460 §7.3)."""
+    import dns.rdata  # noqa: PLC0415 - most configurations don't need these slow imports
+    from dns.rdtypes.svcbbase import ParamKey, SVCBBase  # noqa: PLC0415 - see above
+
+    for rdata in rdatas:
+        record = dns.rdata.from_wire("IN", "SVCB", rdata, 0, len(rdata))
+        assert isinstance(record, SVCBBase)
+        for key in (ParamKey.IPV4HINT, ParamKey.IPV6HINT):
+            if key in record.params:
+                yield from record.params[key].addresses
 
 
 def _note_services_outside_zones(config: Config) -> Iterator[str]:

@@ -276,3 +276,20 @@ def test_a_route_for_a_misspelt_host(tmp_path):
     )
     for host in ("www.example.com", "mail.example.com", "www.example.net", "'*.example.com'"):
         assert notes_of(tmp_path, east=EAST.replace("  pools:", routes % host)) == []
+
+
+@pytest.mark.parametrize(
+    ("kind", "data", "is_noted"),
+    [
+        ("HTTPS", "1 . alpn=h2 ipv4hint=203.0.113.99,192.0.2.77", True),
+        ("SVCB", "1 www ipv6hint=2001:DB8:2:0::10", True),
+        ("HTTPS", "1 . ipv4hint=203.0.113.99", False),
+        ("HTTPS", "0 www", False),
+    ],
+)
+def test_address_hints_that_name_a_region(tmp_path, kind, data, is_noted):
+    record = f"    records:\n      - {{name: app, type: {kind}, data: '{data}'}}\n"
+    east = EAST.replace('"2001:db8:2::10"', '"2001:db8:2::10", "192.0.2.77"')
+    messages = notes_of(tmp_path, gslb=CLUSTER.replace("    records:\n", record), east=east)
+    expected = f"app.example.com: the address hints of its {kind} record lead clients to east "
+    assert any(note.startswith(expected) for note in messages) is is_noted
