@@ -49,6 +49,8 @@ _OTHER_CLASSES = frozenset({"CH", "HS", "CS", "CHAOS", "HESIOD", "NONE", "ANY"})
 _CLASSES = frozenset({"IN", "CLASS1"})
 # An entry without an owner name, after any empty lines and comments.
 _ENTRY_WITHOUT_OWNER = re.compile(r"(?:[ \t\r\f\v]*+(?:;[^\n]*+)?\n)*[ \t]++[^\s;]")
+# In gdnsd, these last labels stand for the zone's name and for the file's first origin.
+_GDNSD_ORIGINS = ("@Z", "@F", "@z", "@f")
 _GENERATE_RANGE = re.compile(r"(\d{1,10})-(\d{1,10})(?:/(\d{1,10}))?", re.ASCII).fullmatch
 _GENERATE_COUNTER = re.compile(
     r"\\\$|\$\$|\$(?:\{([+-]?\d{1,10})(?:,(\d{1,3})(?:,([doxXnN]))?)?\})?", re.ASCII
@@ -151,12 +153,16 @@ class MasterFileReader:
 
     def _read(self, context: _FileState, data: bytes) -> None:
         self._open_files.append(context.file)
-        entries = _EntryScanner(data.removeprefix(_BOM).decode("latin-1"))
+        text = data.removeprefix(_BOM).decode("latin-1")
+        entries = _EntryScanner(text)
+        may_be_gdnsd = any(label in text for label in _GDNSD_ORIGINS)
 
         while entries.offset < entries.size and self._record_count <= RECORDS_MAX:
             context.line = entries.line
             try:
                 tokens = entries.next()
+                if may_be_gdnsd:
+                    _refuse_gdnsd_origins(tokens)
                 if tokens:
                     self._read_entry(context, tokens, indented=entries.is_indented)
             except ValueError as error:
@@ -417,6 +423,16 @@ class _EntryScanner:
         line = self.line + nameless[0].count("\n")
         warning = f"line {line} has no name: if you remove this record, write its name there"
         return f"{remedy}; {warning}" if remedy else warning
+
+
+def _refuse_gdnsd_origins(tokens: list[str]) -> None:
+    """Raise ValueError for a name such as `static.@Z`, which would be taken literally."""
+    for token in tokens:
+        label = token.rpartition(".")[2]
+        if label in _GDNSD_ORIGINS:
+            raise ValueError(
+                f"gdnsd's {label} is not supported: write the full name, with its last dot"
+            )
 
 
 @lru_cache(maxsize=_WORDS_CACHED)

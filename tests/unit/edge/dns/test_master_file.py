@@ -325,3 +325,13 @@ def test_text_keeps_its_bytes():
         records = []
         read(b'\xef\xbb\xbfa TXT "' + text + b'" ; ' + text, records.append)
         assert records[0].rdata[1:] == text
+
+
+@pytest.mark.parametrize(
+    "line", ["$ORIGIN static.@Z", "$ORIGIN @F", "$INCLUDE a b.@F", "a.@z TXT b", "a MX 1 b.@Z"]
+)
+def test_the_origins_of_gdnsd_are_refused(line):
+    literal = r'a.\@Z TXT "b.@Z" c@Z ; @Z'
+    [error] = read(f"{literal}\n{line}\n", [].append, {"a": ""}).errors
+    assert error.line == 2
+    assert error.message.startswith("gdnsd's @")
