@@ -243,5 +243,6 @@ def served_serial(cluster: Cluster, host: str, name: str = NEAREST) -> int:
                 incoming.write_eof()
         certificate = x509.load_der_x509_certificate(tls.getpeercert(binary_form=True))
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        return certificate.serial_number if name in names.get_values_for_type(x509.DNSName) else 0
+        if {name, f"*.{name.partition('.')[2]}"} & set(names.get_values_for_type(x509.DNSName)):
+            return certificate.serial_number
     return 0

@@ -47,6 +47,7 @@ from tests.support.certificates import Authority
 pytestmark = pytest.mark.slow
 
 OTHER = "other.example.com"
+WILDCARD = "*.example.com"
 ORDERED_S = 12  # from a start until all nodes have a certificate
 
 
@@ -426,6 +427,84 @@ def test_a_trusted_certificate_isnt_replaced_by_one_that_clients_would_reject(ne
     cluster.file("gslb.yaml").remove(f"services/{NEAREST}")
     reload_all(cluster)
     cluster.until(lambda: not certificate_problems(cluster), 5)
+
+
+def use_listener(cluster, listener):
+    cluster.file("dublin.yaml").set("balancer/listen/1", listener)
+
+
+def restart_dublin(cluster):
+    cluster.kill("dublin")
+    cluster.start("dublin")
+    cluster.wait(2)
+
+
+@pytest.mark.parametrize("change", ["reload", "restart"])
+def test_files_stay_in_use_until_each_name_has_its_certificate(new_cluster, tmp_path, change):
+    cluster, ca = small(new_cluster, region_count=2)
+    cluster.file("virginia.yaml").remove("balancer/listen/1")
+    add_service(cluster, OTHER)
+    folder = tmp_path / "files"
+    unused = (f"host-{number}.example.org" for number in range(400))  # beyond CHAIN_MAX_CHARACTERS
+    issued = Authority(folder).issue(NEAREST, OTHER, *unused, passphrase="secret")
+    (folder / "passphrase").write_text("secret")
+    pair = issued.pair | {"passphrase_file": folder / "passphrase"}
+    use_listener(cluster, AUTOMATIC | {"tls": {"certificates": [pair]}})
+    ca.refusals[OTHER] = OrderError("ca.test refuses: caa")
+    cluster.start()
+    old = cluster.until(lambda: served_serial(cluster, "dublin"), 5)
+
+    use_listener(cluster, AUTOMATIC)
+    cluster.deploy()
+    if change == "reload":
+        issued.key.unlink()
+        cluster.output("reload", on="dublin-a")
+    else:
+        restart_dublin(cluster)
+    assert served_serial(cluster, "dublin") == old
+
+    shutil.rmtree(folder)
+    restart_dublin(cluster)
+    assert served_serial(cluster, "dublin") == old
+    cluster.output("reload")
+    serial = cluster.until(lambda: ca.orders_for() and ca.orders_for()[0].serial, ORDERED_S)
+    wait_for_serial(cluster, serial, "dublin")
+    assert served_serial(cluster, "dublin", OTHER) == old
+    cluster.until(lambda: cluster.resolve(OTHER) == ["dublin"], ORDERED_S)
+
+
+def test_names_use_a_wildcard_and_keep_it_until_they_have_their_own(new_cluster):
+    cluster, ca = small(new_cluster)
+    add_service(cluster, WILDCARD)
+    cluster.start()
+    wait_for_serial(cluster, 1)
+    cluster.wait(2)
+    assert [order.name for order in ca.orders] == [WILDCARD]
+
+    ca.unreachable_from = {"edge-1"}
+    cluster.file("gslb.yaml").remove(f"services/{WILDCARD}")
+    reload_all(cluster)
+    assert served_serial(cluster, "dublin") == 1
+    ca.unreachable_from = set()
+    wait_for_serial(cluster, 2)
+
+
+def test_a_name_keeps_its_certificate_until_a_new_wildcard_is_trusted(new_cluster):
+    cluster, ca = small(new_cluster)
+    ca.be_trusted()
+    cluster.start()
+    wait_for_serial(cluster, 1)
+    trusted = ca.authority
+    ca.authority = Authority(trusted.file.parent, "staging")
+    add_service(cluster, WILDCARD)
+    reload_all(cluster)
+    wait_for_serial(cluster, 2, name=OTHER)
+    cluster.until(lambda: certificate_problems(cluster), 8)
+    assert served_serial(cluster, "dublin") == 1
+
+    ca.authority = trusted
+    cluster.output("certificates", "renew", WILDCARD)
+    wait_for_serial(cluster, 3)
 
 
 class Intruder(Program):

@@ -1,12 +1,13 @@
 """Decides for which names `certificates: auto` orders certificates, and who gets their keys.
 
 Each name has a certificate of its own. So a new name doesn't disturb the others, a name that can't
-be validated blocks no other, and a region gets no key for a name that it doesn't serve.
+be validated blocks no other, and a region gets no key for a name that it doesn't serve. Only a
+name that a wildcard covers wherever it is served has none, because CAs limit the number of orders.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
 from hashlib import sha256
 from urllib.parse import urlsplit
@@ -37,6 +38,7 @@ class AutomaticName:
         at_front_door: Whether a front door does.
         zone: Our zone in which its challenges are answered; "" if there is none.
         record: The name of their TXT record in that zone.
+        hosts: The configured names that use its certificate, including itself.
     """
 
     name: str
@@ -44,6 +46,7 @@ class AutomaticName:
     at_front_door: bool
     zone: str
     record: str
+    hosts: tuple[str, ...] = ()
 
     @property
     def queried(self) -> str:
@@ -82,7 +85,7 @@ def automatic_names(config: Config, plan: Plan) -> dict[str, AutomaticName]:
     automatic = automatic_regions(config)
     regions: dict[str, set[str]] = {}
     for name, region in _names_in_regions(plan) if automatic else ():
-        if region in automatic and _is_host_name(name):
+        if region in automatic and is_host_name(name):
             regions.setdefault(name, set()).add(region)
 
     service_of = {
@@ -94,18 +97,41 @@ def automatic_names(config: Config, plan: Plan) -> dict[str, AutomaticName]:
     if not regions and not at_front_door:
         return {}
 
+    hosts: dict[str, list[str]] = {}
+    for host in dict.fromkeys((*regions, *at_front_door)):
+        wildcard = wildcard_of(host)
+        covers_regions = regions.get(host, set()) <= regions.get(wildcard, set())
+        covers_front_door = host not in at_front_door or wildcard in at_front_door
+        name = wildcard if covers_regions and covers_front_door else host
+        hosts.setdefault(name, []).append(host)
+
     zones = Zones(plan.zones.values(), ())
     names = {}
-    for name in (*regions, *at_front_door):
+    for name, covered in hosts.items():
         zone = zone_of(_challenge_name(name), plan.zones) or ""
         record = _challenge_name(name)
         if not zone or not _can_answer(record, zone, zones):
             zone = zone_of(service_of.get(name, ""), plan.zones) or min(plan.zones, default="")
             record = _alias_target(name, zone) if zone else ""
         names[name] = AutomaticName(
-            name, frozenset(regions.get(name, ())), name in at_front_door, zone, record
+            name,
+            frozenset(regions.get(name, ())),
+            name in at_front_door,
+            zone,
+            record,
+            tuple(covered),
         )
     return names
+
+
+def wildcard_of(host: str) -> str:
+    """Return the wildcard that covers a host in a certificate (RFC 6125 §6.4.3)."""
+    return f"*.{host.partition('.')[2]}"
+
+
+def certificate_name(host: str, names: Container[str]) -> str:
+    """Return the name of the certificate that a host would use, given the `automatic_names`."""
+    return host if host in names else wildcard_of(host)
 
 
 def https_host(url: str) -> str:
@@ -130,7 +156,8 @@ def _names_in_regions(plan: Plan) -> Iterator[tuple[str, str]]:
                     yield name, region.name
 
 
-def _is_host_name(host: str) -> bool:
+def is_host_name(host: str) -> bool:
+    """Return whether a host is a name. An IP address gets no automatic certificate."""
     return bool(host) and ":" not in host and not host.rpartition(".")[2].isdigit()
 
 

@@ -14,7 +14,7 @@ import math
 import random
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import astuple, replace
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -25,11 +25,13 @@ from gslb.config.compile.certificate_names import (
     NAMES_MAX,
     AutomaticName,
     automatic_names,
+    certificate_name,
     https_host,
     is_automatic,
 )
 from gslb.config.schema.config import Config
 from gslb.control.acme import peers, schedule
+from gslb.control.acme.interim import INTERIM_VERSION, interim_certificates
 from gslb.control.acme.models import (
     DELIVERIES,
     INVENTORY,
@@ -50,7 +52,7 @@ from gslb.control.sync.component import ReportSync
 from gslb.errors import TlsError
 from gslb.health.region_view import FRESH_S
 from gslb.http.tls.material import CertifiedKey
-from gslb.model import NodeId, Plan, RegionStatus, State, service_key
+from gslb.model import KeyPair, NodeId, Plan, RegionStatus, State, service_key
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -109,9 +111,11 @@ class AutomaticCertificates(Component):
         self._held_names: list[str] = []  # those whose keys this node may have
         self._served_names: list[str] = []  # those that its listeners present
         self.newest: dict[str, HeldCertificate] = {}
-        self._replaced: dict[str, HeldCertificate] = {}  # still in use, although there is a newer
+        # These are still in use, although there is a newer one, or until there is a first one.
+        self._replaced: dict[str, list[HeldCertificate]] = {}
         self._switch_at: dict[str, float] = {}  # for each of those, on the monotonic clock
         self._distrusted: dict[str, str] = {}  # why the newer one isn't used
+        self._files: dict[str, tuple[KeyPair, ...]] = {}  # of the listeners, by address
 
         self.peers: dict[str, CertificatePeer] = {}
         self.received_at = -math.inf
@@ -148,6 +152,7 @@ class AutomaticCertificates(Component):
             self._served_names = self._held_names
         if self.names:
             self._has_names.set()
+        self._keep_previous(plan)
         self._serve()
         self._update(time.monotonic())
 
@@ -171,7 +176,7 @@ class AutomaticCertificates(Component):
         versions = {
             digest_of(name): version
             for name in self._held_names
-            if (version := self.version_of(name)) < max(1, at_edges[name]) or self._is_edge
+            if (version := self._reported_version(name)) < max(1, at_edges[name]) or self._is_edge
         }
         deliveries = self._make_deliveries(list(self.peers.values()) if self._is_edge else edges)
         if versions != self._versions or deliveries:
@@ -188,24 +193,75 @@ class AutomaticCertificates(Component):
         """Return the newest version that this node has; 0 for none."""
         return self.newest[name].version if name in self.newest else 0
 
+    def _reported_version(self, name: str) -> int:
+        if not self._is_edge and name in self._replaced:
+            return self.version_of(name) or INTERIM_VERSION
+        return self.version_of(name)
+
     def _in_use(self, name: str) -> HeldCertificate | None:
-        return self._replaced.get(name) or self.newest.get(name)
+        """Return the certificate in use for a name; of several, the one that expires first."""
+        if name in self._replaced:
+            return min(self._replaced[name], key=lambda held: held.info.expires)
+        return self.newest.get(name)
+
+    def _presented(self, names: Iterable[str]) -> Iterator[HeldCertificate]:
+        for name in names:
+            replaced = self._replaced.get(name, ())
+            yield from replaced
+            # A first wildcard is used at once for the hosts that have had no certificate.
+            if name in self.newest and not any(name in held.info.names for held in replaced):
+                yield self.newest[name]
+
+    def _keep_previous(self, plan: Plan) -> None:
+        """Keep certificates in use after a change from files, or to or from a wildcard."""
+        files = {one.address: one.tls.pairs for one in plan.listeners if one.tls and one.tls.pairs}
+        before = self._files, dict(self._replaced)
+        if self._served_names:
+            unix_s = self._context.unix_s()
+            former_files = self._read_files(self._files.keys() - files.keys())
+            from_files = interim_certificates(self.names, former_files, unix_s)
+            others = self._presented(sorted({*self.newest, *self._replaced}))
+            from_others = interim_certificates(self.names, others, unix_s)
+            for name in self._served_names:
+                held = self._in_use(name)
+                if name in from_files:
+                    self._replaced[name] = from_files[name]
+                elif name in from_others and (held is None or held.info.expires <= unix_s):
+                    self._replaced[name] = from_others[name]
+
+        for name in self._replaced.keys() - {*self._served_names, *self.newest}:
+            del self._replaced[name]
+        self._files = files
+        if (self._files, self._replaced) != before:
+            self._save()
+
+    def _read_files(self, addresses: Iterable[str]) -> Iterator[HeldCertificate]:
+        """Yield the certificates that these listeners have had."""
+        from gslb.control.acme.envelopes import from_files  # noqa: PLC0415 - see _exchange
+        from gslb.http.tls.loader import read_pair  # noqa: PLC0415 - the same
+
+        for address in sorted(addresses):
+            for pair in self._files[address]:
+                try:
+                    yield from_files(self._watcher.keys.pairs.get(pair) or read_pair(pair))
+                except TlsError as error:
+                    log.warning("%s can't keep its previous certificate: %s", address, error)
 
     def add(self, certificates: Sequence[HeldCertificate]) -> None:
         """Save checked certificates, except those that aren't newer than ours.
 
-        The first one of a name is used at once. A later one waits for this node's turn.
+        A name without any uses it at once. Otherwise it waits for this node's turn.
         """
         for certificate in certificates:
             name = certificate.public.name
             if certificate.version <= self.version_of(name):
                 continue
-            if name in self.newest and name in self._served_names:
-                self._replaced.setdefault(name, self.newest[name])
-            else:
+            if name not in self._served_names:
                 self._replaced.pop(name, None)
-                if name in self._served_names:
-                    self._log_in_use(certificate)
+            elif held := self._in_use(name):
+                self._replaced.setdefault(name, [held])
+            else:
+                self._log_in_use(certificate)
             self._switch_at.pop(name, None)
             self.newest[name] = certificate
         self._save()
@@ -215,7 +271,10 @@ class AutomaticCertificates(Component):
     async def _switch_next(self, now: float) -> None:
         """Replace one certificate whose successor has waited long enough."""
         unix_s = self._context.unix_s()
-        for name, old in self._replaced.items():
+        for name in self._replaced:
+            old = self._in_use(name)
+            if old is None or name not in self.newest:
+                continue
             if name not in self._switch_at:
                 self._switch_at[name] = now + self._switch_delay_s(name)
             wait_s = self._switch_at[name] - now
@@ -242,7 +301,7 @@ class AutomaticCertificates(Component):
         authorities = self._watcher.keys.authorities.get(self._plans.config.probe.ca)
         # Loading the system's CAs takes 30 ms.
         reason = await asyncio.to_thread(loses_trust, _material(old), _material(new), authorities)
-        if self.newest[name] is not new:
+        if self.newest.get(name) is not new or self._in_use(name) is not old:
             return
         if reason:
             self._distrusted[name] = reason
@@ -259,7 +318,7 @@ class AutomaticCertificates(Component):
         emit(log, "certificate", certificate.public.name, "applied", text, level=logging.INFO)
 
     def _serve(self) -> None:
-        in_use = filter(None, map(self._in_use, self._served_names))
+        in_use = self._presented(self._served_names)
         self._watcher.set_automatic(tuple(map(_material, in_use)))
 
     def _save(self) -> None:
@@ -272,7 +331,11 @@ class AutomaticCertificates(Component):
             if position >= REMOVED_MAX or self.newest[name].info.expires < unix_s:
                 for table in (self.newest, self._replaced, self._switch_at, self._distrusted):
                     table.pop(name, None)
-        saved = SavedCertificates([*self.newest.values()], [*self._replaced.values()])
+        saved = SavedCertificates(
+            newest=list(self.newest.values()),
+            replaced=[held for replaced in self._replaced.values() for held in replaced],
+            files={address: list(map(astuple, pairs)) for address, pairs in self._files.items()},
+        )
         self._context.directory.save("certificates", to_json(saved))
 
     def _restore(self, document: JsonObject) -> None:
@@ -280,9 +343,10 @@ class AutomaticCertificates(Component):
             return
         saved = from_json(SavedCertificates, document)
         self.newest = {held.public.name: held for held in saved.newest}
-        self._replaced = {
-            held.public.name: held for held in saved.replaced if held.public.name in self.newest
-        }
+        for held in saved.replaced:
+            self._replaced.setdefault(held.public.name, []).append(held)
+        for address, pairs in saved.files.items():
+            self._files[address] = tuple(KeyPair(*fields) for fields in pairs)
 
     # Reports between nodes
 
@@ -373,7 +437,8 @@ class AutomaticCertificates(Component):
         until = time.monotonic() + self._plans.config.reload.canary + RECOVERY_MAX_S
         for name in new_names if self._is_edge else ():
             for region in self.names[name].regions:
-                self._uncertified_until[service_key(name, region)] = until
+                for host in self.names[name].hosts:
+                    self._uncertified_until[service_key(host, region)] = until
 
     def _update_waiting(self, at_edges: Mapping[str, int], now: float) -> None:
         """Decide whether this region node still waits for its first certificates.
@@ -382,8 +447,10 @@ class AutomaticCertificates(Component):
         all that exist, and until the other nodes see it up: or else it would count as down.
         """
         own_host = https_host(self._plans.plan.regions[self._context.region].url)
-        missing = [name for name in self._served_names if name not in self.newest]
-        if missing and (own_host in missing or missing == self._served_names):
+        missing = [name for name in self._served_names if self._in_use(name) is None]
+        if missing and (
+            certificate_name(own_host, self.names) in missing or missing == self._served_names
+        ):
             self._is_waiting = True
             self._was_incomplete_at = now
         elif self._is_waiting and any(at_edges[name] for name in missing):
@@ -415,7 +482,11 @@ class AutomaticCertificates(Component):
         """
         now = time.monotonic()
         result = peers.drain_services(
-            self._plans.plan.services.values(), self._missing_in_regions, regions, services
+            self._plans.plan.services.values(),
+            self.names,
+            self._missing_in_regions,
+            regions,
+            services,
         )
         for key, until in list(self._uncertified_until.items()):
             if now >= until:
@@ -456,7 +527,7 @@ class AutomaticCertificates(Component):
             name=name,
             version=held.version,
             expires_in_s=round(held.info.expires - self._context.unix_s()),
-            has_successor=name in self._replaced,
+            has_successor=name in self._replaced and name in self.newest,
         )
 
     def gauge(self, put: Callable[..., None]) -> None:

@@ -14,10 +14,16 @@ from hashlib import sha256
 from cryptography import x509
 from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, x25519
+from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_pem_private_key,
+)
 
 from gslb.control.acme.models import CHAIN_MAX_CHARACTERS, HeldCertificate, SignedChain
 from gslb.errors import TlsError
@@ -49,7 +55,7 @@ def new_request(name: str) -> tuple[str, bytes]:
     return _pem(key), request.public_bytes(Encoding.PEM)
 
 
-def _pem(key: ec.EllipticCurvePrivateKey) -> str:
+def _pem(key: PrivateKeyTypes) -> str:
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
 
 
@@ -86,6 +92,15 @@ def check_chain(name: str, chain: str, key: str) -> CertificateInfo:
     return info
 
 
+def from_files(material: CertifiedKey) -> HeldCertificate:
+    """Convert a certificate that was read from files. It has no name and no version."""
+    passphrase = material.passphrase or None
+    key = load_pem_private_key(material.key, passphrase, unsafe_skip_rsa_key_validation=True)
+    certificates = x509.load_pem_x509_certificates(material.certificate)
+    chain = b"".join(certificate.public_bytes(Encoding.PEM) for certificate in certificates)
+    return HeldCertificate(SignedChain("", 0, "", chain.decode()), _pem(key), material.facts)
+
+
 def loses_trust(old: CertifiedKey, new: CertifiedKey, authorities: bytes | None) -> str:
     """Return why clients would reject `new` although they accept `old`; "" if they wouldn't.
 
@@ -94,7 +109,7 @@ def loses_trust(old: CertifiedKey, new: CertifiedKey, authorities: bytes | None)
         new: Its successor. Its dates are checked elsewhere.
         authorities: The trusted CAs in PEM; None for those of this system.
     """
-    host = host_of(new.facts.names[0])
+    host = host_of(old.facts.names[0])
     error = verification_error(new, authorities, host)
     if error is None or error.verify_code in _WRONG_DATE:
         return ""

@@ -66,7 +66,7 @@ class SignedChain:
     Attributes:
         version: Of two certificates for a name, that with the greater version is newer.
         source: The digest of the directory and the profile with which it was ordered.
-        chain: The certificates in PEM.
+        chain: The certificates in PEM. `check_chain` limits those that don't come from files.
         signer: The edge that has signed the fields above.
         signature: Its signature; see envelopes.py.
     """
@@ -74,7 +74,7 @@ class SignedChain:
     name: Name
     version: Count
     source: Digest
-    chain: Annotated[str, Strict(), MaxLen(CHAIN_MAX_CHARACTERS)]
+    chain: Annotated[str, Strict()]
     signer: Annotated[str, Strict(), MaxLen(HOST_NAME_MAX)] = ""
     signature: Encoded = ""
 
@@ -98,11 +98,14 @@ class SavedCertificates:
 
     Attributes:
         newest: The newest certificate of each name.
-        replaced: Older ones that are still in use.
+        replaced: Older ones that are still in use, including those from files.
+        files: The fields of each KeyPair of the listeners, by address. A listener may have
+            `certificates: auto` at the next start.
     """
 
     newest: Sequence[HeldCertificate] = ()
     replaced: Sequence[HeldCertificate] = ()
+    files: Mapping[str, Sequence[tuple[str, ...]]] = field(default_factory=dict)
 
 
 # Reports

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from gslb.config.compile.certificate_names import AutomaticName
+from gslb.config.compile.certificate_names import AutomaticName, certificate_name
 from gslb.control.acme.models import (
     DELIVERIES_MAX,
     RECIPIENTS_MAX,
@@ -143,6 +143,7 @@ def missing_in_regions(peers: Iterable[CertificatePeer]) -> dict[str, set[str]]:
 
 def drain_services(
     services: Iterable[Service],
+    names: Collection[str],
     missing: Mapping[str, Collection[str]],
     regions: Mapping[str, RegionStatus],
     statuses: Mapping[str, RegionStatus],
@@ -154,6 +155,7 @@ def drain_services(
 
     Args:
         services: All services.
+        names: The names that get certificates.
         missing: The result of `missing_in_regions`.
         regions: The status of each region.
         statuses: `Status.services` by health. The result replaces it.
@@ -162,7 +164,8 @@ def drain_services(
     for service in services if missing else ():
         if follows_leader(service.chain):
             continue
-        digests = [digest_of(name) for name in (service.name, *service.aliases)]
+        hosts = (service.name, *service.aliases)
+        digests = [digest_of(certificate_name(host, names)) for host in hosts]
         for region in service.regions:
             if not all(digest in missing.get(region.name, ()) for digest in digests):
                 continue

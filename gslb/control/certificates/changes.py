@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from gslb.config.compile.certificate_names import is_automatic, is_host_name, wildcard_of
 from gslb.errors import ConfigError, ConfigProblem, TlsError
 from gslb.http.tls.material import CertificateInfo
 from gslb.model import KeyPair, Plan
@@ -27,7 +28,7 @@ def https_hosts(plan: Plan) -> frozenset[str]:
 def covered(hosts: Iterable[str], certificates: Iterable[CertificateInfo]) -> set[str]:
     """Return the hosts for which one of these certificates is valid (RFC 6125 §6.4.3)."""
     names = {name.lower() for info in certificates for name in info.names}
-    return {host for host in hosts if {host, f"*.{host.partition('.')[2]}"} & names}
+    return {host for host in hosts if {host, wildcard_of(host)} & names}
 
 
 def refuse_lost_certificates(old: Plan, new: Plan, directory: Path) -> None:
@@ -41,6 +42,8 @@ def refuse_lost_certificates(old: Plan, new: Plan, directory: Path) -> None:
     if before == after:
         return
     hosts = https_hosts(old) & https_hosts(new)
+    if is_automatic(new.listeners):  # names keep their certificates until they have automatic ones
+        hosts = frozenset(host for host in hosts if not is_host_name(host))
     lost = covered(hosts, _read_certificates(before)) - covered(hosts, _read_certificates(after))
     problems = [
         ConfigProblem(str(directory), 0, host, "no longer has a certificate for HTTPS")

@@ -107,7 +107,9 @@ class CertificateWatcher(Component):
         }
         self.errors = {key: error for key, error in self.errors.items() if key in wanted}
 
-        self._reload_changed()
+        # The previous keys stay until the next check. Workers need them until they have the Plan,
+        # and a listener that changes to `certificates: auto` takes them over.
+        self._reload_changed(keep_unused=True)
 
     def _find_files(self, plan: Plan) -> None:
         """Collect the key pairs with their users, and the CA files."""
@@ -136,7 +138,7 @@ class CertificateWatcher(Component):
         self._users = users
         self._ca_paths = {path for path in authorities if path}
 
-    def _reload_changed(self) -> None:
+    def _reload_changed(self, *, keep_unused: bool = False) -> None:
         """Load the files that have changed, and pass new keys to the receivers."""
         # Return before the import, which would cost a node without TLS 17 MB of memory.
         if not self._users and not self._ca_paths and self.keys == TlsSecrets():
@@ -157,6 +159,8 @@ class CertificateWatcher(Component):
             self._reload_if_changed(authorities, path, (path,), read_authorities)
         self._log_expiring(pairs, now)
 
+        if keep_unused:
+            pairs = {**self.keys.pairs, **pairs}
         if pairs == self.keys.pairs and authorities == self.keys.authorities:
             return
 

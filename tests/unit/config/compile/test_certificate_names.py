@@ -57,3 +57,24 @@ def test_a_caa_record_may_forbid_a_certificate(tmp_path, data, reason):
     obstacles = " ".join(planned[-1].obstacles)
     assert reason in obstacles
     assert bool(obstacles) == bool(reason)
+
+
+@pytest.mark.parametrize(("regions", "is_covered"), [("east, west", True), ("west", False)])
+def test_a_wildcard_covers_one_label_in_its_own_regions(tmp_path, regions, is_covered):
+    services = f"""services:
+  "*.example.com": {{regions: [{regions}]}}
+  a.b.example.com: {{regions: [east]}}
+"""
+    files = {
+        "gslb.yaml": READY.replace("services:\n", services),
+        "east.yaml": EAST,
+        "west.yaml": changed(
+            "west.yaml",
+            '["127.0.0.1:8101"]',
+            '["127.0.0.1:8101", {address: "127.0.0.1:8443", tls: {certificates: auto}}]',
+        ),
+    }
+    config = loaded(tmp_path, files, KEY=KEY)
+    names = automatic_names(config, compile_plan(config, generation=1, region=None, geo=None))
+    assert {"*.example.com", "a.b.example.com"} <= names.keys()
+    assert ("www.example.com" not in names) is is_covered
