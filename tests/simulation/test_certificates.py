@@ -1,9 +1,13 @@
 """Automatic certificates: who orders them, and how they reach the nodes despite faults."""
 
+import asyncio
 import shutil
 import time
 from dataclasses import replace
 
+import dns.message
+import dns.rcode
+import dns.rrset
 import pytest
 
 from gslb.common.json_documents import to_json
@@ -43,6 +47,7 @@ from tests.support.certificates import Authority
 pytestmark = pytest.mark.slow
 
 OTHER = "other.example.com"
+WILDCARD = "*.example.com"
 ORDERED_S = 12  # from a start until all nodes have a certificate
 
 
@@ -181,6 +186,67 @@ def test_nothing_is_ordered_until_resolvers_reach_the_edges(new_cluster):
     file.add("zones/example.org", {"nameservers": {"ns.example.net.": []}, "records": records})
     reload_all(cluster)
     wait_for_serial(cluster, 2, name="shop.example.org")
+
+
+class FixedDns(Program, asyncio.DatagramProtocol):
+    """Denies all but its records, as a resolver with cached NSEC records does (RFC 8198)."""
+
+    def __init__(self, host):
+        super().__init__(host)
+        self.records = {}
+
+    async def main(self):
+        loop = asyncio.get_running_loop()
+        self.transport, _ = await loop.create_datagram_endpoint(lambda: self, ("0.0.0.0", 53))
+        await asyncio.Event().wait()
+
+    def datagram_received(self, data, source):
+        response = dns.message.make_response(dns.message.from_wire(data))
+        name = response.question[0].name
+        if record := self.records.get(name.to_text(omit_final_dot=True)):
+            response.answer.append(dns.rrset.from_text(name, 60, "IN", *record))
+        else:
+            response.set_rcode(dns.rcode.NXDOMAIN)
+        self.transport.sendto(response.to_wire(), source)
+
+
+def use_caching_resolver(cluster, *name_servers):
+    resolver = cluster.add("resolver", FixedDns)
+    resolver.records["example.com"] = "NS", "ns.example.com."
+    resolver.records["ns.example.com"] = "A", *name_servers
+    file = cluster.file("gslb.yaml")
+    file.set("probe/resolvers", [address("resolver")])
+    file.set("zones/example.com/nameservers", {"ns": name_servers})
+    return resolver
+
+
+@pytest.mark.parametrize("is_behind_nat", [False, True])
+def test_a_resolver_that_denies_the_challenge_prevents_no_order(new_cluster, is_behind_nat):
+    cluster, ca = small(new_cluster)
+    use_caching_resolver(cluster, "192.0.2.53" if is_behind_nat else address("edge-1"))
+    cluster.start("redis", "resolver", "edge-1")
+    cluster.until(lambda: ca.orders and ca.orders[0].serial, ORDERED_S + 4)
+
+
+def test_a_cname_counts_although_its_target_is_denied_and_an_edge_is_off(new_cluster):
+    cluster, ca = small(new_cluster, edge_count=2)
+    resolver = use_caching_resolver(cluster, address("edge-1"), address("edge-2"))
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", aliases=["shop.example.org"])
+    cluster.start("redis", "resolver", "edge-1")
+    [line] = cluster.until(lambda: cluster.logged("edge-1", " CNAME "), 2 * ORDERED_S)
+    resolver.records["_acme-challenge.shop.example.org"] = line.split()[-4:-2]
+    cluster.until(lambda: ca.orders_for("shop.example.org"), ORDERED_S)
+
+
+@pytest.mark.parametrize("hosts", [["resolver"], ["resolver", "edge-1"], ["redis"]], ids="+".join)
+def test_nothing_is_ordered_while_the_zone_has_another_provider(new_cluster, hosts):
+    """The resolver plays that provider, too. The host of Redis answers no queries."""
+    cluster, ca = small(new_cluster)
+    resolver = use_caching_resolver(cluster, address("edge-1"))
+    resolver.records["ns.example.com"] = "A", *map(address, hosts)
+    cluster.start("redis", "resolver", "edge-1")
+    cluster.until(lambda: cluster.logged("edge-1", "is example.com delegated"), ORDERED_S)
+    assert ca.orders == []
 
 
 def test_another_edge_takes_over_from_one_that_dies_halfway(new_cluster):
@@ -363,6 +429,84 @@ def test_a_trusted_certificate_isnt_replaced_by_one_that_clients_would_reject(ne
     cluster.until(lambda: not certificate_problems(cluster), 5)
 
 
+def use_listener(cluster, listener):
+    cluster.file("dublin.yaml").set("balancer/listen/1", listener)
+
+
+def restart_dublin(cluster):
+    cluster.kill("dublin")
+    cluster.start("dublin")
+    cluster.wait(2)
+
+
+@pytest.mark.parametrize("change", ["reload", "restart"])
+def test_files_stay_in_use_until_each_name_has_its_certificate(new_cluster, tmp_path, change):
+    cluster, ca = small(new_cluster, region_count=2)
+    cluster.file("virginia.yaml").remove("balancer/listen/1")
+    add_service(cluster, OTHER)
+    folder = tmp_path / "files"
+    unused = (f"host-{number}.example.org" for number in range(400))  # beyond CHAIN_MAX_CHARACTERS
+    issued = Authority(folder).issue(NEAREST, OTHER, *unused, passphrase="secret")
+    (folder / "passphrase").write_text("secret")
+    pair = issued.pair | {"passphrase_file": folder / "passphrase"}
+    use_listener(cluster, AUTOMATIC | {"tls": {"certificates": [pair]}})
+    ca.refusals[OTHER] = OrderError("ca.test refuses: caa")
+    cluster.start()
+    old = cluster.until(lambda: served_serial(cluster, "dublin"), 5)
+
+    use_listener(cluster, AUTOMATIC)
+    cluster.deploy()
+    if change == "reload":
+        issued.key.unlink()
+        cluster.output("reload", on="dublin-a")
+    else:
+        restart_dublin(cluster)
+    assert served_serial(cluster, "dublin") == old
+
+    shutil.rmtree(folder)
+    restart_dublin(cluster)
+    assert served_serial(cluster, "dublin") == old
+    cluster.output("reload")
+    serial = cluster.until(lambda: ca.orders_for() and ca.orders_for()[0].serial, ORDERED_S)
+    wait_for_serial(cluster, serial, "dublin")
+    assert served_serial(cluster, "dublin", OTHER) == old
+    cluster.until(lambda: cluster.resolve(OTHER) == ["dublin"], ORDERED_S)
+
+
+def test_names_use_a_wildcard_and_keep_it_until_they_have_their_own(new_cluster):
+    cluster, ca = small(new_cluster)
+    add_service(cluster, WILDCARD)
+    cluster.start()
+    wait_for_serial(cluster, 1)
+    cluster.wait(2)
+    assert [order.name for order in ca.orders] == [WILDCARD]
+
+    ca.unreachable_from = {"edge-1"}
+    cluster.file("gslb.yaml").remove(f"services/{WILDCARD}")
+    reload_all(cluster)
+    assert served_serial(cluster, "dublin") == 1
+    ca.unreachable_from = set()
+    wait_for_serial(cluster, 2)
+
+
+def test_a_name_keeps_its_certificate_until_a_new_wildcard_is_trusted(new_cluster):
+    cluster, ca = small(new_cluster)
+    ca.be_trusted()
+    cluster.start()
+    wait_for_serial(cluster, 1)
+    trusted = ca.authority
+    ca.authority = Authority(trusted.file.parent, "staging")
+    add_service(cluster, WILDCARD)
+    reload_all(cluster)
+    wait_for_serial(cluster, 2, name=OTHER)
+    cluster.until(lambda: certificate_problems(cluster), 8)
+    assert served_serial(cluster, "dublin") == 1
+
+    ca.authority = trusted
+    cluster.output("certificates", "renew", WILDCARD)
+    wait_for_serial(cluster, 3)
+
+
 class Intruder(Program):
     """Has all keys of a node, and reports whatever the test puts into `payload`."""
 
@@ -464,7 +608,7 @@ def test_a_compromised_edge_can_not_stop_renewals_after_it_is_gone(new_cluster):
     intruder = cluster.add("edge-2", lambda host: Intruder(host, keys["edge-2"], "edge-2"))
     intruder.claim({NEAREST: 0})
     cluster.start("redis", "edge-1", "dublin")
-    wait_for_serial(cluster, 1)
+    wait_for_serial(cluster, 1, within_s=ORDERED_S + 2)  # edge-2 is the first resolver
     cluster.start("edge-2")
     cluster.until(lambda: intruder.received, 5)
 
