@@ -50,7 +50,10 @@ class ExplainedRegion:
     """A region of the service, and the reasons for and against it."""
 
     name: str
-    distance_km: Annotated[int | None, doc("from the client; null if its location is unknown")]
+    distance_km: Annotated[
+        int | None,
+        doc("from the client, as `nearest` measures it; null if its location is unknown"),
+    ]
     state: Annotated[State, doc("the state of the service in this region")]
     reason: str
     forced: Annotated[bool, doc("whether an override sets this state")]

@@ -21,6 +21,7 @@ from gslb.common.json_documents import to_json
 from gslb.config.compile.plan import geo_source
 from gslb.config.load import load
 from gslb.errors import GeoError, GslbError
+from gslb.steering.geo.cities import country_of
 from gslb.steering.geo.database import Database
 from gslb.tools.geoip import agreement, pipeline
 
@@ -82,7 +83,11 @@ def lookup(text: str, database: Path | None, directory: Path, as_json: bool) -> 
 @click.argument("sources", nargs=-1, required=True, type=FILE)
 @click.option("--output", type=FILE, default=Path("data/gslb-geo.mmdb"), show_default=True)
 @click.option(
-    "--size", "size_bytes", type=click.IntRange(min=4096), default=8 << 20, show_default="8 MiB"
+    "--size",
+    "size_bytes",
+    type=click.IntRange(min=4096),
+    default=pipeline.DEFAULT_SIZE_BYTES,
+    show_default=True,
 )
 @json_option
 def build(sources: Sequence[Path], output: Path, size_bytes: int, as_json: bool) -> None:
@@ -119,7 +124,7 @@ def measure(
     """
     config = load(directory, environment=dict(os.environ))
     regions = [
-        (name, region.location.latitude, region.location.longitude)
+        (name, region.location.latitude, region.location.longitude, country_of(region.location))
         for name, region in config.regions.items()
     ]
     report = agreement.measure(database, sources, regions, samples=samples, seed=seed)

@@ -27,7 +27,7 @@ def geo_database() -> Path:
 
 
 def cities_file() -> Path:
-    """Return the path of the cities that `gslb init` knows."""
+    """Return the path of the table of cities."""
     return _root() / "data" / "cities.csv"
 
 

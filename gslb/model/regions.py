@@ -23,7 +23,9 @@ class Location:
 
     latitude: Annotated[float, Ge(-90), Le(90), doc("degrees north")]
     longitude: Annotated[float, Ge(-180), Le(180), doc("degrees east")]
-    country: Annotated[Country, NullIs(""), doc("the country; shown in explanations")] = ""
+    country: Annotated[
+        Country, NullIs(""), doc("the country; by default that of the nearest large city")
+    ] = ""
     continent: Annotated[str, Internal()] = ""  # AF AN AS EU NA OC SA
     # ISO 3166-2 without the country, as "CA" for California
     subdivision: Annotated[str, Internal()] = ""

@@ -1,4 +1,4 @@
-"""Great-circle distances, for the `nearest` policy, traces and the GeoIP build."""
+"""Great-circle distances. To choose a region, use gslb.steering.cables."""
 
 from __future__ import annotations
 

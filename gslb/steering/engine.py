@@ -110,6 +110,11 @@ def _has_internal(service: Service) -> bool:
     return any(region.internal is not None for region in service.regions)
 
 
+def chain_at(service: Service, location: Location | None) -> tuple[Policy, ...]:
+    """Return the policies for the clients at a location."""
+    return service.chains_by_location.get(_location_key(service, location), service.chain)
+
+
 def _location_key(service: Service, location: Location | None) -> str:
     """Return the most specific key of `chains_by_location` that matches, or ""."""
     if location is None:

@@ -87,6 +87,7 @@ def test_samples_data_and_licences_travel(unpacked: Path) -> None:
         for name in tracked(folder):
             assert (shipped / name).read_bytes() == (ROOT / name).read_bytes()
     assert {"gslb/_shipped/regions/gslb.yaml", "gslb/_shipped/data/gslb-geo.mmdb"} <= names
+    assert "gslb/steering/cables.toml" in names
     licences = {name for name in names if ".dist-info/licenses/" in name}
     assert {Path(name).name for name in licences} >= {"LICENSE", "LICENSE-DB-IP.txt"}
     assert not [name for name in names if name.startswith("tests/")]

@@ -3,7 +3,7 @@
 It reads the JSON of the aws command, evaluates the tree of records for each query, and imports nothing of gslb.
 Comments name the pages of the guide. Where these say nothing, the model assumes:
 
-- The latency to a region of AWS grows with the distance. A client without a location may get any region.
+- The latency to a region of AWS depends on the client's continent. A client without a location may get any region.
 - For a client, geolocation records that don't apply to it say nothing about the health of an alias to their group.
 - A group that is taken for healthy since nothing is, evaluates the groups below it as usual.
 """
@@ -12,6 +12,11 @@ import math
 from dataclasses import dataclass
 
 AWS_REGIONS = {"us-east-1": (38.9, -77.4), "eu-west-1": (53.3, -6.3), "ap-south-1": (19.1, 72.9)}
+FASTEST_FIRST = {
+    "EU": ["eu-west-1", "us-east-1", "ap-south-1"],
+    "NA": ["us-east-1", "eu-west-1", "ap-south-1"],
+    "AS": ["ap-south-1", "eu-west-1", "us-east-1"],
+}
 NO_ANSWER = frozenset()
 
 
@@ -119,7 +124,10 @@ def _chosen(healthy, client):
     # "Values specific for geolocation records": the smallest region that is healthy
     if "GeoLocation" in first:
         return [min(healthy, key=lambda record: _geo_rank(record, client))]
-    if ("Region" in first or "GeoProximityLocation" in first) and client.point:
+    if "Region" in first and client.point:
+        ranking = FASTEST_FIRST[client.continent]
+        return [min(healthy, key=lambda record: ranking.index(record["Region"]))]
+    if "GeoProximityLocation" in first and client.point:
         return [min(healthy, key=lambda record: _distance(record, client.point))]
     return healthy
 
@@ -137,7 +145,7 @@ def _geo_rank(record, client):
 
 def _distance(record, point):
     """ "Geoproximity routing": biased distance = actual distance * [1 - (bias/100)]. Only for a positive bias."""
-    place = record.get("GeoProximityLocation") or {"AWSRegion": record["Region"]}
+    place = record["GeoProximityLocation"]
     if "AWSRegion" in place:
         there = AWS_REGIONS[place["AWSRegion"]]
     else:

@@ -46,8 +46,8 @@ REGIONS = tuple(
     for n, location in enumerate(LOCATIONS[:12], 1)
 )
 SERVICES = (
-    Service("www.example.com", REGIONS[:3], (Nearest(tie=1.0),)),
-    Service("wide.example.com", REGIONS, (Nearest(),)),
+    Service("www.example.com", REGIONS[:3], (Nearest(tie=1.0, distance="great_circle"),)),
+    Service("wide.example.com", REGIONS, (Nearest(distance="great_circle"),)),
     Service("turns.example.com", REGIONS[:3], (Weighted(by="answer"),)),
     Service("hashed.example.com", REGIONS[:3], (Weighted(),)),
 )

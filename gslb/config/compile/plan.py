@@ -43,6 +43,7 @@ from gslb.model import (
 )
 from gslb.model.alerts import AlertRule
 from gslb.steering.geo.centroids import continent
+from gslb.steering.geo.cities import country_of
 
 SOA_TIMERS = "ttl", "refresh", "retry", "expire", "minimum"
 # `workers: auto` starts at most this many workers.
@@ -298,9 +299,10 @@ def _worker_count(configured: int | str, cpu_count: int) -> int:
 
 def _compile_region(region: RegionFile) -> Region:
     ipv4, ipv6 = by_family((*region.addresses, *region.literal_targets))
+    country = country_of(region.location)
     return Region(
         name=region.region,
-        location=replace(region.location, continent=continent(region.location.country)),
+        location=replace(region.location, country=country, continent=continent(country)),
         ipv4=ipv4,
         ipv6=ipv6,
         url=region.url,

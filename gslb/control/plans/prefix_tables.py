@@ -23,6 +23,7 @@ from gslb.model import Plan, SharedBytes
 from gslb.runtime.component import Component
 from gslb.runtime.messages import NewTables
 from gslb.runtime.publisher import Publisher
+from gslb.steering import cables
 from gslb.steering.geo.locate import chain_key
 from gslb.steering.geo.prefix_image import unpack
 from gslb.steering.geo.prefixes import ClassTable
@@ -58,7 +59,7 @@ class PrefixTables(Component):
 
     async def _build(self, plan: Plan) -> None:
         """Load the tables of `plan` from the cache or build them, and then publish them."""
-        inputs = repr((__version__, plan.geo_stamp, sorted(_chain_keys(plan))))
+        inputs = repr((__version__, cables.model_text(), plan.geo_stamp, sorted(_chain_keys(plan))))
         key = blake2b(inputs.encode(), digest_size=12).hexdigest()
         image = await asyncio.to_thread(self._cache.load, key)
         if image is None:

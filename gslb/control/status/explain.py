@@ -40,9 +40,9 @@ from gslb.model import (
 )
 from gslb.steering import engine
 from gslb.steering.claims import status_for_claims
-from gslb.steering.distance import distance_km
 from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import UNIT_BITS, client_unit
+from gslb.steering.policies.nearest import Nearest
 from gslb.steering.restrictions import follows_leader
 
 # The answers to explain, with their address families.
@@ -314,6 +314,14 @@ def _answer(
     )
 
 
+def _nearest_policy(service: Service, location: Location | None) -> Nearest:
+    """Return the `nearest` that ranks this client's regions, or else one with the defaults."""
+    for policy in reversed(engine.chain_at(service, location)):
+        if isinstance(policy, Nearest):
+            return policy
+    return Nearest()
+
+
 def _regions(
     service: Service,
     location: Location | None,
@@ -326,6 +334,7 @@ def _regions(
     decision = next(with_address, decisions[0])
     selected = {region.name for region in decision.regions}
     unknown = RegionStatus(State.UNKNOWN, "no evidence yet")
+    nearest = _nearest_policy(service, location)
     rows = []
     for region in service.regions:
         service_status = status.of(service.name, region.name) or unknown
@@ -340,7 +349,7 @@ def _regions(
         rows.append(
             ExplainedRegion(
                 name=region.name,
-                distance_km=round(distance_km(location, region.location)) if location else None,
+                distance_km=round(nearest.measure_km(location, region)) if location else None,
                 state=service_status.state,
                 reason=service_status.reason,
                 forced=service_status.forced,

@@ -1,6 +1,6 @@
 """`nearest`: the region at the shortest distance from the client.
 
-The distance is the great-circle distance, adjusted by the region's `bias`. Regions that are hardly
+The distance follows the cables, and is adjusted by the region's `bias`. Regions that are hardly
 farther away than the nearest one (up to `tie` times its distance) share its clients, by their
 weights and a hash of the client, so that each client keeps its region. If the nearest region is
 down, the next one takes its role. For a client whose location is unknown, the order doesn't change:
@@ -15,11 +15,12 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Hashable
 from dataclasses import dataclass, field
-from typing import Annotated, ClassVar, cast
+from typing import Annotated, ClassVar, Literal, cast
 
 from annotated_types import Ge, Le
 
 from gslb.model import Candidate, Client, ClientNetwork, Location, Note, PolicyResult, Region
+from gslb.steering.cables import cable_km
 from gslb.steering.distance import distance_km
 from gslb.steering.hashing import rendezvous
 from gslb.steering.policy import POLICIES
@@ -38,12 +39,14 @@ class Nearest:
         bias: The bias of each region, in percent.
         tie: Regions within this multiple of the shortest distance share the clients.
         weights: The weights of regions in a tie; 1 by default.
+        distance: How distances are measured.
     """
 
     name: ClassVar[str]
     bias: dict[str, Annotated[int, Ge(-99), Le(99)]] = field(default_factory=dict)
     tie: Annotated[float, Ge(1.0), Le(2.0)] = 1.05
     weights: dict[str, Annotated[float, Ge(0.0), Le(1e6)]] = field(default_factory=dict)
+    distance: Literal["cable", "great_circle"] = "cable"
 
     def regions_named(self) -> frozenset[str]:
         return frozenset(self.bias) | frozenset(self.weights)
@@ -55,7 +58,7 @@ class Nearest:
             return None
         # Round to metres, so that all edges rank alike even if their sines differ in the last bit.
         biased = [
-            round(self._biased_km(distance_km(location, region.location), region.name), 3)
+            round(self._biased_km(self.measure_km(location, region), region.name), 3)
             for region in regions
         ]
         ranks = sorted(range(len(regions)), key=biased.__getitem__)
@@ -87,6 +90,11 @@ class Nearest:
             ranked = shared + ranked[tied:]
         return PolicyResult(ranked, self._notes(ranked, tied, client.location), hashed=tied > 1)
 
+    def measure_km(self, client: Location, region: Region) -> float:
+        if self.distance == "cable":
+            return cable_km(client, region.location)
+        return distance_km(client, region.location)
+
     def _biased_km(self, distance: float, name: str) -> float:
         bias = self.bias.get(name, 0)
         if bias >= 0:
@@ -107,11 +115,12 @@ class Nearest:
                 position = "first" if rank == 0 else "next"
                 reason = f"{position} by client hash of {tied} within {self.tie:g} × the nearest"
             if location is not None:
-                distance = distance_km(location, candidate.region.location)
+                distance = self.measure_km(location, candidate.region)
+                path = " by cable" if self.distance == "cable" else ""
                 biased = ""
                 if self.bias.get(name):
                     biased_km = self._biased_km(distance, name)
                     biased = f" counted as {biased_km:,.0f} km (bias {self.bias[name]:+d})"
-                reason = f"{distance:,.0f} km{biased}, {reason}"
+                reason = f"{distance:,.0f} km{path}{biased}, {reason}"
             notes.append(Note("nearest", name, kept=True, reason=reason))
         return tuple(notes)

@@ -15,7 +15,7 @@ from gslb.config.compile.plan import edge_settings
 from gslb.control.monitors.responses import RegionHealthSection
 from gslb.model import Location, Region
 from gslb.runtime.sockets import split
-from gslb.steering.distance import distance_km
+from gslb.steering.cables import cable_km
 from gslb.tools.demo.clients import LOCATIONS, ClientLocation, NoAnswer, get, query_dns
 from gslb.tools.demo.cluster import Cluster
 from gslb.tools.demo.models import EchoResponse
@@ -125,7 +125,7 @@ class Rehearsal:
 
     def _nearest(self, client: ClientLocation, candidates: Iterable[Region]) -> Region:
         location = Location(client.latitude, client.longitude)
-        return min(candidates, key=lambda region: distance_km(location, region.location))
+        return min(candidates, key=lambda region: cable_km(location, region.location))
 
     def _nearest_answers(self, candidates: Iterable[Region]) -> dict[str, str]:
         """Return the region that DNS gives each country; NoAnswer if it isn't the nearest."""

@@ -14,13 +14,14 @@ from typing import Literal, get_args
 
 from gslb.errors import GeoError
 from gslb.model import Location
+from gslb.steering.cables import cable_km
 from gslb.steering.distance import distance_km
 from gslb.steering.geo.database import Database
 from gslb.tools.geoip.sources import GazetteerPlace, SourceFile, open_families
 
 # What is equally likely in a sample: every address, or every network.
 SampleKind = Literal["address", "network"]
-Region = tuple[str, float, float]  # name, latitude and longitude in degrees
+Region = tuple[str, float, float, str]  # name, latitude, longitude and country
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,7 +121,9 @@ def _compare(
 
     Agreement is measured for the nearest region and for the country.
     """
-    region_locations = [Location(latitude, longitude) for _, latitude, longitude in regions]
+    region_locations = [
+        Location(latitude, longitude, country) for _, latitude, longitude, country in regions
+    ]
     count = 0
     same_nearest = 0
     same_country = 0
@@ -130,7 +133,7 @@ def _compare(
         location = reader.lookup(address, family)[0]
         if location is None:
             continue
-        truth = Location(place.latitude, place.longitude)
+        truth = Location(place.latitude, place.longitude, place.country)
         errors_km.append(distance_km(truth, location))
         if _nearest(truth, region_locations) == _nearest(location, region_locations):
             same_nearest += 1
@@ -154,4 +157,4 @@ def _compare(
 
 
 def _nearest(client: Location, regions: Sequence[Location]) -> int:
-    return min(range(len(regions)), key=lambda index: distance_km(client, regions[index]))
+    return min(range(len(regions)), key=lambda index: cable_km(client, regions[index]))

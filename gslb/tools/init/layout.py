@@ -22,8 +22,8 @@ from gslb.health.checks.http import HttpCheck
 from gslb.model import Location
 from gslb.model.types import PORT_MAX, Address, Domain, ServerHost, Target
 from gslb.model.units import host_port
+from gslb.steering.geo.cities import COORDINATES_HINT, find_city, slug
 from gslb.tools.delegation.parent_records import parent_zone
-from gslb.tools.init.cities import COORDINATES_HINT, find_city, slug
 
 HTTP_PORTS = (80, 443)
 DOMAIN_MAX = 190  # leaves room for _acme-challenge and the name of a region
@@ -210,7 +210,7 @@ def parse_site(text: str) -> Site:
     else:
         city = find_city(place)
         name = name if has_name else slug(place.partition(",")[0])
-        site = Site(name, Location(city.latitude, city.longitude, city.country), str(city))
+        site = Site(name, city.location, str(city))
     if not _is_region_name(site.name) or _is_reserved(site.name):
         raise GslbError(
             f"{site.name!r} can't be the name of a region: choose another, with up to 40 small "

@@ -32,7 +32,7 @@ DEPTH_MAX = 32
 # points to it.
 VISITS_MAX = 500_000
 
-TierPolicy = Literal["weighted", "nearest", "multivalue"]
+TierPolicy = Literal["weighted", "latency", "geoproximity", "multivalue"]
 
 
 class GeoScope(NamedTuple):
@@ -84,8 +84,8 @@ class Endpoint:
 class Tier:
     """Weighted endpoints, and the policy that chooses among the healthy ones.
 
-    With `nearest`, the weights apply among the endpoints in one location, and the weight 0 marks
-    the standby of that location.
+    With `latency` and `geoproximity`, the weights apply among the endpoints in one location, and
+    the weight 0 marks the standby of that location.
     """
 
     weights: Mapping[Endpoint, Fraction]
@@ -378,7 +378,9 @@ class RoutingPolicies:
         if len(group) == 1:
             return self._record_route(group[0], query)
 
+        policy: TierPolicy = "geoproximity"
         if group[0].policy == "Region":
+            policy = "latency"
             self._notes.add(
                 "Route 53 chooses the region with the lowest latency, gslb the nearest",
                 query.service,
@@ -399,7 +401,7 @@ class RoutingPolicies:
                 *_shares(route.tiers[0]),
                 *((endpoint, Fraction(0)) for endpoint in standbys),
             ]
-        return TierList((_make_tier(weights, "nearest"),) if weights else ())
+        return TierList((_make_tier(weights, policy),) if weights else ())
 
     def _with_location(self, route: TierList, record: RecordSet, query: _Query) -> TierList:
         """Give all endpoints of a route the location and the bias of `record`."""

@@ -355,8 +355,10 @@ def _policy_chain(steering: _Steering, regions: Sequence[str]) -> Chain:
     if steering.policy == "weighted":
         return [*chain, {"weighted": {"weights": _whole_numbers(steering.weights)}}]
 
-    # The policy is `nearest`. With this tie, only regions at the same location share clients.
+    # With this tie, only regions at the same location share clients.
     options: dict[str, object] = {"tie": 1}
+    if steering.policy == "geoproximity":
+        options["distance"] = "great_circle"
     if steering.bias:
         options["bias"] = steering.bias
     if any(weight != 1 for weight in steering.weights.values()):

@@ -84,7 +84,7 @@ def test_the_nearest_region_that_is_up_answers() -> None:
     assert names(decide(location=TOKYO)) == ["ap"]
     cluster_status = status(eu=State.DOWN, us=State.UP, ap=State.UP)
     decision = decide(cluster_status=cluster_status)
-    assert (decision.outcome, names(decision)) == ("steered", ["ap"])
+    assert (decision.outcome, names(decision)) == ("steered", ["us"])
     assert decide(location=TOKYO, cluster_status=cluster_status).regions == (AP,)
 
 
@@ -130,7 +130,7 @@ def test_all_down_all_steers_as_if_nothing_were() -> None:
 
 def test_all_down_leaves_out_what_an_operator_forced_down() -> None:
     cluster_status = status("ap", eu=State.DOWN, us=State.DOWN, ap=State.DOWN)
-    assert names(decide(location=TOKYO, cluster_status=cluster_status)) == ["eu"]
+    assert names(decide(location=TOKYO, cluster_status=cluster_status)) == ["us"]
 
 
 def test_all_forced_down_answers_all_the_same() -> None:
@@ -157,7 +157,7 @@ def test_all_down_primary_is_the_first_listed_that_can_answer() -> None:
 
 def test_all_down_last_good() -> None:
     service = when_all_down(WhenAllDown.LAST_GOOD)
-    assert names(decide(service, TOKYO, cluster_status=DOWN, last_good=("us", "eu"))) == ["eu"]
+    assert names(decide(service, TOKYO, cluster_status=DOWN, last_good=("eu", "us"))) == ["us"]
     assert names(decide(service, TOKYO, cluster_status=DOWN, last_good=("gone",))) == ["ap"]
     assert names(decide(service, TOKYO, cluster_status=DOWN)) == ["ap"]
 
@@ -199,7 +199,7 @@ def test_a_region_that_is_lost_for_a_family_gets_none_of_its_clients() -> None:
         names(decide(family=4, cluster_status=without_ipv4)),
         names(decide(family=6, cluster_status=without_ipv4)),
     ) == (
-        ["ap"],
+        ["us"],
         ["eu"],
     )
     assert "down for IPv4" in next(
@@ -241,7 +241,7 @@ def test_an_answer_holds_one_region_without_a_limit() -> None:
 
 def test_limit_says_how_many_regions_and_addresses() -> None:
     decision = decide(replace(SERVICE, chain=(Nearest(), Limit(regions=2, addresses=3))))
-    assert (names(decision), decision.address_limit) == (["eu", "ap"], 3)
+    assert (names(decision), decision.address_limit) == (["eu", "us"], 3)
     assert [note.reason for note in decision.trace if not note.kept] == ["cut by limit 2"]
 
 
@@ -297,8 +297,8 @@ def test_an_answer_has_no_more_regions_than_addresses() -> None:
 
 
 def test_stages_run_in_order() -> None:
-    chain = (Geo(continents={"EU": ("us", "ap")}), Nearest())
-    assert names(decide(replace(SERVICE, chain=chain))) == ["ap"]
+    chain = (Geo(continents={"EU": ("ap", "us")}), Nearest())
+    assert names(decide(replace(SERVICE, chain=chain))) == ["us"]
     assert names(decide(replace(SERVICE, chain=chain), location=None)) == ["eu"]
     assert names(decide(replace(SERVICE, chain=(Nearest(), Failover(order=("us",)))))) == ["us"]
     assert names(decide(replace(SERVICE, chain=()))) == ["eu"]
@@ -416,8 +416,8 @@ def test_the_trace_reads_well() -> None:
         "health: eu in: up: told",
         "health: us out: down: quorum 2 of 2 say connection refused",
         "health: ap in: unknown: no evidence yet",
-        "nearest: eu in: 1,303 km, nearest",
-        "nearest: ap in: 6,301 km, behind eu",
+        "nearest: eu in: 1,303 km by cable, nearest",
+        "nearest: ap in: 9,313 km by cable, behind eu",
         "answer: eu in: first: an answer contains one region",
         "answer: ap out: regions that are up are preferred to unknown ones",
     ]
@@ -593,7 +593,7 @@ def test_a_region_with_a_share_keeps_that_share_of_its_clients_and_the_same_ones
     assert quarter < half
     assert len(kept(1.0)) == 2000
     others = {names(decide(unit=unit, cluster_status=sharing(0.5)))[0] for unit in range(2000)}
-    assert others == {"eu", "ap"}, "the next one for a client in Berlin"
+    assert others == {"eu", "us"}, "the next one for a client in Berlin"
 
 
 def test_a_share_is_decided_by_the_unit_and_says_so() -> None:
@@ -672,11 +672,11 @@ def test_the_overflow_of_a_region_goes_where_the_service_says() -> None:
 
 
 def test_overflow_of_several_answers() -> None:
-    service = replace(SERVICE, chain=(Nearest(), Limit(2)), overflow={"eu": ("us",)})
+    service = replace(SERVICE, chain=(Nearest(), Limit(2)), overflow={"eu": ("ap",)})
     answers = {
         tuple(names(decide(service, unit=unit, cluster_status=sharing(0.5)))) for unit in range(50)
     }
-    assert answers == {("eu", "ap"), ("us", "ap")}
+    assert answers == {("eu", "us"), ("ap", "us")}
     service = replace(SERVICE, chain=(Weighted(by="answer"),), overflow={"eu": ("us",)})
     turns = (
         decide(service, unit=unit, cluster_status=sharing(0.5)).alternatives for unit in range(50)

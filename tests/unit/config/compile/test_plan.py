@@ -38,7 +38,7 @@ def test_a_plan_of_an_edge(tmp_path):
         None,
     )
     assert compiled.regions["west"] == west
-    assert compiled.regions["east"].location == Location(38.95, -77.45)
+    assert compiled.regions["east"].location == Location(38.95, -77.45, "US", "NA")
     service = compiled.services["www.example.com"]
     assert service.regions == (west, compiled.regions["east"])
     assert (service.ttl_min_s, service.ttl_max_s) == (5.0, 10.0)

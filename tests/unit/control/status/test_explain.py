@@ -25,6 +25,7 @@ from gslb.steering.geo.locate import Locator
 from gslb.steering.policies.cidr import Cidr
 from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.limit import Limit
+from gslb.steering.policies.nearest import Nearest
 from gslb.steering.policies.weighted import Weighted
 from tests.support.zones import make_zone
 
@@ -76,6 +77,22 @@ def test_every_region_has_its_state_evidence_and_notes():
     assert us["notes"]
     assert (explanation["status_generation"], explanation["plan_generation"]) == (7, 3)
     assert explanation["stale"] is False
+
+
+@pytest.mark.parametrize(
+    ("policy", "distance_km", "reason"),
+    [
+        (Nearest(), 13_163, "13,163 km by cable, nearest"),
+        (Nearest(distance="great_circle"), 9_440, "9,440 km, nearest"),
+    ],
+)
+def test_distance_is_the_one_that_the_policy_uses(policy, distance_km, reason):
+    given = knowledge(policy, eu="up", us="up")
+    corrections = {"196.25.1.0/24": Location(-26.2, 28.0, "ZA")}
+    given = replace(given, locator=Locator(None, given.world.plan.services, corrections))
+    eu, _ = explain(given, "www.example.com", "196.25.1.1", 0.0).regions
+    assert eu.distance_km == distance_km
+    assert reason in [note.reason for note in eu.notes]
 
 
 def test_an_alias_is_explained_as_its_service():

@@ -58,7 +58,7 @@ AP = Region("ap-south", Location(19.0, 72.8, "IN", "AS"), ("192.0.2.30",), (), "
 PLACES = {
     "EU": Location(50.1, 8.7, "DE", "EU"),
     "US": Location(40.7, -74.0, "US", "NA"),
-    "AP": Location(28.6, 77.2),
+    "AP": Location(28.6, 77.2, "IN", "AS"),
 }
 ZONE = make_zone(
     "example.com",

@@ -46,7 +46,7 @@ def test_a_table_for_every_different_chain(tmp_path: Path) -> None:
     near = tables[chain_key(NEAR)]
     fixed = tables[chain_key(FIXED)]
     class_id, scope = near.find(81 << 24, 4)
-    assert (near.views[class_id], scope) == (((("eu-west", "ap-south", "us-east"), (1, 2, 3)),), 8)
+    assert (near.views[class_id], scope) == (((("eu-west", "us-east", "ap-south"), (1, 2, 3)),), 8)
     assert near.views[near.find(82 << 24, 4)[0]] == (None,)
     assert fixed.find(81 << 24, 4) == (1, 0)
 

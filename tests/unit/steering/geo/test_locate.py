@@ -77,7 +77,7 @@ def write(path: Path, four: list[tuple[int, int, int]], six: list[tuple[int, int
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
-    four = [(number("81.0.0.0"), 8, 0), (number("81.2.0.0"), 16, 3), (number("133.0.0.0"), 8, 1)]
+    four = [(number("81.0.0.0"), 8, 0), (number("81.2.0.0"), 16, 2), (number("133.0.0.0"), 8, 1)]
     six = [(number("2a00::"), 16, 0), (number("2000::"), 8, 1), (number("2a00:1::"), 64, 4)]
     return write(tmp_path / "city.mmdb", four, six)
 

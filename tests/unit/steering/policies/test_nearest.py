@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from functools import partial
 
 import pytest
 from hypothesis import given
@@ -11,6 +12,8 @@ from gslb.steering.distance import distance_km
 from gslb.steering.policies.nearest import Nearest
 
 HOME = Location(0, 0)
+# Ties and biases are easier to construct on a plain sphere.
+by_great_circle = partial(Nearest, distance="great_circle")
 
 
 def region(name: str, latitude: float, longitude: float) -> Region:
@@ -45,7 +48,7 @@ def firsts(
 
 def test_ranks_by_distance() -> None:
     regions = region("far", 60, 60), region("near", 1, 1), region("middle", 20, 20)
-    result = run(Nearest(), HOME, regions)
+    result = run(by_great_circle(), HOME, regions)
     assert names(result) == ["near", "middle", "far"]
     assert not result.hashed
     assert [note.reason for note in result.notes] == [
@@ -57,9 +60,9 @@ def test_ranks_by_distance() -> None:
 
 def test_across_the_antimeridian() -> None:
     regions = region("japan", 35.7, 139.7), region("hawaii", 21.3, -157.9)
-    assert names(run(Nearest(), Location(20, 179), regions)) == ["hawaii", "japan"]
-    assert names(run(Nearest(), Location(20, -179), regions)) == ["hawaii", "japan"]
-    assert names(run(Nearest(), Location(30, 170), regions)) == ["japan", "hawaii"]
+    assert names(run(by_great_circle(), Location(20, 179), regions)) == ["hawaii", "japan"]
+    assert names(run(by_great_circle(), Location(20, -179), regions)) == ["hawaii", "japan"]
+    assert names(run(by_great_circle(), Location(30, 170), regions)) == ["japan", "hawaii"]
 
 
 def test_at_a_pole_regions_of_one_latitude_tie() -> None:
@@ -70,8 +73,8 @@ def test_at_a_pole_regions_of_one_latitude_tie() -> None:
         region("south", -60, 0),
     )
     for pole in (Location(90, 0), Location(90, -123)):
-        assert set(firsts(Nearest(tie=1.0), pole, regions)) == {"a", "b", "c"}
-    assert names(run(Nearest(), Location(-90, 55), regions))[0] == "south"
+        assert set(firsts(by_great_circle(tie=1.0), pole, regions)) == {"a", "b", "c"}
+    assert names(run(by_great_circle(), Location(-90, 55), regions))[0] == "south"
 
 
 @pytest.mark.parametrize(
@@ -81,47 +84,49 @@ def test_at_a_pole_regions_of_one_latitude_tie() -> None:
 def test_bias_is_route_53s(bias: dict[str, int], first: str) -> None:
     """+50 makes 75 km of 150; −50 makes 300 km of 150."""
     regions = region("near", 10, 0), region("far", 20, 0)
-    assert names(run(Nearest(bias=bias, tie=1.0), HOME, regions))[0] == first
+    assert names(run(by_great_circle(bias=bias, tie=1.0), HOME, regions))[0] == first
 
 
 def test_bias_is_in_the_trace() -> None:
-    result = run(Nearest(bias={"far": 75}), HOME, (region("near", 10, 0), region("far", 20, 0)))
+    result = run(
+        by_great_circle(bias={"far": 75}), HOME, (region("near", 10, 0), region("far", 20, 0))
+    )
     assert result.notes[0].reason == "2,224 km counted as 556 km (bias +75), nearest"
 
 
 def test_a_tie_is_shared_by_client_hash() -> None:
     regions = region("a", 0, 10), region("b", 0, -10.4), region("c", 0, 10.6)
-    assert run(Nearest(), HOME, regions).hashed
-    shared = firsts(Nearest(), HOME, regions)
+    assert run(by_great_circle(), HOME, regions).hashed
+    shared = firsts(by_great_circle(), HOME, regions)
     assert set(shared) == {"a", "b"} and 400 < shared["a"] < 600
-    assert names(run(Nearest(), HOME, regions))[2] == "c"
-    assert not run(Nearest(tie=1.0), HOME, regions).hashed
+    assert names(run(by_great_circle(), HOME, regions))[2] == "c"
+    assert not run(by_great_circle(tie=1.0), HOME, regions).hashed
 
 
 def test_a_tie_is_shared_by_weight() -> None:
     regions = region("a", 0, 10), region("b", 0, -10)
-    shared = firsts(Nearest(weights={"a": 3.0}), HOME, regions)
+    shared = firsts(by_great_circle(weights={"a": 3.0}), HOME, regions)
     assert 700 < shared["a"] < 800
-    assert set(firsts(Nearest(weights={"a": 0.0}), HOME, regions)) == {"b"}
+    assert set(firsts(by_great_circle(weights={"a": 0.0}), HOME, regions)) == {"b"}
 
 
 def test_a_region_of_weight_nought_answers_where_there_is_no_tie() -> None:
     regions = region("a", 0, 10), region("b", 0, -30)
-    assert set(firsts(Nearest(weights={"a": 0.0}), HOME, regions)) == {"a"}
+    assert set(firsts(by_great_circle(weights={"a": 0.0}), HOME, regions)) == {"a"}
 
 
 def test_when_the_nearest_drops_out_the_band_is_that_of_the_next() -> None:
     regions = region("a", 0, 10), region("b", 0, 20), region("c", 0, -20.5), region("d", 0, 40)
-    assert not run(Nearest(), HOME, regions).hashed
-    assert set(firsts(Nearest(), HOME, regions, without="a")) == {"b", "c"}
-    single = run(Nearest(), HOME, regions, without="a b")
+    assert not run(by_great_circle(), HOME, regions).hashed
+    assert set(firsts(by_great_circle(), HOME, regions, without="a")) == {"b", "c"}
+    single = run(by_great_circle(), HOME, regions, without="a b")
     assert names(single) == ["c", "d"] and not single.hashed
 
 
 def test_a_client_that_is_not_located_gets_the_declared_order() -> None:
     regions = region("z", 0, 10), region("a", 0, 20)
     for unit in range(20):
-        result = run(Nearest(), None, regions, unit=unit)
+        result = run(by_great_circle(), None, regions, unit=unit)
         assert names(result) == ["z", "a"] and not result.hashed
     assert "not located" in result.notes[0].reason
 
@@ -129,7 +134,7 @@ def test_a_client_that_is_not_located_gets_the_declared_order() -> None:
 def test_clients_of_one_neighbourhood_share_a_view() -> None:
     regions = region("eu", 53, -6), region("us", 39, -77), region("ap", 19, 73)
     locations = (Location(45 + n / 10, m / 10) for n in range(30) for m in range(30))
-    views = {Nearest().classify(ClientNetwork(location), regions) for location in locations}
+    views = {by_great_circle().classify(ClientNetwork(location), regions) for location in locations}
     assert len(views) == 1
 
 
@@ -154,7 +159,7 @@ def test_against_distances_themselves(
     )
     client = Location(latitude, longitude)
     left = data.draw(st.lists(st.sampled_from(regions), min_size=1, unique=True))
-    policy = Nearest(tie=tie)
+    policy = by_great_circle(tie=tie)
     view = policy.classify(ClientNetwork(client), regions)
     result = policy.apply(
         tuple(Candidate(member, State.UP) for member in left), view, Client(1, client)

@@ -63,9 +63,9 @@ def test_a_service_with_a_leader_is_not_drilled_and_the_report_says_why(tmp_path
 def test_only_clients_that_may_leave_the_region_are_measured(tmp_path, monkeypatch):
     environment = located(tmp_path, monkeypatch, "{countries: {DE: [west], FR: [west, east]}}")
     assert [location.country for location in environment.locations][:3] == [
-        "Japan",
         "United Kingdom",
         "France",
+        "India",
     ]
     assert environment.front_door_url
     (note,) = environment.notes

@@ -18,7 +18,11 @@ from gslb.tools.geoip.pipeline import build
 from gslb.tools.geoip.sources import GazetteerPlace, place_of
 from tests.support.mmdb_tree import tree_of
 
-REGIONS = (("eu-west", 53.34, -6.26), ("us-east", 38.95, -77.45), ("ap-south", 19.08, 72.88))
+REGIONS = (
+    ("eu-west", 53.34, -6.26, "IE"),
+    ("us-east", 38.95, -77.45, "US"),
+    ("ap-south", 19.08, 72.88, "IN"),
+)
 HEADER = MmdbHeader("city", "a source", 1_700_000_000)
 DUBLIN = ("IE", "Leinster", 53.34, -6.26)
 LONDON = ("GB", "England", 51.5, -0.12)

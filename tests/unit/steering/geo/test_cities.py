@@ -1,9 +1,11 @@
-"""Cities by name."""
+"""Cities by name and by location."""
 
 import pytest
 
 from gslb.errors import GslbError
-from gslb.tools.init.cities import find_city
+from gslb.model import Location
+from gslb.steering.geo.cities import country_of, find_city
+from gslb.tools.migration.aws_regions import AWS_REGIONS
 
 
 @pytest.mark.parametrize(
@@ -24,7 +26,9 @@ from gslb.tools.init.cities import find_city
 def test_a_city_is_found(text, city, latitude, longitude):
     found = find_city(text)
     assert str(found) == city
-    assert (found.latitude, found.longitude) == pytest.approx((latitude, longitude), abs=0.1)
+    assert (found.location.latitude, found.location.longitude) == pytest.approx(
+        (latitude, longitude), abs=0.1
+    )
     assert find_city(city) == found
 
 
@@ -46,3 +50,12 @@ def test_an_unknown_city_gets_suggestions(text, message):
         find_city(text)
     assert message in str(error.value)
     assert len(str(error.value)) < 400
+
+
+def test_coordinates_give_the_country_of_each_aws_region():
+    for location in AWS_REGIONS.values():
+        assert country_of(Location(location.latitude, location.longitude)) == location.country
+
+
+def test_configured_country_is_kept():
+    assert country_of(Location(50.1, 8.7, "FR")) == "FR"

@@ -1,4 +1,4 @@
-"""Finds a city by its name, in the table that ships with gslb (see data/README.md)."""
+"""Finds a city by name or location, in the table that ships with gslb (see data/README.md)."""
 
 from __future__ import annotations
 
@@ -7,15 +7,18 @@ import difflib
 import unicodedata
 from collections.abc import Iterable
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, lru_cache
 
 from gslb.common.packaged_data import cities_file
 from gslb.errors import GslbError
+from gslb.model import Location
+from gslb.steering.distance import distance_km
 
 # A name stands for its largest city if that has this many times the population of the next one.
 DOMINANCE = 3
 SUGGESTIONS_MAX = 5
 NAME_MAX = 100
+LOCATIONS_CACHED = 1024  # a search takes milliseconds, and each reload repeats it
 COORDINATES_HINT = "or a name and coordinates, such as my-site=50.11,8.68"
 # Unicode doesn't decompose these into a base letter and an accent.
 _LETTERS = str.maketrans({"ø": "o", "ł": "l", "ı": "i", "đ": "d", "æ": "ae", "ð": "d", "þ": "th"})
@@ -26,15 +29,14 @@ class City:
     """A city. ``state`` is set only in the United States."""
 
     name: str
-    country: str
+    alias: str
     state: str
-    latitude: float
-    longitude: float
+    location: Location
     population: int
 
     def __str__(self) -> str:
         """Format the city so that `find_city` finds it again."""
-        return ", ".join(filter(None, (self.name, self.state, self.country)))
+        return ", ".join(filter(None, (self.name, self.state, self.location.country)))
 
 
 def slug(text: str) -> str:
@@ -54,7 +56,7 @@ def find_city(text: str) -> City:
     name, *qualifiers = (slug(part) for part in text[:NAME_MAX].split(","))
     codes = {"GB" if code == "uk" else code.upper() for code in qualifiers}
     namesakes = _cities_by_name().get(name, [])
-    matches = [city for city in namesakes if codes <= {city.country, city.state}]
+    matches = [city for city in namesakes if codes <= {city.location.country, city.state}]
     if not matches:
         similar = namesakes or _similar_cities(name)
         suggestion = f"did you mean {_list_cities(similar)}? " if similar else ""
@@ -66,6 +68,15 @@ def find_city(text: str) -> City:
     if others and largest.population < DOMINANCE * others[0].population:
         raise GslbError(f"several cities are called {text!r}: write {_list_cities(matches)}")
     return largest
+
+
+@lru_cache(LOCATIONS_CACHED)
+def country_of(location: Location) -> str:
+    """Return the country of a location, or else that of the nearest city."""
+    if location.country:
+        return location.country
+    nearest = min(_cities(), key=lambda city: distance_km(location, city.location))
+    return nearest.location.country
 
 
 def _similar_cities(name: str) -> list[City]:
@@ -83,10 +94,18 @@ def _list_cities(cities: Iterable[City]) -> str:
 def _cities_by_name() -> dict[str, list[City]]:
     """Return the cities by the `slug` of each name and alias, the largest first."""
     cities: dict[str, list[City]] = {}
+    for city in _cities():
+        for name in filter(None, (city.name, city.alias)):
+            cities.setdefault(slug(name), []).append(city)
+    return cities
+
+
+@cache
+def _cities() -> list[City]:
+    cities = []
     with cities_file().open(encoding="utf-8", newline="") as file:
         for row in csv.DictReader(file):
-            point = float(row["latitude"]), float(row["longitude"])
-            city = City(row["name"], row["country"], row["state"], *point, int(row["population"]))
-            for name in filter(None, (row["name"], row["alias"])):
-                cities.setdefault(slug(name), []).append(city)
+            location = Location(float(row["latitude"]), float(row["longitude"]), row["country"])
+            city = City(row["name"], row["alias"], row["state"], location, int(row["population"]))
+            cities.append(city)
     return cities
