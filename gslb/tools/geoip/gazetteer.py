@@ -26,8 +26,9 @@ WEIGHT_DEPTH = {4: 32, 6: 64}
 # By the number of addresses alone, a few idle /8s would outweigh whole countries, and for IPv6 the
 # number is meaningless (a /32 has 2**96). The weight of a network is therefore a power of its
 # number of addresses, or of /64s. In measurements, 0.8 instead of 1.0 gains more accuracy per
-# network than it loses per address.
-WEIGHT_EXPONENT = {4: 0.8, 6: 0.5}
+# network than it loses per address. Mobile carriers serve whole cities from IPv6 networks of /40 to
+# /48, while most /29s and /32s are nearly empty: with 0.5, those took the space in the file.
+WEIGHT_EXPONENT = {4: 0.8, 6: 0.25}
 
 Point = tuple[float, float, float]
 

@@ -20,7 +20,7 @@ from gslb.tools.geoip import mmdb, prune
 from gslb.tools.geoip.gazetteer import Gazetteer, gather, network_weight, simplified
 from gslb.tools.geoip.sources import GazetteerPlace, SourceFile, open_families
 
-DEFAULT_SIZE_BYTES = 8 * 1024 * 1024
+DEFAULT_SIZE_BYTES = 9 * 1024 * 1024
 DATABASE_TYPE = "gslb-GeoIP2-City"  # readers of the City schema want "City" in the name
 DESCRIPTION = (
     "IP Geolocation by DB-IP (https://db-ip.com), CC BY 4.0; "
@@ -30,7 +30,7 @@ RADIUS_KM = 25.0  # places within this distance are merged
 FAMILY_SHARE = {4: 0.75, 6: 0.25}  # by IP version, the weight of its errors
 COORDINATE_STEP = 0.05  # coordinates are rounded to this many degrees
 LAST_RESORT_BORDER_KM = 1000.0  # the cost of a wrong country if not all borders fit
-# The 2026 DB-IP database fills 8 MiB at a price of about 2e-5. Starting a little below that saves
+# The 2026 DB-IP database fills 9 MiB at a price of about 3e-5. Starting a little below that saves
 # passes over larger trees.
 FIRST_PRICE = 6e-6
 SIZE_OF_FIRST_PRICE_BYTES = 8 * 1024 * 1024

@@ -22,12 +22,12 @@ def reader():
         yield opened
 
 
-def test_it_is_a_city_database_of_both_families_and_at_most_8_mib(reader):
+def test_it_is_a_city_database_of_both_families_and_at_most_9_mib(reader):
     metadata = reader.metadata()
     assert "City" in metadata.database_type
     assert (metadata.ip_version, metadata.record_size) == (6, 24)
     assert "DB-IP" in metadata.description["en"]
-    assert 4 * 1024 * 1024 < SHIPPED.stat().st_size <= DEFAULT_SIZE_BYTES == 8_388_608
+    assert 4 * 1024 * 1024 < SHIPPED.stat().st_size <= DEFAULT_SIZE_BYTES == 9_437_184
 
 
 @pytest.mark.parametrize(
@@ -61,6 +61,12 @@ def test_well_known_addresses_are_where_they_are(reader, address, continents, co
 def test_private_space_is_unknown(reader, address):
     with pytest.raises(geoip2.errors.AddressNotFoundError):
         reader.city(address)
+
+
+def test_mobile_ipv6_network_keeps_its_coast(reader):
+    location = reader.city("2607:fb90:780::1").location
+    new_york = Location(40.7, -74.0)
+    assert distance_km(Location(location.latitude, location.longitude), new_york) < 500
 
 
 def test_subdivisions_of_large_countries_have_codes(reader):
