@@ -16,7 +16,7 @@ from typing import Any
 from gslb.balancer.availability import EligibleServers, eligible, of_pool
 from gslb.balancer.selection.algorithm import PICK_TRIES_MAX, Picker
 from gslb.balancer.selection.hashed import KeyedPicker
-from gslb.balancer.selection.inflight import InflightCounters
+from gslb.balancer.selection.inflight import ALONE, InflightCounters
 from gslb.balancer.selection.load_report import LoadReport
 from gslb.balancer.slow_start import SlowStarts
 from gslb.model import BreakerPhase, BreakerState, Pool, Server, SlowStart, State
@@ -56,7 +56,7 @@ class PoolState:
     unhealthy, full or recently unreachable, and sends a reduced share to those in slow start.
 
     `availability.py` decides which servers are usable. `max_connections` applies to all workers of
-    the node together if `inflight` is set, and otherwise to this worker.
+    the node together.
 
     Args:
         pool: The pool's configuration.
@@ -69,7 +69,7 @@ class PoolState:
         report: Like `observe`.
     """
 
-    inflight: InflightCounters | None = None
+    inflight: InflightCounters = ALONE
     observe: Callable[[str, float, bool, float], None] | None
     report: Callable[[str, LoadReport, float], None] | None
 
@@ -201,9 +201,8 @@ class PoolState:
         self._picker.update(ready)
 
         # A new picker has to learn about the requests that are already running.
-        if is_new_algorithm and self.inflight is not None:
-            self.share_inflight(self.inflight)
         if is_new_algorithm:
+            self.share_inflight(self.inflight)
             for server in pool.servers:
                 for _ in range(self._active.get(server.id, 0)):
                     self._picker.started(server)
@@ -351,7 +350,7 @@ class PoolState:
 
     def _is_full(self, server: Server) -> bool:
         """Whether the requests of all workers together have reached `max_connections`."""
-        if not server.max_connections or self.inflight is None:
+        if not server.max_connections:
             return False
         return (
             self._active.get(server.id, 0) + self.inflight.others(server.id)
@@ -368,8 +367,7 @@ class PoolState:
 
     def _publish(self, server: Server) -> None:
         """Write this worker's active requests on a server to shared memory."""
-        if self.inflight is not None:
-            self.inflight.put(server.id, self._active.get(server.id, 0))
+        self.inflight.put(server.id, self._active.get(server.id, 0))
 
     # Servers that could not be reached
 

@@ -18,6 +18,7 @@ from collections import Counter
 from pathlib import Path
 
 from gslb.cli.options import exit_on_signals
+from gslb.errors import ConfigError
 from gslb.tools.demo import clients
 from tests.combinations.generator import generate, problems_of
 from tests.combinations.settings import Combination, Files, Site, described, is_knowable
@@ -71,7 +72,7 @@ def main() -> int:
             started += 1
             try:
                 Trial(Files(site, combination)).run()
-            except AssertionError as error:
+            except (AssertionError, ConfigError) as error:
                 failed += 1
                 print(f"FAILED {error}\n    --only '{described(combination)}'", flush=True)
     for message, count in refusals.most_common():

@@ -12,6 +12,7 @@ from collections import Counter
 from typing import Any
 
 from gslb.tools.demo.clients import get
+from gslb.tools.demo.cluster import Cluster
 from tests.combinations.curl import curl_command, options_for
 from tests.combinations.settings import LIMITS, REGIONS, REQUESTS, WWW, Files
 from tests.support.sandbox import Sandbox, settled_status, until
@@ -67,6 +68,8 @@ class Promises:
             "guarded": {"pool": "guarded"},
             "checked": {"pool": "checked"},
         }
+        if self._chosen["secrets.cookie"] == "no":  # `allow` needs it
+            routes["internal"] = {"respond": {"status": 403}}
         own = [{"match": {"path": f"/{name}/*"}, **route} for name, route in routes.items()]
         others = balancer["routes"] or [{"pool": "web"}]
         balancer["routes"] = [{"client_certificate": "optional"} | route for route in own + others]
@@ -92,9 +95,12 @@ class Promises:
 
     # The promises
 
-    def check(self) -> None:
+    def check(self, cluster: Cluster) -> None:
         """Raises AssertionError with the first promise that is broken."""
         until(self._is_ready, READY_S, "the workers, and the first health checks")
+        # The API shows the result of a check up to a tick before it applies.
+        until(lambda: "checked/failing is down" in cluster.log_tail("eu", 100), READY_S, "down")
+        settled_status(self._admin)
         self._check_requests()
         servers = self._servers_of_users()
         logins = self._statuses("/login/", 3)
@@ -141,9 +147,8 @@ class Promises:
     def _is_ready(self) -> bool:
         servers = get(f"{self._admin}/v1/servers").json()["servers"]
         down = {server["pool"] for server in servers if server["state"] != "up"}
-        is_marked = any(server["state"] == "down" for server in servers)
         processes = settled_status(self._admin)["processes"]
-        return down == {"checked"} and is_marked and all(process["ready"] for process in processes)
+        return down == {"checked"} and all(process["ready"] for process in processes)
 
     def _change(self) -> None:
         """Shift the weights of the split. A node without workers can't restart in place."""

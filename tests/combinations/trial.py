@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 from gslb.admin.client import request_json
 from gslb.tools.demo.clients import get
+from gslb.tools.demo.cluster import Cluster
 from tests.combinations.curl import curl_command, options_for
 from tests.combinations.promises import Promises
 from tests.combinations.settings import EDGE, MORE_SERVERS, REGIONS, WWW, Files, server_address
@@ -159,8 +160,8 @@ class Trial:
         box = self._sandbox()
         promises = Promises(self._files, box)
         promises.write()
-        with haproxy(self._files), self._nodes(box, "eu"):
-            promises.check()
+        with haproxy(self._files), self._nodes(box, "eu") as cluster:
+            promises.check(cluster)
 
     def serve(self) -> None:
         """Only check that the whole cluster serves requests."""
@@ -177,11 +178,11 @@ class Trial:
 
     @staticmethod
     @contextlib.contextmanager
-    def _nodes(box: Sandbox, *names: str) -> Iterator[None]:
+    def _nodes(box: Sandbox, *names: str) -> Iterator[Cluster]:
         cluster = box.cluster()
         try:
             cluster.start(*names)
-            yield
+            yield cluster
         finally:
             for name in names:
                 cluster.kill(name)

@@ -135,7 +135,6 @@ class OutcomeTally:
             return ""
         if kind in STATUS_KINDS and self._rule is not None and self._rule.max_open_5xx < 1:
             # Only control knows how many breakers are open.
-            count.uncounted += 1
             return ""
         count.tripped = count.window.add(count.uncounted, 1, 1, now)
         count.uncounted = 0

@@ -8,7 +8,7 @@ Each change of a server's state begins a new epoch. Results carry their epoch, s
 count.
 
 A 5xx response may be the fault of one URL, which fails on every server. So such responses open only
-`max_open_5xx` of the breakers. Beyond that, they count as successes.
+`max_open_5xx` of the breakers. Beyond that, they are ignored.
 """
 
 from __future__ import annotations
@@ -128,7 +128,7 @@ class PoolBreakers:
             self._room_for_5xx = self._count_room(states)
         if self._room_for_5xx <= 0:
             self.has_ignored_5xx = True
-            breaker.count(outcome.successes + statuses, failures - statuses, 0, now)
+            breaker.count(outcome.successes, failures - statuses, 0, now)
             return
 
         breaker.count(outcome.successes, failures, outcome.runs[0], now)

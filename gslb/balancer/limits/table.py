@@ -4,8 +4,7 @@ This is nginx's `limit_req_zone` without its lock. It is a set-associative cache
 counter's name selects a set of WAYS slots, and the counter is in one of them.
 
 Each field is one aligned 64-bit word, so nobody reads half of a write. If two processes add to one
-counter in the same instant, one addition can be lost. That admits a request too many, and refuses
-none.
+counter in the same instant, one addition can be lost, which admits a request too many.
 
 The table outlives a restart in place. If its layout changes, SIZE_BYTES must change, too.
 """
@@ -19,6 +18,7 @@ SLOTS = 262_144
 WAYS = 8
 # The memory ends with the key of the hash, so that no client can aim at the set of another one.
 SECRET_BYTES = 16
+_RESERVED_S = 1.0  # so that no other process takes a new slot before `keep` is called
 _WORD_BYTES = 8
 _COLUMNS = 4
 SIZE_BYTES = _COLUMNS * SLOTS * _WORD_BYTES + SECRET_BYTES
@@ -62,6 +62,7 @@ class CounterTable:
         slot = self._find(tag, first, now)
         if slot is None:
             slot = self._make_room(first, now)
+            self._expires_at[slot] = now + _RESERVED_S
             self.values[slot] = 0.0
             self._used_at[slot] = now
             self._memory[slot * _WORD_BYTES : (slot + 1) * _WORD_BYTES] = tag

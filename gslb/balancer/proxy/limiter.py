@@ -148,7 +148,8 @@ class RouteLimits:
         self.exempt = {name: limiter.exempt[name] for name in names if name in limiter.exempt}
 
         # Limits that count by route use this hash as their key. It is the same on every node.
-        self._route_id = blake2b(repr(route).encode(), digest_size=8).hexdigest().encode()
+        match = (route.hosts, route.path, route.pattern, sorted(route.methods), route.conditions)
+        self._route_id = blake2b(repr(match).encode(), digest_size=8).hexdigest().encode()
 
         self._priority = PRIORITIES[route.priority]
         self._limiter = limiter

@@ -364,6 +364,7 @@ class ProxyPool:
         The cells may be given to other servers while the pool's last requests are still running.
         """
         self.servers = ServerCells("", {})
+        self.inflight.update({})
 
     def answered(self, digit: int, seconds: float, host: str, server_id: str = "") -> None:
         """Count a response in the metrics of its pool, its service and its server.

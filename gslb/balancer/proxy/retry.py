@@ -217,7 +217,7 @@ class RequestRetries:
             request.enqueue(self._pool)
 
     def answered(self) -> None:
-        """Refund the last retry, unless its response was a failure, too."""
+        """Refund the last retry, unless its response would have been retried, too."""
         if self._is_refundable:
             self._is_refundable = False
             self._pool.budget.refund()

@@ -227,6 +227,8 @@ class UpstreamRequest:
                     server, status_line, 0.0 if self.paced == self.number else self._tried_at
                 )
 
+        if self.retries is not None:
+            self.retries.answered()
         self.server = None
         self.upstream = None
         self.phase = IDLE

@@ -8,8 +8,8 @@ servers.
 
 With bounded loads, a server has room while its requests < c · (all requests + 1) · weight / Σ
 weight (Mirrokni, Thorup, Zadimoghaddam: Consistent Hashing with Bounded Loads, SODA 2018). This
-counts the usable servers, and the requests of all workers of the node if `inflight` is set. In that
-case, the bound can be exceeded by up to workers - 1 requests (see `InflightCounters`). With fewer
+counts the usable servers, and the requests of all workers of the node.
+The bound can be exceeded by up to workers - 1 requests (see `InflightCounters`). With fewer
 requests than servers, the bound is one request per server, so two concurrent requests with one key
 go to two servers.
 """
@@ -28,7 +28,7 @@ from annotated_types import Ge, Le
 
 from gslb.balancer.request_key import parse_key
 from gslb.balancer.selection.algorithm import PICK_TRIES_MAX
-from gslb.balancer.selection.inflight import ALL, InflightCounters
+from gslb.balancer.selection.inflight import ALL, ALONE, InflightCounters
 from gslb.model import Server
 
 BALANCE_FACTOR_MAX = 1000.0
@@ -88,7 +88,7 @@ class KeyedPicker(ABC):
 
     def __init__(self, servers: tuple[Server, ...], balance_factor: float = 0.0) -> None:
         self._balance_factor = balance_factor
-        self.inflight: InflightCounters | None = None  # shared with the other workers of the node
+        self.inflight = ALONE  # shared with the other workers of the node
         self._active: dict[str, int] = {}  # counted only if loads are bounded
         self._running_total = 0  # requests on the usable servers
         self._turn = 0
@@ -191,9 +191,7 @@ class KeyedPicker(ABC):
 
     def _has_room(self, server: Server) -> bool:
         """Whether one more request is within the bound. An idle server always has room."""
-        inflight = self._running_total
-        if self.inflight is not None:
-            inflight += self.inflight.others(ALL)
+        inflight = self._running_total + self.inflight.others(ALL)
         return (
             self._running(server.id) * self._cumulative_weights[-1]
             < self._balance_factor * (inflight + 1) * server.weight
@@ -201,8 +199,7 @@ class KeyedPicker(ABC):
 
     def _running(self, server_id: str) -> int:
         """Return the active requests on a server, including those of the other workers."""
-        own = self._active.get(server_id, 0)
-        return own + self.inflight.others(server_id) if self.inflight is not None else own
+        return self._active.get(server_id, 0) + self.inflight.others(server_id)
 
     # Running requests
 
@@ -227,8 +224,7 @@ class KeyedPicker(ABC):
         self._publish_total()
 
     def _publish_total(self) -> None:
-        if self.inflight is not None:
-            self.inflight.put(ALL, self._running_total)
+        self.inflight.put(ALL, self._running_total)
 
     def share_inflight(self, counters: InflightCounters) -> None:
         """See Picker. Overwrites the total of a dead worker."""

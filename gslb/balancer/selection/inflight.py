@@ -80,4 +80,4 @@ class InflightCounters:
         return self.sum_others(index) if index is not None else 0
 
 
-ALONE = InflightCounters([], ())  # for a picker until `share_inflight` is called
+ALONE = InflightCounters([], ())  # until `share_inflight` is called

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 from gslb.balancer.limits.rate import RateCounter, Usage, counter_of
 from gslb.common.events import emit
-from gslb.common.logs import LogThrottle
+from gslb.common.logs import is_repeat
 from gslb.common.tasks import keep_running, run_once
 from gslb.control.limits.models import LimitsStatus, RateLimitStatus
 from gslb.control.plans.component import Plans
@@ -62,7 +62,6 @@ class SharedLimits(Component):
         self._has_pending = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self._redis_ok = True
-        self._throttle = LogThrottle()
 
     def configure(self, plan: Plan) -> None:
         """Apply the rate limits of a new Plan, and reconnect to Redis if its settings changed."""
@@ -129,7 +128,7 @@ class SharedLimits(Component):
                 self._pending[usage.counter].requests += usage.requests
             elif len(self._pending) < PENDING_MAX:
                 self._pending[usage.counter] = usage
-            elif self._throttle.allows("pending", time.monotonic()):
+            elif not is_repeat("pending rate limits"):
                 log.warning(
                     "%d keys of shared rate limits wait for Redis: others are counted locally",
                     PENDING_MAX,

@@ -6,6 +6,7 @@ unreachable, its last reply stays in effect.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Hashable, Mapping
 from typing import NamedTuple
 
@@ -47,13 +48,14 @@ class AgentMonitor(Component):
     def __init__(self, probe: SendProbe | None = None) -> None:
         self.probes = Probes(self.record_reply, is_changing=lambda _: False, probe=probe)
         self._agents: dict[ServerKey, _AgentState] = {}
-        self._restored: dict[ServerKey, State] = {}
         self._shares: dict[ServerKey, float] = {}
         self._shares_changed_at = -SHARE_CHANGE_INTERVAL_S
 
     def restore(self, states: Mapping[str, State]) -> None:
-        """Use the `states` of the last run until the agents have been queried."""
-        self._restored = {ServerKey.parse(key): state for key, state in states.items()}
+        """Continue with the `states` of the previous control process."""
+        for key, state in states.items():
+            reply = AgentReply(state=state)
+            self._agents[ServerKey.parse(key)] = _AgentState(reply, "", time.monotonic())
 
     def configure(self, plan: Plan) -> None:
         if plan.balancer is not None:
@@ -76,9 +78,6 @@ class AgentMonitor(Component):
         self._agents = {
             key: agent for key, agent in self._agents.items() if (AGENT, *key) in targets
         }
-        self._restored = {
-            key: state for key, state in self._restored.items() if (AGENT, *key) in targets
-        }
         return targets
 
     def record_reply(
@@ -97,8 +96,11 @@ class AgentMonitor(Component):
 
     def states(self) -> dict[str, State]:
         """Return the states that agents set for their servers, by `pool/server id`."""
-        states = self._restored | {key: agent.reply.state for key, agent in self._agents.items()}
-        return {str(key): state for key, state in states.items() if state is not None}
+        return {
+            str(key): agent.reply.state
+            for key, agent in self._agents.items()
+            if agent.reply.state is not None
+        }
 
     def shares(self, now: float) -> dict[ServerKey, float]:
         """Return the weight factors that agents request, by pool and server id.

@@ -14,7 +14,7 @@ from gslb.balancer.availability import EligibleServers, eligible, of_pool
 from gslb.balancer.breakers.pool_breakers import PoolBreakers
 from gslb.balancer.breakers.route_breaker import pools_of
 from gslb.common.events import emit
-from gslb.common.logs import LogThrottle
+from gslb.common.logs import is_repeat
 from gslb.control.monitors.responses import BreakersSection, PoolPanic, TrippedBreaker
 from gslb.model import BreakerPhase, BreakerState, Plan, Pool, State
 from gslb.model.identifiers import ServerKey
@@ -46,7 +46,6 @@ class BreakerControl(Component):
         self._first_epoch = restarts * EPOCHS_MAX
         self._publisher = publisher
         self._evaluate = evaluate
-        self._throttle = LogThrottle()
         publisher.on(Outcomes, self._receive_outcomes)
         publisher.on_lost(self._on_worker_lost)
         self._breakers: dict[str, PoolBreakers] = {}
@@ -94,7 +93,7 @@ class BreakerControl(Component):
         servers = self._publisher.status.servers
         for name, breakers in self._breakers.items():
             breakers.tick(of_pool(name, servers), now)
-            if breakers.has_ignored_5xx and self._throttle.allows(name, now):
+            if breakers.has_ignored_5xx and not is_repeat("max_open_5xx", name):
                 log.info(
                     "pool %s: 5xx responses open no further breaker",
                     name,

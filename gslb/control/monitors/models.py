@@ -47,10 +47,10 @@ class SavedRegions:
 
 @dataclass(frozen=True, slots=True)
 class SavedServers:
-    """The state file `server-states`: what checks and agents last said, by `pool/server id`."""
+    """The state file `server-states`: what checks and agents last said."""
 
-    checks: Mapping[str, State] = field(default_factory=dict)
-    agents: Mapping[str, State] = field(default_factory=dict)
+    checks: Mapping[str, State] = field(default_factory=dict)  # by `pool/id host:port`
+    agents: Mapping[str, State] = field(default_factory=dict)  # by `pool/id`
 
 
 @dataclass(frozen=True, slots=True)

@@ -122,11 +122,14 @@ class ServerMonitor(Component):
         self._restored = {
             key: state for key, state in saved.checks.items() if is_recent or state is State.DOWN
         }
-        self._agents.restore(saved.agents)
+        if is_recent:
+            self._agents.restore(saved.agents)
 
     def saved_state(self) -> SavedServers:
         """Return the states that must survive a restart."""
-        checks = {key: watched.state for key, watched in self._watched.items()}
+        checks = {
+            f"{key} {watched.address}": watched.state for key, watched in self._watched.items()
+        }
         return SavedServers(checks, self._agents.states())
 
     def configure(self, plan: Plan) -> None:
@@ -167,7 +170,7 @@ class ServerMonitor(Component):
                     continue
                 initial = State(health.initial)
                 if is_first_plan:
-                    restored = self._restored.get(key)
+                    restored = self._restored.get(f"{key} {address}")
                     is_new = restored is State.UNKNOWN
                     if restored is not None:
                         # A server that was up gets requests, and is shown as not checked yet.

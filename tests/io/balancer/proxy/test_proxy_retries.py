@@ -131,9 +131,10 @@ async def test_the_budget_limits_the_retries_of_a_failing_pool(start, backend, c
     assert "retry_budget" in [getattr(record, "limit", "") for record in caplog.records]
 
 
-async def test_the_budget_allows_all_retries_while_one_server_fails(start, backend):
-    servers = [await backend(BAD["status"][0]), await backend()]
-    running = await start(plan_of(pool_of(servers, retries=ON_503)))
+@pytest.mark.parametrize(("fault", "retries"), [(busy, ON_503), (breaks_off, Retries())])
+async def test_the_budget_allows_all_retries_while_one_server_fails(start, backend, fault, retries):
+    servers = [await backend(fault), await backend()]
+    running = await start(plan_of(pool_of(servers, retries=retries)))
     for _ in range(6):
         replies = await asyncio.gather(*(talk(running.port, GET) for _ in range(100)))
         assert {parsed(reply).status for reply in replies} == {200}

@@ -116,3 +116,6 @@ def test_a_server_that_is_back_in_starts_anew():
 def test_a_worker_leaves_the_decision_about_5xx_responses_to_control():
     tally = OutcomeTally("web", BreakerRule(failures=3))
     assert not any(tally.failed(A, kind, 0.0) for kind in [SERVER_ERROR] * 9 + [CONNECT])
+    assert not tally.failed(A, CONNECT, 0.0)
+    assert not tally.failed(A, SERVER_ERROR, 0.0)
+    assert tally.failed(A, CONNECT, 0.0) == "3 failures in a row"

@@ -68,17 +68,20 @@ def test_a_new_control_continues_with_the_states_of_the_last_one(initial):
     assert monitor.evaluate({}) == {}
 
 
-def test_after_a_downtime_initial_applies_to_the_servers_that_were_up():
-    saved = SavedServers({"web/web-1": State.UP})
-    monitor = monitor_of(replace(HEALTH, initial="down"), before=saved, is_recent=False)
+@pytest.mark.parametrize(("port", "is_recent"), [(WEB_1.port, False), (7, True)])
+def test_initial_applies_after_a_downtime_or_a_change_of_address(port, is_recent):
+    saved = monitor_of(HEALTH).saved_state()
+    server = replace(WEB_1, port=port)
+    monitor = monitor_of(replace(HEALTH, initial="down"), server, before=saved, is_recent=is_recent)
     assert monitor.evaluate({}) == {"web/web-1": State.DOWN}
 
 
-def test_what_an_agent_said_before_a_restart_holds_until_it_is_asked_again():
+def test_what_an_agent_said_before_a_restart_holds_until_it_says_otherwise():
     agents = AgentMonitor()
     monitor = ServerMonitor(Publisher(), agents)
     monitor.restore(SavedServers(agents={"web/web-1": State.DOWN}), is_recent=True)
     monitor.configure(plan(HEALTH))
+    agents.record_reply(("agent", "web", "web-1"), False, "refused", None, 0.0)
     assert monitor.evaluate({}) == {"web/web-1": State.DOWN}
     agents.record_reply(("agent", "web", "web-1"), True, "", b"up", 1.0)
     assert monitor.evaluate({}) == {}
