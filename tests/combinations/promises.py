@@ -172,7 +172,8 @@ class Promises:
     ) -> list[tuple[int, str]]:
         """Return the status and the server of each request."""
         origin = f"{'https' if 'tls' in listener else 'http'}://{WWW}"
-        if "--parallel" in options:
+        # curl 7.88 can't reuse a connection with h2c.
+        if "--parallel" in options and self._chosen["listener"] != "h2c":
             urls = f"{origin}{path}?[1-{count}]"
         else:
             # All ports lead to the listener, but curl opens a connection for each.

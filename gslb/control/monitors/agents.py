@@ -51,10 +51,13 @@ class AgentMonitor(Component):
         self._shares: dict[ServerKey, float] = {}
         self._shares_changed_at = -SHARE_CHANGE_INTERVAL_S
 
-    def restore(self, states: Mapping[str, State]) -> None:
-        """Continue with the `states` of the previous control process."""
-        for key, state in states.items():
-            reply = AgentReply(state=state)
+    def replies(self) -> dict[str, AgentReply]:
+        """Return what each agent has said, by `pool/server id`."""
+        return {str(key): agent.reply for key, agent in self._agents.items()}
+
+    def restore(self, replies: Mapping[str, AgentReply]) -> None:
+        """Continue with the `replies` of the previous control process."""
+        for key, reply in replies.items():
             self._agents[ServerKey.parse(key)] = _AgentState(reply, "", time.monotonic())
 
     def configure(self, plan: Plan) -> None:

@@ -11,6 +11,7 @@ from typing import Annotated, NamedTuple
 
 from gslb.common.report_fields import Displayed, Entries, Name, ReportField, Row, declare_field
 from gslb.control.monitors.problems.name_servers import TRANSPORTS
+from gslb.health.haproxy_agent import AgentReply
 from gslb.health.services.probes import Pair
 from gslb.health.uptimes import SavedUptimes
 from gslb.model import State
@@ -50,7 +51,7 @@ class SavedServers:
     """The state file `server-states`: what checks and agents last said."""
 
     checks: Mapping[str, State] = field(default_factory=dict)  # by `pool/id host:port`
-    agents: Mapping[str, State] = field(default_factory=dict)  # by `pool/id`
+    agents: Mapping[str, AgentReply] = field(default_factory=dict)  # by `pool/id`
 
 
 @dataclass(frozen=True, slots=True)

@@ -130,7 +130,7 @@ class ServerMonitor(Component):
         checks = {
             f"{key} {watched.address}": watched.state for key, watched in self._watched.items()
         }
-        return SavedServers(checks, self._agents.states())
+        return SavedServers(checks, self._agents.replies())
 
     def configure(self, plan: Plan) -> None:
         """Start to check the servers of a Plan. Servers without a health check count as up."""

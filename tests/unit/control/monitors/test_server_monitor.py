@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from gslb.balancer.server_stats import ServerStats
+from gslb.common.json_documents import from_json, to_json
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.monitors.agents import AgentMonitor
 from gslb.control.monitors.models import SavedServers
@@ -77,9 +78,13 @@ def test_initial_applies_after_a_downtime_or_a_change_of_address(port, is_recent
 
 
 def test_what_an_agent_said_before_a_restart_holds_until_it_says_otherwise():
+    old = AgentMonitor()
+    old.record_reply(("agent", "web", "web-1"), True, "", b"down 50%", 0.0)
+    saved = to_json(ServerMonitor(Publisher(), old).saved_state())
+
     agents = AgentMonitor()
     monitor = ServerMonitor(Publisher(), agents)
-    monitor.restore(SavedServers(agents={"web/web-1": State.DOWN}), is_recent=True)
+    monitor.restore(from_json(SavedServers, saved), is_recent=True)
     monitor.configure(plan(HEALTH))
     agents.record_reply(("agent", "web", "web-1"), False, "refused", None, 0.0)
     assert monitor.evaluate({}) == {"web/web-1": State.DOWN}
