@@ -308,9 +308,9 @@ class Files:
                 "health": "none",
             }
             balancer["routes"] = balancer["routes"] or [{"pool": "web"}]
-        if chosen["listener"] == "client_ca":  # as `gslb check` advises
+        if chosen["listener"] == "client_ca":  # promises.py has a protected route
             routes = balancer["routes"] or [{"pool": "web"}]
-            balancer["routes"] = [route | {"client_certificate": "required"} for route in routes]
+            balancer["routes"] = [route | {"client_certificate": "optional"} for route in routes]
         if chosen["limit for all"] != "none":
             balancer["limits"] = {"everything": LIMITS[chosen["limit for all"]] | {"apply": "all"}}
         if chosen["shedding"] == "yes":

@@ -22,7 +22,10 @@ from tests.support.sandbox import Sandbox, until
 READY_S = 10.0
 REDIRECTS_MAX = 4
 SERVING = b"\0\0\0\0\2\x08\1"  # a gRPC message: HealthCheckResponse(status=SERVING)
+# The buffer holds a whole upload. Otherwise HAProxy responds early, and resets the connection.
 HAPROXY = """\
+global
+  tune.bufsize 131072
 defaults
   timeout connect 5s
   timeout client 1m

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from hashlib import blake2b
 from mmap import mmap
+from zlib import crc32
 
 SLOTS = 262_144
 WAYS = 8
@@ -20,12 +21,14 @@ WAYS = 8
 SECRET_BYTES = 16
 _RESERVED_S = 1.0  # so that no other process takes a new slot before `keep` is called
 _WORD_BYTES = 8
-_COLUMNS = 4
+_COLUMNS = 5
 SIZE_BYTES = _COLUMNS * SLOTS * _WORD_BYTES + SECRET_BYTES
 
 
 class CounterTable:
     """Maps names to numbers that expire. All times are monotonic seconds.
+
+    A name begins with that of its limit, and a colon.
 
     Args:
         memory: Zeros or an existing table, followed by the secret. Its size sets the number of
@@ -36,7 +39,16 @@ class CounterTable:
         evictions: How many counters this object has replaced before they expired.
     """
 
-    __slots__ = ("_expires_at", "_hash", "_memory", "_sets", "_used_at", "evictions", "values")
+    __slots__ = (
+        "_expires_at",
+        "_hash",
+        "_memory",
+        "_owners",
+        "_sets",
+        "_used_at",
+        "evictions",
+        "values",
+    )
 
     def __init__(self, memory: mmap) -> None:
         self._memory = memory
@@ -49,7 +61,8 @@ class CounterTable:
         # The first column has the tags, which are a part of each name's hash.
         self.values = words[slots : 2 * slots]
         self._expires_at = words[2 * slots : 3 * slots]
-        self._used_at = words[3 * slots :]
+        self._used_at = words[3 * slots : 4 * slots]
+        self._owners = words[4 * slots :]
 
     def get(self, name: bytes, now: float) -> float:
         """Return the value of a counter, or 0.0 if there is none."""
@@ -64,6 +77,7 @@ class CounterTable:
             slot = self._make_room(first, now)
             self._expires_at[slot] = now + _RESERVED_S
             self.values[slot] = 0.0
+            self._owners[slot] = crc32(name.partition(b":")[0])
             self._used_at[slot] = now
             self._memory[slot * _WORD_BYTES : (slot + 1) * _WORD_BYTES] = tag
         return slot
@@ -88,13 +102,17 @@ class CounterTable:
         return slot
 
     def _make_room(self, first: int, now: float) -> int:
-        """Return a slot of the set that has expired, or else the least recently used one."""
+        """Return a slot of the set that has expired, or else evict the least recently used one.
+
+        The limit with the most slots gives way, so a flood of invented keys resets no other limit.
+        """
         slots = range(first, first + WAYS)
         for slot in slots:
             if self._expires_at[slot] <= now:
                 return slot
         self.evictions += 1
-        return min(slots, key=self._used_at.__getitem__)
+        owners = self._owners[first : first + WAYS].tolist()
+        return min(slots, key=lambda slot: (-owners.count(self._owners[slot]), self._used_at[slot]))
 
 
 def private_table() -> CounterTable:

@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import ssl
 import sys
 import time
 from collections.abc import Iterable
 from typing import Any, cast
 
+from gslb.common.logs import is_repeat
 from gslb.http.scheduler import get_scheduler
 from gslb.http.socket_reader import LONG_READ_BYTES, CloseTimeout
 
@@ -22,6 +24,11 @@ RECORD_BYTES_MAX = 16_384  # of plaintext (RFC 8446 §5.1)
 ENCRYPTED_RECORD_BYTES = RECORD_BYTES_MAX + 256
 # A connection decrypts for this long in one turn. 256 KB in records of one byte would take 35 ms.
 STEP_S = 0.001
+# What TLS itself may send in reply to records, which no back-pressure limits. OpenSSL answers each
+# attempt to renegotiate with an alert. A server that renegotiates gets a handshake of a few KiB.
+REPLY_BYTES_MAX = 65_536
+
+log = logging.getLogger("gslb.limits")
 
 _NO_PROTOCOL = asyncio.Protocol()
 
@@ -61,6 +68,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._is_paused = False
         self._is_scheduled = False  # `_continue_reading` will be called
         self._has_close_notify = False
+        self._reply_bytes = 0
         self._error: ssl.SSLError | None = None
         self._close_timeout: CloseTimeout | None = None
 
@@ -132,8 +140,18 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             if not has_more or time.monotonic() > ends_at:
                 break
 
-        self._flush()  # TLS may have an answer of its own, such as an alert
+        if self._outgoing.pending:
+            self._send_reply()
         return b"".join(records)
+
+    def _send_reply(self) -> None:
+        """Send TLS's own answer to what was read, such as an alert."""
+        self._reply_bytes += self._outgoing.pending
+        self._flush()
+        if self._reply_bytes > REPLY_BYTES_MAX:
+            self._error = ssl.SSLError("too many attempts to renegotiate")
+            if not is_repeat("TLS renegotiation"):
+                log.warning("closing a TLS connection: too many attempts to renegotiate")
 
     def _refill_incoming(self) -> None:
         """Move enough of the backlog to `_incoming` for one whole record."""

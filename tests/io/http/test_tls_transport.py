@@ -4,12 +4,14 @@ import asyncio
 import contextlib
 import ctypes
 import gc
+import hmac
 import os
 import socket
 import ssl
 import weakref
 
 import pytest
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from gslb.http import socket_reader
 from tests.support.certificates import Authority
@@ -57,6 +59,7 @@ class Client:
 
     def __init__(self, sock, context):
         self.sock = sock
+        self.first_read = b""
         self.incoming = ssl.MemoryBIO()
         self.outgoing = ssl.MemoryBIO()
         self.tls = context.wrap_bio(self.incoming, self.outgoing, server_hostname="127.0.0.1")
@@ -80,6 +83,7 @@ class Client:
             await self.send(self.outgoing.read())
             data = await asyncio.get_running_loop().sock_recv(self.sock, 16_384)
             assert data, "closed without close_notify"
+            self.first_read = self.first_read or data
             self.incoming.write(data)
 
     async def read(self, size):
@@ -98,6 +102,7 @@ async def connect(tmp_path, monkeypatch):
     authority = Authority(tmp_path)
     issued = authority.issue("127.0.0.1")
     server_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server_context.options |= ssl.OP_NO_RENEGOTIATION
     server_context.load_cert_chain(issued.certificate, issued.key)
     client_context = ssl.create_default_context(cafile=authority.file)
     accepted = asyncio.Queue()
@@ -110,13 +115,13 @@ async def connect(tmp_path, monkeypatch):
         ends.append(application.lost)
         return application
 
-    async def open_connection(early=b""):
+    async def open_connection(early=b"", context=client_context):
         sock = socket.socket()
         sockets.append(sock)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16_384)
         sock.connect(listener.sockets[0].getsockname())
         sock.setblocking(False)
-        client = Client(sock, client_context)
+        client = Client(sock, context)
         await client.complete(client.tls.do_handshake)
         await client.send(client.encrypt(early))
         return client, await accepted.get()
@@ -290,3 +295,40 @@ async def test_closing_does_not_wait_for_a_client_that_has_everything(connect, c
     assert await client.read(4) == b"all"
     await until(application.lost.done)
     assert not caplog.records
+
+
+def tls12_records(client, key_log, messages):
+    """Encrypts pairs of a content type and data (RFC 5288). No TLS library sends such a flood."""
+    client_random, master = map(bytes.fromhex, key_log.read_text().split()[-2:])
+    seed = b"key expansion" + client.first_read[11:43] + client_random
+    chained = seed
+    keys = b""
+    for _ in range(2):
+        chained = hmac.digest(master, chained, "sha384")
+        keys += hmac.digest(master, chained + seed, "sha384")
+
+    for number, (kind, data) in enumerate(messages, 1):
+        nonce = number.to_bytes(8)
+        start = bytes([kind, 3, 3])
+        header = nonce + start + len(data).to_bytes(2)
+        body = nonce + AESGCM(keys[:32]).encrypt(keys[64:68] + nonce, data, header)
+        yield start + len(body).to_bytes(2) + body
+
+
+@pytest.mark.parametrize(("attempts", "is_closed"), [(10, False), (4000, True)])
+async def test_a_flood_of_renegotiations_ends_the_connection(
+    connect, tmp_path, attempts, is_closed
+):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    context.set_ciphers("ECDHE+AES256+AESGCM")
+    context.keylog_filename = tmp_path / "key.log"
+    client, application = await connect(context=context)
+
+    messages = [(22, b"\1\0\0\0")] * attempts + [(23, b"request")]
+    with contextlib.suppress(ConnectionError):
+        await client.send(b"".join(tls12_records(client, tmp_path / "key.log", messages)))
+    await until(lambda: application.received or application.lost.done())
+    assert application.lost.done() == is_closed

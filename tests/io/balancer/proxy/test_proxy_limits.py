@@ -234,7 +234,7 @@ async def test_an_exempt_client_takes_no_part_of_a_concurrency_limit(start, back
 
 
 async def test_the_log_says_when_keys_are_evicted(start, backend, monkeypatch, caplog):
-    monkeypatch.setattr(table, "SIZE_BYTES", 32 * table.WAYS + table.SECRET_BYTES)
+    monkeypatch.setattr(table, "SIZE_BYTES", 40 * table.WAYS + table.SECRET_BYTES)
     limits = rate(key="header:X-Key", period_s=3600.0)
     running = await start(plan_of(pool_of([await backend()]), limits=limits))
     keys = [b"X-Key: %d\r\n" % number for number in range(table.WAYS + 1)]

@@ -135,9 +135,15 @@ async def test_the_budget_limits_the_retries_of_a_failing_pool(start, backend, c
 async def test_the_budget_allows_all_retries_while_one_server_fails(start, backend, fault, retries):
     servers = [await backend(fault), await backend()]
     running = await start(plan_of(pool_of(servers, retries=retries)))
-    for _ in range(6):
-        replies = await asyncio.gather(*(talk(running.port, GET) for _ in range(100)))
-        assert {parsed(reply).status for reply in replies} == {200}
+
+    async def browse():
+        reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+        for _ in range(6):
+            writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+            assert (await one_response(reader))[0] == 200
+        writer.close()
+
+    await asyncio.gather(*(browse() for _ in range(100)))
 
 
 async def test_no_retry_for_a_client_that_disconnects_during_the_pause(start, backend, free_port):

@@ -2,7 +2,7 @@ from mmap import mmap
 
 from gslb.balancer.limits.table import SECRET_BYTES, WAYS, CounterTable, private_table
 
-ONE_SET_BYTES = 4 * 8 * WAYS + SECRET_BYTES
+ONE_SET_BYTES = 5 * 8 * WAYS + SECRET_BYTES
 
 
 def put(table: CounterTable, name: bytes, now: float, until: float = 1e9) -> None:
@@ -33,6 +33,15 @@ def test_a_full_table_evicts_the_least_recently_used_counter():
     assert table.evictions == 1
 
 
+def test_a_flood_of_keys_resets_no_other_limit():
+    table = CounterTable(mmap(-1, ONE_SET_BYTES))
+    put(table, b"login:a", 0)
+    put(table, b"login:b", 0)
+    for number in range(100):
+        put(table, b"api:%d" % number, 1 + number)
+    assert [table.get(name, 200) for name in (b"login:a", b"login:b", b"api:0")] == [1, 1, 0]
+
+
 def test_expired_counters_go_first():
     table = full_table()
     put(table, b"5", 20, until=21)
@@ -51,7 +60,7 @@ def test_hardly_any_of_65536_clients_is_forgotten():
 def test_the_slot_of_a_name_depends_on_the_secret():
     slots = set()
     for secret in (b"a", b"b"):
-        memory = mmap(-1, 4096 * 32 + SECRET_BYTES)
+        memory = mmap(-1, 4096 * 40 + SECRET_BYTES)
         memory[-SECRET_BYTES:] = secret * SECRET_BYTES
         slots.add(CounterTable(memory).slot(b"name", 0))
     assert len(slots) == 2
