@@ -11,14 +11,15 @@ import logging
 import secrets
 import socket
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from ipaddress import ip_address
 
 from gslb.common.tasks import run_once
 from gslb.edge.dns.transfers.notice import notice, result
 from gslb.edge.dns.wire import RCODES
 from gslb.model import Plan, Secondary, ZoneUpdates
-from gslb.model.units import host_port
+from gslb.model.units import host_port, split_host_port
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
@@ -108,11 +109,15 @@ class Notifier(Component):
     async def _send(self, target: Target, pending: _PendingNotify) -> None:
         """Send one NOTIFY, and log a warning if it is refused or its last try gets no answer."""
         zone, secondary, address = target
+        source = None
         try:
             message = notice(
                 zone, secrets.randbelow(1 << 16), secondary.key, int(self._context.unix_s())
             )
-            rcode = await _exchange(message, address)
+            source = _source_address(address, self._context.dns_listen)
+            rcode = await _exchange(message, source, address)
+        except OSError:  # includes the timeout
+            rcode = None
         finally:
             self._in_flight -= 1
         if self._pending.get(target) is not pending or (
@@ -125,10 +130,9 @@ class Notifier(Component):
                 outcome = "doesn't respond"
             else:
                 outcome = f"responds with {RCODES.get(rcode, rcode)}"
-            if secondary.key is None:
-                sender = "from each edge"
-            else:
-                sender = f"with the key {secondary.key.name}"
+            sender = f"from {source or 'this edge'}"
+            if secondary.key is not None:
+                sender += f" with the key {secondary.key.name}"
             log.warning(
                 "the secondary %s %s to a NOTIFY for %s",
                 host_port(*address),
@@ -138,19 +142,37 @@ class Notifier(Component):
             )
 
 
-async def _exchange(message: bytes, address: tuple[str, int]) -> int | None:
-    """Send a notice, and return the RCODE of the answer, or None if there is no answer."""
+def _source_address(secondary: tuple[str, int], listen: Iterable[str]) -> str:
+    """Choose an address on which the edge listens. Raises OSError if there is no route.
+
+    A secondary accepts a NOTIFY only from an address from which it transfers (RFC 1996 §3.10).
+    """
+    with _udp_socket(secondary) as sock:
+        sock.connect(secondary)
+        routed = ip_address(sock.getsockname()[0])
+    hosts = [ip_address(split_host_port(address)[0]) for address in listen]
+    hosts = [host for host in hosts if host.version == routed.version]
+    if any(host == routed or host.is_unspecified for host in hosts):
+        return str(routed)
+    usable = (host for host in hosts if host.is_loopback == routed.is_loopback)
+    return str(next(usable, routed))
+
+
+async def _exchange(message: bytes, source: str, secondary: tuple[str, int]) -> int:
+    """Send a notice, and return the RCODE of the answer. Raises OSError if there is none."""
     loop = asyncio.get_running_loop()
-    family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
-    with socket.socket(family, socket.SOCK_DGRAM) as sock:
+    with _udp_socket(secondary) as sock:
         sock.setblocking(False)
+        sock.bind((source, 0))
+        sock.connect(secondary)
         rcode = None
-        try:
-            async with asyncio.timeout(ANSWER_MAX_S):
-                sock.connect(address)
-                await loop.sock_sendall(sock, message)
-                while rcode is None:
-                    rcode = result(await loop.sock_recv(sock, 512), message)
-        except (OSError, TimeoutError):
-            return None
+        async with asyncio.timeout(ANSWER_MAX_S):
+            await loop.sock_sendall(sock, message)
+            while rcode is None:
+                rcode = result(await loop.sock_recv(sock, 512), message)
         return rcode
+
+
+def _udp_socket(peer: tuple[str, int]) -> socket.socket:
+    family = socket.AF_INET6 if ":" in peer[0] else socket.AF_INET
+    return socket.socket(family, socket.SOCK_DGRAM)

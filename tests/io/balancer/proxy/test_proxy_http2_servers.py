@@ -344,7 +344,9 @@ async def test_a_request_for_which_nginx_closes_the_connection_harms_no_other(
         f"server {{ {listens} location / {{ proxy_pass http://127.0.0.1:{application.port}; }} }}"
     )
     with nginx_at(tmp_path, config, "127.0.0.1", ports[0]):
-        running = await start(plan_of(pool(*ports, breaker=BreakerRule(max_open_5xx=1.0, failures=1))))
+        running = await start(
+            plan_of(pool(*ports, breaker=BreakerRule(max_open_5xx=1.0, failures=1)))
+        )
         others = [
             asyncio.create_task(talk(running.port, POST.replace(b"/", b"/abc", 1)))
             for _ in range(20)
@@ -566,7 +568,9 @@ async def test_a_deadline_of_the_client_is_no_failure_of_the_server(http2, backe
     async def cancel(call):
         call.refuse(ErrorCodes.CANCEL)  # as grpc-go does
 
-    running = await http2(pool(await backend(serving(cancel)), breaker=BreakerRule(max_open_5xx=1.0, failures=1)))
+    running = await http2(
+        pool(await backend(serving(cancel)), breaker=BreakerRule(max_open_5xx=1.0, failures=1))
+    )
     async with Http2Client(running.port) as client:
         assert (await client.get()).status == 502
     assert running.proxy.pools["web"].state.usable == 1

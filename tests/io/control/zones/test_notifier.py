@@ -24,7 +24,15 @@ KEYRING = {dns.name.from_text("k"): dns.tsig.Key("k", b"x" * 32, "hmac-sha256")}
 
 
 @pytest.mark.parametrize("key", [TsigKey("k", "hmac-sha256", b"x" * 32), None])
-async def test_a_notice_comes_again_until_it_is_answered(monkeypatch, caplog, key):
+@pytest.mark.parametrize(
+    ("listen", "source"),
+    [
+        (["0.0.0.0:53"], "127.0.0.1"),
+        (["127.0.0.2:53", "127.0.0.1:53"], "127.0.0.1"),
+        (["[::]:53", "192.0.2.53:53", "127.0.0.2:53"], "127.0.0.2"),
+    ],
+)
+async def test_a_notice_comes_again_until_it_is_answered(monkeypatch, caplog, key, listen, source):
     clock = SimpleNamespace(now=0.0)  # so a notice is repeated only if the test has not answered it
     monkeypatch.setattr(notifier, "time", SimpleNamespace(monotonic=lambda: clock.now))
     monkeypatch.setattr(notifier, "POLL_S", 0.01)
@@ -35,12 +43,14 @@ async def test_a_notice_comes_again_until_it_is_answered(monkeypatch, caplog, ke
         zone = make_zone("example.com", {"ns1.example.com": ("127.0.0.1",)})
         zone = dataclasses.replace(zone, secondaries=(Secondary(key, (sock.getsockname(),)),))
         publisher, scoreboard = SimpleNamespace(status=Status(), slots=[]), Scoreboard(1)
-        ours = Notifier(SimpleNamespace(scoreboard=scoreboard, **clock_fields()), publisher)
+        context = SimpleNamespace(scoreboard=scoreboard, dns_listen=listen, **clock_fields())
+        ours = Notifier(context, publisher)
         ours.configure(Plan("test", 1, {}, {}, {zone.origin: zone}))
         task = asyncio.create_task(ours.run())
 
         async def receive(rcode=None):
             wire, peer = await asyncio.to_thread(sock.recvfrom, 512)
+            assert peer[0] == source
             message = dns.message.from_wire(wire, keyring=KEYRING)
             assert (message.opcode(), message.had_tsig) == (dns.opcode.NOTIFY, key is not None)
             assert str(message.question[0]) == "example.com. IN SOA"
@@ -65,3 +75,4 @@ async def test_a_notice_comes_again_until_it_is_answered(monkeypatch, caplog, ke
         task.cancel()
     [line] = caplog.records
     assert line.getMessage().endswith("responds with REFUSED to a NOTIFY for example.com")
+    assert f"accept NOTIFY messages from {source}" in line.remedy
