@@ -32,7 +32,13 @@ from gslb.config.load import load
 from gslb.config.schema.config import Config
 from gslb.config.validate.notes import notes
 from gslb.control.comparison.answers import SampleAnswers, answers
-from gslb.control.comparison.comparison import NO_ALIAS, Comparison, compare, compare_plans
+from gslb.control.comparison.comparison import (
+    NEW_NAMESERVERS,
+    NO_ALIAS,
+    Comparison,
+    compare,
+    compare_plans,
+)
 from gslb.errors import ConfigError, ConfigProblem, GslbError
 from gslb.health.checks.tcp import TcpCheck
 from gslb.health.probing.prober import Prober
@@ -229,7 +235,7 @@ def _print_comparison(
 
 
 def _print_losses(changes: Comparison, unreachable: Mapping[str, str]) -> None:
-    """Print what is removed, and the regions whose addresses change."""
+    """Print what is removed, and the regions and name servers whose addresses change."""
     for region in changes.regions:
         console.print(f"[red]{escape(region)}[/]: {escape(changes.removal(region))}")
     for region, change in changes.addresses.items():
@@ -240,6 +246,8 @@ def _print_losses(changes: Comparison, unreachable: Mapping[str, str]) -> None:
                     f"[red]{escape(region)}[/]: not found at {address} from here: "
                     f"{escape(unreachable[address])}"
                 )
+    for zone, change in changes.nameservers.items():
+        console.print(f"[red]{escape(zone)}[/]: {NEW_NAMESERVERS}: {escape(str(change))}")
     for name, kinds in changes.lost.items():
         console.print(f"[red]{escape(name)}[/]: no longer answered for {', '.join(kinds)}")
     for name in changes.aliases:

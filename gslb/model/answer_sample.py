@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Annotated
 
 from gslb.model.keys import doc
@@ -31,3 +31,6 @@ class AnswersResponse:
     addresses: Annotated[
         Mapping[str, tuple[str, ...]], doc("by region or `service@region`, its addresses and URLs")
     ]
+    nameservers: Annotated[
+        Mapping[str, tuple[str, ...]], doc("by zone, the addresses or names of its name servers")
+    ] = field(default_factory=dict)

@@ -10,11 +10,13 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
+from ipaddress import ip_address
 from itertools import count, islice
 
-from gslb.edge.dns.wire import AAAA, A, decode_name
+from gslb.edge.dns.wire import AAAA, NS, A, decode_name, name_text
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zone_image import ZoneImage
+from gslb.edge.dns.zones import CompiledZone, Zones
 from gslb.model import (
     Client,
     ClientNetwork,
@@ -64,6 +66,7 @@ class SampleAnswers:
         hosts: The service of every known host name.
         addresses: By region or `service@region`, its addresses. A region's include its URLs.
         was: The former name of each renamed region.
+        nameservers: By zone, the addresses of its name servers, or else their names.
     """
 
     countries: tuple[str, ...]
@@ -74,6 +77,7 @@ class SampleAnswers:
     hosts: Mapping[str, str] = field(default_factory=dict)
     addresses: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     was: Mapping[str, str] = field(default_factory=dict)
+    nameservers: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
     def to_response(self) -> AnswersResponse:
         """Encode these answers for the admin API. Services that are steered alike share a group."""
@@ -88,6 +92,7 @@ class SampleAnswers:
             recent=self.recent,
             hosts=self.hosts,
             addresses=self.addresses,
+            nameservers=self.nameservers,
         )
 
     @classmethod
@@ -101,6 +106,7 @@ class SampleAnswers:
             recent=response.recent,
             hosts=response.hosts,
             addresses=response.addresses,
+            nameservers=response.nameservers,
         )
 
     def renamed(self, names: Mapping[str, str]) -> SampleAnswers:
@@ -137,6 +143,7 @@ def answers(
     recent: Recent,
     *,
     names: bool = True,
+    skipped_zones: AbstractSet[str] = frozenset(),
 ) -> SampleAnswers:
     """Calculate the answers of a Plan to a sample of clients.
 
@@ -147,6 +154,7 @@ def answers(
         services: The names of the services to evaluate.
         recent: The recent clients, which replace the even sample for their services.
         names: Whether to list the DNS names and their record types.
+        skipped_zones: The zones whose names are not listed.
     """
     units = even_sample(size)
     networks = locate(locator, units)
@@ -174,16 +182,30 @@ def answers(
         **{name: name for name, service in plan.services.items() if not service.home},
         **plan.aliases,
     }
+    zones = Zones(plan.zones.values(), ())
     return SampleAnswers(
         countries=_countries(networks),
         services=by_service,
-        names=_record_types_by_name(plan) if names else {},
+        names=_record_types_by_name(plan, zones, skipped_zones) if names else {},
         regions=frozenset(plan.regions),
         recent=recent_countries,
         hosts=hosts,
         addresses=_addresses(plan),
         was={new: old for old, new in plan.former.items()},
+        nameservers={
+            name_text(origin): _nameservers(zone, zones) for origin, zone in zones.by_origin.items()
+        },
     )
+
+
+def _nameservers(zone: CompiledZone, zones: Zones) -> tuple[str, ...]:
+    """Return the addresses of a zone's name servers, and the names of those for which we have none."""
+    servers: list[str] = []
+    for host in zone.configured_rdatas(zone.origin, NS):
+        home = zones.find(host) or zone
+        rdatas = home.configured_rdatas(host, A) + home.configured_rdatas(host, AAAA)
+        servers += [str(ip_address(rdata)) for rdata in rdatas] or [name_text(host)]
+    return tuple(dict.fromkeys(servers))
 
 
 def _addresses(plan: Plan) -> dict[str, tuple[str, ...]]:
@@ -275,11 +297,17 @@ def _with_placeholder_address(region: Region) -> Region:
     return replace(region, ipv4=("192.0.2.1",)) if region.names and not region.ipv4 else region
 
 
-def _record_types_by_name(plan: Plan) -> Names:
+def _record_types_by_name(plan: Plan, zones: Zones, skipped_zones: AbstractSet[str]) -> Names:
     """Return the record types that a Plan answers for each name in its zones and services."""
     names: dict[bytes, AbstractSet[int]] = {}
     for zone in plan.zones.values():
-        names.update(ZoneImage(zone.image.data).types())
+        if zone.origin in skipped_zones:
+            continue
+        compiled = zones.by_origin[wire_name(zone.origin)]
+        for name, kinds in ZoneImage(zone.image.data).types():
+            if compiled.has_cuts and zones.find(name) is not compiled:
+                continue  # a child zone answers for this name
+            names[name] = kinds
 
     for service in plan.services.values():
         types = set()

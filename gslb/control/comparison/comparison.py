@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 from gslb.control.comparison.answers import (
     Names,
@@ -29,6 +29,7 @@ HOST_NAME = 0
 IPV4 = 4
 IPV6 = 6
 NO_REGION = "nowhere"
+NEW_NAMESERVERS = "its name servers change"
 NO_ALIAS = (
     "no service has it in its `aliases` any more, so regions can't match its requests to a service"
 )
@@ -65,11 +66,11 @@ class Move:
 
 @dataclass(frozen=True, slots=True)
 class NewAddresses:
-    """The addresses that a region loses, and those that it gains.
+    """The addresses that a region or the name servers of a zone lose, and those that they gain.
 
     Attributes:
         replaced: Whether all clients of one address family get new addresses. A mistake in these
-            would make the region unreachable.
+            would make the region or the zone unreachable.
     """
 
     lost: tuple[str, ...]
@@ -97,6 +98,7 @@ class Comparison:
         aliases: The public names that no longer belong to any service.
         addresses: The regions whose addresses change.
         renamed: By removed region, a new region that has its addresses.
+        nameservers: The zones whose name servers change.
     """
 
     moves: Mapping[str, tuple[Move, ...]]
@@ -106,9 +108,17 @@ class Comparison:
     aliases: tuple[str, ...] = ()
     addresses: Mapping[str, NewAddresses] = field(default_factory=dict)
     renamed: Mapping[str, str] = field(default_factory=dict)
+    nameservers: Mapping[str, NewAddresses] = field(default_factory=dict)
 
     def __bool__(self) -> bool:
-        return bool(self.moves or self.lost or self.regions or self.aliases or self.addresses)
+        return bool(
+            self.moves
+            or self.lost
+            or self.regions
+            or self.aliases
+            or self.addresses
+            or self.nameservers
+        )
 
     def removal(self, region: str) -> str:
         """Describe what the removal of a region means for its users."""
@@ -126,6 +136,8 @@ class Comparison:
             yield f"{region}: {self.removal(region)}"
         for region, change in self.addresses.items():
             yield f"{region}: {change}"
+        for zone, change in self.nameservers.items():
+            yield f"{zone}: {NEW_NAMESERVERS}: {change}"
         for name, types in self.lost.items():
             yield f"{name}: no longer answered for {', '.join(types)}"
         for name in self.aliases:
@@ -144,6 +156,9 @@ class Comparison:
         for region, change in self.addresses.items():
             if change.replaced:
                 yield region, str(change)
+        for zone, change in self.nameservers.items():
+            if change.replaced:
+                yield zone, f"{NEW_NAMESERVERS}: {change}"
         for name, types in self.lost.items():
             yield name, f"no longer answered for {', '.join(types)}"
         for name in self.aliases:
@@ -181,21 +196,19 @@ def compare_plans(
     names_differ = _names_key(old) != _names_key(new)
 
     # Only a zone whose records have changed can lose names, so skip the others.
+    unchanged = set()
     if old.zones.keys() == new.zones.keys():
         unchanged = {
             name for name, zone in new.zones.items() if zone.image == old.zones[name].image
         }
-        old = _without_zones(old, unchanged)
-        new = _without_zones(new, unchanged)
 
-    before = answers(old, old_locator, size, changed, recent, names=names_differ)
-    after = answers(new, new_locator, size, changed, recent, names=names_differ)
+    before = answers(
+        old, old_locator, size, changed, recent, names=names_differ, skipped_zones=unchanged
+    )
+    after = answers(
+        new, new_locator, size, changed, recent, names=names_differ, skipped_zones=unchanged
+    )
     return compare(before, after)
-
-
-def _without_zones(plan: Plan, names: AbstractSet[str]) -> Plan:
-    zones = {name: zone for name, zone in plan.zones.items() if name not in names}
-    return replace(plan, zones=zones)
 
 
 def _names_key(plan: Plan) -> object:
@@ -231,6 +244,7 @@ def compare(old: SampleAnswers, new: SampleAnswers) -> Comparison:
         recent={service: len(networks) for service, networks in old.recent.items()},
         aliases=tuple(removed_aliases),
         addresses=dict(_new_addresses(_all_addresses(old, new), _all_addresses(new, old))),
+        nameservers=dict(_new_addresses(old.nameservers, new.nameservers)),
         renamed={
             removed: added
             for removed in removed_regions
@@ -293,7 +307,7 @@ def _all_addresses(sample: SampleAnswers, other: SampleAnswers) -> Mapping[str, 
 def _new_addresses(
     old: Mapping[str, tuple[str, ...]], new: Mapping[str, tuple[str, ...]]
 ) -> Iterator[tuple[str, NewAddresses]]:
-    """Yield the name and the change of each region or `service@region` with other addresses."""
+    """Yield the name and the change of each entry whose addresses differ."""
     for name in sorted(old.keys() & new.keys()):
         lost = tuple(address for address in old[name] if address not in new[name])
         gained = tuple(address for address in new[name] if address not in old[name])

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from gslb.common.json_documents import from_json, to_json
+from gslb.config.compile.plan import compile_plan
 from gslb.control.comparison.answers import SampleAnswers, answers
 from gslb.control.comparison.comparison import Comparison, Move, compare, compare_plans
 from gslb.edge.dns.zone_image import pack
@@ -16,6 +17,7 @@ from gslb.steering.policies.cidr import Cidr
 from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.limit import Limit
 from gslb.steering.policies.weighted import Weighted
+from tests.support.config_files import CLUSTER, loaded
 
 EU = Region("eu", Location(53.3, -6.3), ("192.0.2.1",), ("2001:db8::1",), "http://eu.example:80")
 US = Region("us", Location(39.0, -77.5), ("192.0.2.2",), (), "http://us.example:80")
@@ -240,3 +242,36 @@ def test_new_addresses_of_one_service_need_confirmation():
         assert [*difference.addresses] == [f"{WWW}@eu"]
         assert difference.addresses[f"{WWW}@eu"].lost[:1] == expected
         assert f"{WWW}@eu" in accepted(difference)
+
+
+NESTED_ZONES = """\
+  sub.example.org: {nameservers: {ns.example.org.: []}, records: [{name: "@", type: TXT, data: a}]}
+  example.org:
+    nameservers: {ns1: [192.0.2.61], ns2: [192.0.2.62]}
+    records: [{name: ns, type: A, data: 192.0.2.70}]
+  example.net: {nameservers: {ns.provider.example.: []}}
+"""
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "to_accept"),
+    [
+        ("192.0.2.6", "203.0.113.", ["example.org"]),
+        ("192.0.2.61", "203.0.113.1", []),
+        ("192.0.2.70", "203.0.113.1", ["sub.example.org"]),
+        ("provider", "typo", ["example.net"]),
+        ('"@"', "moved", ["sub.example.org"]),  # the delegation must not hide this loss
+    ],
+)
+def test_changes_of_name_servers_and_child_zones(tmp_path, before, after, to_accept):
+    plans = []
+    for zones in (NESTED_ZONES, NESTED_ZONES.replace(before, after)):
+        files = {"gslb.yaml": CLUSTER.replace("services:\n", f"{zones}services:\n")}
+        plans.append(compile_plan(loaded(tmp_path, files), generation=1, region=None, geo=None))
+    difference = changes(*plans)
+    assert difference
+    assert len(list(difference.texts())) == 1
+    assert accepted(difference) == to_accept
+
+    old, new = (answers(one, Locator(None, one.services), 1, (), {}) for one in plans)
+    assert compare(over_the_wire(old), new) == difference
