@@ -23,6 +23,7 @@ from gslb.config.files.zone_cache import ZoneCache
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import MAIN_FILE, Config
 from gslb.config.schema.region import RegionFile
+from gslb.config.validate.child_zones import check_ds_records
 from gslb.config.validate.client_certificates import check_client_certificates
 from gslb.config.validate.config import check_all
 from gslb.config.validate.hosts import check_hosts
@@ -130,6 +131,8 @@ def load(
         check_hosts(main, regions)
         check_client_certificates(regions)
         check_reachability(main, regions, keys)
+        if config is not None:
+            check_ds_records(main.document, config)
     documents = [main.document, *(source.document for source in regions)]
     problems = [problem for document in documents for problem in document.problems]
     if problems or config is None:

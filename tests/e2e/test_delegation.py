@@ -20,7 +20,7 @@ from click.testing import CliRunner, Result
 
 from gslb.cli.main import cli
 from tests.support.network import Network, inside
-from tests.support.reference_dns import nsd, unbound
+from tests.support.reference_dns import knot, nsd, unbound
 from tests.support.sandbox import ROOT, until
 from tests.support.small_geo import small_geo
 
@@ -378,3 +378,16 @@ def test_the_chain_of_trust_while_a_signed_zone_moves(delegated):
     expect()
     assert "SERVFAIL" not in compare()
     delegated.network.stop("operator")
+
+
+@pytest.mark.needs("knotd")
+def test_a_server_with_both_zones_must_also_have_the_delegation(delegated):
+    child = f"{ZONE}. 3600 IN SOA ns1 hostmaster 1 3600 600 86400 60\n{delegated.records}"
+    zones = {"example.com": PARENT, ZONE: child}
+    delegated.start("faulty", *knot(delegated.folder / "both", ADDRESSES["faulty"], 53, zones))
+    assert delegated.found("--parent", ADDRESSES["faulty"]) == {"not_delegated"}
+
+    parent = "zones:\n  example.com: {nameservers: {ns: [203.0.113.53]}}\n"
+    delegated.configure("nested", CLUSTER.replace("zones:\n", parent))
+    delegated.edge("faulty", "nested")
+    assert delegated.found("--parent", ADDRESSES["faulty"]) == set()

@@ -11,6 +11,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from tests.simulation.bundles import apply_command, use_bundles
+from tests.simulation.cluster import address
 from tests.simulation.signed_zone import (
     DAY_S,
     HOUR_S,
@@ -280,3 +281,45 @@ def test_a_signed_domain_moves_here(new_cluster):
     assert 24 < zone.take(*FINISH, every_s=10 * HOUR_S) < 31
     assert zone.records("CDS") == [ours["ds"]]
     assert len(zone.records("DNSKEY")) == 1
+
+
+def test_a_rollover_of_a_child_waits_for_the_ds_record_in_our_own_parent_zone(new_cluster):
+    cluster = small(new_cluster)
+    zone = SignedZone(cluster)
+    child = f"sub.{ZONE}"
+    file = cluster.file("gslb.yaml")
+    file.add(f"zones/{child}", {"nameservers": {"ns": [address("edge-1")]}, "dnssec": True})
+    file.update("probe", resolvers=[address("edge-1")])
+
+    def run(*command):
+        return cluster.gslb("dnssec", *command, child, "--config", str(zone.keys.parent))
+
+    def take(*command):
+        zone.pass_time(60)
+        zone.pass_time(2 * HOUR_S)
+        result = run(*command)
+        assert result.exit_code == 0, result.output
+        zone.copy_keys()
+
+    def current_ds():
+        return json.loads(run("ds", "--json").stdout)["ds"]
+
+    def reload_with(ds):
+        text = {"name": "text", "type": "TXT", "data": "text"}
+        zone.configure(records=[text, {"name": "sub", "type": "DS", "data": ds}])
+        cluster.deploy()
+        return cluster.gslb("reload")
+
+    run("init")
+    zone.start_signed()
+    take("ds")
+    old_ds = current_ds()
+    assert reload_with(old_ds).exit_code == 0
+    take("rollover")
+    take(*SWITCH)
+    zone.pass_time(DAY_S)
+    assert "and for no other: waiting for" in run(*FINISH).output
+    assert reload_with(current_ds()).exit_code == 0
+    take(*FINISH)
+    assert f"matches a key of {child}" in reload_with(old_ds).output
+    assert not cluster.notified("dnssec_ds")

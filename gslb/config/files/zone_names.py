@@ -30,6 +30,11 @@ def zone_of(name: str, origins: Container[str]) -> str | None:
     return name
 
 
+def parent_of(zone: str, origins: Container[str]) -> str | None:
+    """Return the closest of ``origins`` above a zone, if any."""
+    return zone_of(zone.partition(".")[2], origins)
+
+
 def by_zone(names: Iterable[str], origins: Collection[str]) -> dict[str, list[str]]:
     """Group names by the longest of ``origins`` that contains them."""
     groups: dict[str, list[str]] = {origin: [] for origin in origins}

@@ -13,6 +13,7 @@ from gslb.config.files.zone_names import absolute, by_zone, zone_of
 from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import suggest
 from gslb.config.schema.services import UpdateKeySection
+from gslb.config.validate.child_zones import missing_ds_notes
 from gslb.config.validate.region_notes import region_notes
 from gslb.config.validate.urls import forwarding_notes, frontdoor_timeout_notes, has_front_door
 from gslb.edge.dns.records import tokens
@@ -60,6 +61,7 @@ def notes(config: Config) -> list[str]:
     result = [
         *config.zone_notes,
         *_note_unused_dnssec_keys(config),
+        *missing_ds_notes(config),
         *_note_distant_locations(config),
         *_note_unknown_countries(config),
         *_note_discarded_rankings(config),

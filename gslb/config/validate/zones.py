@@ -17,7 +17,15 @@ from gslb.config.files.texts import ConfigTexts
 from gslb.config.files.yaml_reader import Document
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.config.files.zone_files import ZoneFiles
-from gslb.config.files.zone_names import absolute, by_zone, inline, inside, nameservers, zone_of
+from gslb.config.files.zone_names import (
+    absolute,
+    by_zone,
+    inline,
+    inside,
+    nameservers,
+    parent_of,
+    zone_of,
+)
 from gslb.config.schema.cluster import ClusterFile, ZoneSection
 from gslb.config.schema.plugins import KeyPath, suggest
 from gslb.edge.dns.master_file import MasterFileReader
@@ -89,15 +97,15 @@ def check_zones(
 
 
 def _children_to_delegate(zones: Mapping[str, ZoneSection]) -> dict[str, dict[str, ZoneSection]]:
-    """Return, for each zone with secondaries, our zones directly below it.
+    """Return, for each zone, our zones directly below it.
 
-    An edge answers for these itself. A secondary doesn't have them, and would answer NXDOMAIN
-    without a delegation.
+    An edge answers for these itself. But without a delegation, the parent zone would deny that they
+    exist: in its NSEC records, in the answer to a DS query, and at its secondaries.
     """
     children: dict[str, dict[str, ZoneSection]] = {}
     for origin, zone in sorted(zones.items()):
-        parent = zone_of(origin.partition(".")[2], zones)
-        if parent is not None and zones[parent].secondaries:
+        parent = parent_of(origin, zones)
+        if parent is not None:
             children.setdefault(parent, {})[origin] = zone
     return children
 

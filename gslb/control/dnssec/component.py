@@ -18,6 +18,7 @@ from gslb.common.resolver.client import NoReply, system_resolvers
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.zone_names import nameservers
 from gslb.config.schema.config import MAIN_FILE, Config
+from gslb.config.validate.child_zones import ds_error
 from gslb.control.dnssec import rings
 from gslb.control.dnssec.models import (
     KEY_RINGS,
@@ -104,6 +105,11 @@ class DnssecKeys(Component):
             elif zone in self._file_errors:
                 raise self._unsigning_error(zone)
             else:
+                ring = None
+            # A rollback may bring back the DS record of a key that has since been removed.
+            if error := ds_error(config, zone, ring):
+                raise self._config_error(*error)
+            if ring is None:
                 continue
             if section.dnssec:
                 is_established = saved is not None and saved.is_established
@@ -113,12 +119,15 @@ class DnssecKeys(Component):
         return keys
 
     def _unsigning_error(self, zone: str) -> ConfigError:
-        file = str(self._context.config_directory / MAIN_FILE)
         message = f"{zone} would become unsigned, but resolvers may have a DS record for it"
         remedy = (
             f"keep `dnssec: true` until `gslb dnssec unsign {zone}` has finished, "
             "and you have copied the key directory to this edge"
         )
+        return self._config_error(message, remedy)
+
+    def _config_error(self, message: str, remedy: str) -> ConfigError:
+        file = str(self._context.config_directory / MAIN_FILE)
         return ConfigError([ConfigProblem(file, 0, "", message, remedy)])
 
     def _read_files(self) -> None:

@@ -119,11 +119,14 @@ class ZoneBuilder:
         """Add the NS records and the glue of a child zone, unless it is already delegated.
 
         Raises:
-            RecordConflict: They conflict with a CNAME or an ALIAS.
+            RecordConflict: They conflict with a CNAME, a DNAME or an ALIAS.
         """
         for name in suffixes(wire_name(child)):
             sets = self._names.get(name, {})
-            if (NS in sets and name != self._origin) or DNAME in sets:
+            if DNAME in sets:
+                message = f"the zone {child} can't be delegated: {name_text(name)} has a DNAME"
+                raise RecordConflict(message, "remove the record, or that zone")
+            if NS in sets and name != self._origin:
                 return
         for record in _name_server_records(child, nameservers, ttl_s):
             try:

@@ -349,6 +349,7 @@ class Zones:
             owner: target
             for zone in self.by_origin.values()
             for owner, target in zone.aliases.items()
+            if self.find(owner) is zone  # a child zone hides the records of its parent
         }
         self.external_targets: dict[bytes, str] = {}
         self.alias_services: dict[bytes, Service] = {}

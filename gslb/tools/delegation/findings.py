@@ -64,6 +64,8 @@ class Answers:
         glue: The addresses that came with them, by host.
         serial: The SOA serial; 0 if it is unknown.
         ds: The data of the DS records that a parent's server has.
+        denies_zone: Whether the DS query got NXDOMAIN. If a parent's server also serves the zone,
+            only this shows that the delegation is missing.
         cnames: The records of `Delegation.unlisted` that a parent's server has.
     """
 
@@ -76,6 +78,7 @@ class Answers:
     glue: Mapping[str, frozenset[str]] = field(default_factory=dict)
     serial: int = 0
     ds: frozenset[bytes] = frozenset()
+    denies_zone: bool = False
     cnames: tuple[Record, ...] = ()
 
 
@@ -206,7 +209,7 @@ def _parent_problems(expected: Delegation, answers: Answers) -> Iterator[Finding
         )
         return
 
-    if not answers.nameservers:
+    if not answers.nameservers or answers.denies_zone:
         remedy = f"add the output of `gslb delegation {zone}` to {expected.managed_at}"
         yield Finding("not_delegated", f"the parent zone has no NS records for {zone}", remedy)
         return

@@ -274,6 +274,7 @@ async def query_zone(
         ds=frozenset(
             ds.to_digestable() for reply in others for ds in record_set(reply, origin, "DS") or ()
         ),
+        denies_zone=any(reply.rcode() == dns.rcode.NXDOMAIN for reply in others),
     )
 
 

@@ -21,6 +21,7 @@ from gslb.model.public_keys import FOREIGN_KEYS_MAX
 from gslb.tools import installation
 
 ZONE = "example.com"
+CHILD = "sub.example.com"
 CONFIG = """
 cluster: test
 edge: {admin: {listen: "127.0.0.1:1"}}
@@ -161,3 +162,29 @@ def test_keys_are_installed_with_a_host_but_are_not_in_a_bundle(keys, tmp_path_f
     keys.symlink_to(keys.rename(tmp_path_factory.mktemp("elsewhere")))
     with pytest.raises(GslbError, match="not a regular file"):
         installation.read_folder(keys.parent)
+
+
+def add_child(keys, *, ds="", dnssec="true"):
+    records = f"{{name: sub, type: DS, data: {ds}}}" if ds else ""
+    parent = CONFIG.replace("dnssec: true", f"dnssec: true, records: [{records}]")
+    child = f"  {CHILD}: {{nameservers: {{ns1: [192.0.2.53]}}, dnssec: {dnssec}}}\n"
+    keys.with_name("gslb.yaml").write_text(parent + child)
+
+
+def test_check_compares_the_ds_record_of_a_child_zone_with_its_keys(keys):
+    add_child(keys)
+    gslb("dnssec", "init", ZONE)
+    gslb("dnssec", "init", CHILD)
+    assert f"no resolver validates {CHILD}" in gslb("check")
+
+    ds = json.loads(gslb("dnssec", "ds", CHILD, "--force", "--json"))["ds"]
+    add_child(keys, ds=ds)
+    for step in ("start", "switch", "finish"):
+        assert "no resolver validates" not in gslb("check")
+        gslb("dnssec", "rollover", CHILD, "--step", step, "--force")
+    assert f"matches a key of {CHILD}" in gslb("check", "--without-secrets", exit_code=2)
+
+    add_child(keys, ds=ds, dnssec="false")
+    assert f"{CHILD}, which isn't signed" in gslb("check", exit_code=2)
+    add_child(keys, ds="malformed")
+    assert "write it as in a zone file" in gslb("check", exit_code=2)

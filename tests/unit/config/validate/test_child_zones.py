@@ -1,13 +1,14 @@
-"""A zone with secondaries delegates our own zones below it: the secondaries don't have these."""
+"""A zone delegates our own zones below it. tests/unit/cli/test_dnssec.py has their DS records."""
 
 import dns.message
+import pytest
 
 from gslb.config.compile.plan import compile_plan
 from gslb.edge.dns.answers import resolve
 from gslb.edge.dns.transfers.damper import TransferInputs
 from gslb.edge.dns.transfers.secondary_views import SecondaryViews
 from gslb.edge.dns.transfers.zone_transfer import ZoneTransfer
-from gslb.edge.dns.wire import CLASS_IN, A, parse_query
+from gslb.edge.dns.wire import CLASS_IN, DS, NOERROR, A, parse_query
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zones import Zones
 from gslb.model import Status, World
@@ -67,6 +68,20 @@ def test_a_delegation_that_the_operator_wrote_stays_as_it_is(tmp_path):
     assert transferred(plan_of(tmp_path, CHILD, "{name: sub, type: NS, data: ns}")) == {"sub NS ns"}
 
 
-def test_a_cname_in_the_place_of_the_delegation_is_refused(tmp_path):
-    (problem,) = problems(tmp_path, files(CHILD, "{name: sub, type: CNAME, data: ns}"))
+def test_a_parent_without_secondaries_does_not_deny_its_child(tmp_path):
+    plan = plan_of(tmp_path, CHILD + GRANDCHILD)
+    reply = resolve(Zones(plan.zones.values(), ()), wire_name("deep.sub.example.org"), DS, CLASS_IN)
+    assert reply.rcode == NOERROR
+
+
+@pytest.mark.parametrize("kind", ["CNAME", "DNAME"])
+def test_a_redirection_in_the_place_of_the_delegation_is_refused(tmp_path, kind):
+    (problem,) = problems(tmp_path, files(CHILD, f"{{name: sub, type: {kind}, data: ns}}"))
     assert "can't be delegated" in problem.message and "sub.example.org" in problem.message
+
+
+def test_an_alias_that_is_left_in_the_parent_does_not_replace_that_of_the_child(tmp_path):
+    child = CHILD + "    records: [{name: a, type: ALIAS, data: new.example.net.}]\n"
+    plan = plan_of(tmp_path, child, "{name: a.sub, type: ALIAS, data: old.example.net.}")
+    for zones in (plan.zones.values(), reversed(plan.zones.values())):
+        assert set(Zones(zones, ()).external_targets.values()) == {"new.example.net"}
