@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from gslb.common.json_documents import dumps
-from gslb.config.files.key_directory import RING_BYTES_MAX, KeyDirectory
+from gslb.config.files.key_directory import RING_BYTES_MAX, KeyDirectory, key_error
 from gslb.config.load import read_text
 from gslb.errors import GslbError
 from gslb.model.public_keys import ALGORITHM, FOREIGN_KEYS_MAX, KeyRing, PublicKey, Stage
@@ -73,6 +73,9 @@ def update_foreign_keys(
 
 def enter_stage(directory: KeyDirectory, ring: KeyRing, stage: Stage) -> KeyRing:
     """Take a step, which may create a key or delete one."""
+    # Unsigning is the way out for a zone whose key is lost.
+    if stage not in {"removing", "released"}:
+        _require_private_keys(directory, ring)
     if stage == "published":
         keys = (*ring.keys, _create_key(directory, ring.zone, ring.keys))
     elif stage == "switched":
@@ -83,6 +86,15 @@ def enter_stage(directory: KeyDirectory, ring: KeyRing, stage: Stage) -> KeyRing
     for key in set(ring.keys) - set(keys):
         directory.private_path(ring.zone, key).unlink(missing_ok=True)
     return changed
+
+
+def _require_private_keys(directory: KeyDirectory, ring: KeyRing) -> None:
+    """Refuse an incomplete directory, because the operator is about to copy it to the edges."""
+    for key in ring.keys:
+        path = directory.private_path(ring.zone, key)
+        if not path.exists():
+            remedy = "Git doesn't have it: copy it from an edge, or from your backup"
+            raise key_error(path, "this private key is missing", remedy)
 
 
 def read_foreign_keys(path: Path, zone: str) -> tuple[PublicKey, ...]:

@@ -188,3 +188,23 @@ def test_check_compares_the_ds_record_of_a_child_zone_with_its_keys(keys):
     assert f"{CHILD}, which isn't signed" in gslb("check", exit_code=2)
     add_child(keys, ds="malformed")
     assert "write it as in a zone file" in gslb("check", exit_code=2)
+
+
+@pytest.mark.parametrize("steps", [["start"], ["start", "switch"], ["start", "switch", "finish"]])
+def test_a_rollover_changes_nothing_without_the_active_private_key(keys, steps):
+    gslb("dnssec", "init", ZONE)
+    for step in steps[:-1]:
+        gslb("dnssec", "rollover", ZONE, "--step", step, "--force")
+    directory = KeyDirectory(keys)
+    directory.private_path(ZONE, directory.read(ZONE).active_key).unlink()
+    before = {file: file.read_bytes() for file in keys.iterdir()}
+    output = gslb("dnssec", "rollover", ZONE, "--step", steps[-1], "--force", exit_code=2)
+    assert "this private key is missing" in output
+    assert {file: file.read_bytes() for file in keys.iterdir()} == before
+
+
+def test_a_zone_whose_key_is_lost_can_be_unsigned(keys):
+    gslb("dnssec", "init", ZONE)
+    next(keys.glob("*.key")).unlink()
+    gslb("dnssec", "unsign", ZONE)
+    assert "`released`" in gslb("dnssec", "unsign", ZONE, "--step=finish", "--force")
