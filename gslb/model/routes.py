@@ -125,10 +125,12 @@ class Split:
         weights: The name and the weight of each pool. Every weight is above 0.
         key: The part of a request that is hashed, so that equal values go to the same pool. If it
             is empty, only the weights decide.
+        unweighted: The pools of weight 0. They may have sessions in other regions.
     """
 
     weights: tuple[tuple[str, int], ...]
     key: str = ""
+    unweighted: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

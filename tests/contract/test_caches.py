@@ -38,6 +38,13 @@ CONFIGURED = {
     "gslb.http.cookies._set",
     "gslb.http.request._field",
     "gslb.steering.hashing.name64",
+    "gslb.steering.cables.model_text",
+    "gslb.steering.cables._cable_map",
+    "gslb.steering.cables._exits",  # or from the GeoIP database
+    "gslb.steering.cables._shortest_paths",
+    "gslb.steering.geo.cities._cities",
+    "gslb.steering.geo.cities._cities_by_name",
+    "gslb.steering.geo.cities.country_of",
     "gslb.steering.engine.addresses_of_family",
     "gslb.steering.geo.named_networks._build_table",
     "gslb.steering.geo.centroids._rows",

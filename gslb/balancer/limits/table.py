@@ -111,7 +111,7 @@ class CounterTable:
             if self._expires_at[slot] <= now:
                 return slot
         self.evictions += 1
-        owners = self._owners[first : first + WAYS].tolist()
+        owners = list(self._owners[first : first + WAYS])
         return min(slots, key=lambda slot: (-owners.count(self._owners[slot]), self._used_at[slot]))
 
 

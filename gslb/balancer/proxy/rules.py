@@ -466,10 +466,8 @@ class Rules:
                 return refused
 
         # The limits of the pool come last, because a split among the actions chooses the pool.
-        if entry.pool_limits:
-            return _apply_limits(
-                entry.pool_limits[routed.pool.state.pool.name], request, routed, trusted
-            )
+        if routed.pool.name in entry.pool_limits:
+            return _apply_limits(entry.pool_limits[routed.pool.name], request, routed, trusted)
         return None
 
     def _apply_actions(
@@ -490,30 +488,42 @@ class Rules:
             routed.pool = self._choose_split_pool(actions.split, request)
         return None
 
-    def _choose_split_pool(self, split: TrafficSplitter, request: Request) -> ProxyPool:
+    def _choose_split_pool(
+        self, split: TrafficSplitter, request: Request, *, may_forward: bool = True
+    ) -> ProxyPool:
         """Return the pool of the request's session, or else the split's first usable choice."""
-        name = self._pool_of_session(split.pools, request)
+        name = self._pool_of_session(split, request, may_forward=may_forward)
         if name is not None:
             return self.pools[name]
 
         pools = [self.pools[name] for name in split.order(request)]
-        return next((pool for pool in pools if pool.state.usable), pools[0])
+        usable = [pool for pool in pools if pool.state.usable] or pools
+        # Don't wait for the health checks of a pool whose servers all refuse connections.
+        reachable = (pool for pool in usable if len(pool.state.suspects) < pool.state.usable)
+        return next(reachable, usable[0])
 
-    def _pool_of_session(self, names: Sequence[str], request: Request) -> str | None:
-        """Return the usable one of these pools in which the request has a cookie session.
+    def _pool_of_session(
+        self, split: TrafficSplitter, request: Request, *, may_forward: bool = True
+    ) -> str | None:
+        """Return the pool of a split in which the request has a cookie session that can go on.
 
         A client that had to leave a pool still has its cookie, so the newest cookie wins. One that
-        another route may have set says nothing about the split, and counts as the oldest.
+        another route may have set says less about the split, and comes last.
         """
-        issued: dict[str, int] = {}
-        for name in names:
+        ranks: dict[str, tuple[bool, int]] = {}
+        for name in (*split.pools, *split.unweighted):
             pool = self.pools[name]
-            if pool.stickiness is None or not pool.state.usable:
+            if pool.stickiness is None:
                 continue
             session = pool.stickiness.read(request, self._runtime.wall_s)
-            if session is not None:
-                issued[name] = 0 if name in self._pools_with_own_route else session.issued
-        return max(issued, key=issued.__getitem__, default=None)
+            if session is None:
+                continue
+
+            # Another region has its own weights and servers.
+            is_away = pool.stickiness.forwards and session.region != self._runtime.balancer.region
+            if (is_away and may_forward) or (name in split.pools and pool.state.usable):
+                ranks[name] = (name not in self._pools_with_own_route, session.issued)
+        return max(ranks, key=ranks.__getitem__, default=None)
 
     def pick_by_session(self, routed: RoutedRequest, now: float, guest: str = "") -> None:
         """Set `routed.server` to the server of its session. The algorithm picks for a new session.
@@ -527,6 +537,11 @@ class Rules:
             guest: MOVES or STAYS to serve a session of another region here. See
                 `CookieStickiness.find`.
         """
+        split = routed.actions.split if guest and routed.actions is not None else None
+        # A reload may have removed a pool while the request was in another region.
+        if split is not None and self.pools.keys() >= {*split.pools, *split.unweighted}:
+            routed.pool = self._choose_split_pool(split, routed.received, may_forward=False)
+
         pool = routed.pool
         stickiness = pool.stickiness
 
@@ -613,7 +628,8 @@ class Rules:
 
         # In a split, only the session that would serve the request counts.
         names = route_entry.route.pools
-        if current := self._pool_of_session(names, request):
+        split = route_entry.actions.split if route_entry.actions is not None else None
+        if split is not None and (current := self._pool_of_session(split, request)):
             names = (current,)
 
         for name in names:

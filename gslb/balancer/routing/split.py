@@ -34,10 +34,11 @@ def rendezvous(key: bytes, weights: Sequence[tuple[str, int]]) -> list[str]:
 class TrafficSplitter:
     """Chooses among the pools of one route by their weights. Each worker has its own."""
 
-    __slots__ = ("_credits", "_key", "_total_weight", "_weights", "pools")
+    __slots__ = ("_credits", "_key", "_total_weight", "_weights", "pools", "unweighted")
 
     def __init__(self, split: Split) -> None:
         self.pools = tuple(name for name, _ in split.weights)
+        self.unweighted = split.unweighted
         self._weights = split.weights
         self._total_weight = sum(weight for _, weight in self._weights)
         self._credits = dict.fromkeys(self.pools, 0)

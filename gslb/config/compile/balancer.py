@@ -138,10 +138,11 @@ def _matching_services(host: str, services: Mapping[str, Service]) -> list[Servi
 
 
 def _compile_action(route: RouteSection) -> Split | Redirect | Respond | None:
-    """Return a route's action, unless it uses a single pool. Pools of weight 0 are omitted."""
+    """Return a route's action, unless it uses a single pool."""
     if route.pools is not None:
         weights = tuple((name, weight) for name, weight in route.pools.items() if weight)
-        return Split(weights, "" if route.by == "request" else route.by)
+        unweighted = tuple(name for name, weight in route.pools.items() if not weight)
+        return Split(weights, "" if route.by == "request" else route.by, unweighted)
     if route.redirect is not None:
         return route.redirect.rule()
     return None if route.respond is None else route.respond.rule()

@@ -27,10 +27,13 @@ async def plan(backend):
             name: replace(pool_of([server], name), sticky=Sticky(by=by, name=f"gslb-{name}"))
             for name, server in servers.items()
         }
-        split = Route(action=Split(tuple(weights.items()), key))
+        split = Route(
+            action=Split(tuple(weights.items()), key, tuple(pools.keys() - weights.keys()))
+        )
         base = region_plan(region, [], dict(ports))
         return replace(base, balancer=replace(base.balancer, pools=pools, routes=(*routes, split)))
 
+    build.servers = servers
     return build
 
 
@@ -92,3 +95,23 @@ async def test_another_region_forwards_a_user_to_the_same_pool(start, plan):
     other = await start(plan(web=9, canary=1, region="us-east", ports=ports), status())
     assert await visit(other, jar_with(canary=60)) == "canary"
     assert other.count("gslb_remote_session_requests_total", result="forwarded") == 1
+
+
+@pytest.mark.parametrize("weights", [{"web": 1}, {"web": 9, "canary": 1}])
+@pytest.mark.parametrize(("home_state", "pool"), [(State.UP, "canary"), (State.DOWN, "web")])
+async def test_a_region_that_lacks_the_pool_forwards_the_user_if_it_can(
+    start, plan, weights, home_state, pool
+):
+    home = await start(plan(web=9, canary=1), status())
+    servers = {"canary/canary-1": State.DOWN} if "canary" in weights else {}
+    other = await start(
+        plan(region="us-east", ports={"eu-west": home.port}, **weights),
+        status(home_state, servers=servers),
+    )
+    assert await visit(other, jar_with(canary=60)) == pool
+
+
+async def test_new_users_avoid_a_pool_whose_servers_refuse_connections(start, plan):
+    node = await start(plan(web=1, canary=1))
+    await plan.servers["canary"].stop()
+    assert [await visit(node, SimpleCookie()) for _ in range(10)].count("web") == 9
