@@ -178,10 +178,12 @@ class Promises:
         else:
             # All ports lead to the listener, but curl opens a connection for each.
             urls = f"{origin}:[1-{count}]{path}"
+        # curl 7.88 drops an HTTP/2 response that comes before the end of its upload, also from nginx.
+        is_refused_early = listener.get("http2") and path in {"/login/", "/internal/", "/staff/"}
         command = [
             *curl_command(self._site),
             *options_for(listener),
-            *REQUESTS[self._chosen["request"]],
+            *REQUESTS["GET" if is_refused_early else self._chosen["request"]],
             *("-o", "/dev/null", "-w", "%{http_code},%header{x-server}\n"),
             *options,
         ]

@@ -473,6 +473,21 @@ def test_files_stay_in_use_until_each_name_has_its_certificate(new_cluster, tmp_
     cluster.until(lambda: cluster.resolve(OTHER) == ["dublin"], ORDERED_S)
 
 
+def test_the_files_of_a_removed_listener_replace_no_automatic_certificate(new_cluster, tmp_path):
+    cluster, ca = small(new_cluster)
+    pair = Authority(tmp_path / "files").issue(NEAREST).pair
+    internal = {"address": "0.0.0.0:8443", "tls": {"certificates": [pair]}}
+    cluster.file("dublin.yaml").append("balancer/listen", internal)
+    cluster.start()
+    wait_for_serial(cluster, 1)
+
+    cluster.file("dublin.yaml").remove("balancer/listen/2")
+    cluster.deploy()
+    cluster.kill("dublin")
+    cluster.start("dublin")
+    assert cluster.until(lambda: served_serial(cluster, "dublin"), 5) == ca.orders[0].serial
+
+
 def test_names_use_a_wildcard_and_keep_it_until_they_have_their_own(new_cluster):
     cluster, ca = small(new_cluster)
     add_service(cluster, WILDCARD)

@@ -322,4 +322,7 @@ def test_a_rollover_of_a_child_waits_for_the_ds_record_in_our_own_parent_zone(ne
     assert reload_with(current_ds()).exit_code == 0
     take(*FINISH)
     assert f"matches a key of {child}" in reload_with(old_ds).output
+    cluster.kill("edge-1")
+    cluster.start("edge-1")
+    cluster.until(lambda: cluster.logged("edge-1", "starts with its last one"), 5)
     assert not cluster.notified("dnssec_ds")

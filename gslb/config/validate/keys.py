@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from types import MappingProxyType
 from urllib.parse import urlsplit
 
+from gslb.config.compile.certificate_names import wildcard_of
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.source import KeyChecks, Source
@@ -174,7 +175,7 @@ def _check_listeners(
         listener.tls is None and not listener.pool and not listener.redirect for listener in listen
     )
     for host in dict.fromkeys([*https_hosts, *(() if serves_plain_http else hosts)]):
-        if not {host, f"*.{host.partition('.')[2]}"} & names:  # RFC 6125 §6.4.3
+        if not {host, wildcard_of(host)} & names:
             certificates_path = (*path, secure[0][0], "tls", "certificates")
             document.add_at(
                 certificates_path,

@@ -67,10 +67,14 @@ class DnsChallenges:
 
         # Ours count even if they are silent: behind NAT, an edge may not reach its own address.
         ours = delegated & {address for address, _ in configured}
-        others = sorted(delegated - ours)[:SERVERS_MAX]
-        queries = (_has_text((address, DNS_PORT), entry.record, text) for address in others)
+        others = [(address, DNS_PORT) for address in sorted(delegated - ours)[:SERVERS_MAX]]
+        zone = self._plans.config.zones.get(entry.zone)
+        if zone is not None and zone.secondaries:
+            # A provider's public servers follow the one that we notify.
+            await self._wait_for_servers(entry, text, others)
+        queries = (_has_text(server, entry.record, text) for server in others)
         results = await asyncio.gather(*queries)
-        for address, has_text in zip(others, results, strict=True):
+        for (address, _), has_text in zip(others, results, strict=True):
             if has_text is False:
                 raise OrderError(f"{problem} (its name server {address} lacks the challenge)")
         if not ours and not any(results):

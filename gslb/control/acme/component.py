@@ -219,15 +219,13 @@ class AutomaticCertificates(Component):
         if self._served_names:
             unix_s = self._context.unix_s()
             former_files = self._read_files(self._files.keys() - files.keys())
-            from_files = interim_certificates(self.names, former_files, unix_s)
             others = self._presented(sorted({*self.newest, *self._replaced}))
-            from_others = interim_certificates(self.names, others, unix_s)
+            interim = interim_certificates(self.names, others, unix_s)
+            interim |= interim_certificates(self.names, former_files, unix_s)
             for name in self._served_names:
                 held = self._in_use(name)
-                if name in from_files:
-                    self._replaced[name] = from_files[name]
-                elif name in from_others and (held is None or held.info.expires <= unix_s):
-                    self._replaced[name] = from_others[name]
+                if name in interim and (held is None or held.info.expires <= unix_s):
+                    self._replaced[name] = interim[name]
 
         for name in self._replaced.keys() - {*self._served_names, *self.newest}:
             del self._replaced[name]

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 from gslb.config.compile.certificate_names import is_automatic, is_host_name, wildcard_of
 from gslb.errors import ConfigError, ConfigProblem, TlsError
 from gslb.http.tls.material import CertificateInfo
-from gslb.model import KeyPair, Plan
+from gslb.model import KeyPair, Listener, Plan
 
 
 def https_hosts(plan: Plan) -> frozenset[str]:
@@ -37,13 +37,15 @@ def refuse_lost_certificates(old: Plan, new: Plan, directory: Path) -> None:
     Raises:
         ConfigError: With `new`, a host loses its certificate, or gets one that has expired.
     """
-    before = _listener_key_pairs(old)
-    after = _listener_key_pairs(new)
+    before = _key_pairs(old.listeners)
+    after = _key_pairs(new.listeners)
     if before == after:
         return
     hosts = https_hosts(old) & https_hosts(new)
     if is_automatic(new.listeners):  # names keep their certificates until they have automatic ones
-        hosts = frozenset(host for host in hosts if not is_host_name(host))
+        with_files = {one.address for one in new.listeners if _key_pairs([one])}
+        switched = _key_pairs(one for one in old.listeners if one.address not in with_files)
+        hosts -= covered(filter(is_host_name, hosts), _read_certificates(switched))
     lost = covered(hosts, _read_certificates(before)) - covered(hosts, _read_certificates(after))
     problems = [
         ConfigProblem(str(directory), 0, host, "no longer has a certificate for HTTPS")
@@ -60,12 +62,9 @@ def refuse_lost_certificates(old: Plan, new: Plan, directory: Path) -> None:
         )
 
 
-def _listener_key_pairs(plan: Plan) -> frozenset[KeyPair]:
+def _key_pairs(listeners: Iterable[Listener]) -> frozenset[KeyPair]:
     return frozenset(
-        pair
-        for listener in plan.listeners
-        if listener.tls is not None
-        for pair in listener.tls.pairs
+        pair for listener in listeners if listener.tls is not None for pair in listener.tls.pairs
     )
 
 

@@ -6,7 +6,9 @@ import time
 from pathlib import Path
 
 from gslb.config.compile.plan import compile_plan
+from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.schema.config import Config
+from gslb.config.validate.child_zones import ds_error
 from gslb.control.certificates.changes import refuse_lost_certificates
 from gslb.control.claims.admission import Admission
 from gslb.control.claims.changes import refuse_lost_claims
@@ -58,7 +60,11 @@ def needs_reload(old: Config, new: Config, node: NodeOptions, state: StateDirect
     except ConfigError:
         return True  # the reload logs the reason
 
-    # A reload waits until new host names resolve, but a start doesn't.
     if node.role != "edge":
         return False
+    keys = KeyDirectory(new.secrets.dnssec)
+    if any(ds_error(new, zone, keys.find(zone)) for zone in new.zones):
+        return True
+
+    # A reload waits until new host names resolve, but a start doesn't.
     return bool(unproven_aliases(before, after) or unproven_services(before, after))

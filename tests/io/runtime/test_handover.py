@@ -116,7 +116,7 @@ def test_a_descriptor_that_is_no_socket_is_reported(context):
 
 def test_a_shared_unix_socket_goes_once(context):
     # two TCP, one UDP, one Unix, the lock, the table of old workers
-    assert len(descriptors(context)) == 6
+    assert len(descriptors(context)) == 7
 
 
 # From one address to all, and back

@@ -42,7 +42,7 @@ async def visit(node, jar, target="/"):
     cookies = "; ".join(f"{name}={morsel.value}" for name, morsel in jar.items())
     message = request("GET", f"Cookie: {cookies}", "Connection: close", target=target)
     response = parsed(await talk(node.port, message))
-    for line in response.msg.get_all("Set-Cookie"):
+    for line in response.msg.get_all("Set-Cookie", ()):
         jar.load(line)
     return response.getheader("X-Pool")
 

@@ -59,3 +59,15 @@ def test_a_public_name_keeps_its_certificate(tmp_path):
             plan(both, aliases=aliases), plan(single, aliases=aliases), tmp_path
         )
     assert https_hosts(plan(services=())) == set()
+
+
+def test_only_a_listener_that_changes_to_auto_may_lose_its_files(tmp_path):
+    authority = Authority(tmp_path)
+    old = plan(authority.issue("www.example.com", "api.example.com"))
+    new = plan(authority.issue("www.example.com"))
+    new.listeners += (Listener("127.0.0.1:443", tls=ListenTls(())),)
+    with pytest.raises(ConfigError, match="no longer has a certificate"):
+        refuse_lost_certificates(old, new, tmp_path)
+
+    new.listeners = (Listener("127.0.0.1:8443", tls=ListenTls(())),)
+    refuse_lost_certificates(old, new, tmp_path)
