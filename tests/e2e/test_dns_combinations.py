@@ -113,10 +113,13 @@ def wait_for_answers(host, questions):
         until(lambda q=question: ask(host, *q).answer, 30, f"{host} answers {question}")
 
 
-def start_edge(network, model):
+def start_edge(network):
     edge = ("edge", "--name", "edge-1", "--config", "config", "--state-directory", "state")
     constants = constants_environment(NO_PREFIX_TABLES | PATIENT_UPDATES | QUICK_TRANSFERS)
     network.start("edge", "edge", sys.executable, "-m", "gslb", *edge, env=constants)
+
+
+def send_updates(model):
     wait_for_answers("edge", [(origin, "SOA") for origin in model.zones])
 
     updates = {}
@@ -160,7 +163,7 @@ def cache_denials(resolver, model, random):
 
 
 def is_unsigned_denial_after_wildcard(response):
-    """unbound 1.17 rejects these from any server: see "Child zones" in docs/dnssec.md."""
+    """unbound 1.17 rejects these, also from NSD: see "Child zones" in docs/dnssec.md."""
     signed = {rrset.covers.name for rrset in response.authority}
     return response.answer and "NSEC" in signed and "SOA" not in signed
 
@@ -209,7 +212,10 @@ def test_unbound_resolves_every_name_before_and_after_a_failover(network, region
 
     with inside(network.namespace("root")):
         wait_for_answers("root", [(OUTSIDE, "A")])
-        start_edge(network, model)
+    start_edge(network)  # the fork server can't be reached from another namespace
+
+    with inside(network.namespace("root")):
+        send_updates(model)
         start_secondary(network, transferred)
         start_resolver(network, "via-edge", anchors)
         start_resolver(network, "via-secondary", anchors, transferred)

@@ -373,6 +373,11 @@ def moved_parts(before: Regions, after: Regions) -> dict[tuple[str, str], float]
 
 def _lost_names(old: Names, new: Names) -> Iterator[tuple[str, tuple[str, ...]]]:
     """Yield the names and record types that `old` answers and `new` doesn't."""
+    # A name that only has others below it exists too, and hides a wildcard (RFC 4592 §2.2.2).
+    parents = {name[name[0] + 1 :] for name in new}
+    empty: Names = {ancestor: frozenset() for parent in parents for ancestor in suffixes(parent)}
+    new = {**empty, **new}
+
     for name, types in old.items():
         if types == new.get(name):
             continue

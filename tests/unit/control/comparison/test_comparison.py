@@ -275,3 +275,13 @@ def test_changes_of_name_servers_and_child_zones(tmp_path, before, after, to_acc
 
     old, new = (answers(one, Locator(None, one.services), 1, (), {}) for one in plans)
     assert compare(over_the_wire(old), new) == difference
+
+
+@pytest.mark.parametrize(("other", "lost"), [("a.w", ["*.w.example.com"]), ("a", [])])
+def test_a_wildcard_does_not_answer_below_an_empty_non_terminal(tmp_path, other, lost):
+    plans = []
+    for wildcard in ("*.w", "*"):
+        lines = (f'  "{name}.example.com": {{regions: [east]}}\n' for name in (wildcard, other))
+        files = {"gslb.yaml": CLUSTER.replace("services:\n", "services:\n" + "".join(lines))}
+        plans.append(compile_plan(loaded(tmp_path, files), generation=1, region=None, geo=None))
+    assert list(changes(*plans).lost) == lost
