@@ -188,6 +188,7 @@ class Promises:
             *options,
         ]
         done = subprocess.run([*command, urls], capture_output=True, text=True, check=False)
-        assert done.returncode == 0, f"{path}: {done.stderr[-300:]}"
+        # The exit code is only that of the last request.
+        assert not done.stderr, f"{path}: {done.stderr[-300:]}"
         rows = [line.split(",") for line in done.stdout.splitlines()]
         return [(int(status), server) for status, server in rows]

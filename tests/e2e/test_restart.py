@@ -4,6 +4,7 @@ import contextlib
 import http.client
 import json
 import os
+import select
 import signal
 import socket
 import subprocess
@@ -14,6 +15,7 @@ import pytest
 
 from gslb.tools.demo.clients import get
 from tests.support.background_load import Load
+from tests.support.certificates import Authority
 from tests.support.node_processes import alive, workers
 from tests.support.request_totals import assert_totals_begin_at_zero
 from tests.support.sandbox import running, until
@@ -190,6 +192,61 @@ def test_what_is_under_way_goes_on_and_its_connection_says_that_it_is_the_last(r
     idle.close()
     until(lambda: not alive(pid), 20, "the node's end")
     assert not alive(before[1])
+
+
+def relay(client, server):
+    """Copy data in both directions, until one side closes."""
+    other_side = {client: server, server: client}
+    while readable := select.select([client, server], [], [], 30)[0]:
+        with contextlib.suppress(ConnectionError):
+            if data := readable[0].recv(65_536):
+                other_side[readable[0]].sendall(data)
+                continue
+        return
+
+
+@pytest.mark.needs("curl")
+@pytest.mark.parametrize(
+    "option", ["--http2", "--haproxy-protocol"], ids=["TLS handshake", "PROXY header"]
+)
+def test_restart_serves_a_distant_client_that_is_still_connecting(small, tmp_path, option):
+    authority = Authority(tmp_path / "authority")
+    port = small.ports["8102"]
+    listener = {
+        "address": f"127.0.0.1:{port}",
+        "tls": {"certificates": [authority.issue("www.example.com").pair]},
+        "http2": option == "--http2",
+        "proxy_protocol": option == "--haproxy-protocol",
+    }
+    west = small.file("eu-west.yaml")
+    west.set("balancer/workers", 1)
+    west.add("balancer/timeouts", {"head": "5m"})
+    west.append("balancer/listen", listener)
+    west.prepend("balancer/routes", {"match": {"path": "/hello"}, "respond": {"body": "hello"}})
+
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(running(small.cluster(), "eu-west"))
+        until(lambda: workers(small, "9471"), 20, "the worker")
+        node = stack.enter_context(socket.create_connection(("127.0.0.1", port)))
+
+        assert restarted(small).exit_code == 0
+        until(
+            lambda: [old["connections"] for old in small.status("9471")["old_workers"]] == [1],
+            20,
+            "an old worker that waits for this connection",
+        )
+
+        # The client's first bytes arrive only now.
+        entrance = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        command = [
+            *("curl", "-sS", "--noproxy", "*", "--cacert", str(authority.file), option),
+            *("--max-time", "30", "--connect-to", f"::127.0.0.1:{entrance.getsockname()[1]}"),
+            "https://www.example.com/hello",
+        ]
+        curl = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
+        with entrance.accept()[0] as client:
+            relay(client, node)
+        assert curl.communicate()[0] == "hello"
 
 
 def test_wrong_files_refuse_a_restart_and_old_workers_end_after_the_time_that_the_right_ones_say(

@@ -105,6 +105,11 @@ class Handshakes:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
+    @property
+    def adopting(self) -> int:
+        """The number of sockets that wait for their transport, and so aren't in `clients`."""
+        return len(self._tasks)
+
     def take_accepted(self, sock: socket.socket, peer: str) -> None:
         """Like `begin`, for a socket from a burst.
 

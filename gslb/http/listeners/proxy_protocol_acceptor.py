@@ -46,7 +46,6 @@ class ProxyProtocolAcceptor:
         self.on_socket = on_socket
         self.clients = clients
         self.head_s = head_s
-        self.pending: set[_Pending] = set()
         self._networks = parse_networks(())
         self._listening = ListeningSocket(sock, self._accept, clients.overflow_max)
 
@@ -55,10 +54,8 @@ class ProxyProtocolAcceptor:
         self._networks = parse_networks(networks)
 
     def close(self) -> None:
-        """Close the socket, and the connections without a complete header."""
+        """Accept no new connections. Those that were accepted may still send their header."""
         self._listening.close()
-        for pending in tuple(self.pending):
-            pending.abort()
 
     def _accept(self, sock: socket.socket, peer: str) -> None:
         address = parse_address(peer) if sock.family != socket.AF_UNIX else None
@@ -66,7 +63,6 @@ class ProxyProtocolAcceptor:
             sock.close()
             return
         pending = _Pending(self, sock, peer)
-        self.pending.add(pending)
         surplus = self.clients.add(pending, NOBODY, pending.waits_since)
         if surplus is not None:
             surplus.abort()
@@ -111,7 +107,6 @@ class _Pending:
         acceptor = self._acceptor
         self._timer.cancel()
         self._loop.remove_reader(self._sock.fileno())
-        acceptor.pending.discard(self)
         acceptor.clients.remove(self)
         if ends is None:
             self._sock.close()

@@ -70,10 +70,7 @@ class FrontDoorPlane(DataPlane):
 
     @property
     def active(self) -> int:
-        count = self._listeners.active
-        if self._frontdoor is not None:
-            count += self._frontdoor.active
-        return count
+        return self._listeners.active
 
     def close(self) -> None:
         self._listeners.close()

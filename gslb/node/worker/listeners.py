@@ -173,8 +173,9 @@ class Listeners:
 
     @property
     def active(self) -> int:
-        """The number of open connections to HTTPS redirects. The plane counts the others."""
-        return sum(redirect.active for redirect in self._redirects.values())
+        """The number of accepted connections, including those that are still in a handshake."""
+        adopting = sum(handshakes.adopting for handshakes in self._handshakes.values())
+        return len(self.clients) + adopting
 
     def drain(self) -> None:
         """Stop accepting connections."""

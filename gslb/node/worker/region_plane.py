@@ -145,12 +145,7 @@ class RegionPlane(DataPlane):
 
     @property
     def active(self) -> int:
-        count = self._listeners.active
-        if self._forwarder is not None:
-            count += self._forwarder.active
-        if self._proxy is not None:
-            count += self._proxy.active
-        return count
+        return self._listeners.active
 
     def close(self) -> None:
         asyncio.get_running_loop().remove_reader(self._row.event)

@@ -313,9 +313,10 @@ class Worker:
                     async with self._swap_lock:
                         self.plane.drain(announced_at - time.monotonic(), handover=handover)
 
+                # Wait first: a connection that was just accepted counts only from the next turn.
+                await asyncio.sleep(0.05)
                 if not self.plane.active or time.monotonic() >= announced_at:
                     break
-                await asyncio.sleep(0.05)
             self.plane.close()
         finally:
             self._drained.set()
