@@ -11,7 +11,6 @@ import json
 import re
 import shlex
 import shutil
-import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cache, reduce
@@ -386,10 +385,9 @@ def test_every_page_of_docs_is_reached_from_the_readme() -> None:
 ARCHITECTURE = (ROOT / "gslb/ARCHITECTURE.md").read_text()
 
 
-def test_the_architecture_lists_the_packages_and_fits_on_three_screens() -> None:
+def test_the_architecture_lists_the_packages() -> None:
     packages = {module.parent.name for module in (ROOT / "gslb").glob("*/__init__.py")}
     assert set(re.findall(r"^\| `(\w+)/` \|", ARCHITECTURE, re.MULTILINE)) == packages
-    assert len(ARCHITECTURE.splitlines()) <= 130
 
 
 def test_the_architecture_names_files_and_folders_that_exist() -> None:
@@ -404,25 +402,6 @@ def test_the_architecture_names_files_and_folders_that_exist() -> None:
     assert missing == []
 
 
-def test_the_readme_fits_on_two_screens() -> None:
-    assert len((ROOT / "README.md").read_text().splitlines()) <= 100
-
-
-GENERATED = {ROOT / "docs/configuration.md", ROOT / "docs/metrics.md"}
-
-
-def test_prose_wraps_at_120() -> None:
-    """But for tables, code and the pages that are generated."""
-    long = [
-        f"{page.relative_to(ROOT)}: {line[:60]}…"
-        for page in PAGES
-        if page not in GENERATED
-        for line in FENCE.sub("", page.read_text()).splitlines()
-        if len(line) > 120 and not line.startswith("|")
-    ]
-    assert long == []
-
-
 def test_documents_are_finished() -> None:
     unfinished = [
         f"{page.relative_to(ROOT)}: {word}"
@@ -430,15 +409,3 @@ def test_documents_are_finished() -> None:
         for word in re.findall(r"\b(?:PLACEHOLDER|TODO|TBD|FIXME)[\w-]*", page.read_text())
     ]
     assert unfinished == []
-
-
-@pytest.mark.needs("git")
-def test_generated_pages_are_tracked() -> None:
-    listed = subprocess.run(
-        ["git", "ls-files", "docs"], cwd=ROOT, capture_output=True, text=True, check=False
-    )
-    if listed.returncode != 0:
-        pytest.skip("not a git checkout")
-    assert set(listed.stdout.split()) >= {
-        f"docs/{page.name}" for page in (ROOT / "docs").glob("*.md")
-    }

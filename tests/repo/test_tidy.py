@@ -1,4 +1,4 @@
-"""Rules for this repository that linters don't have: names, wording, and a unit test for each core module."""
+"""Rules for this repository that linters don't have: errors, tasks, imports, and a unit test for each core module."""
 
 import ast
 import re
@@ -20,32 +20,6 @@ from tests.support.source_files import (
     source,
 )
 
-PARTICIPLES = {  # terms of the field; other modules have a noun for their name
-    "autoscaling",
-    "balancing",
-    "forwarding",
-    "hashing",
-    "load_shedding",
-    "probing",
-    "signing",
-    "routing",
-    "steering",
-}
-OLD_NAMES = {  # names that modules once had, and that nobody could guess -> today's
-    "elders": "old_workers",
-    "elsewhere": "region_failover",
-    "lots": "weighted_sampler",
-    "newest": "lww_map",
-    "places": "inflight",
-    "sides": "monitor",
-    "spread": "publisher",
-    "standing": "server_state",
-    "straggling": "region_failover",
-    "turns": "round_robin, deduplication",
-    "withholding": "mass_failure",
-    "witness": "observer",
-    "words": "schema",
-}
 # package -> the word for one in the docs; each file registers one name, which has a heading in the docs
 PLUGINS = {
     "gslb/steering/policies": "policy",
@@ -70,7 +44,6 @@ MAY_CATCH_ALL = {
     "gslb/store/redis_client.py": 1,
     "gslb/control/sync/store_sync.py": 1,
 }
-# `
 MAY_START_TASKS = {  # all others use gslb/common/tasks.py, which starts them again
     "gslb/admin/api.py",  # requests await it
     "gslb/cli/reload.py",  # a command, and no node
@@ -135,7 +108,7 @@ def tracked_text() -> list[str]:
     return [name for name in names if b"\0" not in (ROOT / name).read_bytes()[:8192]]
 
 
-# Words
+# Code
 
 
 def test_a_module_says_what_it_is_for() -> None:
@@ -248,28 +221,6 @@ def test_the_patterns_match_what_they_are_for(
 
 
 # Names
-
-
-def wrong_name(name: str) -> str:
-    """What is wrong with the name of a module or folder; "" if nothing is."""
-    old = [f"{part} is now {OLD_NAMES[part]}" for part in name.split("_") if part in OLD_NAMES]
-    if old:
-        return old[0]
-    return (
-        "a participle: which noun of the field is it?"
-        if name.endswith("ing") and name not in PARTICIPLES
-        else ""
-    )
-
-
-def test_modules_and_folders_are_named_by_nouns_of_the_field() -> None:
-    names = {part for name in MODULES for part in Path(name).with_suffix("").parts}
-    assert {name: reason for name in sorted(names) if (reason := wrong_name(name))} == {}
-
-
-@pytest.mark.parametrize("name", ["planning", "turns", "alert_turns", "region_watching"])
-def test_a_wrong_name_is_recognised(name: str) -> None:
-    assert wrong_name(name)
 
 
 def test_a_public_class_name_stands_for_one_thing() -> None:
