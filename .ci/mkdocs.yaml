@@ -65,7 +65,6 @@ nav:
           - Send alerts: alerts.md
           - Review the history: history.md
           - Run failover drills: drills.md
-          - Audit a name: audit.md
       - Manage servers:
           - Add and remove servers: registry.md
           - Discover servers: discovery.md

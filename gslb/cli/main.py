@@ -26,7 +26,6 @@ GC_THRESHOLD = 10_000
 MODULES = {  # the module of each command
     "alerts": "alerts",
     "apply": "apply",
-    "audit": "delegation",
     "certificates": "certificates",
     "check": "node",
     "claims": "claims",
@@ -40,7 +39,7 @@ MODULES = {  # the module of each command
     "force": "overrides",
     "geo": "geo",
     "history": "history",
-    "import": "delegation",
+    "import": "zone_import",
     "init": "init",
     "install": "install",
     "keys": "keys",

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from gslb.cli.options import exit_on_signals
-from tests.clients import report, shapes
+from tests.clients import report
 from tests.clients.driver import products
 from tests.clients.internet import KINDS, SERVERS, Plan, missing, say
 from tests.clients.measure import measure
@@ -69,14 +69,6 @@ def arguments() -> argparse.Namespace:
     )
     parser.add_argument(
         "--docs", action="store_true", help="write the table into its page in docs/"
-    )
-    parser.add_argument(
-        "--audit", action="store_true", help="instead, judge `gslb audit` by what the clients do"
-    )
-    choice(
-        "--shapes",
-        [str(line) for line, _ in enumerate(shapes.SHAPES, 1)],
-        "lines of the audit's table",
     )
     return parser.parse_args()
 
@@ -137,16 +129,6 @@ def compare_products(args: argparse.Namespace, kinds: Sequence[str]) -> int:
     return 0
 
 
-def judge_audit(args: argparse.Namespace, kinds: Sequence[str]) -> int:
-    plan = Plan(kinds, args.clients, args.limit, patience_s=args.patience or 480.0)
-    verdicts = shapes.judge(plan, [shapes.SHAPES[int(line) - 1] for line in args.shapes])
-    facts = f"{plan.clients} clients for each cell, watched for at most {plan.patience_s:.0f} s."
-    publish(
-        shapes.as_markdown(verdicts, kinds), facts, ROOT / "docs/audit.md" if args.docs else None
-    )
-    return 0 if all(verdict.agrees or verdict.is_open for verdict in verdicts) else 1
-
-
 def main() -> int:
     """Runs, prints, and returns the exit code."""
     args = arguments()
@@ -155,7 +137,7 @@ def main() -> int:
         sys.exit(
             f"this needs root, for network namespaces, and {', '.join(SERVERS)}: run `sudo make clients`"
         )
-    code = (judge_audit if args.audit else compare_products)(args, installed(args.only, KINDS))
+    code = compare_products(args, installed(args.only, KINDS))
     say(f"took {time.monotonic() - started:.0f} s")
     return code
 

@@ -18,7 +18,6 @@ from tests.clients.report import (
     comparison,
     from_json,
 )
-from tests.clients.shapes import SHAPES, Verdict
 
 ROW = Row("dark", "gslb", {"go": Cell((4.0, 9.0, math.inf), (1, 2, 30), (1, 1, 1))}, "wait")
 
@@ -67,17 +66,3 @@ def test_a_second_run_is_compared_with_the_first():
         comparison([ROW], [other])
         == "2 of 3 figures repeat within 20%\n  dark, gslb, go, median: 9.0, then 12.0"
     )
-
-
-@pytest.mark.parametrize(
-    ("said_s", "measured_s", "shown"),
-    [
-        (40, 30, "40/30"),
-        (41, 30, "41/30 **no**"),
-        (19, 30, "19/30 **no**"),
-        (3600, math.inf, "3600/>480"),
-        (60, math.inf, "60/>480 **no**"),
-    ],
-)
-def test_the_audit_must_agree_within_a_third(said_s, measured_s, shown):
-    assert str(Verdict(SHAPES[0], "go", said_s, measured_s, watched_s=480)) == shown

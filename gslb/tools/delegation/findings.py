@@ -112,7 +112,7 @@ class NameServer:
 class Finding:
     """A problem, its remedy, and the servers at which it was observed.
 
-    docs/dns.md lists the values of `kind` for a delegation, and docs/audit.md those for an audit.
+    docs/dns.md lists the values of `kind`.
     """
 
     kind: str

@@ -1,0 +1,181 @@
+"""``gslb import``: creates a configuration from the zone of another provider."""
+
+from __future__ import annotations
+
+import ipaddress
+from pathlib import Path
+
+import click
+
+from gslb.cli.answers import EXIT_OK
+from gslb.cli.options import DIRECTORY, FILE, OWN_DIRECTORY
+from gslb.common import packaged_data
+from gslb.config.load import load, read_text
+from gslb.errors import ConfigError, GslbError
+from gslb.model import Location
+from gslb.steering.geo.database import Database
+from gslb.tools.migration import route53
+from gslb.tools.migration.conversion import ImportedZone, convert
+from gslb.tools.migration.files import ExistingFolder, config_files
+from gslb.tools.migration.folder import add_to_folder, read_folder, write_files
+from gslb.tools.migration.health_checks import HealthChecks
+from gslb.tools.migration.master_file import read_master_file
+from gslb.tools.migration.notes import ImportNotes
+
+ZONE_BYTES_MAX = 64 << 20
+PLACEHOLDERS = ("192.0.2.1", "192.0.2.2")  # reserved for documentation (RFC 5737)
+
+
+@click.command("import")
+@click.argument("file", type=FILE)
+@click.option(
+    "--into",
+    type=DIRECTORY,
+    default=OWN_DIRECTORY,
+    show_default=True,
+    help="A new directory, or an existing configuration to add the zone to.",
+)
+@click.option(
+    "--zone", metavar="NAME", help="The zone of a master file [default: from its SOA record]."
+)
+@click.option(
+    "--nameserver",
+    "nameservers",
+    multiple=True,
+    metavar="NAME=ADDRESS",
+    help=(
+        "An edge, such as ns1=192.0.2.53; repeatable [default: those of the first configured zone]."
+    ),
+)
+@click.option("--health-checks", type=FILE, help="The output of `aws route53 list-health-checks`.")
+@click.option(
+    "--check",
+    "replacements",
+    multiple=True,
+    metavar="TARGET=URL",
+    help=(
+        "A health check to use where only AWS knows the health. TARGET is an alias target or the "
+        "ID of a Route 53 health check, and may contain *; repeatable."
+    ),
+)
+@click.option(
+    "--accept",
+    "accepted",
+    multiple=True,
+    metavar="NAME",
+    help="Import this name even if its answers would differ; repeatable.",
+)
+@click.option("--accept-all", is_flag=True, help="Like --accept, for all names.")
+def import_(
+    *,
+    file: Path,
+    into: Path,
+    zone: str | None,
+    nameservers: tuple[str, ...],
+    health_checks: Path | None,
+    replacements: tuple[str, ...],
+    accepted: tuple[str, ...],
+    accept_all: bool,
+) -> int:
+    """Create a configuration from a master file or a Route 53 export.
+
+    FILE is an RFC 1035 master file, or the output of `aws route53 list-resource-record-sets`. If
+    the answers for a name would differ, nothing is written unless you accept that name. After the
+    import, compare the answers: see gslb plan --help.
+    """
+    folder = read_folder(into)
+    text = _read_file(file)
+    notes = ImportNotes(accepted, accept_all=accept_all)
+    if text.lstrip()[:1] in {"{", "["}:
+        checks = None
+        if health_checks:
+            checks = route53.read_health_checks(_read_file(health_checks), str(health_checks))
+        record_sets = route53.read_record_sets(text, str(file))
+        imported = convert(record_sets, HealthChecks(checks, replacements), folder.regions, notes)
+    else:
+        imported = read_master_file(file, text, zone, notes)
+    if notes.errors:
+        for error in notes.errors:
+            click.echo(f"error: {error}", err=True)
+        raise GslbError(
+            "nothing was written, since answers would differ: fix the errors, or use --accept NAME"
+        )
+    servers = _nameservers(nameservers, imported, folder, notes)
+    files = config_files(imported, folder, servers, _location, notes, file.name)
+    for note in notes:
+        click.echo(f"note: {note}")
+    if folder.main:
+        config = add_to_folder(into, files)
+    else:
+        write_files(into, files)
+        try:
+            config = load(into, environment=None)
+        except ConfigError:
+            click.echo(
+                f"gslb: {into} was written, but has errors: fix them, and run gslb check",
+                err=True,
+            )
+            raise
+    for note in config.zone_notes:
+        click.echo(f"note: {note}")
+    counts = (
+        f"{len(imported.records)} records, {len(imported.services)} services, "
+        f"{len(imported.regions)} regions"
+    )
+    click.echo(f"{into} has {imported.name}: {counts}")
+    return EXIT_OK
+
+
+def _read_file(file: Path) -> str:
+    try:
+        return read_text(file, ZONE_BYTES_MAX).removeprefix("\ufeff")
+    except ValueError as error:
+        raise GslbError(str(error)) from None
+
+
+def _nameservers(
+    options: tuple[str, ...], zone: ImportedZone, folder: ExistingFolder, notes: ImportNotes
+) -> dict[str, tuple[str, ...]]:
+    """Return the addresses of the zone's name servers, by name.
+
+    They come from the ``--nameserver`` options, or else from the existing configuration. Without
+    either, they are placeholders with names that the zone doesn't use.
+    """
+    servers: dict[str, tuple[str, ...]] = {}
+    for option in options:
+        name, equals, address = option.partition("=")
+        if not equals:
+            raise GslbError(f"--nameserver {option!r}: write it as ns1=192.0.2.53")
+        name = name.removesuffix(f".{zone.name}")
+        servers.setdefault(name, ())
+        if address:
+            servers[name] += (address,)
+    if servers:
+        return servers
+    if folder.nameservers:
+        if folder.has_secondaries:
+            notes.add(
+                "`nameservers` are those of the first zone, which has secondaries: remove their "
+                f"names, or set up `secondaries` for {zone.name}, too"
+            )
+        return {f"{host}.": () for host in folder.nameservers}
+
+    taken = {record.owner for record in zone.records} | zone.services.keys()
+    candidates = (f"ns{number}" for number in range(1, len(taken) + 3))
+    unused = (name for name in candidates if f"{name}.{zone.name}" not in taken)
+    notes.add(
+        f"set `nameservers` to the addresses of your edges: {' and '.join(PLACEHOLDERS)} are "
+        "placeholders"
+    )
+    return {name: (address,) for name, address in zip(unused, PLACEHOLDERS, strict=False)}
+
+
+def _location(target: str) -> Location | None:
+    """Look up an address in the bundled GeoIP database. Return None for a host name."""
+    try:
+        address = ipaddress.ip_address(target)
+    except ValueError:
+        return None
+    database = Database(packaged_data.geo_database(), mapped=True)
+    location, _ = database.lookup(int(address), address.version)
+    return location

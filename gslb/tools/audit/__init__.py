@@ -1,1 +1,0 @@
-"""`gslb audit`: estimates how the loss of an address would affect the users of any name."""
