@@ -1,4 +1,4 @@
-"""``gslb drill``: single drills, series of drills, scheduled drills, and their history."""
+"""``gslb drill``: single drills, series of drills, and their history."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from gslb.cli.options import (
 )
 from gslb.cli.terminal import escape, new_console
 from gslb.config.load import load
-from gslb.tools.drill.history import DrillHistory, DrillResult, due
+from gslb.tools.drill.history import DrillHistory, DrillResult
 from gslb.tools.drill.html_report import html_report
 from gslb.tools.drill.report import (
     BALANCER_RUNNING_KINDS,
@@ -87,9 +87,6 @@ HISTORY_ROWS = 20  # how many results --history shows
 )
 @click.option("--history", is_flag=True, help="Show the results of earlier drills.")
 @click.option(
-    "--due", is_flag=True, help="Run the scheduled `drills` of the configuration that are due."
-)
-@click.option(
     "--runs",
     type=click.IntRange(1, 1000),
     metavar="N",
@@ -125,8 +122,6 @@ def drill(
     drills = _Drills(directory, state_directory, as_json=as_json)
     if options["history"]:
         return drills.show_history()
-    if options["due"]:
-        return drills.run_due()
     if region is None:
         raise click.UsageError("REGION is missing: name the region to take out")
     duration_s = options["duration_s"]
@@ -160,7 +155,7 @@ class _Drills:
         self._config = load(directory, environment=dict(os.environ))
         self._history = DrillHistory(state_directory or Path(self._config.state.directory))
 
-    def run(self, spec: DrillSpec, node: str | None, html: Path | None = None) -> int:
+    def run(self, spec: DrillSpec, node: str | None, html: Path | None) -> int:
         """Run one drill. Return 0 if it passed, 1 if it failed or the cluster wasn't ready."""
         try:
             with self._history.lock(), _progress() as progress:
@@ -195,17 +190,6 @@ class _Drills:
                 table.append(summarize_series(kind, reports))
         show(table, _print_table, as_json=self._as_json)
         return EXIT_OK if all(series.passed == series.runs for series in table) else EXIT_FAILURE
-
-    def run_due(self) -> int:
-        """Run the scheduled drills that are due. Return 0 if all passed or none is due."""
-        drills = due(self._config.drills, self._history.results(), time.time())
-        if not drills:
-            click.echo("no drill is due", err=True)
-        codes = [EXIT_OK]
-        for planned in drills:
-            spec = DrillSpec(planned.region, planned.kind, planned.lasting, service=planned.service)
-            codes.append(self.run(spec, planned.node))
-        return max(codes)
 
     def show_history(self) -> int:
         show(self._history.results()[-HISTORY_ROWS:], _print_results, as_json=self._as_json)

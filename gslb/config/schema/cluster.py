@@ -34,7 +34,7 @@ from gslb.config.schema.services import (
 from gslb.health.overrides import SafetyRule
 from gslb.health.probe_options import ProbeOptions
 from gslb.model import AdminAccess, Buffers, FrontDoorMode, Timeouts
-from gslb.model.keys import Hint, Section, fitting, refusal
+from gslb.model.keys import Hint, Section, refusal
 from gslb.model.regions import REGIONS_MAX
 from gslb.model.routes import UNLIMITED_BYTES, or_unlimited
 from gslb.model.types import (
@@ -51,7 +51,6 @@ from gslb.model.types import (
     Secret,
     SoaTime,
     Ttl,
-    Url,
     Workers,
 )
 from gslb.model.units import Duration, DurationRange, Size, SizeRange
@@ -280,60 +279,6 @@ class ZoneSection(Section):
         return value
 
 
-# Drills
-
-CLOCK = fitting(
-    re.compile(r"([01]\d|2[0-3]):([0-5]\d)").fullmatch,
-    "is not a time of day",
-    "write it as 03:30, in UTC",
-)
-
-
-class DrillSection(Section):
-    """A scheduled drill: see docs/drills.md."""
-
-    region: Name = Field(description="the region to take out")
-    kind: Literal[
-        "kill", "servers", "blackhole", "slow", "flap", "partition", "redis-loss", "down", "drain"
-    ] = Field(
-        "down",
-        description=(
-            "the fault; `down` and `drain` need `node`, the others run in a cluster of their own"
-        ),
-    )
-    node: Url | None = Field(
-        None, description="the admin URL of an edge: the drill runs in this real cluster"
-    )
-    service: HostName | None = Field(
-        None, description="the service that clients use; default: the first one with this region"
-    )
-    lasting: Annotated[Duration, DurationRange("3s", "1h")] = Field(
-        15.0, alias="for", description="how long the fault lasts"
-    )
-    every: Annotated[Duration, DurationRange("1h", "366d")] = Field(
-        description="time between two drills"
-    )
-    at: Annotated[str, CLOCK, Hint("time of day in UTC")] = Field(
-        "00:00", description="the earliest time of day"
-    )
-
-    @model_validator(mode="after")
-    def _node_matches_kind(self) -> DrillSection:
-        if (self.node is not None) != (self.kind in {"down", "drain"}):
-            problem = "needs a node" if self.node is None else "runs without a node"
-            message = f"{self.kind} {problem}"
-            raise refusal(
-                message, "write node: URL with down and drain, and leave it out with the others"
-            )
-        return self
-
-    @property
-    def at_minute(self) -> int:
-        """The earliest time of day, in minutes since midnight."""
-        hour, minute = self.at.split(":")
-        return int(hour) * 60 + int(minute)
-
-
 # Secrets, reloads and logs
 
 
@@ -463,9 +408,6 @@ class ClusterFile(Section):
         Strict(False),
         MaxLen(64),
     ] = Field((), description="rules that no override may break without `--break-glass`")
-    drills: Annotated[tuple[DrillSection, ...], Strict(False), MaxLen(64)] = Field(
-        (), description="scheduled drills: see docs/drills.md"
-    )
     alerts: AlertsSection = Field(
         AlertsSection(), description="alert rules and receivers: see docs/alerts.md"
     )

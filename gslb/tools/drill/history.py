@@ -1,4 +1,4 @@
-"""Stores drill results as JSON files in the state directory, and finds the drills that are due."""
+"""Stores drill results as JSON files in the state directory."""
 
 from __future__ import annotations
 
@@ -6,14 +6,13 @@ import contextlib
 import fcntl
 import json
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
 from gslb.common.json_documents import dumps, from_json, json_fields
 from gslb.common.report_fields import UnixSeconds
-from gslb.config.schema.cluster import DrillSection
 from gslb.errors import NodeError
 from gslb.tools.drill.report import DrillReport
 
@@ -92,26 +91,3 @@ class DrillHistory:
             yield
         finally:
             os.close(lock)
-
-
-def due(
-    drills: Iterable[DrillSection], results: Iterable[DrillResult], now: float
-) -> list[DrillSection]:
-    """Return the scheduled drills that are due at `now`, in Unix seconds.
-
-    A drill is due if `every` has passed since the last one of the same region and kind, or if it
-    has never run. It isn't due before the time of day `at`, in UTC.
-    """
-    last_runs: dict[tuple[str, str], float] = {}
-    for result in results:
-        key = (result.region, result.kind)
-        last_runs[key] = max(last_runs.get(key, 0.0), result.at)
-    minute = int(now % 86_400 // 60)
-    due_drills = []
-    for drill in drills:
-        last_run = last_runs.get((drill.region, drill.kind), 0.0)
-        # Up to an hour of tolerance: a timer that fires a little early must not skip a period.
-        tolerance_s = min(3600.0, drill.every / 10)
-        if now - last_run >= drill.every - tolerance_s and minute >= drill.at_minute:
-            due_drills.append(drill)
-    return due_drills
