@@ -29,7 +29,6 @@ MODULES = {  # the module of each command
     "certificates": "certificates",
     "check": "node",
     "claims": "claims",
-    "completion": "completion",
     "delegation": "delegation",
     "demo": "demo",
     "dnssec": "dnssec",
@@ -80,7 +79,9 @@ class Commands(click.Group):
         self, context: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Check the operating system before the command is imported and its options are parsed."""
-        if args[0] in START_NODES and set(args).isdisjoint(context.help_option_names):
+        wants_help = not set(args).isdisjoint(context.help_option_names)
+        is_completing = context.resilient_parsing
+        if args[0] in START_NODES and not wants_help and not is_completing:
             linux.require_linux()
         return super().resolve_command(context, args)
 

@@ -36,7 +36,6 @@ PACKAGES = {  # Debian's package for each program
     "delv": "bind9-dnsutils",
     "dig": "bind9-dnsutils",
     "dnsviz": "dnsviz",
-    "fish": "fish",
     "flock": "util-linux",
     "gcc": "gcc",
     "git": "git",
@@ -73,7 +72,6 @@ PACKAGES = {  # Debian's package for each program
     "unbound": "unbound",
     "unshare": "util-linux",
     "wrk": "wrk",
-    "zsh": "zsh",
 }
 PLUGINS = {  # of PACKAGES, those that have no command, and a path that shows them
     "certbot-dns-rfc2136": "/usr/lib/python3/dist-packages/certbot_dns_rfc2136",

@@ -40,6 +40,17 @@ def test_every_command_is_listed_with_what_it_says_itself(run):
         assert f"{name} {cli.get_command(context, name).help.partition(chr(10))[0]}" in listed
 
 
+@pytest.mark.parametrize(("line", "word"), [("gslb undr", "undrain"), ("gslb edge --na", "--name")])
+def test_shell_completion_finds_commands_and_options(line, word, run, monkeypatch):
+    monkeypatch.setattr("gslb.common.linux.require_linux", pytest.fail)
+    shell = {
+        "_GSLB_COMPLETE": "bash_complete",
+        "COMP_WORDS": line,
+        "COMP_CWORD": str(line.count(" ")),
+    }
+    assert run(cli, prog_name="gslb", env=shell).output == f"plain,{word}\n"
+
+
 def test_keys_say_what_to_write_and_the_result_is_valid(run, tmp_path):
     """Once for a cluster without own keys, then for one edge that gets another key."""
     main, key = tmp_path / "regions/gslb.yaml", tmp_path / "regions/node.key"
