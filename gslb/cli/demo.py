@@ -1,4 +1,4 @@
-"""``gslb demo``: runs a cluster on this host, interactively or as a scripted failover test."""
+"""``gslb demo``: runs a cluster on this host, interactively or for one drill."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ import click
 
 from gslb.admin import client, unix_socket
 from gslb.admin.operators import fingerprint
-from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
+from gslb.cli.answers import EXIT_OK
+from gslb.cli.drill import run_demo_drill
 from gslb.cli.options import config_option, exit_on_signals, json_option
-from gslb.cli.terminal import new_console
 from gslb.config.compile.plan import compile_plan, edge_settings
 from gslb.config.load import load
 from gslb.control.status.cluster_responses import ClusterResponse
@@ -28,10 +28,11 @@ from gslb.tools.demo.buttons import RegionButtons
 from gslb.tools.demo.clients import LOCATIONS, NoAnswer, get
 from gslb.tools.demo.cluster import Cluster
 from gslb.tools.demo.private_folder import demo_lock, private_folder, socket_path
-from gslb.tools.demo.rehearsal import Rehearsal, RehearsalReport, Step
 from gslb.tools.demo.store import DemoStore, shared_store
+from gslb.tools.drill.report import DrillSpec
 
 EDGES = 2
+DRILL_S = 10.0  # longer than a failover may take
 POLL_S = 0.2
 START_MAX_S = 120.0  # how long to wait for the dashboard to respond
 # How long to wait for a healthy cluster after that. The address is then printed anyway, since the
@@ -43,12 +44,12 @@ HEALTHY_MAX_S = 10.0
 @click.option(
     "--once",
     is_flag=True,
-    help="Run a scripted test and print a report; exit 0 only if every step passed.",
+    help="Run a failover drill and print its report; exit 0 only if it passed.",
 )
 @click.option(
     "--redis",
     metavar="URL",
-    help="Share state through this Redis [default: a temporary one; none with --once].",
+    help="Share state through this Redis [default: a temporary one, if needed].",
 )
 @config_option
 @json_option
@@ -65,53 +66,28 @@ def demo(once: bool, redis: str | None, directory: Path, as_json: bool) -> int:
     first_service = next(iter(plan.services))
     service = host_of(first_service)
     regions = {region.name: region for region in plan.services[first_service].regions}
-    edge_count = 1 if once else EDGES
-    edges = list(config.edges)[:edge_count] or ["edge-1"]
+    edges = list(config.edges)[:EDGES] or ["edge-1"]
     if not edge_settings(config, edges[0]).listeners:
         raise NodeError(
             f"the demo needs a front door: in {directory}/gslb.yaml, "
             'set edge.frontdoor.listen to ["127.0.0.1:8080"]'
         )
-    with contextlib.ExitStack() as stack:
-        signals = stack.enter_context(exit_on_signals()) if once else _Signals()
-        stack.enter_context(demo_lock(edge_settings(config, edges[0]).admin))
-        folder = stack.enter_context(private_folder())
-        if signals is None:
-            cluster = Cluster(config, directory, folder, [redis] if redis else [], edges)
-            stack.enter_context(cluster.running())
-            return _run_once(cluster, regions, service, as_json=as_json)
+    lock = demo_lock(edge_settings(config, edges[0]).admin)
+    if once:
+        region = next(iter(regions))
+        kind = "servers" if region in config.balancers else "kill"
+        with exit_on_signals(), lock:
+            return run_demo_drill(
+                directory, DrillSpec(region, kind, DRILL_S), redis, as_json=as_json
+            )
+    signals = _Signals()
+    with lock, private_folder() as folder, contextlib.ExitStack() as stack:
         if redis:
             store = DemoStore("the Redis of --redis", redis)
         else:
             store = stack.enter_context(shared_store(folder, give_up=lambda: signals.stop))
         cluster = Cluster(config, directory, folder, [store.url], edges)
         return _run_live(cluster, regions, service, store, signals)
-
-
-# Once
-
-
-def _run_once(cluster: Cluster, regions: dict[str, Region], service: str, *, as_json: bool) -> int:
-    console = new_console(stderr=as_json)
-
-    def print_step(step: Step) -> None:
-        mark = "[green]passed[/]" if step.ok else "[red]FAILED[/]"
-        console.print(f"{mark} {step.duration_s:6.2f} s  [bold]{step.name}[/]")
-        console.print(f"                 {step.detail}")
-
-    def print_result(report: RehearsalReport) -> None:
-        if report.ok:
-            console.print(f"[green]Every step passed[/]: {report.region} failed and recovered.")
-        else:
-            console.print(f"[red]Failed[/] at: {report.steps[-1].name}")
-
-    console.print(f"Testing a region failure of {service}; starting the cluster …")
-    report = Rehearsal(cluster, regions, service, print_step).run()
-    show(report, print_result, as_json=as_json)
-    return EXIT_OK if report.ok else EXIT_FAILURE
-
-
-# Live
 
 
 class _Signals:
@@ -189,9 +165,7 @@ def _wait_until_ready(cluster: Cluster, signals: _Signals) -> None:
     deadline = time.monotonic() + START_MAX_S
     has_answered = False
     while not signals.stop and time.monotonic() < deadline:
-        for name, member in cluster.members.items():
-            if not member.running:
-                raise NodeError(f"{name} doesn't start: {cluster.log_tail(name) or 'no output'}")
+        cluster.check_running()
         with contextlib.suppress(NoAnswer):
             _require_own_node(url, cluster.folder)
             view = get(f"{url}/v1/cluster").parse(ClusterResponse)

@@ -166,14 +166,12 @@ class _Drills:
                         LiveTarget(self._config, node, spec), spec, progress
                     )
         except PreCheckFailed as error:
-            click.echo(f"the drill can't start now: {error}", err=True)
-            return EXIT_FAILURE
+            return _show_refusal(error)
         when = time.time()
         self._history.add(report, when, node or "demo")
         if html is not None:
             html.write_text(html_report(report, observations))
-        show(report, _print_report, as_json=self._as_json)
-        return EXIT_OK if report.ok else EXIT_FAILURE
+        return _show_report(report, as_json=self._as_json)
 
     def run_series(self, region: str, kinds: tuple[str, ...], runs: int, duration_s: float) -> int:
         """Run several drills of each kind and print percentiles. Return 0 if all passed."""
@@ -194,6 +192,28 @@ class _Drills:
     def show_history(self) -> int:
         show(self._history.results()[-HISTORY_ROWS:], _print_results, as_json=self._as_json)
         return EXIT_OK
+
+
+def run_demo_drill(
+    directory: Path, spec: DrillSpec, redis_url: str | None, *, as_json: bool
+) -> int:
+    """Run the drill of ``gslb demo --once``. It stores no result: the sample may be read-only."""
+    try:
+        with _progress() as progress:
+            [(report, _)] = demo_drills(directory, spec, progress, redis_url=redis_url)
+    except PreCheckFailed as error:
+        return _show_refusal(error)
+    return _show_report(report, as_json=as_json)
+
+
+def _show_refusal(error: PreCheckFailed) -> int:
+    click.echo(f"the drill can't start now: {error}", err=True)
+    return EXIT_FAILURE
+
+
+def _show_report(report: DrillReport, *, as_json: bool) -> int:
+    show(report, _print_report, as_json=as_json)
+    return EXIT_OK if report.ok else EXIT_FAILURE
 
 
 @contextmanager

@@ -1,40 +1,32 @@
-"""`gslb demo --once`, the rehearsal, as a user runs it. test_live_demo.py has the demo itself."""
+"""`gslb demo --once`, as a user runs it. test_live_demo.py has the demo itself."""
 
 import json
 import socket
 
 import pytest
 
-from gslb.tools.demo import rehearsal
+from gslb.tools.drill import clients, run
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
-def test_the_rehearsal_holds_without_redis_and_reports_json(small, monkeypatch):
-    monkeypatch.setattr(rehearsal, "POLL_S", 0.2)
+def test_once_runs_a_drill_without_redis_and_reports_json(small, monkeypatch):
+    monkeypatch.setattr("gslb.cli.demo.DRILL_S", 6.0)
+    monkeypatch.setattr(clients, "PAUSE_S", 0.5)
+    monkeypatch.setattr(clients, "WATCH_S", 0.2)
+    monkeypatch.setattr(run, "BEFORE_S", 0.5)
+    monkeypatch.setattr(run, "BEFORE_MAX_S", 30.0)
     out = small.gslb_here("demo", "--once", "--json")
     assert out.exit_code == 0, out.stdout + out.stderr
     report = json.loads(out.stdout)
-    assert report["ok"] is True and report["region"] == "eu-west"
-    assert len(report["steps"]) == 6 and all(step["ok"] for step in report["steps"])
-    lost = next(step for step in report["steps"] if "killed" in step["name"])
-    assert 0 < lost["measurements"]["dns_s"] <= 8 and 0 < lost["measurements"]["front_door_s"] <= 8
+    assert (report["ok"], report["region"], report["kind"]) == (True, "eu-west", "servers")
 
 
-def test_a_step_that_fails_is_named(small, monkeypatch):
-    run = rehearsal.Rehearsal.run
-    monkeypatch.setattr(rehearsal.Rehearsal, "run", lambda self: small.wait_ready() or run(self))
-    monkeypatch.setattr(rehearsal, "READY_MAX_S", 1.0)  # the cluster is ready by then
-    # Brazil no longer gets the nearest
-    small.file("gslb.yaml").set("services/www.example.com/steering", ["failover"])
-    out = small.gslb_here("demo", "--once", "--json")
-    assert out.exit_code == 1
-    failed = [step for step in json.loads(out.stdout)["steps"] if not step["ok"]]
-    assert len(failed) == 1
-    assert (
-        "Brazil gets eu-west; nearest is us-east, which the edge sees as up, "
-        in failed[0]["detail"]
-    )
+def test_a_node_that_refuses_the_redis_url_is_named_with_its_error(small):
+    out = small.gslb_here("demo", "--once", "--redis", "ftp://127.0.0.1")
+    assert out.exit_code == 2
+    assert "doesn't start: " in out.stderr
+    assert "redis://" in out.stderr
 
 
 def test_a_busy_port_is_named(sandbox):

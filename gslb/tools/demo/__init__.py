@@ -1,1 +1,1 @@
-"""The demo: sample backends, a complete cluster on loopback, and a rehearsal of a region outage."""
+"""The demo: a complete cluster on loopback, with sample backends and visitors."""

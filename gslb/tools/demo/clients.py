@@ -32,25 +32,23 @@ class NoAnswer(GslbError):
 
 @dataclass(frozen=True, slots=True)
 class ClientLocation:
-    """A client subnet, and the known location of its users (not from our database)."""
+    """A client subnet, and the country of its users."""
 
     country: str
     subnet: str
-    latitude: float
-    longitude: float
 
 
 LOCATIONS = (
-    ClientLocation("Germany", "141.20.0.0/24", 52.52, 13.40),  # Humboldt University, Berlin
-    ClientLocation("Brazil", "143.107.0.0/24", -23.55, -46.63),  # University of Sao Paulo
-    ClientLocation("Japan", "133.11.0.0/24", 35.68, 139.69),  # University of Tokyo
-    ClientLocation("United Kingdom", "129.67.0.0/24", 51.75, -1.25),  # Oxford
-    ClientLocation("France", "134.157.0.0/24", 48.85, 2.35),  # Sorbonne
-    ClientLocation("United States", "128.112.0.0/24", 40.35, -74.66),  # Princeton
-    ClientLocation("Canada", "132.204.0.0/24", 45.50, -73.57),  # Montreal
-    ClientLocation("India", "14.139.0.0/24", 19.08, 72.88),  # National Knowledge Network
-    ClientLocation("Australia", "129.94.0.0/24", -33.87, 151.21),  # UNSW, Sydney
-    ClientLocation("Singapore", "137.132.0.0/24", 1.35, 103.82),  # NUS
+    ClientLocation("Germany", "141.20.0.0/24"),  # Humboldt University, Berlin
+    ClientLocation("Brazil", "143.107.0.0/24"),  # University of Sao Paulo
+    ClientLocation("Japan", "133.11.0.0/24"),  # University of Tokyo
+    ClientLocation("United Kingdom", "129.67.0.0/24"),  # Oxford
+    ClientLocation("France", "134.157.0.0/24"),  # Sorbonne
+    ClientLocation("United States", "128.112.0.0/24"),  # Princeton
+    ClientLocation("Canada", "132.204.0.0/24"),  # Montreal
+    ClientLocation("India", "14.139.0.0/24"),  # National Knowledge Network
+    ClientLocation("Australia", "129.94.0.0/24"),  # UNSW, Sydney
+    ClientLocation("Singapore", "137.132.0.0/24"),  # NUS
 )
 
 

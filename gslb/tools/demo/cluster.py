@@ -236,6 +236,12 @@ class Cluster:
                 )
             (self.folder / f"{name}.pid").write_text(f"{member.process.pid}\n")
 
+    def check_running(self) -> None:
+        """Raise `NodeError` with the end of its log if a group has exited after `start`."""
+        for name, member in self.members.items():
+            if not member.running:
+                raise NodeError(f"{name} doesn't start: {self.log_tail(name) or 'no output'}")
+
     def start_region(self, region: str) -> None:
         """Start the servers of a region, and then its node once they are listening.
 

@@ -141,7 +141,7 @@ class DemoTarget:
             raise NodeError(
                 f"{spec.region} has no servers that gslb balances: drill it with --kind kill"
             )
-        self._cluster = cluster
+        self.cluster = cluster
         self._spec = spec
         self._hops = hops
         self._redis = redis
@@ -164,7 +164,7 @@ class DemoTarget:
         """Inject the fault, and return its description."""
         kind = self._spec.kind
         region = self._spec.region
-        cluster = self._cluster
+        cluster = self.cluster
         region_hops = self._region_hops[region]
         if kind == "kill":
             cluster.kill(region)
@@ -206,15 +206,15 @@ class DemoTarget:
         """End the fault: restore the network, and restart the region's processes."""
         region = self._spec.region
         self._hops.set("pass", *self._region_hops[region])
-        self._cluster.start(region, f"{region}-backends")
+        self.cluster.start(region, f"{region}-backends")
 
 
 @contextlib.contextmanager
-def running(directory: Path, spec: DrillSpec) -> Iterator[DemoTarget]:
+def running(directory: Path, spec: DrillSpec, redis_url: str | None) -> Iterator[DemoTarget]:
     """Run a cluster in a temporary folder, and remove everything on exit.
 
     If the configuration has a store, a temporary Redis replaces it, so that the drill never reaches
-    the store of a real cluster.
+    the store of a real cluster. With `redis_url`, the nodes use that Redis instead.
 
     Raises:
         NodeError: If the cluster can't be started.
@@ -227,7 +227,9 @@ def running(directory: Path, spec: DrillSpec) -> Iterator[DemoTarget]:
         config = load(copy, environment=dict(os.environ))
         urls = []
         redis = None
-        if spec.kind in {"redis-loss", "partition"} or config.state.redis:
+        if redis_url:
+            urls = [redis_url]
+        elif spec.kind in {"redis-loss", "partition"} or config.state.redis:
             url, redis = stack.enter_context(redis_server(folder))
             urls = [url]
         edges = [next(iter(config.edges), "edge-1")]

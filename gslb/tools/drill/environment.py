@@ -25,7 +25,7 @@ from gslb.tools.drill.report import DrillSpec
 
 NEAR_MAX = 3  # sample clients that get the failing region; one more gets another region
 DNS_TRIES = 4  # a lost datagram is no failure of the cluster
-HERE = ClientLocation("this host", "", 0.0, 0.0)  # a resolver that sends no client subnet
+HERE = ClientLocation("this host", "")  # a resolver that sends no client subnet
 
 
 @dataclass(slots=True)

@@ -198,9 +198,12 @@ def _wait_until_ready(target: DrillTarget, spec: DrillSpec) -> None:
 
     Raises:
         PreCheckFailed: If the cluster isn't ready in time.
+        NodeError: If a process of the demo cluster has exited.
     """
     deadline = time.monotonic() + (0.0 if target.live else READY_S)
     while True:
+        if isinstance(target, DemoTarget):
+            target.cluster.check_running()
         try:
             reasons = _unmet_preconditions(target.edge.status(), target, spec)
         except (client.NodeUnreachable, client.NodeRefused) as error:
@@ -396,11 +399,15 @@ def _collect_records(
 
 
 def demo_drills(
-    directory: Path, spec: DrillSpec, progress: Progress, runs: int = 1
+    directory: Path,
+    spec: DrillSpec,
+    progress: Progress,
+    runs: int = 1,
+    redis_url: str | None = None,
 ) -> Iterator[tuple[DrillReport, Drill]]:
     """Run a drill `runs` times on the demo cluster.
 
-    The runs share one cluster, unless the drill kills Redis.
+    The runs share one cluster, unless the drill kills Redis. See `running` for `redis_url`.
 
     Raises:
         NodeError: If the kind of drill is unknown, or the cluster can't be started.
@@ -416,7 +423,7 @@ def demo_drills(
     while remaining:
         runs_per_cluster = 1 if spec.kind == "redis-loss" else remaining
         progress("starting the cluster")
-        with running(directory, spec) as target:
+        with running(directory, spec, redis_url) as target:
             for _ in range(runs_per_cluster):
                 yield run_drill(target, spec, progress)
         remaining -= runs_per_cluster
