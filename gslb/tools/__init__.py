@@ -1,1 +1,1 @@
-"""Tools beside the nodes: demo, drills, delegation, import, the GeoIP build."""
+"""Tools beside the nodes: demo, drills, delegation, import."""

@@ -27,7 +27,7 @@ CACHE_BYTES_MAX = 32 << 20
 HEAD_BYTES = 30_000
 SAMPLE = 1_000  # entries that are measured; a full cache has as much for each
 # they serve no clients
-SMALL = {"gslb.cli", "gslb.tools.init", "gslb.tools.demo", "gslb.tools.drill", "gslb.tools.geoip"}
+SMALL = {"gslb.cli", "gslb.tools.init", "gslb.tools.demo", "gslb.tools.drill"}
 
 # `lru_cache` whose keys come from the configuration alone, or are a clock's
 CONFIGURED = {

@@ -84,9 +84,10 @@ def test_samples_data_and_licences_travel(unpacked: Path) -> None:
     }
     shipped = unpacked / "gslb/_shipped"
     for folder in ("regions", "data", "deploy/systemd"):
-        for name in tracked(folder):
+        for name in set(tracked(folder)) - set(tracked("data/geoip")):
             assert (shipped / name).read_bytes() == (ROOT / name).read_bytes()
     assert {"gslb/_shipped/regions/gslb.yaml", "gslb/_shipped/data/gslb-geo.mmdb"} <= names
+    assert not (shipped / "data/geoip").exists()
     assert "gslb/steering/cables.toml" in names
     licences = {name for name in names if ".dist-info/licenses/" in name}
     assert {Path(name).name for name in licences} >= {"LICENSE", "LICENSE-DB-IP.txt"}

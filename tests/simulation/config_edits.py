@@ -6,11 +6,11 @@ import ipaddress
 from collections.abc import Mapping
 from pathlib import Path
 
+from data.geoip.mmdb import MmdbHeader, serialize
 from gslb.control.plans import prefix_table_builder
 from gslb.model import Plan
 from gslb.steering.geo.build_tables import build_tables
 from gslb.steering.geo.prefix_image import pack
-from gslb.tools.geoip.mmdb import MmdbHeader, serialize
 from tests.simulation.cluster import Cluster
 from tests.simulation.trace import NEAREST
 from tests.support.mmdb_tree import tree_of

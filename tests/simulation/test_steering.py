@@ -4,8 +4,8 @@ import json
 
 import pytest
 
+from data.geoip.mmdb import MmdbHeader, serialize
 from gslb.tools.demo.clients import LOCATIONS
-from gslb.tools.geoip.mmdb import MmdbHeader, serialize
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (

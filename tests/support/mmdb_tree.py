@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from gslb.tools.geoip.mmdb import ABSENT, Tree
+from data.geoip.mmdb import ABSENT, Tree
 
 
 def tree_of(networks: Iterable[tuple[int, int, int]], bits: int) -> Tree:

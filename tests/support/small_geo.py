@@ -13,8 +13,8 @@ from pathlib import Path
 
 import maxminddb
 
+from data.geoip.mmdb import ABSENT, MmdbHeader, Tree, Value, graft, serialize
 from gslb.common.packaged_data import geo_database
-from gslb.tools.geoip.mmdb import ABSENT, MmdbHeader, Tree, Value, graft, serialize
 
 BITS = {4: 16, 6: 24}  # the longest prefix, but around these:
 _EXACT = "8.8.8.0 81.2.69.142 103.21.124.0 192.0.2.0 198.51.100.0 203.0.113.0 2001:db8::"

@@ -209,7 +209,7 @@ class Database(GeoFile[Location]):
     values = "locations"
     remedy = (
         "use a City or Country database in the GeoIP2 schema (GeoLite2, GeoIP2), "
-        "or make one with `gslb geo build`"
+        "or build one: see data/README.md"
     )
 
     def value_of(self, record: object) -> Location | None:

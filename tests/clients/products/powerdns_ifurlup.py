@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from gslb.tools.geoip.mmdb import ABSENT, MmdbHeader, graft, serialize
+from data.geoip.mmdb import ABSENT, MmdbHeader, graft, serialize
 from tests.clients.driver import Product, Site
 from tests.clients.internet import HERE, THERE
 

@@ -5,11 +5,11 @@ import shutil
 
 import pytest
 
+from data.geoip.mmdb import MmdbHeader, serialize
 from gslb.common.packaged_data import geo_database
 from gslb.control.plans.geo_database_copy import GeoDatabaseCopies, GeoDatabaseCopy
 from gslb.steering.geo.database import Database
 from gslb.store.directory import StateDirectory
-from gslb.tools.geoip.mmdb import MmdbHeader, serialize
 from tests.support.mmdb_tree import tree_of
 
 BERLIN = 141 << 24 | 20 << 16

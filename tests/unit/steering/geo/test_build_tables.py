@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from data.geoip.mmdb import MmdbHeader, serialize
 from gslb.errors import GeoError
 from gslb.model import GeoSource, Location, Region, Service
 from gslb.steering.geo.build_tables import build_tables
@@ -14,7 +15,6 @@ from gslb.steering.geo.locate import Locator, chain_key
 from gslb.steering.geo.prefix_image import pack, unpack
 from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.nearest import Nearest
-from gslb.tools.geoip.mmdb import MmdbHeader, serialize
 from tests.support.mmdb_tree import tree_of
 from tests.support.small_geo import small_geo
 

@@ -10,11 +10,11 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from data.geoip.mmdb import ABSENT, MmdbHeader, Tree, Value, graft, serialize
 from gslb.errors import GeoError
 from gslb.model import Location
 from gslb.steering.geo.centroids import centroid
 from gslb.steering.geo.database import AsnDatabase, Database
-from gslb.tools.geoip.mmdb import ABSENT, MmdbHeader, Tree, Value, graft, serialize
 from tests.support.mmdb_tree import tree_of
 
 BERLIN = Location(52.5, 13.4, "DE", "EU", "BE")
@@ -170,7 +170,7 @@ def test_a_place_has_a_name_where_the_file_gives_one(tmp_path: Path) -> None:
 def refused(path: Path) -> str:
     with pytest.raises(GeoError) as caught:
         Database(path)
-    assert str(caught.value).startswith(f"{path}: ") and "gslb geo build" in str(caught.value)
+    assert str(caught.value).startswith(f"{path}: ") and "data/README.md" in str(caught.value)
     assert "\n" not in str(caught.value)
     return str(caught.value)
 

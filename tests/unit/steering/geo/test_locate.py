@@ -8,6 +8,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from data.geoip.mmdb import MmdbHeader, graft, serialize
 from gslb.model import (
     ClientNetwork,
     GeoSource,
@@ -28,7 +29,6 @@ from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.geo import Geo
 from gslb.steering.policies.limit import Limit
 from gslb.steering.policies.nearest import Nearest
-from gslb.tools.geoip.mmdb import MmdbHeader, graft, serialize
 from tests.support.mmdb_tree import tree_of
 
 COORDINATES = {

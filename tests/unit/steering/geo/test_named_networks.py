@@ -9,6 +9,7 @@ from typing import Any
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from data.geoip.mmdb import MmdbHeader, graft, serialize
 from gslb.model import ClientNetwork, GeoSource, Location, Region, Service
 from gslb.steering.geo.build_tables import build_tables
 from gslb.steering.geo.database import AsnDatabase, Database
@@ -18,7 +19,6 @@ from gslb.steering.geo.prefix_image import pack, unpack
 from gslb.steering.policies.asn import Asn
 from gslb.steering.policies.cidr import Cidr
 from gslb.steering.policies.geo import Geo
-from gslb.tools.geoip.mmdb import MmdbHeader, graft, serialize
 from tests.support.mmdb_tree import tree_of
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network

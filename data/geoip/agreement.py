@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal, get_args
 
+from data.geoip.sources import GazetteerPlace, SourceFile, open_families
 from gslb.errors import GeoError
 from gslb.model import Location
 from gslb.steering.cables import cable_km
 from gslb.steering.distance import distance_km
 from gslb.steering.geo.database import Database
-from gslb.tools.geoip.sources import GazetteerPlace, SourceFile, open_families
 
 # What is equally likely in a sample: every address, or every network.
 SampleKind = Literal["address", "network"]

@@ -15,10 +15,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from data.geoip import mmdb, prune
+from data.geoip.gazetteer import Gazetteer, gather, network_weight, simplified
+from data.geoip.sources import GazetteerPlace, SourceFile, open_families
 from gslb.errors import GeoError
-from gslb.tools.geoip import mmdb, prune
-from gslb.tools.geoip.gazetteer import Gazetteer, gather, network_weight, simplified
-from gslb.tools.geoip.sources import GazetteerPlace, SourceFile, open_families
 
 DEFAULT_SIZE_BYTES = 9 * 1024 * 1024
 DATABASE_TYPE = "gslb-GeoIP2-City"  # readers of the City schema want "City" in the name

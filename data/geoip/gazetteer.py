@@ -15,10 +15,10 @@ from functools import cache
 from importlib.resources import files
 from itertools import product
 
+from data.geoip.mmdb import Value
+from data.geoip.sources import GazetteerPlace
 from gslb.steering.distance import EARTH_RADIUS_KM
 from gslb.steering.geo.centroids import continent
-from gslb.tools.geoip.mmdb import Value
-from gslb.tools.geoip.sources import GazetteerPlace
 
 # The longest prefix that is told apart, by IP version. Longer prefixes are merged, because a /64 is
 # one network of one owner.
@@ -40,7 +40,7 @@ def subdivision_codes() -> dict[str, dict[str, tuple[str, str]]]:
     Returns:
         By country and by the name in the source, the ISO 3166-2 code and the English name.
     """
-    text = files("gslb.tools.geoip").joinpath("subdivisions.csv").read_text(encoding="utf-8")
+    text = files("data.geoip").joinpath("subdivisions.csv").read_text(encoding="utf-8")
     names: dict[str, dict[str, tuple[str, str]]] = {}
     english_names: dict[tuple[str, str], str] = {}
     for row in csv.DictReader(text.splitlines()):

@@ -6,11 +6,11 @@ import geoip2.database
 import geoip2.errors
 import pytest
 
+from data.geoip.gazetteer import subdivision_codes
+from data.geoip.pipeline import DEFAULT_SIZE_BYTES
 from gslb.model import Location
 from gslb.steering.distance import distance_km
 from gslb.steering.geo.centroids import centroid
-from gslb.tools.geoip.gazetteer import subdivision_codes
-from gslb.tools.geoip.pipeline import DEFAULT_SIZE_BYTES
 
 ROOT = Path(__file__).parents[4]
 SHIPPED = ROOT / "data" / "gslb-geo.mmdb"

@@ -14,9 +14,9 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping
 
-from gslb.tools.geoip.gazetteer import WEIGHT_DEPTH, Gazetteer, network_weight
-from gslb.tools.geoip.mmdb import ABSENT, Tree
-from gslb.tools.geoip.sources import SourceFile
+from data.geoip.gazetteer import WEIGHT_DEPTH, Gazetteer, network_weight
+from data.geoip.mmdb import ABSENT, Tree
+from data.geoip.sources import SourceFile
 
 # The number of labels compared for a branch. Further ones are merged into their nearest neighbours.
 HISTOGRAM_SIZE = 12
