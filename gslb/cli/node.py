@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import time
+from functools import partial
 from pathlib import Path
 
 import click
@@ -95,19 +96,23 @@ def check(
     metavar="IP",
     help="The client's address or subnet, such as 203.0.113.0/24.",
 )
+@click.option(
+    "--verbose", is_flag=True, help="Also show the health evidence, and each step of the steering."
+)
 @node_options
-def explain(name: str, client_text: str, directory: Path, node: str | None, as_json: bool) -> int:
+def explain(
+    name: str, client_text: str, verbose: bool, directory: Path, node: str | None, as_json: bool
+) -> int:
     """Explain which regions a client gets for NAME, and why.
 
-    Shows the client's location, the decision of each policy, and the DNS answer with its TTL and
-    client subnet scope.
+    Shows the answer, the client's location, and the main reason for or against each region.
     """
     try:
         explanation = _explain(directory, name, client_text, node)
     except (client.NodeRefused, ExplainError) as error:
         click.echo(f"gslb: {error}", err=True)
         return EXIT_FAILURE
-    show(explanation, render.print_explanation, as_json=as_json)
+    show(explanation, partial(render.print_explanation, verbose=verbose), as_json=as_json)
     return EXIT_OK
 
 

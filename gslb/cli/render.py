@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from rich.table import Table
 
@@ -17,6 +17,7 @@ from gslb.cli.answers import Failure
 from gslb.cli.terminal import escape, new_console
 from gslb.control.overrides.models import DrainReport
 from gslb.control.rollout.models import ConfigurationState
+from gslb.model import State
 
 COLOURS = {
     "up": "green",
@@ -72,8 +73,28 @@ def print_configuration_state(node: str, configuration: ConfigurationState) -> N
         console.print(f"[red]{node}: the new configuration is not in use: {refused}[/]")
 
 
-def print_explanation(explanation: Explanation) -> None:
-    """Print the result of ``gslb explain``."""
+def print_explanation(explanation: Explanation, *, verbose: bool) -> None:
+    """Print the result of ``gslb explain``: the answer, then the reasons."""
+    subject = escape(f"{explanation.name} for {explanation.client}")
+    if explanation.addresses_by_leader:
+        console.print(f"{subject}: [bold]the leader[/], which only a running edge knows")
+        for name, addresses in explanation.addresses_by_leader.items():
+            console.print(escape(f"  if {name} is the leader: {', '.join(addresses)}"))
+    else:
+        selected = ", ".join(region.name for region in explanation.regions if region.selected)
+        console.print(f"{subject}: [bold]{escape(selected or 'no region')}[/]")
+        for kind, answer in explanation.answers.items():
+            _print_steered_answer(kind, answer)
+        console.print(f"\nclient: {escape(_describe_client(explanation))}")
+        if verbose:
+            _print_evidence(explanation.regions)
+        else:
+            _print_regions(explanation.regions)
+    _print_caveats(explanation)
+
+
+def _print_caveats(explanation: Explanation) -> None:
+    """Print why a real client may get another answer."""
     if explanation.offline:
         console.print(
             "[yellow]offline: health unknown[/] (no node answers; this is based on the "
@@ -90,21 +111,6 @@ def print_explanation(explanation: Explanation) -> None:
         )
     if explanation.claim_note:
         console.print(escape(explanation.claim_note))
-    origin = escape(_describe_client(explanation))
-    client = escape(explanation.client)
-    console.print(f"[bold]{escape(explanation.name)}[/] for {client}: {origin}\n")
-    if explanation.addresses_by_leader:
-        console.print(
-            "All clients get the region where the service's check passes. Only a running edge "
-            "knows which:"
-        )
-        for name, addresses in explanation.addresses_by_leader.items():
-            console.print(escape(f"  if {name} is the leader: {', '.join(addresses)}"))
-        return
-    _print_regions(explanation.regions)
-    console.print()
-    for kind, answer in explanation.answers.items():
-        _print_steered_answer(kind, answer)
     for note in explanation.family_notes:
         console.print(escape(note))
 
@@ -121,7 +127,34 @@ def _describe_client(explanation: Explanation) -> str:
     return text
 
 
-def _print_regions(regions: Iterable[ExplainedRegion]) -> None:
+def _print_regions(regions: Sequence[ExplainedRegion]) -> None:
+    """Print one line for each region. A table would wrap the reasons."""
+    name_width = max((len(region.name) for region in regions), default=0)
+    state_width = max((len(region.state) for region in regions), default=0)
+    is_answer_up = any(region.selected and region.state is State.UP for region in regions)
+    for region in regions:
+        name = escape(region.name.ljust(name_width))
+        verdict = "[green]in[/] " if region.selected else "out"
+        padding = " " * (state_width - len(region.state))
+        reason = escape(_main_reason(region, is_answer_up=is_answer_up))
+        console.print(f"{name}  {verdict}  {state(region.state)}{padding}  {reason}")
+
+
+def _main_reason(region: ExplainedRegion, *, is_answer_up: bool) -> str:
+    """Return what removed a region from the answer, or else how the policies ranked it."""
+    if region.state in {State.DOWN, State.DRAINING}:
+        return region.reason
+    # The stage `answer` only cuts off the ranking, so it doesn't say why a region is behind.
+    notes = [note for note in region.notes if note.stage != "answer"]
+    for note in notes:
+        if not note.kept:
+            return f"{note.stage}: {note.reason}"
+    if region.state is State.UNKNOWN and is_answer_up and not region.selected:
+        return "regions that are up are preferred"
+    return "; ".join(f"{note.stage}: {note.reason}" for note in notes if note.stage != "health")
+
+
+def _print_evidence(regions: Iterable[ExplainedRegion]) -> None:
     rows = table("region", "distance", "health", "evidence", "", "reason")
     for region in regions:
         distance = f"{region.distance_km:,} km" if region.distance_km is not None else "?"

@@ -151,10 +151,17 @@ def test_explain_agrees_with_dns_and_the_front_door(three_regions):
 
 
 @pytest.mark.slow
-def test_explain_gives_its_reasons_in_words(three_regions):
+def test_explain_prints_the_answer_first_and_one_line_for_each_region(three_regions):
     cluster = three_regions
     explanation = cluster.output("explain", NEAREST, "--client", "81.2.69.142")
-    for word in ("GB", *cluster.topology.regions, "km", "TTL", "scope"):
-        assert word in explanation
+    answer, reasons = (part.splitlines() for part in explanation.split("\n\n"))
+    assert answer[0] == f"{NEAREST} for 81.2.69.142: dublin"
+    assert answer[1].startswith("A ") and "TTL" in answer[1]
+    assert reasons[0].startswith("client: GB")
+    assert [line.split()[:4] for line in reasons[1:4]] == [
+        [region, "in" if region == "dublin" else "out", "up", "nearest:"]
+        for region in cluster.topology.regions
+    ]
+    assert "evidence" in cluster.output("explain", NEAREST, "--client", "81.2.69.142", "--verbose")
     cluster.output("explain", "nope.example.com", "--client", "81.2.69.142", exit_code=1)
     assert "banana" in cluster.output("explain", NEAREST, "--client", "banana", exit_code=1)
