@@ -6,12 +6,10 @@ and 2 for invalid arguments or configuration.
 
 from __future__ import annotations
 
-import ast
 import gc
 import importlib
 import keyword
 import platform
-from pathlib import Path
 from typing import Any
 
 import click
@@ -23,37 +21,54 @@ from gslb.errors import ConfigError, GslbError
 
 # The default of 700 slows the start by a tenth: the collector keeps scanning imported modules.
 GC_THRESHOLD = 10_000
-MODULES = {  # the module of each command
-    "alerts": "alerts",
-    "apply": "apply",
-    "certificates": "certificates",
-    "check": "node",
-    "claims": "claims",
-    "delegation": "delegation",
-    "demo": "demo",
-    "dnssec": "dnssec",
-    "drain": "overrides",
-    "drill": "drill",
-    "explain": "node",
-    "force": "overrides",
-    "geo": "geo",
-    "history": "history",
-    "import": "zone_import",
-    "init": "init",
-    "install": "install",
-    "keys": "keys",
-    "plan": "plan",
-    "reload": "reload",
-    "restart": "reload",
-    "rollback": "apply",
-    "scaling": "servers",
-    "schema": "schema",
-    "servers": "servers",
-    "status": "status",
-    "token": "keys",
-    "undrain": "overrides",
-    "weight": "overrides",
+# The name, module and summary of each command. With the summaries here, --help imports no command.
+COMMANDS_BY_TASK = {
+    "Get started": (
+        ("demo", "demo", "Run a sample cluster on this host."),
+        ("init", "init", "Create the configuration and secrets of a new cluster."),
+        ("install", "install", "Install this host's folder, and start its services."),
+        ("keys", "keys", "Generate signing keys."),
+        ("token", "keys", "Generate a token for the admin API."),
+        ("schema", "schema", "Print a JSON Schema of the configuration."),
+    ),
+    "Run a node": (
+        ("edge", "main", "Run an edge: the DNS server and the HTTP front door."),
+        ("region", "main", "Run the load balancer of a region."),
+        ("watcher", "main", "Report the host names of a Kubernetes cluster."),
+        ("restart", "reload", "Restart the nodes on this host without losing a request."),
+    ),
+    "Change the configuration": (
+        ("check", "node", "Check the files, certificates and keys."),
+        ("plan", "plan", "Preview how a change affects clients."),
+        ("apply", "apply", "Apply a configuration to the whole cluster."),
+        ("rollback", "apply", "Undo the last apply."),
+        ("reload", "reload", "Reload the files of the nodes on this host."),
+    ),
+    "Find out what is happening": (
+        ("status", "status", "Show the impact on clients, problems, and what to do."),
+        ("explain", "node", "Show which region a client gets, and why."),
+        ("alerts", "alerts", "Show and silence alerts."),
+        ("history", "history", "Show past failures, overrides and events."),
+        ("geo", "geo", "Look up the location of an address."),
+    ),
+    "Move traffic": (
+        ("drain", "overrides", "Send no new clients to a region or a server."),
+        ("undrain", "overrides", "Let health checks decide again."),
+        ("force", "overrides", "Treat a target as up or down."),
+        ("weight", "overrides", "Change the share of a region or a server."),
+        ("servers", "servers", "List and change a region's servers."),
+        ("scaling", "servers", "Show the autoscaling of pools."),
+        ("drill", "drill", "Take a region out, and measure what clients see."),
+    ),
+    "Manage zones and certificates": (
+        ("import", "zone_import", "Import a zone."),
+        ("delegation", "delegation", "Print or verify the records in the parent zone."),
+        ("claims", "claims", "List the names that Kubernetes clusters claim."),
+        ("dnssec", "dnssec", "Create, replace and remove DNSSEC keys."),
+        ("certificates", "certificates", "Show, renew and revoke automatic certificates."),
+    ),
 }
+MODULES = {name: module for commands in COMMANDS_BY_TASK.values() for name, module, _ in commands}
 # Commands that start nodes. `drill` does so only without --node, and checks the system itself.
 START_NODES = {"demo", "edge", "region"}
 
@@ -65,11 +80,11 @@ class Commands(click.Group):
     """
 
     def list_commands(self, context: click.Context) -> list[str]:
-        return sorted([*super().list_commands(context), *MODULES])
+        return sorted(MODULES)
 
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
         if name not in MODULES:
-            return super().get_command(context, name)
+            return None
         function = f"{name}_" if keyword.iskeyword(name) else name
         module = importlib.import_module(f"gslb.cli.{MODULES[name]}")
         command: click.Command = getattr(module, function)
@@ -86,16 +101,10 @@ class Commands(click.Group):
         return super().resolve_command(context, args)
 
     def format_commands(self, context: click.Context, formatter: click.HelpFormatter) -> None:
-        """List the commands for --help, reading their docstrings without importing them."""
-        summaries = {}
-        for module in {"main", *MODULES.values()}:
-            source = Path(__file__).with_name(f"{module}.py").read_text()
-            for statement in ast.parse(source).body:
-                if isinstance(statement, ast.FunctionDef):
-                    docstring = ast.get_docstring(statement) or ""
-                    summaries[statement.name.removesuffix("_")] = docstring.partition("\n")[0]
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, summaries[name]) for name in self.list_commands(context)])
+        width = max(map(len, MODULES))
+        for task, commands in COMMANDS_BY_TASK.items():
+            with formatter.section(task):
+                formatter.write_dl([(name.ljust(width), summary) for name, _, summary in commands])
 
     def invoke(self, context: click.Context) -> Any:
         """Run a command. Print a `GslbError` to standard error, and exit with 2."""
@@ -144,7 +153,7 @@ start_options = together(
 )
 
 
-@cli.command()
+@click.command()
 @click.option("--name", required=True, help="The name of this edge, for example edge-1.")
 @start_options
 def edge(**options: Any) -> int:
@@ -157,7 +166,7 @@ def edge(**options: Any) -> int:
     return run_node("edge", **options)
 
 
-@cli.command()
+@click.command()
 @click.option("--name", required=True, help="The name of this region, for example eu-west.")
 @start_options
 @click.option(
@@ -177,7 +186,7 @@ def region(**options: Any) -> int:
     return run_node("region", **options)
 
 
-@cli.command()
+@click.command()
 @click.option("--region", required=True, help="The region that this Kubernetes cluster is.")
 @own_config_option
 @click.option(

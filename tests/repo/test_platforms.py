@@ -81,7 +81,7 @@ def test_on_another_system_a_node_says_that_it_requires_linux(command: str, tmp_
 def test_on_another_system_each_command_has_its_help() -> None:
     program = "import sys\nfrom gslb.cli.main import cli\nfor name in sys.argv[1:]:\n"
     program += "    assert cli([name, '--help'], standalone_mode=False) == 0"
-    done = on_macos("edge", "region", *MODULES, program=program)
+    done = on_macos(*MODULES, program=program)
     assert done.returncode == 0, done.stderr
 
 

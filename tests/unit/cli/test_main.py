@@ -34,10 +34,12 @@ def test_check_names_the_folder_and_never_takes_the_sample_for_yours(run, tmp_pa
     assert run(cli, ["check"]).output.startswith("regions is valid: cluster test;")
 
 
-def test_every_command_is_listed_with_what_it_says_itself(run):
-    context, listed = click.Context(cli), " ".join(run(cli, ["--help"]).output.split())
-    for name in cli.list_commands(context):
-        assert f"{name} {cli.get_command(context, name).help.partition(chr(10))[0]}" in listed
+def test_help_lists_the_commands_by_task_without_importing_them(run, monkeypatch):
+    monkeypatch.setattr("gslb.cli.main.importlib", None)
+    output = run(cli, ["--help"]).output
+    assert "Move traffic:\n  drain " in output
+    for name in cli.list_commands(click.Context(cli)):
+        assert f"\n  {name} " in output
 
 
 @pytest.mark.parametrize(("line", "word"), [("gslb undr", "undrain"), ("gslb edge --na", "--name")])
@@ -101,7 +103,7 @@ def test_the_environment_names_the_folder_also_for_commands_of_a_group(run):
         ),
     ],
 )
-def test_a_delegation_says_what_does_not_fit(words, said, run, tmp_path):
+def test_delegation_explains_registered_domains_and_invalid_arguments(words, said, run, tmp_path):
     assert "--config or GSLB_CONFIG" in run(cli, ["delegation", *words]).output
     (tmp_path / "regions").mkdir()
     write(tmp_path / "regions", FILES)
