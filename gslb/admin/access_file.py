@@ -21,12 +21,19 @@ ACCESS_FILE = "access.json"
 CERTIFICATE_DAYS = 20 * 365  # commands check its fingerprint, so it needs no renewal
 
 
-class AccessUrl(str):
+@dataclass(frozen=True, slots=True)
+class AccessUrl:
     """An admin URL from an access file. Requests to it use that file's token and fingerprint."""
 
-    __slots__ = ("fingerprint", "token")
+    url: str
     fingerprint: str
-    token: str
+    token: str = field(repr=False)
+
+    def __str__(self) -> str:
+        return self.url
+
+
+AdminUrl = str | AccessUrl
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,15 +63,12 @@ class Access:
         return access
 
     @property
-    def urls(self) -> dict[str, str]:
+    def urls(self) -> dict[str, AccessUrl]:
         """The admin URLs with their credentials, by a name for messages."""
-        urls: dict[str, str] = {}
-        for text, fingerprint in self.nodes.items():
-            url = AccessUrl(text)
-            url.fingerprint = fingerprint
-            url.token = self.token
-            urls[f"the edge at {text.removeprefix('https://')}"] = url
-        return urls
+        return {
+            f"the edge at {url.removeprefix('https://')}": AccessUrl(url, fingerprint, self.token)
+            for url, fingerprint in self.nodes.items()
+        }
 
     @property
     def text(self) -> str:

@@ -22,7 +22,7 @@ from pydantic import ValidationError
 
 from gslb import __version__
 from gslb.admin import unix_socket
-from gslb.admin.access_file import AccessUrl, certificate_fingerprint
+from gslb.admin.access_file import AccessUrl, AdminUrl, certificate_fingerprint
 from gslb.admin.operators import OPEN_PATHS, V1
 from gslb.admin.responses import NodeVersion
 from gslb.balancer.own_address import is_loopback
@@ -33,6 +33,7 @@ from gslb.config.schema.config import Config
 from gslb.errors import GslbError
 
 T = TypeVar("T")
+Url = TypeVar("Url", bound=AdminUrl)
 
 TIMEOUT_S = 5.0
 RESPONSE_MAX_BYTES = 64 << 20
@@ -92,7 +93,7 @@ def edge_urls(config: Config) -> dict[str, str]:
     return _label_urls("edge", edges, config)
 
 
-def named(node: str, *, as_json: bool) -> dict[str, str]:
+def named(node: Url, *, as_json: bool) -> dict[str, Url]:
     """Return `{name: url}` for the node whose admin URL is `node`.
 
     If the node doesn't report its name, the key is the URL, and the next request will show the
@@ -102,7 +103,7 @@ def named(node: str, *, as_json: bool) -> dict[str, str]:
         return {"node": node}
     with suppress(GslbError):
         return {request(node, "/version", NodeVersion).node: node}
-    return {node: node}
+    return {str(node): node}
 
 
 def region_urls(config: Config) -> dict[str, str]:
@@ -128,7 +129,7 @@ def _label_urls(kind: str, addresses: Mapping[str, str], config: Config) -> dict
     return urls
 
 
-def request(node: str, path: str, response_type: type[T], **options: Any) -> T:
+def request(node: AdminUrl, path: str, response_type: type[T], **options: Any) -> T:
     """Send a request to a node, and return its validated response.
 
     The other arguments and the errors are as for `request_json` and `parse`.
@@ -136,7 +137,7 @@ def request(node: str, path: str, response_type: type[T], **options: Any) -> T:
     return parse(response_type, request_json(node, path, **options), node)
 
 
-def parse(response_type: type[T], document: JsonObject, node: str) -> T:
+def parse(response_type: type[T], document: JsonObject, node: AdminUrl) -> T:
     """Validate the response of a node, or one section of its `/status`.
 
     Raises:
@@ -153,7 +154,7 @@ def parse(response_type: type[T], document: JsonObject, node: str) -> T:
         ) from error
 
 
-def request_json(node: str, path: str, **options: Any) -> JsonObject:
+def request_json(node: AdminUrl, path: str, **options: Any) -> JsonObject:
     """Send a request to a node, and return the JSON object in its response.
 
     Args:
@@ -170,7 +171,7 @@ def request_json(node: str, path: str, **options: Any) -> JsonObject:
     """
     if isinstance(node, AccessUrl):
         options |= {"token": node.token, "fingerprint": node.fingerprint}
-    return _request(node, path if path in OPEN_PATHS else V1 + path, **options)
+    return _request(str(node), path if path in OPEN_PATHS else V1 + path, **options)
 
 
 def _request(

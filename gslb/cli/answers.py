@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 import click
 
 from gslb.admin import client
-from gslb.admin.access_file import ACCESS_FILE, Access
+from gslb.admin.access_file import ACCESS_FILE, Access, AdminUrl
 from gslb.common import json_documents, packaged_data
 from gslb.common.json_documents import JsonObject
 from gslb.config.files.zone_cache import NoZones
@@ -60,39 +60,40 @@ def load_usable(directory: Path) -> Config:
 
 def refuse_sample_for_operator(directory: Path) -> None:
     """Raise `GslbError` if the command would use the sample, although the user has a cluster."""
-    if directory == packaged_data.regions_directory() and access_urls(directory):
+    if directory == packaged_data.regions_directory() and find_access(directory):
         raise GslbError(f"this command doesn't use {ACCESS_FILE}: run it on the host of a node")
 
 
-def access_urls(directory: Path) -> dict[str, str]:
-    """Return the admin URLs in the operator's access file by name; none if there is no such file.
+def find_access(directory: Path) -> Access | None:
+    """Read the operator's access file, if there is one.
 
     The file is beside the configuration directory, so that ``--config`` always selects the cluster.
     Without a configuration, it is in the current directory.
     """
     if named := os.environ.get("GSLB_ACCESS_FILE"):
-        return Access.read(Path(named)).urls
+        return Access.read(Path(named))
     is_sample = directory == packaged_data.regions_directory()
     file = Path(ACCESS_FILE) if is_sample else directory / ".." / ACCESS_FILE
-    return Access.read(file).urls if os.access(file, os.R_OK) else {}
+    return Access.read(file) if os.access(file, os.R_OK) else None
 
 
-def node_urls(directory: Path, node: str | None, *, as_json: bool = True) -> dict[str, str]:
+def node_urls(directory: Path, node: str | None, *, as_json: bool = True) -> Mapping[str, AdminUrl]:
     """Return the admin URLs for a command that concerns the whole cluster, by name.
 
     They are those of the access file, or else as for `configured_urls`.
     """
-    urls = access_urls(directory)
-    if node:
-        node = next((url for url in urls.values() if url == node), node)
-    elif urls:
-        return urls
+    if access := find_access(directory):
+        if not node:
+            return access.urls
+        for listed in access.urls.values():
+            if listed.url == node:
+                return client.named(listed, as_json=as_json)
     return configured_urls(directory, node, as_json=as_json)
 
 
-def edge_urls(directory: Path, node: str | None) -> list[str]:
+def edge_urls(directory: Path, node: str | None) -> list[AdminUrl]:
     """Return the admin URLs for a request that only edges answer. See `node_urls`."""
-    if node or access_urls(directory):
+    if node or find_access(directory):
         return list(node_urls(directory, node).values())
     return list(client.edge_urls(load_usable(directory)).values())
 
@@ -154,7 +155,7 @@ class Responses(Generic[T]):
 
 
 def request_all(
-    urls: Mapping[str, str],
+    urls: Mapping[str, AdminUrl],
     path: str,
     response_type: type[T],
     *,
@@ -186,7 +187,7 @@ def request_all(
     return responses
 
 
-def request_first(urls: Mapping[str, str], path: str, response_type: type[T]) -> Responses[T]:
+def request_first(urls: Mapping[str, AdminUrl], path: str, response_type: type[T]) -> Responses[T]:
     """Send a request to nodes until one responds, starting with those on this host.
 
     While there is no response, another node is tried every `HEDGE_S` seconds.
@@ -198,7 +199,7 @@ def request_first(urls: Mapping[str, str], path: str, response_type: type[T]) ->
     responses = Responses[T]()
     results: SimpleQueue[tuple[str, JsonObject | GslbError]] = SimpleQueue()
 
-    def send(name: str, url: str) -> None:
+    def send(name: str, url: AdminUrl) -> None:
         try:
             results.put((name, client.request_json(url, path)))
         except GslbError as error:
@@ -216,9 +217,9 @@ def request_first(urls: Mapping[str, str], path: str, response_type: type[T]) ->
     return responses
 
 
-def _is_local(url: str) -> bool:
+def _is_local(url: AdminUrl) -> bool:
     """Return whether the host of a URL is an address of this machine."""
-    host = urlsplit(url).hostname or ""
+    host = urlsplit(str(url)).hostname or ""
     try:
         with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as sock:
             sock.bind((host, 0))

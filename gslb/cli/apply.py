@@ -15,7 +15,7 @@ import click
 from gslb.admin import client
 from gslb.admin.access_file import ACCESS_FILE, Access
 from gslb.admin.reload_responses import ReloadPreview, ReloadResult
-from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, node_urls
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, configured_urls, find_access
 from gslb.cli.options import DIRECTORY, FILE, duration, json_option, own_config_option, together
 from gslb.cli.reload import problems_of
 from gslb.common import json_documents
@@ -576,7 +576,8 @@ def _roll_back(
 ) -> str:
     """Carry out ``gslb rollback``, and return the summary of a success."""
     access = _find_access(nodes, access_file, Path())
-    access = access or Access(dict.fromkeys(node_urls(directory, None).values(), ""))
+    access = access or find_access(directory)
+    access = access or Access(dict.fromkeys(configured_urls(directory, None).values(), ""))
     session.connect(_without(access, without))
     newest = newest_manifest(session.views)
     if newest is None:

@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from gslb.admin import client
+from gslb.admin.access_file import AdminUrl
 from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, node_urls, show
 from gslb.cli.options import node_options
@@ -38,12 +39,14 @@ def claims(search: str, limit: int, directory: Path, node: str | None, as_json: 
     return EXIT_OK if response.total or response.refused_total else EXIT_FAILURE
 
 
-def _request(urls: list[str], search: str, limit: int) -> ClaimedNames:
+def _request(urls: list[AdminUrl], search: str, limit: int) -> ClaimedNames:
     """Query the first node that responds. Raises GslbError."""
     for url in urls:
         with contextlib.suppress(client.NodeUnreachable):
             return client.request(url, "/claims", ClaimedNames, search=search, limit=str(limit))
-    raise client.NodeUnreachable(f"no node responds at {', '.join(urls)}: name one with --node")
+    raise client.NodeUnreachable(
+        f"no node responds at {', '.join(map(str, urls))}: name one with --node"
+    )
 
 
 def _print_claims(response: ClaimedNames) -> None:

@@ -12,7 +12,7 @@ import click
 from gslb.admin import client
 from gslb.admin.explanation import Explanation
 from gslb.cli import render
-from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, access_urls, edge_urls, show
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, edge_urls, find_access, show
 from gslb.cli.check_results import CheckErrors, CheckSummary, print_check_summary
 from gslb.cli.options import DIRECTORY, json_option, node_options, own_config_option, secrets_option
 from gslb.config.compile.plan import compile_plan, edge_settings, geo_source
@@ -123,7 +123,7 @@ def _explain(directory: Path, name: str, client_text: str, node: str | None) -> 
             return client.request(url, "/explain", Explanation, name=name, client=client_text)
         except client.NodeUnreachable:
             # With an access file, `directory` may be the sample, which says nothing about the cluster.
-            if url == urls[-1] and (node or access_urls(directory)):
+            if url == urls[-1] and (node or find_access(directory)):
                 raise
     return _explain_offline(directory, name, client_text)
 

@@ -12,6 +12,7 @@ from typing import Any
 import click
 
 from gslb.admin import client
+from gslb.admin.access_file import AdminUrl
 from gslb.admin.client import admin_urls
 from gslb.cli import render
 from gslb.cli.answers import (
@@ -19,7 +20,7 @@ from gslb.cli.answers import (
     EXIT_FAILURE,
     EXIT_OK,
     Responses,
-    access_urls,
+    find_access,
     load_usable,
     node_urls,
     request_first,
@@ -174,7 +175,7 @@ def _override(
         raise click.UsageError(
             "--wait is for a whole region; `gslb servers` shows the running requests of a server"
         )
-    config = None if node or access_urls(directory) else load_usable(directory)
+    config = None if node or find_access(directory) else load_usable(directory)
     urls = node_urls(directory, node, as_json=as_json) if config is None else admin_urls(config)
     if config is None and len(urls) > 1:
         urls = _responding_first(urls)
@@ -221,14 +222,14 @@ def _override(
     return _wait_for_drain(urls, target, wait_s) if wait_s else EXIT_OK
 
 
-def _responding_first(urls: Mapping[str, str]) -> dict[str, str]:
+def _responding_first(urls: Mapping[str, AdminUrl]) -> dict[str, AdminUrl]:
     """Move a node that responds to the front, so that an urgent change waits for no dead site."""
     responding = request_first(urls, "/overrides", OverrideList).received
     return {name: urls[name] for name in (*responding, *urls)}
 
 
 def _send(
-    urls: Mapping[str, str], body: Mapping[str, object], *, skip_unaware: bool
+    urls: Mapping[str, AdminUrl], body: Mapping[str, object], *, skip_unaware: bool
 ) -> tuple[Responses[OverrideList], str]:
     """Send an override to one node after another, until one refuses it.
 
@@ -285,7 +286,7 @@ def print_result(responses: Responses[OverrideList], action: str, target: str) -
 
 
 def _drain_cost(
-    urls: Mapping[str, str], target: str, *, move_sessions: bool, required: bool
+    urls: Mapping[str, AdminUrl], target: str, *, move_sessions: bool, required: bool
 ) -> tuple[str, DrainCost]:
     """Query which users would have to log in again after a drain.
 
@@ -367,7 +368,7 @@ def _partial_warning(
     return f"{text} To undo it, run: {undo}" if undo else text
 
 
-def _unreached_warning(config: Config | None, accepted: Iterable[str]) -> str:
+def _unreached_warning(config: Config | None, accepted: Iterable[AdminUrl]) -> str:
     """Return a warning that names the nodes that an override doesn't reach, or "".
 
     Args:
@@ -417,7 +418,7 @@ def _parse_percent(text: str) -> float | None:
 # --wait
 
 
-def _wait_for_drain(urls: Mapping[str, str], target: str, timeout_s: float) -> int:
+def _wait_for_drain(urls: Mapping[str, AdminUrl], target: str, timeout_s: float) -> int:
     """Wait until the local nodes have finished draining a region.
 
     If none of the region's nodes runs here, as on an edge or when another balancer serves the
@@ -463,7 +464,7 @@ def _wait_for_drain(urls: Mapping[str, str], target: str, timeout_s: float) -> i
             time.sleep(POLL_S)
 
 
-def _report_end_of_drain(urls: Mapping[str, str], target: str, text: str) -> int:
+def _report_end_of_drain(urls: Mapping[str, AdminUrl], target: str, text: str) -> int:
     """Print `text`, unless claimed names still send clients to the region. Return the exit code."""
     _, cost = _drain_cost(urls, target, move_sessions=False, required=True)
     if not cost.stranded_names:
@@ -485,7 +486,7 @@ def _describe_dns_drain(target: str, ends_in_s: float) -> str:
     )
 
 
-def _dns_ends_in_s(urls: Mapping[str, str], target: str) -> float | None:
+def _dns_ends_in_s(urls: Mapping[str, AdminUrl], target: str) -> float | None:
     """Return how long resolvers may still cache an answer from before the drain of ``target``.
 
     Return None if no local node knows of such a drain.
@@ -501,7 +502,7 @@ def _dns_ends_in_s(urls: Mapping[str, str], target: str) -> float | None:
     return max(remaining_s, default=None)
 
 
-def _drain_progress(url: str) -> DrainReport | None:
+def _drain_progress(url: AdminUrl) -> DrainReport | None:
     try:
         return client.request(url, "/status", DrainStatus).drain
     except (client.NodeUnreachable, client.NodeRefused):

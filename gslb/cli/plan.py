@@ -18,6 +18,7 @@ from typing import Any
 import click
 
 from gslb.admin import client
+from gslb.admin.access_file import AdminUrl
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, node_urls
 from gslb.cli.delegation import parent_option, server_address
 from gslb.cli.options import json_option, node_option, own_config_option, secrets_option
@@ -161,14 +162,14 @@ def plan(
     return EXIT_FAILURE if changes or new.problems else EXIT_OK
 
 
-def _active_answers(urls: list[str]) -> SampleAnswers:
+def _active_answers(urls: list[AdminUrl]) -> SampleAnswers:
     """Fetch sample answers from the first running node, or raise `NodeUnreachable`."""
     for url in urls:
         with contextlib.suppress(client.NodeUnreachable):
             response = client.request(url, "/answers", AnswersResponse, timeout_s=ANSWER_MAX_S)
             return SampleAnswers.from_response(response)
     raise client.NodeUnreachable(
-        f"no node answers at {', '.join(urls)}: name one with --node, or the active configuration "
+        f"no node answers at {', '.join(map(str, urls))}: name one with --node, or the active configuration "
         "with --against"
     )
 

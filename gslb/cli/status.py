@@ -13,6 +13,7 @@ import click
 from rich.live import Live
 from rich.text import Text
 
+from gslb.admin.access_file import AdminUrl
 from gslb.cli import render
 from gslb.cli.answers import (
     EXIT_ERROR,
@@ -90,7 +91,7 @@ def status(
     return EXIT_OK if cluster.ok else EXIT_FAILURE
 
 
-def _show_round_trips(urls: Mapping[str, str], *, as_json: bool) -> int:
+def _show_round_trips(urls: Mapping[str, AdminUrl], *, as_json: bool) -> int:
     responses = request_first(urls, "/nodes", ClusterNodesResponse)
     response = next(iter(responses.received.values()), None)
     if response is None:
@@ -124,7 +125,7 @@ def _screen(cluster: ClusterResponse, *, show_all: bool = False) -> Text:
     return Text("\n").join(Text.assemble((styled, style), rest) for style, styled, rest in lines)
 
 
-def _follow(urls: Mapping[str, str], *, show_all: bool, as_json: bool) -> int:
+def _follow(urls: Mapping[str, AdminUrl], *, show_all: bool, as_json: bool) -> int:
     """Show the status until Ctrl-C, and return the exit code for the last one.
 
     A terminal is updated in place. Other output gets the status again whenever it changes.

@@ -80,6 +80,8 @@ def test_only_the_pinned_certificate_gets_the_token(edge):
         "status --config config",
         "status --node URL",
         "history",
+        "claims",
+        "rollback --config config",
         "alerts",
         "alerts unsilence",
         "certificates",
@@ -131,8 +133,8 @@ def test_an_override_goes_first_to_an_edge_that_responds(edge, monkeypatch):
 
     def request_json(url, path, *, method="GET", **_):
         if method == "POST":
-            posted_to.append(url)
-        if url == dead:
+            posted_to.append(str(url))
+        if str(url) == dead:
             raise client.NodeUnreachable("timed out", is_refused=False, was_connected=False)
         return {"node": "edge-2", "overrides": []}
 
