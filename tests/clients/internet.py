@@ -13,7 +13,7 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Self, TextIO
@@ -238,7 +238,7 @@ class Internet:
             region == THERE for region in last.values()
         )
 
-    def check_served(self, zone: str, lost_at: float, regions: Collection[str] = (HERE,)) -> None:
+    def check_served(self, zone: str, lost_at: float) -> None:
         """Without this, the figures would mean nothing: each client used the region that was then lost."""
         last = {
             (visit.kind, visit.client): visit.region
@@ -246,7 +246,7 @@ class Internet:
             if visit.at < lost_at
         }
         clients = [(kind, f"{host}.{zone}") for kind in self.plan.kinds for host in self.plan.hosts]
-        if others := [client for client in clients if last.get(client) not in regions]:
+        if others := [client for client in clients if last.get(client) != HERE]:
             raise Disturbed(
                 f"{HERE} did not serve {others[:3]} before the loss: is the machine too busy?"
             )

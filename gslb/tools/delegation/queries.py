@@ -91,7 +91,7 @@ async def observe(expected: Delegation, parent: tuple[str, int] | None) -> Obser
         parent_name = ""
         parents = [ServerAddress("", *parent)]
     else:
-        parent_name, parents = await parent_servers(expected.zone, unresolved)
+        parent_name, parents = await _parent_servers(expected.zone, unresolved)
 
     semaphore = asyncio.Semaphore(PARALLEL_MAX)
 
@@ -112,7 +112,7 @@ async def observe(expected: Delegation, parent: tuple[str, int] | None) -> Obser
 
     # Name servers outside the zone have no configured addresses, so resolve their names.
     outside = [host for host, addresses in expected.nameservers.items() if not addresses]
-    own_servers += await find_addresses(outside, unresolved)
+    own_servers += await _find_addresses(outside, unresolved)
 
     parents = parents[:SERVERS_MAX]
     results = await asyncio.gather(
@@ -125,7 +125,7 @@ async def observe(expected: Delegation, parent: tuple[str, int] | None) -> Obser
 # Finding the servers
 
 
-async def parent_servers(zone: str, unresolved: dict[str, str]) -> tuple[str, list[ServerAddress]]:
+async def _parent_servers(zone: str, unresolved: dict[str, str]) -> tuple[str, list[ServerAddress]]:
     """Find the name of the parent zone and its servers.
 
     If the resolver finds no server, the list is empty and the reason is added to `unresolved`.
@@ -135,19 +135,19 @@ async def parent_servers(zone: str, unresolved: dict[str, str]) -> tuple[str, li
         name = await dns.asyncresolver.zone_for_name(parent, lifetime=RESOLVE_S)
         answer = await dns.asyncresolver.resolve(name, "NS", lifetime=RESOLVE_S)
     except (dns.exception.DNSException, OSError) as error:
-        unresolved[name_text(parent) or "the root zone"] = resolver_failure(error)
+        unresolved[name_text(parent) or "the root zone"] = _resolver_failure(error)
         return "", []
 
     # A server that can't be resolved is reported only if no other one is left to query.
     hosts = [name_text(record.target) for record in answer]
     failed: dict[str, str] = {}
-    servers = await find_addresses(hosts, failed)
+    servers = await _find_addresses(hosts, failed)
     if not servers:
         unresolved.update(failed or dict.fromkeys(hosts, "it has no address"))
     return name_text(name), servers
 
 
-async def find_addresses(hosts: Iterable[str], unresolved: dict[str, str]) -> list[ServerAddress]:
+async def _find_addresses(hosts: Iterable[str], unresolved: dict[str, str]) -> list[ServerAddress]:
     """Resolve the names of servers.
 
     A name without addresses is omitted. A name whose lookup fails is also added to `unresolved`.
@@ -159,14 +159,14 @@ async def find_addresses(hosts: Iterable[str], unresolved: dict[str, str]) -> li
         except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
             return []
         except (dns.exception.DNSException, OSError) as error:
-            unresolved[host] = resolver_failure(error)
+            unresolved[host] = _resolver_failure(error)
             return []
         return [ServerAddress(host, address) for address in answer.addresses()]
 
     return [server for servers in await asyncio.gather(*map(resolve, hosts)) for server in servers]
 
 
-def resolver_failure(error: Exception) -> str:
+def _resolver_failure(error: Exception) -> str:
     """Describe why this machine's resolver couldn't look up a name."""
     if isinstance(error, dns.exception.Timeout):
         return f"it doesn't answer within {RESOLVE_S:g} s"
@@ -183,10 +183,10 @@ def resolver_failure(error: Exception) -> str:
 async def _query_parent(expected: Delegation, server: ServerAddress) -> NameServer:
     """Query a server of the parent zone for the referral, the DS record and unlisted CNAMEs."""
     kinds = ("NS", "DS")
-    answers = await query_zone(expected.zone, server, kinds, tcp=False)
+    answers = await _query_zone(expected.zone, server, kinds, tcp=False)
     # Retry over TCP, but remember the truncation, because it is a finding.
     if answers.truncated:
-        answers = replace(await query_zone(expected.zone, server, kinds, tcp=True), truncated=True)
+        answers = replace(await _query_zone(expected.zone, server, kinds, tcp=True), truncated=True)
 
     cnames = expected.unlisted[:CNAMES_MAX] if answers.nameservers else ()
     exists = await asyncio.gather(*(_has_cname(cname, server) for cname in cnames))
@@ -201,7 +201,7 @@ async def _has_cname(record: Record, server: ServerAddress) -> bool:
     # A lost packet is ignored: there are other queries.
     with contextlib.suppress(dns.exception.DNSException, OSError):
         reply = await query_server(record.owner, "CNAME", server)
-        cname = record_set(reply, dns.name.from_text(record.owner), "CNAME")
+        cname = _record_set(reply, dns.name.from_text(record.owner), "CNAME")
         return cname is not None and f"{name_text(cname[0].target)}." == record.data
     return False
 
@@ -210,7 +210,7 @@ async def _query_own_server(expected: Delegation, server: ServerAddress) -> Name
     """Query one of our servers for the zone over UDP and TCP, and for its steered answers."""
     kinds = ("NS", "SOA")
     udp, tcp = await asyncio.gather(
-        *(query_zone(expected.zone, server, kinds, tcp=tcp) for tcp in (False, True))
+        *(_query_zone(expected.zone, server, kinds, tcp=tcp) for tcp in (False, True))
     )
 
     # Ask for steered answers only if the server is authoritative for the zone.
@@ -224,7 +224,7 @@ async def _query_own_server(expected: Delegation, server: ServerAddress) -> Name
                 *(query_server(service, "A", server, client=client) for client in CLIENTS)
             )
             for client, reply in zip(CLIENTS, replies, strict=True):
-                rrset = record_set(reply, dns.name.from_text(service), "A")
+                rrset = _record_set(reply, dns.name.from_text(service), "A")
                 steered[service, client] = frozenset(record.address for record in rrset or ())
     keys = (
         await query_keys(expected.zone, server, tcp=not has_zone)
@@ -246,7 +246,7 @@ async def query_keys(zone: str, server: ServerAddress, *, tcp: bool = False) -> 
     return served_keys(dns.name.from_text(zone), keys, soa, time.time())
 
 
-async def query_zone(
+async def _query_zone(
     zone: str, server: ServerAddress, kinds: tuple[str, ...], *, tcp: bool
 ) -> Answers:
     """Query one server for several record types of a zone. The first type must be NS.
@@ -258,27 +258,27 @@ async def query_zone(
     try:
         ns_reply, *others = [await query_server(zone, kind, server, tcp=tcp) for kind in kinds]
     except QUERY_ERRORS as error:
-        return Answers(error=query_failure(error))
+        return Answers(error=_query_failure(error))
 
     origin = dns.name.from_text(zone)
-    ns_records = record_set(ns_reply, origin, "NS")
-    soa = next(filter(None, (record_set(reply, origin, "SOA") for reply in others)), None)
+    ns_records = _record_set(ns_reply, origin, "NS")
+    soa = next(filter(None, (_record_set(reply, origin, "SOA") for reply in others)), None)
     return Answers(
         rcode=dns.rcode.to_text(ns_reply.rcode()),
         authoritative=bool(ns_reply.flags & dns.flags.AA),
         truncated=bool(ns_reply.flags & dns.flags.TC),
         nameservers=frozenset(name_text(record.target) for record in ns_records or ()),
         ttl_s=ns_records.ttl if ns_records else 0,
-        glue=glue_of(ns_reply),
+        glue=_glue_of(ns_reply),
         serial=soa[0].serial if soa else 0,
         ds=frozenset(
-            ds.to_digestable() for reply in others for ds in record_set(reply, origin, "DS") or ()
+            ds.to_digestable() for reply in others for ds in _record_set(reply, origin, "DS") or ()
         ),
         denies_zone=any(reply.rcode() == dns.rcode.NXDOMAIN for reply in others),
     )
 
 
-def query_failure(error: Exception) -> str:
+def _query_failure(error: Exception) -> str:
     """Describe one of QUERY_ERRORS.
 
     Raises:
@@ -337,7 +337,7 @@ async def query_server(
     raise AssertionError
 
 
-def record_set(
+def _record_set(
     reply: dns.message.Message, owner: dns.name.Name, kind: str
 ) -> dns.rrset.RRset | None:
     """Find the records of a name and type in the answer or the authority section."""
@@ -349,7 +349,7 @@ def record_set(
     )
 
 
-def glue_of(reply: dns.message.Message) -> dict[str, frozenset[str]]:
+def _glue_of(reply: dns.message.Message) -> dict[str, frozenset[str]]:
     """Return the addresses in the additional section of a reply, by host."""
     glue: dict[str, set[str]] = {}
     for rrset in reply.additional:

@@ -9,11 +9,9 @@ import maxminddb
 import pytest
 from click.testing import CliRunner
 
-from data.geoip import agreement
 from data.geoip.__main__ import cli
 from data.geoip.mmdb import MmdbHeader, graft, serialize
 from data.geoip.pipeline import build
-from gslb.common.json_documents import to_json
 from tests.support.mmdb_tree import tree_of
 
 HEADER = MmdbHeader("city", "a source", 1_700_000_000)
@@ -54,15 +52,6 @@ def flat(country, state, latitude, longitude):
     }
 
 
-def geolite(country, state, latitude, longitude):
-    codes = {"California": "CA", "Texas": "TX", "Maharashtra": "MH"}
-    return {
-        "country": {"iso_code": country, "names": {"en": country}},
-        "location": {"latitude": latitude, "longitude": longitude, "time_zone": "x"},
-        "subdivisions": [{"iso_code": codes.get(state, "ZZ"), "names": {"en": state}}],
-    }
-
-
 def tree(networks, locations, bits):
     parsed = [(ipaddress.ip_network(text), location) for text, location in networks.items()]
     return tree_of(
@@ -90,10 +79,6 @@ def write_source(path, networks4, networks6=None, schema=flat):
         file = serialize(tree(networks6, locations, 128), [schema(*p) for p in locations], HEADER)
     path.write_bytes(file.content)
     return path
-
-
-def measure(database, sources, regions=REGIONS):
-    return to_json(agreement.measure(database, sources, regions, samples=300, seed=7))
 
 
 @pytest.fixture
