@@ -1,19 +1,17 @@
 """The database that ships: it opens, it is small, and it knows the world."""
 
-from pathlib import Path
-
 import geoip2.database
 import geoip2.errors
 import pytest
 
 from data.geoip.gazetteer import subdivision_codes
 from data.geoip.pipeline import DEFAULT_SIZE_BYTES
+from gslb.common.packaged_data import geo_database
 from gslb.model import Location
 from gslb.steering.distance import distance_km
 from gslb.steering.geo.centroids import centroid
 
-ROOT = Path(__file__).parents[4]
-SHIPPED = ROOT / "data" / "gslb-geo.mmdb"
+SHIPPED = geo_database()
 
 
 @pytest.fixture(scope="module")
