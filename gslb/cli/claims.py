@@ -28,7 +28,7 @@ from gslb.control.claims.models import ClaimedNames, ClaimingRegion
 )
 @node_options
 def claims(search: str, limit: int, directory: Path, node: str | None, as_json: bool) -> int:
-    """List the names that Kubernetes clusters claim, and the refused claims.
+    """List the names that Kubernetes clusters claim, and refusals.
 
     Names with a problem come first. With TEXT, only names that contain it are listed, and the
     wildcards that cover it. Exits with 1 if there are none.

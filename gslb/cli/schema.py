@@ -12,7 +12,7 @@ from gslb.config.json_schema import FILES, json_schema
 @click.command()
 @click.argument("file", type=click.Choice(list(FILES)))
 def schema(file: str) -> None:
-    """Print the JSON Schema of gslb.yaml (cluster) or of a region's file.
+    """Print the JSON Schema of gslb.yaml (cluster) or of a region.
 
     With it, editors complete and check the keys. Save it, and name it in the first line of the YAML
     file: # yaml-language-server: $schema=PATH

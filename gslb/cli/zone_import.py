@@ -77,7 +77,7 @@ def import_(
     accepted: tuple[str, ...],
     accept_all: bool,
 ) -> int:
-    """Create a configuration from a master file or a Route 53 export.
+    """Import a zone from a master file or a Route 53 export.
 
     FILE is an RFC 1035 master file, or the output of `aws route53 list-resource-record-sets`. If
     the answers for a name would differ, nothing is written unless you accept that name. After the
