@@ -5,6 +5,7 @@ import socket
 
 import pytest
 
+from gslb.tools.demo.cluster import Cluster
 from gslb.tools.drill import clients, run
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -22,11 +23,18 @@ def test_once_runs_a_drill_without_redis_and_reports_json(small, monkeypatch):
     assert (report["ok"], report["region"], report["kind"]) == (True, "eu-west", "servers")
 
 
-def test_a_node_that_refuses_the_redis_url_is_named_with_its_error(small):
-    out = small.gslb_here("demo", "--once", "--redis", "ftp://127.0.0.1")
+def test_a_node_that_exits_at_the_start_is_named_with_its_error(small, monkeypatch):
+    start = Cluster.start
+
+    def start_with_a_broken_edge(cluster):
+        cluster.members["edge-1"].command.append("--broken")
+        start(cluster)
+
+    monkeypatch.setattr(Cluster, "start", start_with_a_broken_edge)
+    out = small.gslb_here("demo", "--once")
     assert out.exit_code == 2
-    assert "doesn't start: " in out.stderr
-    assert "redis://" in out.stderr
+    assert "edge-1 doesn't start: " in out.stderr
+    assert "--broken" in out.stderr
 
 
 def test_a_busy_port_is_named(sandbox):
@@ -35,7 +43,7 @@ def test_a_busy_port_is_named(sandbox):
         taken.listen()
         out = sandbox.gslb("demo", "--once")
     assert out.returncode == 2
-    assert f"127.0.0.1:{sandbox.ports['8102']}" in out.stderr
+    assert f"{sandbox.ports['8102']}): address already in use" in out.stderr
 
 
 def test_a_configuration_without_a_front_door_is_refused(sandbox):

@@ -43,7 +43,6 @@ class SmallSandbox(Sandbox):
         """Runs a long command in this process, where it is more patient, and a test can pace its clients."""
         forking = partial(Cluster, launch=self._launch)
         with (
-            patch("gslb.cli.demo.Cluster", forking),
             patch("gslb.tools.drill.cluster.Cluster", forking),
             patch("gslb.admin.client.TIMEOUT_S", 30.0),
         ):
