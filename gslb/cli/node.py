@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import time
+from functools import partial
 from pathlib import Path
 
 import click
@@ -11,7 +12,7 @@ import click
 from gslb.admin import client
 from gslb.admin.explanation import Explanation
 from gslb.cli import render
-from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, access_urls, edge_urls, show
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, edge_urls, find_access, show
 from gslb.cli.check_results import CheckErrors, CheckSummary, print_check_summary
 from gslb.cli.options import DIRECTORY, json_option, node_options, own_config_option, secrets_option
 from gslb.config.compile.plan import compile_plan, edge_settings, geo_source
@@ -95,19 +96,23 @@ def check(
     metavar="IP",
     help="The client's address or subnet, such as 203.0.113.0/24.",
 )
+@click.option(
+    "--verbose", is_flag=True, help="Also show the health evidence, and each step of the steering."
+)
 @node_options
-def explain(name: str, client_text: str, directory: Path, node: str | None, as_json: bool) -> int:
+def explain(
+    name: str, client_text: str, verbose: bool, directory: Path, node: str | None, as_json: bool
+) -> int:
     """Explain which regions a client gets for NAME, and why.
 
-    Shows the client's location, the decision of each policy, and the DNS answer with its TTL and
-    client subnet scope.
+    Shows the answer, the client's location, and the main reason for or against each region.
     """
     try:
         explanation = _explain(directory, name, client_text, node)
     except (client.NodeRefused, ExplainError) as error:
         click.echo(f"gslb: {error}", err=True)
         return EXIT_FAILURE
-    show(explanation, render.print_explanation, as_json=as_json)
+    show(explanation, partial(render.print_explanation, verbose=verbose), as_json=as_json)
     return EXIT_OK
 
 
@@ -118,7 +123,7 @@ def _explain(directory: Path, name: str, client_text: str, node: str | None) -> 
             return client.request(url, "/explain", Explanation, name=name, client=client_text)
         except client.NodeUnreachable:
             # With an access file, `directory` may be the sample, which says nothing about the cluster.
-            if url == urls[-1] and (node or access_urls(directory)):
+            if url == urls[-1] and (node or find_access(directory)):
                 raise
     return _explain_offline(directory, name, client_text)
 
