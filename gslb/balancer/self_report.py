@@ -41,8 +41,6 @@ def self_report(
         "share": status.share,
         "generation": generation,
     }
-    if balancer.was:
-        report["was"] = balancer.was
     return json.dumps(report).encode() + b"\n"
 
 

@@ -389,10 +389,7 @@ def _unreached_warning(config: Config | None, accepted: Iterable[str]) -> str:
     reason = "The shared Redis can't be reached" if shared else "The nodes share no Redis"
     if config is None:
         return f"{reason}: run this command on the hosts of all other nodes, too."
-    # The node of a renamed region keeps its old name until it is stopped and started.
-    renamed = {region.was: name for name, region in config.regions.items()}
-    names = [NodeId.parse(node).name for node in nodes]
-    reached = {renamed.get(name, name) for name in names}
+    reached = {NodeId.parse(node).name for node in nodes}
     others = sorted({*config.edges, *config.balancers} - reached)
     if not others:
         return ""

@@ -35,6 +35,7 @@ from gslb.control.comparison.answers import SampleAnswers, answers
 from gslb.control.comparison.comparison import (
     NEW_NAMESERVERS,
     NO_ALIAS,
+    REGION_REMOVED,
     Comparison,
     compare,
     compare_plans,
@@ -237,7 +238,7 @@ def _print_comparison(
 def _print_losses(changes: Comparison, unreachable: Mapping[str, str]) -> None:
     """Print what is removed, and the regions and name servers whose addresses change."""
     for region in changes.regions:
-        console.print(f"[red]{escape(region)}[/]: {escape(changes.removal(region))}")
+        console.print(f"[red]{escape(region)}[/]: {REGION_REMOVED}")
     for region, change in changes.addresses.items():
         console.print(f"[red]{escape(region)}[/]: {escape(str(change))}")
         for address in change.new:
@@ -280,7 +281,7 @@ def _unreachable_addresses(
         region = config.regions[name]
         check: Any = TcpCheck()
         if region.balancer is not None:
-            check = RegionCheck(region=name, was=region.was or "")
+            check = RegionCheck(region=name)
         if "//" in address:
             url = host_of(address)
             destinations = direct_addresses(replace(plan.regions[name], url=url), plan.services)

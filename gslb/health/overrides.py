@@ -254,30 +254,6 @@ class Overrides(LwwMap[Override]):
             times=("expires_ms", "sessions_until_ms", "since_ms"),
             group=lambda override: region_of(override.target),
         )
-        self._former_names: Mapping[str, str] = {}
-
-    def rename(self, former: Mapping[str, str], now_ms: int) -> None:
-        """Apply overrides to renamed regions. `former` maps each old name to the new one."""
-        if former != self._former_names:
-            self._former_names = former
-            # Merge all overrides again, which rewrites their targets with the new names.
-            rows = self.rows()
-            self.entries.clear()
-            self.merge(rows, now_ms)
-
-    def merge_entries(
-        self, entries: Iterable[Override], now_ms: int, then_ms: int | None = None
-    ) -> bool:
-        """Merge overrides as `LwwMap` does, after replacing the former names of regions."""
-        return super().merge_entries(map(self._with_current_region_name, entries), now_ms, then_ms)
-
-    def _with_current_region_name(self, override: Override) -> Override:
-        target = override.parsed_target
-        if target.region not in self._former_names:
-            return override
-        return replace(
-            override, target=str(replace(target, region=self._former_names[target.region]))
-        )
 
     def set(
         self,

@@ -20,7 +20,6 @@ class RegionCheck(HttpCheck):
     path: str = "/.well-known/gslb"
     expect: str | int = "200"
     region: str = ""
-    was: str = ""  # its former name, because a reload reaches the nodes one after another
 
     def evaluate(self, reply: ProbeReply) -> Result:
         """Evaluate the status, and the self-report if there is one.
@@ -39,15 +38,11 @@ class RegionCheck(HttpCheck):
             )
         if not isinstance(report, dict):
             return result
-        names = [
-            name
-            for name in (report.get("region"), report.get("was"))
-            if name and isinstance(name, str)
-        ]
-        if names and not {self.region, self.was}.intersection(names):
+        name = report.get("region")
+        if name and isinstance(name, str) and name != self.region:
             return Result(
                 False,
-                f"the region {quoted(names[0])} answers there: "
+                f"the region {quoted(name)} answers there: "
                 f"addresses or url of {self.region} lead to it",
             )
         self_report = parse_self_report(reply.body)

@@ -587,7 +587,6 @@ class Balancer:
         strict_targets: Whether the query must be valid, in addition to the path.
         via: Whether requests to servers get a Via field.
         admins: The admin addresses of all nodes, which no server may have.
-        was: The region's former name.
         access: The clients that may send requests, or None for all.
         body_bytes_max: The largest request body, or 0 for no limit.
         response_fields: Changes to the responses of all routes, and to the proxy's own ones.
@@ -609,7 +608,6 @@ class Balancer:
     admins: tuple[tuple[str, int], ...] = ()
     limits: Limits = field(default_factory=Limits)
     region_failover: RegionFailoverRule = field(default_factory=RegionFailoverRule)
-    was: str = ""
     access: AccessRule | None = None
     body_bytes_max: int = 0
     response_fields: HeadEdits | None = None

@@ -52,7 +52,6 @@ class Region:
         names: The host names among its targets. Their addresses are in the Status.
         alias: The host name to answer as a CNAME where a name has no other records, or "" to answer
             with addresses.
-        was: Its former name, or "".
         of_service: Whether the addresses are a service's own. `Status.addresses` doesn't apply to
             those.
     """
@@ -67,7 +66,6 @@ class Region:
     failback_s: float = 0.0
     names: tuple[str, ...] = ()
     alias: str = ""
-    was: str = ""
     of_service: bool = False
 
     def addresses(self, family: int) -> tuple[str, ...]:
@@ -82,11 +80,6 @@ class Region:
         ipv4 = self.ipv4 and (internal.ipv4 or self.ipv4)
         ipv6 = self.ipv6 and (internal.ipv6 or self.ipv6)
         return replace(self, ipv4=ipv4, ipv6=ipv6)
-
-    @property
-    def key(self) -> str:
-        """Its name in sessions and hashes. This survives a renaming, so that no clients move."""
-        return self.was or self.name
 
     @property
     def authority(self) -> str:

@@ -125,11 +125,6 @@ class Plan:
             for address in (*region.ipv4, *region.ipv6)
         }
 
-    @property
-    def former(self) -> dict[str, str]:
-        """The current name of each renamed region, by its former name."""
-        return {region.was: name for name, region in self.regions.items() if region.was}
-
     def ttls_by_region(self) -> dict[str, float]:
         """Return how many seconds resolvers may cache an answer that contains each region."""
         ttls: dict[str, float] = {}

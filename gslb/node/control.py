@@ -148,7 +148,6 @@ class Control:
     def _apply_plan(self) -> None:
         """Give a new Plan to every component, and then to the workers."""
         plans = self.components.plans
-        self.components.overrides.overrides.rename(plans.plan.former, self.context.now_ms())
         for component in self.components.all:
             with Contained(f"a new Plan in {type(component).__name__}"):
                 component.configure(plans.plan)  # a component may replace the Plan meanwhile

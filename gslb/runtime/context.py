@@ -167,7 +167,7 @@ class NodeOptions:
     """Everything that is known about a node before it has read its configuration.
 
     Attributes:
-        name: The name of the edge or region at the start. A reload may have renamed it since.
+        name: The name of the edge or region.
         zones: Compiled zones, which the next reload reuses.
         events: The node's most recent events. A forked process inherits those of its parent.
         tasks: The node's background tasks in this process, and their failures.
@@ -250,8 +250,6 @@ class NodeContext(NodeOptions):
         old_workers_s: How long they may serve after the new workers are ready.
         accepted: The texts of `config`.
         published: Control's latest messages, for new processes.
-        region: In control, the name of the node's region in the current configuration; "" at an
-            edge.
         clock_problem: Why this host's clock may be wrong. ReportSync sets it.
     """
 
@@ -268,7 +266,6 @@ class NodeContext(NodeOptions):
     old_workers_s: float = 60.0
     accepted: Accepted = field(default_factory=Accepted)
     published: dict[str, SealedMemory] = field(default_factory=dict)
-    region: str = ""
     clock_problem: str = ""
     clock: NodeClock = field(default_factory=NodeClock)
 
@@ -296,6 +293,11 @@ class NodeContext(NodeOptions):
         It is `$CACHE_DIRECTORY`, which systemd sets, or else the state directory.
         """
         return Path(self.environment.get("CACHE_DIRECTORY") or self.directory.path)
+
+    @property
+    def region(self) -> str:
+        """The node's region; "" at an edge."""
+        return self.name if self.role == "region" else ""
 
     @property
     def node(self) -> str:

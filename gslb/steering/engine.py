@@ -557,7 +557,7 @@ def _shed_full_regions(
     with_room = tuple(
         candidate
         for candidate, share in zip(pool, shares, strict=True)
-        if share >= 1.0 or unit_share(client.unit, candidate.region.key) < share
+        if share >= 1.0 or unit_share(client.unit, candidate.region.name) < share
     )
     up = {
         candidate.region.name: candidate for candidate in with_room if candidate.state is State.UP

@@ -88,6 +88,8 @@ def rendezvous(
     return tuple(
         sorted(
             candidates,
-            key=lambda candidate: -score(unit, candidate.region.key, weight(candidate.region.name)),
+            key=lambda candidate: (
+                -score(unit, candidate.region.name, weight(candidate.region.name))
+            ),
         )
     )

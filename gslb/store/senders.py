@@ -25,7 +25,6 @@ class Senders:
         regions: The regions that gslb's own balancer serves; None accepts every name.
         keys: The public keys of each edge and region.
         home: The region of this node.
-        former: The current name of each renamed region, by the old name that nodes may still use.
         watched: The regions that may have a Kubernetes watcher.
     """
 
@@ -33,13 +32,12 @@ class Senders:
     regions: frozenset[str] | None = None
     keys: Mapping[str, frozenset[bytes]] = field(default_factory=dict)
     home: str = ""
-    former: Mapping[str, str] = field(default_factory=dict)
     watched: frozenset[str] = frozenset()
 
     def lists(self, kind: str, node: str) -> bool:
         """Whether the configuration has the edge or the region of a node that writes this kind."""
         if kind == "watcher":
-            return is_region_node(node) and self._region_of(node) in self.watched
+            return is_region_node(node) and NodeId.parse(node).name in self.watched
         names = self.regions if kind == "region" else self.edges
         if names is None:
             # With keys, a region's key could otherwise sign for an edge of the same name.
@@ -47,11 +45,7 @@ class Senders:
         if kind != "region":
             return node in names
         # Readers derive the role from the name: `eu-west` or `eu-west/` would pass as an edge.
-        return is_region_node(node) and self._region_of(node) in names
-
-    def _region_of(self, node: str) -> str:
-        name = NodeId.parse(node).name
-        return self.former.get(name, name)
+        return is_region_node(node) and NodeId.parse(node).name in names
 
     def authorized(
         self, kind: str, node: str, payload: Mapping[str, object]
@@ -63,11 +57,9 @@ class Senders:
         `from_any_region`, and the overrides of its own region. The payload is not validated yet:
         what is removed here never needs to be.
         """
-        if self.former:
-            payload = self._with_current_region_names(payload)
         if not self.keys or kind != "region":
             return payload
-        region = self._region_of(node)
+        region = NodeId.parse(node).name
         authorized = {
             name: value
             for name, value in payload.items()
@@ -76,26 +68,10 @@ class Senders:
         rows = payload.get("overrides")
         if not isinstance(rows, list):
             rows = []
-        own_names = {region, NodeId.parse(node).name}
         own_overrides = [
-            row
-            for row in rows
-            if isinstance(row, dict) and region_of(row.get("target")) in own_names
+            row for row in rows if isinstance(row, dict) and region_of(row.get("target")) == region
         ]
         return {**authorized, "region": region, "overrides": own_overrides}
-
-    def _with_current_region_names(self, payload: Mapping[str, object]) -> Mapping[str, object]:
-        """Replace the former names of regions. Overrides are renamed when they are merged."""
-        renamed = dict(payload)
-        region = payload.get("region")
-        if isinstance(region, str):
-            renamed["region"] = self.former.get(region, region)
-        states = payload.get("regions")
-        if isinstance(states, Mapping):
-            renamed["regions"] = {
-                self.former.get(name, name): state for name, state in states.items()
-            }
-        return renamed
 
 
 def _is_accepted_from_any_region(name: str) -> bool:

@@ -293,28 +293,6 @@ def test_the_list_of_claims_shows_covering_wildcards_and_stale_regions(new_clust
     assert "The claims of virginia may be outdated" in cluster.output("claims")
 
 
-def rename_virginia(cluster):
-    cluster.file("virginia.yaml").update("", region="ohio", was="virginia")
-    cluster.file("gslb.yaml").replace_text("virginia", "ohio")
-    reload(cluster)
-
-
-def test_the_saved_claims_follow_a_renamed_region(new_cluster):
-    cluster, _, virginia = prepare(new_cluster, namespaces=["shop", "team-b"])
-    virginia.claims = [claim(IN_BOTH), claim(NEW, namespace="team-b")]
-    run(cluster)
-    virginia.kill()
-    rename_virginia(cluster)
-    cluster.file("virginia.yaml").remove("was")
-    reload(cluster)
-    cluster.kill("edge-1")
-    cluster.start("edge-1")
-    cluster.until(lambda: waiting_for(cluster) == [], 5)
-    assert claims_status(cluster)["ohio"]["names"] == 2
-    cluster.file("gslb.yaml").update(f"services/{APPS}", namespaces=["shop"])
-    assert "would lose all claims" in " ".join(reload(cluster, exit_code=2).split())
-
-
 def test_a_restart_applies_a_configuration_that_keeps_all_claims(new_cluster):
     cluster, _, _ = prepare(new_cluster)
     run(cluster)

@@ -298,8 +298,7 @@ class ProxyPool:
         self.stickiness = stickiness
         if own_cookie is not None:
             own_cookie.forwards = stickiness.forwards
-            regions = {name: name for name in plan.regions} | plan.former
-            own_cookie.update(pool.name, pool.servers, plan.old_session_secrets, regions)
+            own_cookie.update(pool.name, pool.servers, plan.old_session_secrets)
 
     # Load reports
 

@@ -194,15 +194,6 @@ def lives_in(session: Session, states: Mapping[str, State], failback_s: float, n
     return session.region if states.get(session.region, State.DOWN) is not State.DOWN else ""
 
 
-def renamed(session: Session, names: Mapping[str, str]) -> Session:
-    """Map the names of a session's regions. In cookies, a renamed region keeps its old name."""
-    region = names.get(session.region, session.region)
-    home = names.get(session.home, session.home)
-    if (region, home) == (session.region, session.home):
-        return session
-    return replace(session, region=region, home=home)
-
-
 def _score(session_id: bytes, name: str, weight: float) -> float:
     """Return the score of a server or region in weighted rendezvous hashing."""
     digest = blake2b(session_id + name.encode(), digest_size=8).digest()

@@ -10,7 +10,7 @@ request without a session, or `learn` if the server has set its session cookie.
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from dataclasses import replace
 from hashlib import blake2b
 from itertools import islice
@@ -22,7 +22,6 @@ from gslb.balancer.sessions.session import (
     ID_BYTES,
     Session,
     moved,
-    renamed,
     rendezvous,
     renewed,
     returns,
@@ -117,11 +116,6 @@ class CookieStickiness:
         self._old_tags: dict[bytes, bytes] = {}
         self._servers: tuple[Server, ...] = ()
 
-        # `_regions` maps the current and former names of regions to their current names.
-        # `_cookie_names` maps the current name of a renamed region back to its former one.
-        self._regions: Mapping[str, str] = {}
-        self._cookie_names: Mapping[str, str] = {}
-
         # This records when the tag of each unknown server was first seen, or 0 if it was removed.
         self._unknown_tags: dict[bytes, int] = {}
 
@@ -129,11 +123,7 @@ class CookieStickiness:
         self.forwards = False
 
     def update(
-        self,
-        pool: str,
-        servers: tuple[Server, ...],
-        old_secrets: tuple[bytes, ...] = (),
-        regions: Mapping[str, str] | None = None,
+        self, pool: str, servers: tuple[Server, ...], old_secrets: tuple[bytes, ...] = ()
     ) -> None:
         """Apply a new Plan.
 
@@ -141,11 +131,7 @@ class CookieStickiness:
             pool: The name of the pool.
             servers: The servers of the pool.
             old_secrets: Previous secrets that are still accepted.
-            regions: The current name of each region, by its current and its former name.
         """
-        self._regions = {**regions, self.region: self.region} if regions else {}
-        self._cookie_names = {name: old for old, name in self._regions.items() if old != name}
-
         if servers is not self._servers or pool != self._pool or old_secrets != self._old_secrets:
             self._pool = pool
             self._servers = servers
@@ -250,14 +236,6 @@ class CookieStickiness:
         if session is None:
             return None
 
-        # Translate the names of regions that were renamed since the cookie was issued.
-        if self._regions and (session.region != self.region or session.home):
-            # An unknown region with one of our servers is this region, before it was renamed.
-            if session.region not in self._regions and session.tag in self._ids_by_tag:
-                # Resetting `issued` causes the cookie to be renewed.
-                session = replace(session, region=self.region, issued=0)
-            session = renamed(session, self._regions)
-
         # Translate the tags that were derived from an old secret.
         tags = self._old_tags
         if session.tag not in tags and session.home_tag not in tags:
@@ -288,7 +266,7 @@ class CookieStickiness:
 
     def sealed(self, session: Session) -> bytes:
         """Return the signed value of the cookie for `session`."""
-        return seal(renamed(session, self._cookie_names), self.secret, self._pool)
+        return seal(session, self.secret, self._pool)
 
     def _server_by_tag(self, server_tag: bytes, state: PoolState) -> Server | None:
         server_id = self._ids_by_tag.get(server_tag)

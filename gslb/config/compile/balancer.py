@@ -66,7 +66,6 @@ def compile_balancer(
         region_failover=compile_region_failover(
             balancer.region_failover, region, services, sessions=forwards, ca=region_ca
         ),
-        was=region.was,
         access=access_rule(balancer.allow, balancer.deny),
         body_bytes_max=balancer.body_bytes_max,
         response_fields=balancer.response_headers.rule() if balancer.response_headers else None,

@@ -127,7 +127,6 @@ def compile_plan(
         NoBalancer: If another balancer serves the region.
     """
     regions = {name: _compile_region(section) for name, section in config.regions.items()}
-    region = None if region is None else config.region_of(region).region
     node = _edge_section(config, edge)
     served = node.frontdoor if region is None else config.balancer_of(region)
 
@@ -311,7 +310,6 @@ def _compile_region(region: RegionFile) -> Region:
         internal=region.internal.rule() if region.internal is not None else None,
         names=region.named_targets,
         alias=region.named_targets[0] if region.answer == "cname" else "",
-        was=region.was or "",
     )
 
 

@@ -45,13 +45,10 @@ class Config(ClusterFile):
         )
 
     def region_of(self, name: str) -> RegionFile:
-        """Return the region with this current or former name, or raise `UnknownName`."""
-        if name in self.regions:
-            return self.regions[name]
-        for region in self.regions.values():
-            if region.was == name:
-                return region
-        raise UnknownName("region", name, self.regions)
+        """Return the region with this name, or raise `UnknownName`."""
+        if name not in self.regions:
+            raise UnknownName("region", name, self.regions)
+        return self.regions[name]
 
     def balancer_of(self, region: str) -> BalancerSection:
         """Return the balancer of a region, or raise `UnknownName` or `NoBalancer`."""

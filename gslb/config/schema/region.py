@@ -292,13 +292,6 @@ class RegionFile(Section):
     """
 
     region: Name = Field(description="the region's name")
-    was: Name | None = Field(
-        None,
-        description=(
-            "its former name, so that sessions, overrides and nodes under that name stay with the "
-            "region"
-        ),
-    )
     location: Location = Field(description="the region's geographic location")
     addresses: Annotated[tuple[Address, ...], MinLen(1), MaxLen(ADDRESSES_MAX)] = Field(
         (), description="the IPv4 and IPv6 addresses in DNS answers"

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import ipaddress
 import itertools
-from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -195,12 +194,6 @@ def _check_regions(regions: Sequence[Source[RegionFile]]) -> None:
     """Report names and URLs that two regions share."""
     names: dict[str, Source[RegionFile]] = {}
     urls: dict[str, Source[RegionFile]] = {}
-    used = Counter(
-        name
-        for source in regions
-        for name in (source.region, source.model and source.model.was)
-        if name
-    )
 
     for source in regions:
         document = source.document
@@ -211,9 +204,6 @@ def _check_regions(regions: Sequence[Source[RegionFile]]) -> None:
             )
             document.add_at(("region",), f"the region {source.region!r} is defined twice", remedy)
 
-        if source.model is not None and source.model.was and used[source.model.was] > 1:
-            message = f"{source.model.was!r} is the name or the former name of another region, too"
-            document.add_at(("was",), message, "a name can refer to only one region: remove `was`")
         if source.model is not None:
             first = urls.setdefault(source.model.url, source)
             if first is not source:

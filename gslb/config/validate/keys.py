@@ -42,19 +42,14 @@ def check_keys(
     failover_names = {}
     if config is not None and is_valid and checks.now is not None:
         failover_names = _failover_names(config)
-    region_names = {
-        name
-        for source in regions
-        for name in (source.region, source.model and source.model.was)
-        if name
-    }
+    region_names = {source.region for source in regions if source.region}
     for source in regions:
         region = source.model
         if region is None:
             continue
         if region.check is not None:
             _check_authorities(source.document, ("check",), region.check.ca)
-        if region.balancer is None or checks.node not in {None, source.region, region.was}:
+        if region.balancer is None or checks.node not in {None, source.region}:
             continue
         served = {
             name: service.urls.get(source.region, region.url)

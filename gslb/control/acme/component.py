@@ -392,8 +392,7 @@ class AutomaticCertificates(Component):
                 self.peers.pop(report.node, None)
                 continue
             if kind == "region":
-                name = NodeId.parse(report.node).name
-                region = self._plans.plan.former.get(name, name)
+                region = NodeId.parse(report.node).name
                 peer = CertificatePeer(report.node, region, inventory, None, now)
             else:
                 peer = CertificatePeer(report.node, "", inventory, report.get(ISSUER), now)

@@ -59,9 +59,7 @@ class BundleApi(Component):
         config = self._plans.config
         nodes = {**self._bundles.others(), self._context.node: self._bundles.state()}
         known = self._sync.lost.may_run(time.monotonic()) - nodes.keys()
-        former = self._plans.plan.former
-        names = {NodeId.parse(node).name for node in (*nodes, *known)}
-        sites = {former.get(name, name) for name in names} | names
+        sites = {NodeId.parse(node).name for node in (*nodes, *known)}
         return BundleOverview(
             node=self._context.node,
             cluster=self._context.config.cluster,

@@ -56,10 +56,6 @@ class Admission:
         # The results of `_judge` for the last claims of each region, by host and namespace.
         self._verdicts: dict[str, dict[tuple[str, str], str | RefusedClaim]] = {}
 
-    def current_name(self, region: str) -> str:
-        """Return the name of a region that may have been renamed."""
-        return self._plan.former.get(region, region)
-
     def admit(self, region: str, claims: Iterable[ClaimSummary]) -> Admitted:
         """Sort the claims of a region. Those for the names of other name servers are ignored."""
         previous = self._verdicts.get(region, {})

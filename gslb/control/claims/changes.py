@@ -41,5 +41,4 @@ def refuse_lost_claims(
 
 
 def _admit(admission: Admission, clusters: Mapping[str, ClusterClaims]) -> dict[str, Admitted]:
-    renamed = {admission.current_name(region): each for region, each in clusters.items()}
-    return {region: admission.admit(region, each.claims) for region, each in renamed.items()}
+    return {region: admission.admit(region, each.claims) for region, each in clusters.items()}

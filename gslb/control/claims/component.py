@@ -164,10 +164,9 @@ class ClaimSync(Component):
         self._admission = Admission(plan, config.services)
         known = self._clusters
         self._clusters = {
-            region: known.get(region) or known.get(plan.regions[region].was) or _Cluster()
-            for region in sorted(config.watched_regions)
+            region: known.get(region) or _Cluster() for region in sorted(config.watched_regions)
         }
-        if known.keys() - self._clusters.keys():  # a region was renamed or removed
+        if known.keys() - self._clusters.keys():  # a region was removed
             self._save()
         for region in self._tasks.keys() - self._clusters.keys():
             self._tasks.pop(region).cancel()
@@ -206,7 +205,7 @@ class ClaimSync(Component):
 
     def _receive_report(self, report: Report, now: float) -> None:
         region = NodeId.parse(report.node).name
-        cluster = self._clusters.get(self._plans.plan.former.get(region, region))
+        cluster = self._clusters.get(region)
         claims = report.get(WATCHER_REPORT)
         freshness = report.get(FRESHNESS)
         if cluster and claims and freshness:

@@ -65,7 +65,6 @@ class SampleAnswers:
         recent: By service, its recent client subnets and their countries.
         hosts: The service of every known host name.
         addresses: By region or `service@region`, its addresses. A region's include its URLs.
-        was: The former name of each renamed region.
         nameservers: By zone, the addresses of its name servers, or else their names.
     """
 
@@ -76,7 +75,6 @@ class SampleAnswers:
     recent: Mapping[str, Mapping[int, str]] = field(default_factory=dict)
     hosts: Mapping[str, str] = field(default_factory=dict)
     addresses: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    was: Mapping[str, str] = field(default_factory=dict)
     nameservers: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
     def to_response(self) -> AnswersResponse:
@@ -107,25 +105,6 @@ class SampleAnswers:
             hosts=response.hosts,
             addresses=response.addresses,
             nameservers=response.nameservers,
-        )
-
-    def renamed(self, names: Mapping[str, str]) -> SampleAnswers:
-        """Return a copy with renamed regions. Services that are steered alike still share a tuple.
-
-        Args:
-            names: The new name for each old name.
-        """
-        kinds = {
-            kind: tuple(tuple(names.get(name, name) for name in regions) for regions in kind)
-            for kind in dict.fromkeys(self.services.values())
-        }
-        return replace(
-            self,
-            services={name: kinds[kind] for name, kind in self.services.items()},
-            regions=frozenset(names.get(name, name) for name in self.regions),
-            addresses={
-                names.get(name, name): addresses for name, addresses in self.addresses.items()
-            },
         )
 
 
@@ -191,7 +170,6 @@ def answers(
         recent=recent_countries,
         hosts=hosts,
         addresses=_addresses(plan),
-        was={new: old for old, new in plan.former.items()},
         nameservers={
             name_text(origin): _nameservers(zone, zones) for origin, zone in zones.by_origin.items()
         },

@@ -29,6 +29,7 @@ HOST_NAME = 0
 IPV4 = 4
 IPV6 = 6
 NO_REGION = "nowhere"
+REGION_REMOVED = "this region is removed"
 NEW_NAMESERVERS = "its name servers change"
 NO_ALIAS = (
     "no service has it in its `aliases` any more, so regions can't match its requests to a service"
@@ -97,7 +98,6 @@ class Comparison:
             compared with the even sample.
         aliases: The public names that no longer belong to any service.
         addresses: The regions whose addresses change.
-        renamed: By removed region, a new region that has its addresses.
         nameservers: The zones whose name servers change.
     """
 
@@ -107,7 +107,6 @@ class Comparison:
     recent: Mapping[str, int] = field(default_factory=dict)
     aliases: tuple[str, ...] = ()
     addresses: Mapping[str, NewAddresses] = field(default_factory=dict)
-    renamed: Mapping[str, str] = field(default_factory=dict)
     nameservers: Mapping[str, NewAddresses] = field(default_factory=dict)
 
     def __bool__(self) -> bool:
@@ -120,20 +119,10 @@ class Comparison:
             or self.nameservers
         )
 
-    def removal(self, region: str) -> str:
-        """Describe what the removal of a region means for its users."""
-        new = self.renamed.get(region)
-        if new is None:
-            return "this region is removed"
-        return (
-            f"this region is removed, and {new} has its addresses. If it is only renamed, write "
-            f"`was: {region}` into its file: else its users have to log in again"
-        )
-
     def texts(self) -> Iterator[str]:
         """Yield a short description of each change."""
         for region in self.regions:
-            yield f"{region}: {self.removal(region)}"
+            yield f"{region}: {REGION_REMOVED}"
         for region, change in self.addresses.items():
             yield f"{region}: {change}"
         for zone, change in self.nameservers.items():
@@ -152,7 +141,7 @@ class Comparison:
             moves_max: The share of a service's clients that may move without confirmation.
         """
         for region in self.regions:
-            yield region, self.removal(region)
+            yield region, REGION_REMOVED
         for region, change in self.addresses.items():
             if change.replaced:
                 yield region, str(change)
@@ -225,12 +214,7 @@ def _names_key(plan: Plan) -> object:
 
 def compare(old: SampleAnswers, new: SampleAnswers) -> Comparison:
     """Compare the answers that two Plans give to the same clients."""
-    # Apply the new names of renamed regions first, so that their clients don't count as moved.
-    if new.was:
-        old = old.renamed({former: name for name, former in new.was.items()})
-
     removed_regions = sorted(old.regions - new.regions)
-    added_regions = sorted(new.regions - old.regions)
     removed_aliases = sorted(
         name
         for name, service in old.hosts.items()
@@ -245,12 +229,6 @@ def compare(old: SampleAnswers, new: SampleAnswers) -> Comparison:
         aliases=tuple(removed_aliases),
         addresses=dict(_new_addresses(_all_addresses(old, new), _all_addresses(new, old))),
         nameservers=dict(_new_addresses(old.nameservers, new.nameservers)),
-        renamed={
-            removed: added
-            for removed in removed_regions
-            for added in added_regions
-            if {*old.addresses.get(removed, ())} & {*new.addresses[added]}
-        },
     )
 
 

@@ -50,10 +50,6 @@ class LeaderMonitor(Component):
             service for service in plan.services.values() if follows_leader(service.chain)
         ]
         self._tracked_services = self._leader_services if self._context.role == "edge" else []
-        former = plan.former
-        for service, leader in self._leaders.items():
-            if leader.region in former:
-                self._leaders[service] = Leadership(former[leader.region])
 
     def complete(self) -> bool:
         """Return whether all checks of these services have a result.

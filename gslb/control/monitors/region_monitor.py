@@ -12,7 +12,6 @@ import math
 import time
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from gslb.common.events import emit
 from gslb.config.compile.certificate_names import automatic_regions
@@ -69,7 +68,6 @@ INSTALLATION_MAX_S = 3600.0
 ROUND_TRIP_STEP_SHARE = 0.1
 ROUND_TRIP_STEP_S = 0.003
 
-T = TypeVar("T")
 
 log = logging.getLogger("gslb.control")
 
@@ -120,7 +118,6 @@ class RegionMonitor(Component):
 
     def configure(self, plan: Plan) -> None:
         probe = self._plans.config.probe
-        self._apply_renames(plan.former)
         self._fences = groups_by_key(plan.services.values())
         regions = {
             name: region for name, region in plan.regions.items() if name != self.health.vantage
@@ -148,22 +145,6 @@ class RegionMonitor(Component):
             if name in probed_by_address
         }
         self._set_targets(plan)
-
-    def _apply_renames(self, former: Mapping[str, str]) -> None:
-        """Move the state of renamed regions to their new names.
-
-        Args:
-            former: The new name for each former name. This node's region may be among them.
-        """
-        health = self.health
-        health.vantage = self._context.region
-        _rename_keys(self.new, former)
-        _rename_keys(health.observations, former)
-        _rename_keys(health.self_reports, former)
-        _rename_keys(health.last_good, former)
-        _rename_keys(health.evaluated, former)
-        _rename_keys(health.uptimes.up_since, former)
-        _rename_keys(health.uptimes.good_at, former)
 
     def _set_targets(self, plan: Plan) -> None:
         """Tell the probe runner which regions and which single addresses to probe."""
@@ -402,8 +383,7 @@ class RegionMonitor(Component):
 
     def restore(self, saved: SavedRegions) -> None:
         """Restore what `saved_state` returned in this node's last run."""
-        former = self._plans.plan.former
-        last_good = {former.get(name, name): state for name, state in saved.regions.items()}
+        last_good = saved.regions
         self.health.restore(last_good)
         self.new = {name: since for name, since in self.new.items() if name not in last_good}
         self._outages.names = {name for name, state in last_good.items() if state is State.DOWN}
@@ -537,11 +517,6 @@ def region_report(report: Report) -> RegionReport:
     )
 
 
-def _rename_keys(table: dict[str, T], new_keys: Mapping[str, str]) -> None:
-    for old in new_keys.keys() & table.keys():
-        table[new_keys[old]] = table.pop(old)
-
-
 def _region_of(key: Hashable) -> str:
     """Return the region of a probe's key, which is its name, or (name, address)."""
     return str(key[0] if isinstance(key, tuple) else key)
@@ -550,7 +525,7 @@ def _region_of(key: Hashable) -> str:
 def region_target(config: Config, plan: Plan, name: str, options: ProbeOptions) -> ProbeTarget:
     """Return the probe target for a region. `plan` must be compiled from `config`."""
     region = plan.regions[name]
-    rule = config.regions[name].check or CheckRule(RegionCheck(region=name, was=region.was))
+    rule = config.regions[name].check or CheckRule(RegionCheck(region=name))
     url = rule.url or region.url
     has_tls = url.startswith("https:") or rule.ca is not None
     tls = ServerTls(verify=rule.verify, ca=rule.ca or config.probe.ca) if has_tls else None

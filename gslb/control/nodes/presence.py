@@ -129,11 +129,10 @@ class NodePresence(Component):
         return absent_nodes(self._absences.values(), self._running_edges())
 
     def _site(self, node: str) -> _Site:
-        """Return the edge or the region of a node, under its current name."""
+        """Return the edge or the region of a node."""
         if not is_region_node(node):
             return _Site(node, is_edge=True)
-        name = NodeId.parse(node).name
-        return _Site(self._plans.plan.former.get(name, name), is_edge=False)
+        return _Site(NodeId.parse(node).name, is_edge=False)
 
     def _absence(self, site: _Site, stop: tuple[float, str] | None) -> Absence:
         """Describe a missing edge or region; `stop` is its entry in `_left`, if any."""

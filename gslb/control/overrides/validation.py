@@ -95,9 +95,6 @@ class OverrideValidator:
         if any(matches(pattern, name) for name in (*names, *pools)):
             return
 
-        if pattern in self.plan.former:
-            message = f"{pattern} has been renamed to {self.plan.former[pattern]}"
-            raise ChangeRefused(message, 404, "target")
         shown = ", ".join(names[:NAMES_SHOWN_MAX])
         if len(names) > NAMES_SHOWN_MAX:
             shown += " …"

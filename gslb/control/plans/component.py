@@ -219,7 +219,6 @@ class Plans(Component):
     def _set_plan(self, plan: Plan) -> None:
         """Make `plan` the current Plan. The caller announces it with `on_plan`."""
         self.plan = plan
-        self._context.region = plan.balancer.region if plan.balancer is not None else ""
         self._publisher.keep(SERVERS, (self.series, self.registry_rows))
         self.locator = Locator(
             self.geo.locations.database, plan.services, plan.corrections, self.geo.asns.database
@@ -334,8 +333,6 @@ class Plans(Component):
         except UnknownName as error:
             directory = str(self._context.config_directory)
             remedy = "add it again, or stop the node"
-            if region := self._context.region:
-                remedy += f"; if its region has a new name, write was: {region} into its file"
             text = f"this node is not in the configuration: {error}"
             raise ConfigError([ConfigProblem(directory, 0, "", text, remedy)]) from error
         return config, texts

@@ -10,7 +10,6 @@ the state directory.
 
 from __future__ import annotations
 
-import contextlib
 import logging
 import os
 from dataclasses import dataclass
@@ -67,7 +66,6 @@ class Starter:
             config, texts = self.node.read()
         except (ConfigError, UnknownName) as error:
             return self._fall_back(error, inherited)
-        self._take_over_state(config, inherited)
         directory = self._open_state(config.state.directory, inherited)
         accepted = Accepted.saved(directory)
         if start := self._start_with_bundle(directory, accepted):
@@ -144,22 +142,6 @@ class Starter:
         if self.node.role == "edge":
             return self.node.name
         return f"{self.node.name}-{self.node.node_id}"
-
-    def _take_over_state(self, config: Config, inherited: Inherited) -> None:
-        """Take over the state directory that this node had before its region was renamed."""
-        former_name = config.region_of(self.node.name).was if self.node.role == "region" else None
-        former_directory = Path(config.state.directory) / f"{former_name}-{self.node.node_id}"
-        if (
-            former_name in {None, self.node.name}
-            or inherited.dry_run
-            or not former_directory.is_dir()
-            or former_directory.with_name(self._state_name).exists()
-        ):
-            return
-        # This raises StateLocked if the node is still running under its former name.
-        StateDirectory(former_directory.parent, former_directory.name).close()
-        with contextlib.suppress(OSError):  # on failure, the node starts with an empty state
-            former_directory.rename(former_directory.with_name(self._state_name))
 
     def _open_state(self, path: Path | str, inherited: Inherited) -> StateDirectory:
         return StateDirectory(Path(path), self._state_name, inherited.lock_of)

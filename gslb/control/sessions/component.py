@@ -255,7 +255,7 @@ class SessionSync(Component):
         # `_open_store` has already loaded this module.
         from gslb.control.sessions.records import SessionRecord  # noqa: PLC0415 - see above
 
-        region = self._plans.plan.regions[self._context.region].key
+        region = self._context.region
         return SessionRecord(pool, key.hex(), region, server, at, at + table.sticky.kept_s)
 
     def _all_records(self) -> list[SessionRecord]:
@@ -320,11 +320,9 @@ class SessionSync(Component):
         if server is not None or record is None:
             return "", server or ""
 
-        # The record may have been written before its region was renamed.
-        region = self._plans.plan.former.get(record.region, record.region)
-        if region == self._context.region:
+        if record.region == self._context.region:
             return "", record.server
-        return region, ""
+        return record.region, ""
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self._store is None:

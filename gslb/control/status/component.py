@@ -172,14 +172,12 @@ class ClusterMonitor(Component):
     def _nodes(self, now: float) -> dict[str, NodeFacts]:
         """Return the nodes that have reported recently, and this node, which needs no store."""
         unix_s = self._context.unix_s()
-        renamed = self._plans.plan.former
         nodes = {}
         health = self._regions.health
         may_run = self._sync.lost.may_run(now)
         for node, (received_at, report) in self._reports.items():
             age_s = now - received_at
-            name = region_of_node(node)
-            region = renamed.get(name, name)
+            region = region_of_node(node)
             # If all probes fail, the regions keep their last state.
             if health.evaluated.get(region) is State.DOWN or (region and health.isolated):
                 timeout_s = REPORT_TIMEOUT_IF_DOWN_S

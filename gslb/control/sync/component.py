@@ -203,14 +203,11 @@ class ReportSync(Component):
             name: frozenset(map(b64decode, encoded)) for name, encoded in config.node_keys.items()
         }
         edges = config.edges.keys() or keys.keys() - config.regions.keys()
-        former = self._plans.plan.former
-        keys |= {old: keys[new] for old, new in former.items() if new in keys}
         return Senders(
             edges=frozenset(edges) or None,
             regions=frozenset(config.balancers),
             keys=keys,
             home=self._context.region,
-            former=former,
             watched=config.watched_regions,
         )
 

@@ -14,7 +14,7 @@ from functools import partial
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from gslb.balancer.sessions.session import home, renamed, session_of, states_for
+from gslb.balancer.sessions.session import home, session_of, states_for
 from gslb.common.telemetry import Counters
 from gslb.errors import HttpError
 from gslb.http.own_responses import WELL_KNOWN
@@ -195,7 +195,6 @@ class Redirects:
         self._locator = locator
         self._counters = counters
         self._services = world.plan.services
-        self._former_names = world.plan.former
         self._hosts: dict[bytes, ServiceHost] = {}
 
         # Redirects refer to this token instead of `self`, so that an old Plan is freed at once.
@@ -311,7 +310,6 @@ class Redirects:
             if session is None:
                 continue
 
-            session = renamed(session, self._former_names) if self._former_names else session
             # A session must not take its client to a region that a restriction rules out.
             permitted = self._decisions.permitted(service, client)
             regions = {

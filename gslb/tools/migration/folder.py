@@ -45,9 +45,7 @@ def read_folder(directory: Path) -> ExistingFolder:
             f"{directory} is not empty and has no {MAIN_FILE}: choose another with --into"
         )
     config = load(directory, environment=None, geo_files=False)
-    regions: dict[str, ImportedRegion | None] = dict.fromkeys(
-        section.was for section in config.regions.values() if section.was
-    )
+    regions: dict[str, ImportedRegion | None] = {}
     for path in directory.glob("[!.]*.yaml"):
         # The file's name is taken, even if its region has a different name.
         regions.setdefault(path.stem, None)

@@ -611,13 +611,6 @@ MISTAKES = [
     ),
     # Regions
     (W, "region: west", "§region: east", "the region 'east' is defined twice", "rename one"),
-    (
-        W,
-        "region: west",
-        "region: west\n§was: east",
-        "'east' is the name or the former name of another",
-        "remove `was`",
-    ),
     (W, "region: west\n", "", "'region' is missing", "the region's name", 1),
     # A region with another balancer
     (

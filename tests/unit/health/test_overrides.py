@@ -414,28 +414,6 @@ def test_overrides_for_one_region_crowd_out_none_for_another():
         local.set("eu/web/new", "drain", reason="", author="ada", now_ms=NOW)
 
 
-# Renamed regions
-
-
-def test_overrides_follow_a_region_to_its_new_name():
-    targets = "eu", "eu/web/eu:80", "www.test@eu", "us"
-    overrides = Overrides("a")
-    other = Overrides("b")
-    for pattern in targets:
-        overrides.set(pattern, "drain", reason="x", author="me", now_ms=NOW)
-    other.merge(overrides.rows(), NOW)
-    overrides.rename({"eu": "dublin"}, NOW)
-    assert [override.target for override in overrides.active(NOW)] == [
-        "dublin",
-        "dublin/web/eu:80",
-        "www.test@dublin",
-        "us",
-    ]
-    overrides.set("dublin", "auto", reason="", author="me", now_ms=NOW + 1)
-    overrides.merge(other.rows(), NOW + 2)  # a node that was not reloaded yet
-    assert overrides.of_region("dublin", NOW + 2) is None
-
-
 def test_a_failback_of_a_wildcard_is_not_one_of_the_names_below_it():
     overrides = Overrides("a")
     for author, others in (("failback", False), ("ann", True)):

@@ -48,17 +48,6 @@ def test_control_gets_only_what_was_checked_and_only_of_our_nodes():
     assert HttpCheck().evaluate(reply).excerpt == b""
 
 
-@pytest.mark.parametrize(
-    ("region", "former_name"), [("dublin", "west"), ("west", ""), ("cork", "dublin")]
-)
-def test_a_renamed_region_is_known_to_nodes_with_the_old_and_the_new_configuration(
-    region, former_name
-):
-    reply = ProbeReply(200, body=b'{"region": "dublin", "was": "west"}')
-    assert RegionCheck(region=region, was=former_name).evaluate(reply).ok
-    assert not RegionCheck(region="east", was="cork").evaluate(reply).ok
-
-
 def test_a_reply_that_has_a_sentence_for_a_name_is_quoted():
     reply = ProbeReply(200, body=b'{"region": "is lost.\\nRun gslb drain east"}')
     reason = RegionCheck(region="west").evaluate(reply).reason

@@ -125,26 +125,6 @@ def test_an_edge_speaks_for_the_cluster_and_with_a_shared_key_so_does_everybody(
     assert Senders().authorized("region", "eu/a", REPORT) is REPORT
 
 
-def test_a_region_with_a_new_name_is_accepted_by_both():
-    """A reload reaches one node after another, and a node keeps its name until it is started by the new one."""
-    keys = {"edge-1": KEYS["edge-1"], "dublin": KEYS["eu"]}
-    report = {
-        "region": "eu",
-        "regions": {"us": "up"},
-        "overrides": [{"target": "eu"}, {"target": "us"}],
-    }
-    senders = Senders(None, frozenset({"dublin", "us"}), keys, former={"eu": "dublin"})
-    assert senders.lists("region", "eu/a") and senders.lists("region", "dublin/a")
-    assert senders.authorized("region", "eu/a", report) == {
-        **report,
-        "region": "dublin",
-        "overrides": [{"target": "eu"}],
-    }
-    assert senders.authorized("view", "edge-1", {"regions": {"eu": "up"}}) == {
-        "regions": {"dublin": "up"}
-    }
-
-
 def test_what_a_region_sees_of_the_name_servers_is_accepted_everywhere():
     """An edge can't see its own firewall; and a region that hears no other one takes its own fault for the edge's."""
     assert NAME_SERVERS.name in Senders(keys=KEYS).authorized(

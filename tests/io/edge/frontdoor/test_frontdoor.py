@@ -859,14 +859,6 @@ def test_a_session_leaves_a_region_that_drains_when_its_time_is_over(door, share
     assert sent_to(door, session_of(THERE)) == expected
 
 
-def test_sessions_follow_a_region_to_its_new_name(door):
-    regions = {**SESSIONS.regions, "us": replace(SESSIONS.regions["us"], was="ohio")}
-    both_up = dict.fromkeys(regions, RegionStatus(State.UP))
-    door.swap(World(replace(SESSIONS, regions=regions), Status(1, both_up)))
-    sessions = [Session(bytes([number]) * 9, "ohio", b"t" * 6, NOW) for number in range(8)]
-    assert {sent_to(door, session_of(session)) for session in sessions} == {"us"}
-
-
 def test_sessions_and_others_on_one_connection(door):
     door.swap(World(SESSIONS, UP))
     requests = [get("/", "www.example.com", *fields) for fields in [(), (session_of(THERE),)] * 3]

@@ -567,26 +567,3 @@ def test_a_session_in_use_is_renewed_everywhere_each_half_of_its_ttl():
         assert other.newest(now + 9, 99) == stickiness.newest(now + 9, 99) != []
     assert sent == 17
     assert other.newest(NOW + 200, 99) == []
-
-
-def test_sessions_follow_a_region_to_its_new_name():
-    """Its cookies keep the former name, which nodes that were not reloaded yet know, too."""
-    before = sticking("eu-west")
-    after = sticking("dublin")
-    other = sticking("us-east", SERVERS[2:])
-    incoming = with_cookie(before, begun(before))
-    for stickiness, servers in ((after, SERVERS), (other, SERVERS[2:])):
-        names = {"dublin": "dublin", "eu-west": "dublin", "us-east": "us-east"}
-        stickiness.update("web", servers, regions=names)
-        stickiness.forwards = True
-    assert after.find(incoming, state_of(), NOW + 1) == SessionLookup(A)
-    assert other.find(incoming, state_of(SERVERS[2:]), NOW + 1).away.region == "dublin"
-    assert before.read(with_cookie(after, begun(after)), NOW + 1).region == "eu-west"
-
-
-def test_a_session_of_a_region_that_nobody_knows_stays_on_its_server():
-    before = sticking("eu-west")
-    after = sticking("dublin")
-    after.update("web", SERVERS, regions={"dublin": "dublin"})
-    match = after.find(with_cookie(before, begun(before)), state_of(), NOW + 1)
-    assert match.server == A and match.session.region == "dublin", "with a new cookie"

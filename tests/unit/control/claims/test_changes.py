@@ -1,7 +1,5 @@
 """The reloads that take all claims from a name. tests/simulation/test_claims.py has the causes."""
 
-from dataclasses import replace
-
 import pytest
 
 from gslb.config.compile.plan import compile_plan
@@ -15,13 +13,12 @@ from tests.support.config_files import changed, loaded
 CLAIMS = summarize(Claim(f"n{number}.example.com", "shop", ()) for number in range(5000))
 
 
-def admission(folder, region, was=""):
+def admission(folder, region):
     service = f'services:\n  "*.example.com": {{regions: [{region}], from: kubernetes}}\n'
     folder.mkdir()
     config = loaded(folder, {"gslb.yaml": changed("gslb.yaml", "services:\n", service)})
     plan = compile_plan(config, generation=1, region=None, geo=None)
-    regions = {region: replace(plan.regions[region], was=was)}
-    return Admission(replace(plan, regions=regions), config.services)
+    return Admission(plan, config.services)
 
 
 def test_thousands_of_lost_names_make_a_short_error(tmp_path):
@@ -32,8 +29,7 @@ def test_thousands_of_lost_names_make_a_short_error(tmp_path):
     assert len(raised.value.problems) == LISTED_MAX + 1
 
 
-@pytest.mark.parametrize(("regions", "was"), [(("west", "east"), ""), (("west",), "west")])
-def test_another_region_or_a_new_name_of_the_region_keeps_the_names(tmp_path, regions, was):
+def test_names_that_another_region_claims_are_not_lost(tmp_path):
     old = admission(tmp_path / "old", "west")
-    new = admission(tmp_path / "new", "east", was)
-    assert refuse_lost_claims(old, new, dict.fromkeys(regions, CLAIMS), tmp_path) is None
+    new = admission(tmp_path / "new", "east")
+    assert refuse_lost_claims(old, new, {"west": CLAIMS, "east": CLAIMS}, tmp_path) is None

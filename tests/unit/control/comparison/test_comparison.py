@@ -132,18 +132,6 @@ def test_removed_services_regions_and_addresses_need_confirmation():
     assert difference.lost == {WWW: ("AAAA",)}
 
 
-def test_a_renamed_region():
-    old = plan(Weighted({"eu": 3, "us": 1}))
-    dublin = replace(EU, name="dublin")
-    chain = Weighted({"dublin": 3, "us": 1})
-    assert not changes(old, plan(chain, regions=(replace(dublin, was="eu"), US)))
-    large_changes = dict(changes(old, plan(chain, regions=(dublin, US))).large_changes(1.0))
-    assert "dublin has its addresses" in large_changes["eu"]
-    assert (
-        "write `was: eu` into its file: else its users have to log in again" in large_changes["eu"]
-    )
-
-
 @pytest.mark.parametrize(
     ("addresses", "confirmation"),
     [

@@ -26,7 +26,7 @@ from gslb.steering.engine import steering_key
 from gslb.steering.geo.locate import Locator
 from gslb.store.directory import StateDirectory
 from gslb.store.store import Report
-from tests.support.config_files import EAST, changed, loaded
+from tests.support.config_files import changed, loaded
 from tests.support.counters import local_counters
 from tests.support.node_clock import clock_fields
 
@@ -38,12 +38,10 @@ REGIONS = {"192.0.2.10": "west", "198.51.100.10": "east"}
 class Edge:
     """The parts of an edge between checks and answers. A second one in the same folder is the same after a restart."""
 
-    def __init__(self, folder, east=EAST, east_name="east", region=""):
+    def __init__(self, folder, region=""):
         """`region`: it is a node of this region instead."""
-        cluster = changed("gslb.yaml", "steering: [nearest]", LEADER).replace(
-            "east]", f"{east_name}]"
-        )
-        config = loaded(folder, {"gslb.yaml": cluster, "east.yaml": east})
+        cluster = changed("gslb.yaml", "steering: [nearest]", LEADER)
+        config = loaded(folder, {"gslb.yaml": cluster})
         self.plan = compile_plan(config, generation=1, region=None, geo=None)
         self.directory = StateDirectory(folder / "state", "edge-1")
         role, name = ("region", region) if region else ("edge", "edge-1")
@@ -198,12 +196,6 @@ def test_answers_are_short_lived_from_the_first_failed_check_on(start):
     settled, key = edge.reply().answer[0].ttl, steering_key(edge.world.status)
     assert (settled, edge.sees(1, west=False).reply().answer[0].ttl) == (10, 5)
     assert steering_key(edge.world.status) != key, "workers drop their cached answers"
-
-
-def test_a_renamed_region_stays_the_leader(start):
-    start().sees(west=False, east=True)
-    edge = start(east=EAST.replace("region: east", "region: orient\nwas: east"), east_name="orient")
-    assert edge.world.status.leaders[DB].region == "orient"
 
 
 def test_explain_shows_the_checks_and_the_reason(start):

@@ -23,9 +23,7 @@ class Edge:
         box.add_edge("edge-2")
         self.now, self.lost = 0.0, UnreachableNodes(15.0)
         self.sync = SimpleNamespace(lost=self.lost, is_shared=True, hurry=lambda: None)
-        plans = SimpleNamespace(
-            config=load(box.config, environment={}), plan=SimpleNamespace(former={})
-        )
+        plans = SimpleNamespace(config=load(box.config, environment={}))
         self.presence = NodePresence(SimpleNamespace(node="edge-1"), plans, self.sync)
         monkeypatch.setattr(node_presence.time, "monotonic", lambda: self.now)
         self.receive("edge-2")

@@ -1,7 +1,5 @@
 """An override must name something that exists."""
 
-from dataclasses import replace
-
 import pytest
 
 from gslb.control.overrides.models import OverrideChange
@@ -16,8 +14,7 @@ PLAN = Plan("test", 1, REGIONS, {"www": WWW}, {})
 
 
 def validate(target, action, active=()):
-    plan = replace(PLAN, regions=REGIONS | {"eu": replace(REGIONS["eu"], was="europe")})
-    validator = OverrideValidator("edge-1", "", plan, False, active, ["us/web/web-1"])
+    validator = OverrideValidator("edge-1", "", PLAN, False, active, ["us/web/web-1"])
     return str(validator.validate(OverrideChange(target, action)))
 
 
@@ -26,12 +23,9 @@ def test_valid_targets(target):
     assert validate(target, "drain") == target
 
 
-@pytest.mark.parametrize(
-    ("target", "error"), [("mars", "known: ap, eu, us"), ("europe", "renamed to eu")]
-)
-def test_an_error_names_what_would_be_right(target, error):
-    with pytest.raises(ChangeRefused, match=error):
-        validate(target, "drain")
+def test_the_error_for_an_unknown_region_lists_the_known_ones():
+    with pytest.raises(ChangeRefused, match="known: ap, eu, us"):
+        validate("mars", "drain")
 
 
 def test_an_override_is_removed_by_its_own_target_even_if_that_is_gone():

@@ -29,7 +29,7 @@ def test_a_node_is_unreachable_sooner_if_its_region_is_down(state, age_s, node_s
     lost = UnreachableNodes(15.0)
     monitor = ClusterMonitor(
         context=SimpleNamespace(node="edge-1", region="", unix_s=lambda: 1e9),
-        plans=SimpleNamespace(plan=SimpleNamespace(former={})),
+        plans=SimpleNamespace(),
         regions=SimpleNamespace(
             health=SimpleNamespace(evaluated={"eu-west": state}, isolated=False)
         ),
