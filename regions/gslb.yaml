@@ -27,7 +27,7 @@ edges:
     admin: {listen: "127.0.0.1:9480"}
 
 # Health checks of regions. 3 failures mark a region down: within 3 s with these values.
-probe: {interval: 1s, fast_interval: 300ms, fall: 3, rise: 10}
+probe: {interval: 1s, fall: 3, rise: 10}
 
 zones:
   example.com:

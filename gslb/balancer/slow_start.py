@@ -1,8 +1,7 @@
 """Slow start: gradually increases the share of a server that recovers or joins.
 
-The weight follows Envoy's slow start mode: weight · max(min_weight, (t / window) ^ (1 /
-aggression)). This applies after a server was down or has joined, and linearly after its breaker has
-closed.
+The weight grows linearly, as by default in Envoy's slow start mode. This applies after a server was
+down or has joined, and after its breaker has closed.
 
 The pool's algorithm doesn't see a server in slow start. An algorithm that compares loads would send
 it nearly every request, because it is idle, or none, because its weight is small. Instead,
@@ -18,6 +17,7 @@ from dataclasses import replace
 from gslb.model import Server, SlowStart
 
 STEPS = 10  # per window
+INITIAL_SHARE = 0.1  # of the full weight
 WEIGHT_SCALE = 100  # weights are integers, so all are multiplied by this during a slow start
 
 
@@ -111,10 +111,6 @@ class SlowStarts:
 
     def _weight_factor(self, server: str) -> float:
         """Return the share of its full weight that a server has in the current step."""
-        began = self._starts.get(server)
-        if began is None:
+        if server not in self._starts:
             return 1.0
-        _, shape = began
-        progress = self._steps[server] / STEPS
-        share: float = progress ** (1 / shape.aggression)
-        return max(shape.min_weight, share)
+        return max(INITIAL_SHARE, self._steps[server] / STEPS)

@@ -153,7 +153,7 @@ class CheckRule:
     fall: Annotated[Count | None, doc("failed checks that mark it down")] = None
     rise_max: Annotated[
         Annotated[int, Ge(1), Le(1000)] | None,
-        doc("the largest value that `rise` grows to while it flaps"),
+        doc("the largest value that `rise` grows to while it flaps; default: 8 times `rise`"),
     ] = None
 
 

@@ -15,6 +15,8 @@ from gslb.model import RegionStatus, State
 
 # An answer that arrives this soon after a region began to fail may have been sent before that.
 IN_FLIGHT_S = 0.3
+# The largest share of the capacity that one observer's probes may take down together.
+WITHDRAW_MAX = 0.5
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,14 +44,12 @@ class MassFailureGuard:
     down is "held" in its previous state if its failure isn't credible yet.
 
     Attributes:
-        withdraw_max: The largest share of the capacity that may go down together.
         hold_s: How long a region is held at most.
         together_s: The duration of a round of probes, in which all failures with the same cause are
             noticed.
         held: The regions that are held now, each with the reason for the alert.
     """
 
-    withdraw_max: float = 0.5
     hold_s: float = 30.0
     together_s: float = 2.0
     held: dict[str, str] = field(default_factory=dict)
@@ -108,7 +108,7 @@ class MassFailureGuard:
 
             # An answer from another region proves that this observer's own network works.
             is_online = not others or any(probes[other].answered_since(since) for other in others)
-            may_withdraw = not failing_together or name in agreed or share <= self.withdraw_max
+            may_withdraw = not failing_together or name in agreed or share <= WITHDRAW_MAX
             credible = is_online and may_withdraw
             if credible or now - self._down_since[name] >= self.hold_s:
                 withdrawn.add(name)

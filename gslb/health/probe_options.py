@@ -5,16 +5,17 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated
 
-from annotated_types import Ge, Le, MaxLen
+from annotated_types import MaxLen
 from pydantic import Strict
 
 from gslb.health.tracker import Tracker
-from gslb.model.keys import NullIs, doc
-from gslb.model.types import Count, FilePath, LongTime, Percentage, Resolver, ShortTime
+from gslb.model.keys import Internal, NullIs, doc
+from gslb.model.types import Count, FilePath, LongTime, Resolver, ShortTime
 from gslb.model.units import Share, ShareRange
 
 # Without a configured timeout, a target has this time to respond, plus the time for its distance.
 RESPONSE_TIMEOUT_S = 0.8
+FAST_INTERVAL_S = 0.3
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,9 +23,6 @@ class ProbeOptions:
     """How edges probe each region's URL."""
 
     interval_s: Annotated[ShortTime, doc("time between probes of a region")] = 1.0
-    fast_interval_s: Annotated[
-        ShortTime, doc("time between probes while the region's state is changing")
-    ] = 0.3
     timeout_s: Annotated[
         ShortTime | None,
         doc(
@@ -34,25 +32,11 @@ class ProbeOptions:
     ] = None
     rise: Annotated[Count, doc("consecutive successful probes that mark a region up")] = 10
     fall: Annotated[Count, doc("consecutive failed probes that mark a region down")] = 3
-    rise_max: Annotated[
-        Annotated[int, Ge(1), Le(1000)] | None,
-        doc(
-            "the largest value that `rise` grows to for a region that flaps; "
-            "default: 8 times `rise`"
-        ),
-    ] = None
-    withdraw_max: Annotated[
-        Percentage,
-        doc(
-            "the largest share of the capacity that the probes of one node may take down when "
-            "several regions fail together; beyond it, the probes are suspect: the regions keep "
-            "their state, and an alert fires"
-        ),
-    ] = 0.5
+    rise_max: Annotated[int | None, Internal()] = None  # from a `check`
     hold_s: Annotated[
         LongTime,
         doc(
-            "how long regions keep their state in that case, "
+            "how long regions keep their state if too many fail together, "
             "unless another node confirms that they are down"
         ),
     ] = 30.0
@@ -87,6 +71,11 @@ class ProbeOptions:
             "is ordered, tried in order; default: the system's"
         ),
     ] = ()
+
+    @property
+    def fast_interval_s(self) -> float:
+        """The time between probes while a region's state is changing."""
+        return min(FAST_INTERVAL_S, self.interval_s)
 
     @property
     def limits(self) -> tuple[int, int, int | None]:

@@ -191,7 +191,6 @@ class RegionHealth:
         """
         self.options = options
         self.capacities = capacities or {}
-        self.mass_failure.withdraw_max = options.withdraw_max
         self.mass_failure.hold_s = options.hold_s
 
         # A region keeps its tracker unless the limits of its probes have changed.

@@ -38,8 +38,7 @@ def options_of(rule: CheckRule, options: ProbeOptions) -> ProbeOptions:
         name: getattr(rule, name)
         for name in ("interval_s", "timeout_s", "rise", "fall", "rise_max")
     }
-    own = replace(options, **{name: value for name, value in configured.items() if value})
-    return replace(own, fast_interval_s=min(own.fast_interval_s, own.interval_s))
+    return replace(options, **{name: value for name, value in configured.items() if value})
 
 
 @dataclass(frozen=True, slots=True)

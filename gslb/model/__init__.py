@@ -17,7 +17,6 @@ from gslb.model.balancing import (
     INACTIVE,
     MAINTENANCE,
     Agent,
-    Backoff,
     Balancer,
     Buffers,
     Connections,

@@ -32,7 +32,7 @@ from gslb.model.types import (
     ShortTime,
     parse_failback,
 )
-from gslb.model.units import Duration, DurationRange, Size, SizeRange, unescaped
+from gslb.model.units import Size, SizeRange, unescaped
 
 RETRY_KINDS = ("connect", "reset", "timeout")
 IDLE_MAX = 65_535  # one for each local port, so effectively unlimited
@@ -113,13 +113,6 @@ class HealthCheck:
             "`down` after `rise`"
         ),
     ] = "unknown"
-    rise_max: Annotated[
-        Annotated[int, Ge(1), Le(1000)] | None,
-        doc(
-            "the largest value that `rise` grows to for a server that flaps; default: 8 times "
-            "`rise`"
-        ),
-    ] = None
 
     def uses_other_port(self, server: Server) -> bool:
         """Whether the check goes to another port of the server than its requests do."""
@@ -139,18 +132,6 @@ def _parse_retry_reasons(value: Any) -> frozenset[str | int]:
                 f"known: {kinds}, and statuses from 500 to 599",
             )
     return frozenset(value)
-
-
-@dataclass(frozen=True, slots=True)
-class Backoff:
-    """The random delay before a retry: up to `base`, doubling with each retry until `max`."""
-
-    base_s: Annotated[
-        Duration, DurationRange("0s", "10s"), doc("the longest pause before the first retry")
-    ] = 0.025
-    max_s: Annotated[
-        Duration, DurationRange("0s", "10s"), doc("the longest pause before any retry")
-    ] = 0.25
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,13 +167,6 @@ class Retries:
             "together"
         ),
     ] = 0.0
-    backoff: Annotated[
-        Backoff,
-        doc(
-            "the random pause before a retry: up to `base`, then up to twice that, four times "
-            "that, but at most `max`"
-        ),
-    ] = Backoff()
 
 
 @dataclass(frozen=True, slots=True)
@@ -316,9 +290,6 @@ class Agent:
     send: Annotated[
         bytes, FromText(unescaped), Hint("text"), doc("sent after connecting, such as `state\\n`")
     ] = b""
-    type: Annotated[
-        Literal["text"], doc("the protocol: `text` is that of HAProxy's `agent-check`")
-    ] = "text"
 
 
 @dataclass(frozen=True, slots=True)

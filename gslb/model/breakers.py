@@ -105,9 +105,9 @@ class OutlierRule:
     ] = 1.9
     interval_s: Annotated[ShortTime, doc("time between two comparisons of success rates")] = 10.0
     base_ejection_s: Annotated[
-        LongTime, doc("how long the first ejection lasts; the second lasts twice that, and so on …")
+        LongTime,
+        doc("how long the first ejection lasts; each further one adds this time, up to 5m"),
     ] = 30.0
-    max_ejection_s: Annotated[LongTime, doc("… up to this")] = 300.0
     max_ejected: Annotated[
         Percentage,
         doc(
@@ -122,16 +122,6 @@ class SlowStart:
     """How the share of a new or recovered server grows; not at the balancer's own start."""
 
     window_s: Annotated[LongTime, doc("the time until the server has its full share")] = 30.0
-    aggression: Annotated[
-        float,
-        Ge(0.1),
-        Le(10),
-        doc(
-            "above 1 the share grows faster at first, below 1 more slowly: (t / window) ^ (1 / "
-            "aggression)"
-        ),
-    ] = 1.0
-    min_weight: Annotated[PositiveShare, doc("the server's initial share")] = 0.1
 
 
 class BreakerPhase(StrEnum):

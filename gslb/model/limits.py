@@ -9,7 +9,7 @@ from annotated_types import Ge, Le
 
 from gslb.model.access import NetworkSet
 from gslb.model.keys import NullIs, doc
-from gslb.model.types import FieldName, LongTime, ShortTime
+from gslb.model.types import FieldName
 from gslb.model.units import Share
 
 CONCURRENCY_MAX = 1_000_000
@@ -52,13 +52,6 @@ class Adaptive:
     limit_max: Annotated[int, Ge(1), Le(CONCURRENCY_MAX), doc("the highest limit", name="max")] = (
         1000
     )
-    tolerance: Annotated[
-        float,
-        Ge(1),
-        Le(10),
-        doc("latency above this many times the lowest mean latency lowers the limit"),
-    ] = 1.5
-    window_s: Annotated[LongTime, doc("how long the lowest mean latency is remembered")] = 60.0
 
     def __post_init__(self) -> None:
         if self.limit_min > self.limit_max:
@@ -84,10 +77,6 @@ class Shedding:
     batch: Annotated[
         Share, doc("the share of a concurrency limit that `batch` requests may use")
     ] = 0.7
-    lag_s: Annotated[
-        ShortTime,
-        doc("a worker is overloaded if its event loop is this late: it refuses `batch` requests"),
-    ] = 0.1
     header: Annotated[
         FieldName,
         NullIs(""),

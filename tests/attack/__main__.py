@@ -121,7 +121,7 @@ def target() -> Iterator[Target]:
         box = Sandbox(Path(folder))
         take_updates(box)
         box.file("gslb.yaml").set("edge/workers", 2)
-        box.file("gslb.yaml").update("probe", interval="300ms", fast_interval="100ms")
+        box.file("gslb.yaml").update("probe", interval="300ms")
         box.ports["9009"] = free_port()
         west = box.file("eu-west.yaml")
         west.set("balancer/listen", [{"address": f"127.0.0.1:{box.ports['8101']}", "http2": True}])

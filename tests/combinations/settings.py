@@ -259,7 +259,6 @@ class Files:
             service["check"] = {"type": chosen["service check"], "fall": 1, "rise": 1}
         probe: dict[str, Any] = {
             "interval": "300ms",
-            "fast_interval": "100ms",
             "timeout": "5s",
             "rise": 1,
         }
@@ -314,7 +313,7 @@ class Files:
         if chosen["limit for all"] != "none":
             balancer["limits"] = {"everything": LIMITS[chosen["limit for all"]] | {"apply": "all"}}
         if chosen["shedding"] == "yes":
-            balancer["shedding"] = {"header": "X-Priority", "lag": "10s"}  # the machine may be busy
+            balancer["shedding"] = {"header": "X-Priority"}
         url = (
             self._url(name, "example.com")
             if chosen["url of"] == "region"

@@ -143,7 +143,8 @@ def test_a_new_server_gets_no_request_before_it_has_passed_a_check(small):
 def test_every_server_is_counted_and_its_history_kept(small):
     equal_weights(small)
     west = small.file("eu-west.yaml")
-    west.update("balancer", workers=2, registry={"metrics_interval": "1s"})
+    west.update("balancer", workers=2)
+    small.constants["control.servers.component.METRICS_INTERVAL_S"] = 1
     # else the new server gets no requests
     west.add("balancer/pools/web/health/initial", "up")
     with serving(small) as (region, cluster):

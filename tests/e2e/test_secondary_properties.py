@@ -187,7 +187,7 @@ edges:
 {edges}
 reload: {{canary: 0s}}
 probe:
-  {{interval: 300ms, fast_interval: 300ms, timeout: 5s, fall: 2, rise: 2,
+  {{interval: 300ms, timeout: 5s, fall: 2, rise: 2,
    resolvers: ["127.0.0.1:{self.resolver.port}"]}}
 alerts: {{rules: {{alias_unresolved: {{for: 0s}}}}}}
 zones:

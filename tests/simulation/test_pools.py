@@ -69,7 +69,7 @@ def test_in_panic_mode_all_servers_get_requests(cluster):
 @pytest.mark.slow
 def test_a_text_agent_drains_its_server_and_marks_it_down(cluster):
     server = cluster.add(FIRST, ServerWithAgent)
-    agent = {"type": "text", "port": AGENT_PORT, "send": r"state\n", "interval": "200ms"}
+    agent = {"port": AGENT_PORT, "send": r"state\n", "interval": "200ms"}
     cluster.file("dublin.yaml").update(POOL, agent=agent)
     start_without_edge(cluster)
     cluster.wait(1)

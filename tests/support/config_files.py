@@ -19,7 +19,7 @@ edge:
 edges:
   edge-1: {}
   edge-2: {workers: 4, admin: {listen: "127.0.0.1:9480"}}
-probe: {interval: 1s, fast_interval: 300ms, timeout: 800ms, fall: 3, rise: 10}
+probe: {interval: 1s, timeout: 800ms, fall: 3, rise: 10}
 zones:
   example.com:
     nameservers: {ns1: ["192.0.2.53", "2001:db8::53"], ns2: ["198.51.100.53"]}

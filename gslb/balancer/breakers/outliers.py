@@ -15,6 +15,7 @@ from gslb.model import OutlierRule
 
 HOSTS_MIN = 5  # fewer servers with enough requests are not compared
 REQUESTS_MIN = 100  # per server and interval
+EJECTION_MAX_S = 300.0  # repeated ejections grow up to this, as by Envoy's default
 
 
 @dataclass(slots=True)
@@ -122,7 +123,8 @@ class OutlierDetector:
         ):
             return False
         record.count += 1
-        record.until_s = now + min(rule.base_ejection_s * record.count, rule.max_ejection_s)
+        longest_s = max(EJECTION_MAX_S, rule.base_ejection_s)
+        record.until_s = now + min(rule.base_ejection_s * record.count, longest_s)
         self.reason[server] = reason
         return True
 

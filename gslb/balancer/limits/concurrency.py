@@ -21,6 +21,8 @@ from gslb.model import Adaptive
 SAMPLES_MIN = 5  # fewer requests give no useful mean: they count in the next tick
 GRADIENT_MIN = 0.5  # one tick at most halves the limit (before smoothing)
 SMOOTHING = 0.2
+TOLERANCE = 1.5  # a mean above this many times the lowest one lowers the limit
+WINDOW_S = 60.0  # how long the lowest mean is remembered
 PARTS = 4  # old means leave the window part by part, not all at once
 
 
@@ -62,7 +64,7 @@ class GradientLimit:
         self._peak_running = 0
         # The lowest mean of each part of the window, the current part last.
         self._lowest_means = [math.inf] * PARTS
-        self._part_until = now + adaptive.window_s / PARTS
+        self._part_until = now + WINDOW_S / PARTS
 
     def ended(self, seconds: float, running: int) -> None:
         """Record a request's duration, and how many were running in this worker, including it."""
@@ -74,7 +76,7 @@ class GradientLimit:
         """Adapt the limit to the requests since the last call. Call this a few times a second."""
         if now >= self._part_until:
             self._lowest_means = [*self._lowest_means[1:], math.inf]
-            self._part_until = now + self.adaptive.window_s / PARTS
+            self._part_until = now + WINDOW_S / PARTS
         if self._sample_count < SAMPLES_MIN:
             return
         mean_s = max(self._sum_s / self._sample_count, 1e-6)
@@ -83,9 +85,7 @@ class GradientLimit:
         self._sample_count = 0
         self._peak_running = 0
         self._lowest_means[-1] = min(self._lowest_means[-1], mean_s)
-        gradient = max(
-            GRADIENT_MIN, min(1.0, self.adaptive.tolerance * min(self._lowest_means) / mean_s)
-        )
+        gradient = max(GRADIENT_MIN, min(1.0, TOLERANCE * min(self._lowest_means) / mean_s))
         target = self.limit * gradient + math.sqrt(self.limit)
         if target > self.limit and peak < self.limit / 2:
             return

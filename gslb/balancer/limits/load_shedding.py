@@ -14,7 +14,8 @@ CRITICAL, NORMAL, BATCH = range(3)
 PRIORITIES = {"critical": CRITICAL, "normal": NORMAL, "batch": BATCH}
 _RANKS = {word.encode(): rank for word, rank in PRIORITIES.items()}
 SMOOTHING = 0.5  # weight of a new measurement: one late timer doesn't mean overload, two do
-NORMAL_FACTOR = 2.0  # `normal` requests are refused above this many times the configured lag
+LAG_MAX_S = 0.1  # a worker is overloaded if its event loop is this late
+NORMAL_FACTOR = 2.0  # `normal` requests are refused above this many times LAG_MAX_S
 
 
 def priority_of(route: int, header: bytes | None, trusted: bool) -> int:
@@ -29,21 +30,20 @@ class LoadShedder:
     """Decides which requests to refuse when a worker's event loop lags.
 
     The owner reports the lag periodically with `measure`, and asks `refuses` for each request.
-    Above the configured lag, batch requests are refused. Above NORMAL_FACTOR times that lag, a
+    Above LAG_MAX_S, batch requests are refused. Above NORMAL_FACTOR times that lag, a
     growing share of the normal requests is refused, too. Critical requests are never refused.
 
     Args:
         shedding: The settings, or None if load shedding is off.
     """
 
-    __slots__ = ("_credit", "_lag_max_s", "lag_s", "shares", "shedding")
+    __slots__ = ("_credit", "lag_s", "shares", "shedding")
 
     def __init__(self, shedding: Shedding | None) -> None:
         self.shedding = shedding
         self.shares = (1.0, 1.0, 1.0)  # of a concurrency limit, by priority
         if shedding is not None:
             self.shares = (1.0, shedding.normal, shedding.batch)
-        self._lag_max_s = shedding.lag_s if shedding is not None else 0.0
         self.lag_s = 0.0  # smoothed
         self._credit = 0.0
 
@@ -54,7 +54,7 @@ class LoadShedder:
     @property
     def active(self) -> bool:
         """Whether some requests are refused because of lag now."""
-        return self._lag_max_s > 0.0 and self.lag_s >= self._lag_max_s
+        return self.shedding is not None and self.lag_s >= LAG_MAX_S
 
     def refuses(self, rank: int) -> bool:
         """Whether to refuse a request of this priority because of lag."""
@@ -62,7 +62,7 @@ class LoadShedder:
             return False
         if rank == BATCH:
             return True
-        threshold_s = self._lag_max_s * NORMAL_FACTOR
+        threshold_s = LAG_MAX_S * NORMAL_FACTOR
         if self.lag_s < threshold_s:
             return False
         # Admit the share threshold / lag of the requests, evenly spaced.

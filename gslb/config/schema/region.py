@@ -33,7 +33,6 @@ from gslb.model.types import (
     Url,
     Workers,
 )
-from gslb.model.units import Duration, DurationRange
 from gslb.steering.geo.centroids import centroid, continent
 
 ADDRESSES_MAX = 64
@@ -146,21 +145,6 @@ def by_family(addresses: Iterable[str]) -> tuple[tuple[str, ...], tuple[str, ...
 # The balancer
 
 
-class RegistrySection(Section):
-    """A node's database of servers added at run time, and of traffic samples."""
-
-    retention: Annotated[Duration, DurationRange("1m", "366d")] = Field(
-        604_800.0, description="how long the samples are kept"
-    )
-    metrics_interval: Annotated[Duration, DurationRange("1s", "1d")] = Field(
-        10.0, description="time between two samples of a server that gets requests"
-    )
-    metrics_rows: Annotated[int, Ge(0), Le(10_000_000)] = Field(
-        100_000,
-        description="the maximum number of samples, over all servers; the oldest are deleted first",
-    )
-
-
 class BalancerSection(Section):
     """The load balancer of a region's nodes."""
 
@@ -254,10 +238,6 @@ class BalancerSection(Section):
     )
     pools: Annotated[dict[Name, PoolSection], MinLen(1), MaxLen(POOLS_MAX)] = Field(
         description="servers that serve the same requests"
-    )
-    registry: RegistrySection = Field(
-        RegistrySection(),
-        description="servers that are added at run time, and samples of all servers' traffic",
     )
 
     def http_listeners(self, name: str | None = None) -> list[Listener]:

@@ -111,7 +111,7 @@ def _note_timings(config: Config) -> Iterator[str]:
     probe = config.probe
     detection_s = (
         probe.interval_s
-        + (probe.fall - 1) * min(probe.fast_interval_s, probe.interval_s)
+        + (probe.fall - 1) * probe.fast_interval_s
         + (probe.timeout_s or RESPONSE_TIMEOUT_S)
     )
     if probe.timeout_s is not None and probe.timeout_s < FAR_S:

@@ -179,9 +179,7 @@ class ServerMonitor(Component):
                     is_new = old is None or old.address != address or old.state is not State.UP
                     if not is_new:
                         initial = State.UNKNOWN
-                tracker = Tracker(
-                    health.rise, health.fall, initial=initial, rise_max=health.rise_max
-                )
+                tracker = Tracker(health.rise, health.fall, initial=initial)
                 burst = None if pool.tls_to(server) is None else ConnectionBurst()
                 self._watched[key] = WatchedServer(
                     tracker, check_settings, address, is_new, health.timeout_s, burst

@@ -57,6 +57,10 @@ from gslb.runtime.publisher import Publisher
 
 # How long startup waits for the rows. If they arrive later, a new Plan is built.
 LOAD_TIMEOUT_S = 1.0
+# The table `server_metrics` has samples of the servers that get requests. Prometheus keeps more.
+METRICS_INTERVAL_S = 10.0
+METRICS_RETENTION_S = 7 * 86_400.0
+METRICS_ROWS_MAX = 100_000
 # The interval for sampling the counters, and for attempts to open the database.
 TICK_S = 1.0
 # The minimum time between two Plans. Changes in between are batched.
@@ -393,15 +397,14 @@ class ServerRegistry(Component):
 
     async def _save_metrics(self) -> None:
         """Save a sample of each server with new traffic."""
-        settings = self._plans.config.balancer_of(self._context.name).registry
-        self._save_metrics_at = time.monotonic() + settings.metrics_interval
+        self._save_metrics_at = time.monotonic() + METRICS_INTERVAL_S
         now = self._context.unix_s()
 
         async with self._lock:
             samples, mark_saved = self.traffic.unsaved(now)
             try:
                 await self._run_in_thread(
-                    self._table.record, samples, now - settings.retention, settings.metrics_rows
+                    self._table.record, samples, now - METRICS_RETENTION_S, METRICS_ROWS_MAX
                 )
             except DatabaseUnavailable as error:
                 self._mark_unavailable(error)

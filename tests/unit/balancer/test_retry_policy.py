@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.balancer.pool import PoolState
 from gslb.balancer.retry_policy import ATTEMPTS_MAX, BUDGET_MIN, RetryBudget, RetryState
-from gslb.model import Backoff, Pool, Retries, Server, State
+from gslb.model import Pool, Retries, Server, State
 
 ALL = frozenset({"connect", "reset", "timeout", "status"})
 
@@ -103,20 +103,20 @@ def test_no_try_starts_after_the_deadline():
     assert retry.next_server(pool(2), None, 10.0) is None
 
 
-def test_the_pause_doubles_up_to_its_most_and_chance_takes_a_part_of_it():
-    retry = exchange(attempts=9, backoff=Backoff(0.1, 0.5))
+def test_the_backoff_doubles_up_to_its_maximum_and_has_full_jitter():
+    retry = exchange(attempts=9)
     pauses = []
     for _ in range(5):
         pauses.append(tuple(retry.delay_s("status", chance) for chance in (1.0, 0.5, 0.0)))
         retry.next_server(pool(9), None, 0.0)
-    assert [longest for longest, _, _ in pauses] == pytest.approx([0.1, 0.2, 0.4, 0.5, 0.5])
+    assert [longest for longest, _, _ in pauses] == pytest.approx([0.025, 0.05, 0.1, 0.2, 0.25])
     assert all(
         (half, shortest) == pytest.approx((longest / 2, 0)) for longest, half, shortest in pauses
     )
 
 
 def test_there_is_no_pause_after_the_first_lost_connection():
-    retry = exchange(attempts=9, backoff=Backoff(0.1, 0.5))
+    retry = exchange(attempts=9)
     assert retry.delay_s("reset", 1.0) == 0.0
     retry.next_server(pool(9), None, 0.0)
-    assert retry.delay_s("reset", 1.0) == 0.2
+    assert retry.delay_s("reset", 1.0) == 0.05

@@ -30,7 +30,7 @@ def test_a_server_gets_its_share_by_steps():
         shares.append(a.weight / b.weight / 2)
     assert shares[0] == 0.1
     assert shares == sorted(shares)
-    assert len(set(shares)) == STEPS  # 0 % and 10 % are one: min_weight
+    assert len(set(shares)) == STEPS  # 0 % and 10 % are one: INITIAL_SHARE
     assert shares[-1] == 1.0
     assert not ramps
     assert ramps.divide((A, B)) == ((A, B), (A, B))
@@ -49,13 +49,13 @@ def test_step_returns_whether_weights_changed():
     ]
 
 
-@given(st.floats(0.1, 10.0), st.floats(0.01, 0.99), st.floats(0, 26.9))
-def test_the_share_is_envoys(aggression, min_share, seconds):
+@given(st.floats(0, 26.9))
+def test_the_share_grows_linearly_from_a_tenth(seconds):
     ramps = SlowStarts()
-    ramps.start("a", SlowStart(30.0, aggression, min_share), 0.0)
+    ramps.start("a", SlowStart(30.0), 0.0)
     ramps.step(seconds)
     done = int(seconds / 3.0 + 1e-9) / STEPS
-    expected = max(min_share, done ** (1 / aggression))
+    expected = max(0.1, done)
     a, b = ramps.divide((A, B))[1]
     assert b.weight == 2 * WEIGHT_SCALE
     assert a.weight == max(1, round(4 * WEIGHT_SCALE * expected))

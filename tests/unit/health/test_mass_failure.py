@@ -199,13 +199,10 @@ def test_what_was_down_before_is_not_new():
 
 @given(
     st.lists(st.sets(st.sampled_from(NAMES)), min_size=1, max_size=40),
-    st.floats(0.1, 1.0),
     st.floats(1.0, 60.0),
 )
-def test_nothing_is_held_for_longer_than_it_may_and_nothing_is_taken_down_that_is_up(
-    turns, withdraw_max, hold_s
-):
-    guard = up_before(withdraw_max=withdraw_max, hold_s=hold_s)
+def test_nothing_is_held_for_longer_than_it_may_and_nothing_is_taken_down_that_is_up(turns, hold_s):
+    guard = up_before(hold_s=hold_s)
     since = {}
     for number, down in enumerate(turns, 1):
         now = number * 2.0

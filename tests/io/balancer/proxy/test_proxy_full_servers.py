@@ -7,7 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.model import Backoff, Queue, RequestLogRule, Retries, Status
+from gslb.balancer import retry_policy
+from gslb.model import Queue, RequestLogRule, Retries, Status
 from tests.support.proxy_harness import OK, parsed, plan_of, pool_of, read_head, talk, until
 from tests.support.region_failover_plans import BOTH_UP, region_plan
 
@@ -59,11 +60,13 @@ async def test_the_response_the_log_and_the_metrics_name_full_servers(start, bac
     assert parsed(await held_request).status == 200
 
 
-async def retried(start, backend, queue=None):
+async def retried(start, backend, monkeypatch, queue=None):
     """A request whose first try got a 503; before the second one, another request fills the server."""
     busy = Busy()
     server = await backend(busy)
-    retries = Retries(2, frozenset({"status"}), frozenset({503}), backoff=Backoff(0.3, 0.3))
+    retries = Retries(2, frozenset({"status"}), frozenset({503}))
+    monkeypatch.setattr(retry_policy, "BACKOFF_BASE_S", 0.3)
+    monkeypatch.setattr(retry_policy, "BACKOFF_MAX_S", 0.3)
     running = await start(
         plan_of(replace(pool_of([server], retries=retries, max_connections=1), queue=queue))
     )
@@ -75,15 +78,17 @@ async def retried(start, backend, queue=None):
     return busy, running, await hold(running, server), request
 
 
-async def test_a_retry_that_finds_all_servers_full_says_so(start, backend):
-    busy, _, held_request, request = await retried(start, backend)
+async def test_a_retry_that_finds_all_servers_full_says_so(start, backend, monkeypatch):
+    busy, _, held_request, request = await retried(start, backend, monkeypatch)
     assert parsed(await request).getheader("X-Gslb-Error") == "servers_full"
     busy.release.set()
     assert parsed(await held_request).status == 200
 
 
-async def test_a_retry_that_finds_all_servers_full_waits_in_the_queue(start, backend):
-    busy, running, held_request, request = await retried(start, backend, Queue(10, 5.0))
+async def test_a_retry_that_finds_all_servers_full_waits_in_the_queue(start, backend, monkeypatch):
+    busy, running, held_request, request = await retried(
+        start, backend, monkeypatch, Queue(10, 5.0)
+    )
     await until(lambda: len(running.proxy.pools["web"].queue) == 1)
     busy.release.set()
     assert parsed(await held_request).status == 200

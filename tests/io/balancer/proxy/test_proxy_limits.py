@@ -174,7 +174,7 @@ async def test_an_adaptive_limit_has_a_metric(start, backend):
 async def test_batch_is_refused_first_when_the_loop_lags(start, backend, monkeypatch):
     # only this test tells it the lag
     monkeypatch.setattr("gslb.balancer.proxy.proxy.SWEEP_INTERVAL_S", 3600.0)
-    limits = Limits(shedding=Shedding(lag_s=0.1, header="X-Priority"))
+    limits = Limits(shedding=Shedding(header="X-Priority"))
     ranked = (Route("web", path=f"/{name}", priority=name) for name in ("batch", "critical"))
     routes = (*ranked, Route("web"))
     running = await start(plan_of(pool_of([await backend()]), limits=limits, routes=routes))

@@ -9,8 +9,9 @@ import struct
 
 import pytest
 
+from gslb.balancer import retry_policy
 from gslb.balancer.retry_policy import BUDGET_MIN
-from gslb.model import Backoff, Retries, Timeouts
+from gslb.model import Retries, Timeouts
 from tests.failures.servers import dead_port
 from tests.support.proxy_harness import (
     OK,
@@ -146,9 +147,12 @@ async def test_the_budget_allows_all_retries_while_one_server_fails(start, backe
     await asyncio.gather(*(browse() for _ in range(100)))
 
 
-async def test_no_retry_for_a_client_that_disconnects_during_the_pause(start, backend, free_port):
-    slow = Retries(3, backoff=Backoff(0.5, 0.5))
-    running = await start(plan_of(pool_of([free_port], retries=slow)))
+async def test_no_retry_for_a_client_that_disconnects_during_the_pause(
+    start, backend, free_port, monkeypatch
+):
+    monkeypatch.setattr(retry_policy, "BACKOFF_BASE_S", 0.5)
+    monkeypatch.setattr(retry_policy, "BACKOFF_MAX_S", 0.5)
+    running = await start(plan_of(pool_of([free_port], retries=Retries(3))))
     running.proxy.runtime.random = lambda: 1.0
     _, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.write(GET)

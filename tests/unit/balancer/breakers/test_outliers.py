@@ -42,10 +42,11 @@ def test_a_success_ends_both_rows():
     assert failed(outliers, "s0", 4, gateway=True) == ""
 
 
-def test_an_ejection_lasts_longer_each_time_up_to_a_limit():
-    outliers = detector(replace(RULE, base_ejection_s=30.0, max_ejection_s=70.0, interval_s=1e6))
+@pytest.mark.parametrize("durations_s", [(120, 240, 300, 300), (600, 600)])
+def test_an_ejection_lasts_longer_each_time_up_to_a_limit(durations_s):
+    outliers = detector(replace(RULE, base_ejection_s=durations_s[0], interval_s=1e6))
     now = 0.0
-    for lasts in (30.0, 60.0, 70.0, 70.0):
+    for lasts in durations_s:
         assert outliers.eject("s0", "reason", IDS, now)
         outliers.tick(now + lasts - 0.1, IDS)
         assert "s0" in outliers.reason

@@ -78,7 +78,7 @@ def test_an_adaptive_limit_grows_while_latency_stays():
 
 
 def test_it_shrinks_when_latency_rises_and_stays_within_its_limits():
-    gradient = GradientLimit(Adaptive(10, 200, window_s=1e6), 1, 0.0)
+    gradient = GradientLimit(Adaptive(10, 200), 1, 0.0)
     run(gradient, 0.01, 200, 100)
     before = gradient.limit
     assert run(gradient, 0.2, 200, 60) < before / 3
@@ -100,9 +100,9 @@ def test_few_samples_say_nothing():
 
 
 def test_what_was_fast_long_ago_is_forgotten():
-    gradient = GradientLimit(Adaptive(10, 200, window_s=10.0), 1, 0.0)
+    gradient = GradientLimit(Adaptive(10, 200), 1, 0.0)
     run(gradient, 0.01, 200, 20)
-    run(gradient, 0.05, 200, 200, start=100.0)
+    run(gradient, 0.05, 200, 400, start=100.0)
     assert gradient.limit > 100
 
 

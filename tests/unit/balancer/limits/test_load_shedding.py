@@ -27,7 +27,7 @@ def late(overload: LoadShedder, seconds: float, times: int = 20) -> None:
 
 
 def test_lag_sheds_batch_first_then_thins_normal_and_never_critical():
-    overload = LoadShedder(Shedding(lag_s=0.1))
+    overload = LoadShedder(Shedding())
     assert not any(overload.refuses(rank) for rank in (CRITICAL, NORMAL, BATCH))
     late(overload, 0.15)
     assert [overload.refuses(rank) for rank in (CRITICAL, NORMAL, BATCH)] == [False, False, True]
@@ -38,13 +38,13 @@ def test_lag_sheds_batch_first_then_thins_normal_and_never_critical():
 
 
 def test_one_slow_turn_is_no_overload():
-    overload = LoadShedder(Shedding(lag_s=0.1))
+    overload = LoadShedder(Shedding())
     overload.measure(0.15)
     assert not overload.active
 
 
 def test_it_ends_when_the_loop_is_in_time_again():
-    overload = LoadShedder(Shedding(lag_s=0.1))
+    overload = LoadShedder(Shedding())
     late(overload, 1.0)
     assert overload.active
     late(overload, 0.0)

@@ -9,7 +9,7 @@ from gslb.config.compile.balancer import compile_balancer
 from gslb.config.compile.plan import compile_plan
 from gslb.health.checks.http import HttpCheck
 from gslb.health.checks.tcp import TcpCheck
-from gslb.model import Backoff, HealthCheck, Queue, Retries, Route, Server, SessionCookie, Sticky
+from gslb.model import HealthCheck, Queue, Retries, Route, Server, SessionCookie, Sticky
 from tests.support.config_files import changed, loaded
 
 
@@ -84,13 +84,13 @@ def test_a_default_port_is_not_in_the_authority(tmp_path):
 
 
 def test_retries_are_what_the_file_says(tmp_path):
-    settings = "attempts: 4, on: [connect, reset, 503, 502], budget: 50%, per_try: 2s, backoff: {base: 0s, max: 1s}"
+    settings = "attempts: 4, on: [connect, reset, 503, 502], budget: 50%, per_try: 2s"
     web = balancer(tmp_path, {"west.yaml": changed("west.yaml", "attempts: 3", settings)}).pools[
         "web"
     ]
     on = frozenset({"connect", "reset", "status"})
     statuses = frozenset({502, 503})
-    assert web.retries == Retries(4, on, statuses, 0.5, 2.0, Backoff(0.0, 1.0))
+    assert web.retries == Retries(4, on, statuses, 0.5, 2.0)
     plain = balancer(tmp_path, {"west.yaml": changed("west.yaml", "attempts: 3", "on: []")}).pools[
         "web"
     ]

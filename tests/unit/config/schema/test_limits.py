@@ -39,8 +39,8 @@ def with_limits(settings: str, more: str = "") -> dict[str, str]:
         ),
         ("{c: {concurrency: 50}}", Limits(concurrency={"c": ConcurrencyLimit("c", 50)})),
         (
-            "{c: {adaptive: {min: 5, max: 50, tolerance: 2.0, window: 30s}}}",
-            Limits(concurrency={"c": ConcurrencyLimit("c", adaptive=Adaptive(5, 50, 2.0, 30.0))}),
+            "{c: {adaptive: {min: 5, max: 50}}}",
+            Limits(concurrency={"c": ConcurrencyLimit("c", adaptive=Adaptive(5, 50))}),
         ),
     ],
 )
@@ -52,7 +52,7 @@ def test_limits_are_what_the_file_says(tmp_path, settings, expected):
 def test_shedding_and_who_names_limits(tmp_path):
     files = with_limits(
         "{a: {rate: 1/s}}",
-        "  shedding: {normal: 80%, batch: 50%, lag: 200ms, header: X-Priority}\n",
+        "  shedding: {normal: 80%, batch: 50%, header: X-Priority}\n",
     )
     text = files["west.yaml"].replace(
         "/api/*}, pool: api}", "/api/*}, pool: api, limits: [a], priority: batch}"
@@ -61,7 +61,7 @@ def test_shedding_and_who_names_limits(tmp_path):
     plan = compile_plan(
         loaded(tmp_path, {"west.yaml": text}), generation=1, region="west", geo=None
     )
-    assert plan.balancer.limits.shedding == Shedding(0.8, 0.5, 0.2, "X-Priority")
+    assert plan.balancer.limits.shedding == Shedding(0.8, 0.5, "X-Priority")
     assert (plan.balancer.routes[0].limits, plan.balancer.routes[0].priority) == (("a",), "batch")
     assert plan.balancer.pools["web"].limits == ("a",)
 
