@@ -69,7 +69,7 @@ class SqliteFile:
     def _initialize(self, connection: sqlite3.Connection) -> None:
         """Check and upgrade an existing file, or create the tables in a new one."""
         (version,) = connection.execute("PRAGMA user_version").fetchone()
-        if version > self.version:
+        if version not in {0, self.version, *self.upgrades}:
             raise DatabaseUnavailable(
                 f"{self.path} has schema version {version}, this version of gslb supports "
                 f"{self.version}: run the version that wrote it, or move the file away"

@@ -58,15 +58,14 @@ class NodeClock:
     def resume(self, saved: Mapping[str, object]) -> tuple[int, int]:
         """Return the time of this clock, and the time that a file's writer would show now.
 
-        The result depends on the host's time of day only if the host has rebooted since. Older
-        versions saved no mark, but Unix times.
+        The result depends on the host's time of day only if the host has rebooted since.
 
         Raises:
             ValueError, ArithmeticError: The mark in the file is invalid.
         """
-        if saved.get("clock") is None:
-            return self.now_ms(), int(time.time() * 1000)
-        mark = from_json(ClockMark, saved["clock"])
+        if not saved:  # there is no file yet
+            return self.now_ms(), self.now_ms()
+        mark = from_json(ClockMark, saved.get("clock"))
         if boot_id() == mark.boot:
             elapsed_s = time.monotonic() - mark.monotonic_s
         else:

@@ -153,7 +153,7 @@ def unpack(environment: MutableMapping[str, str]) -> Inherited:
         table = values["old_worker_table"]
         os.set_inheritable(table, False)
         inherited.old_worker_table = OldWorkerTable(table)
-        inherited.rate_limits = RateLimitMemory(values.get("rate_limits"))
+        inherited.rate_limits = RateLimitMemory(values["rate_limits"])
     except (ValueError, KeyError, TypeError, OSError) as error:
         raise NodeError(f"{VARIABLE} can't be used: {error}: start the node without it") from error
     return inherited

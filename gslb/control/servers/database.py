@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import astuple, dataclass, fields
-from typing import ClassVar
 
 from gslb.common.sqlite_file import SqliteFile
 from gslb.errors import DatabaseUnavailable
@@ -49,10 +48,6 @@ CREATE TABLE server_metrics (
 CREATE INDEX server_metrics_by_server ON server_metrics (pool, server_id, recorded_at);
 CREATE INDEX server_metrics_by_time ON server_metrics (recorded_at);
 """
-
-_UPGRADE_FROM_1 = (
-    "ALTER TABLE servers ADD COLUMN priority INTEGER;ALTER TABLE servers ADD COLUMN zone TEXT;"
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +98,6 @@ class ServerTable(SqliteFile):
 
     schema = _SCHEMA
     version = SCHEMA_VERSION
-    upgrades: ClassVar = {1: _UPGRADE_FROM_1}
 
     def open(self) -> tuple[Registration, ...]:
         """Open or create the file, and return all rows.

@@ -25,9 +25,7 @@ def wall(monkeypatch):
 
 
 @pytest.mark.parametrize("by_s", [HOUR_S, -HOUR_S])
-def test_who_sets_the_clock_of_a_host_changes_nothing_not_even_over_a_restart_of_the_node(
-    wall, by_s
-):
+def test_a_step_of_the_wall_clock_changes_no_expiry_even_across_a_restart(wall, by_s):
     first = NodeClock()
     began_ms = first.now_ms()
     mark = first.mark()
@@ -38,7 +36,7 @@ def test_who_sets_the_clock_of_a_host_changes_nothing_not_even_over_a_restart_of
     )
 
 
-def test_while_the_host_was_off_only_its_clock_went_on(wall, monkeypatch, tmp_path):
+def test_after_a_reboot_the_wall_clock_gives_the_elapsed_time(wall, monkeypatch, tmp_path):
     first = NodeClock()
     began_ms = first.now_ms()
     mark = first.mark()
@@ -50,12 +48,7 @@ def test_while_the_host_was_off_only_its_clock_went_on(wall, monkeypatch, tmp_pa
         assert found_ms == pytest.approx(wanted_ms, abs=MINUTE_MS)
 
 
-def test_a_file_of_an_older_version_has_unix_time():
-    ends_ms = int(time.time() * 1000) + 10 * MINUTE_MS
-    assert left_ms(NodeClock().resume({}), ends_ms) == pytest.approx(10 * MINUTE_MS, abs=MINUTE_MS)
-
-
-@pytest.mark.parametrize("mark", [7, {}, {"boot": "x"}, {"boot": "x", "unix_s": "1"}])
+@pytest.mark.parametrize("mark", [None, 7, {}, {"boot": "x"}, {"boot": "x", "unix_s": "1"}])
 def test_an_invalid_mark_is_rejected(mark):
     with pytest.raises(ValueError, match="ClockMark"):
         NodeClock().resume({"clock": mark})

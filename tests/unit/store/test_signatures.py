@@ -163,8 +163,7 @@ def test_a_signature_is_verified_once_and_the_memory_for_that_is_bounded(monkeyp
     assert len(reader._verified) == 3
 
 
-def test_old_releases_read_a_report_with_both_signatures():
-    """They know the shared key alone."""
+def test_a_node_without_node_keys_reads_a_report_with_both_signatures():
     signed = node("edge-1").sign("view:edge-1", BODY)
     assert Signer("c", ["shared"]).is_signed("view:edge-1", signed)
     assert json.loads(signed)["a"] == 1

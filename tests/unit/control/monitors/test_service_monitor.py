@@ -127,7 +127,7 @@ def test_the_views_of_others_come_with_their_reports(monitor):
         ("region", "west-1", {"region": "west", **report}),
     ):
         monitor.receive(kind, [Report(kind, node, 1, 1, payload)], 1.0)
-    # of the last release
+    # It checks no services.
     monitor.receive("view", [Report("view", "edge-3", 1, 1, {"regions": {}})], 1.0)
     assert {node: view.vantage for node, view in monitor.health.views.items()} == {
         "edge-2": "edge-2",

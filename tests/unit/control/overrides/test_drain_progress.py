@@ -101,7 +101,7 @@ def test_a_region_has_drained_when_all_its_nodes_have():
 
     receive("us-east/1", "us-east", drained=False)
     receive("eu-west/1", drained=False)  # its own report
-    receive("eu-west/3")  # an older release, or no drain yet
+    receive("eu-west/3")  # no drain yet
     assert drain["done"]
     receive("eu-west/2", drained=False)
     assert (drain["busy_nodes"], drain["done"], drain.progress.report()) == (

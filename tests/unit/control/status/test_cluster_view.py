@@ -91,13 +91,13 @@ def test_the_queries_of_some_edges_are_not_the_total():
         return view(facts(nodes=nodes, **changes))["totals"]["queries_per_s"]
 
     own = {"edge-1": node(queries_per_s=10.0)}
-    assert total(own | {"edge-2": node()}) is None, "edge-2 has the last release"
+    assert total(own | {"edge-2": node()}) is None, "edge-2 reports no counts"
     assert total(own, edges=["edge-1", "edge-2"], isolation_reason="Redis is unreachable") is None
     assert total(own, edges=["edge-1"], isolation_reason="the nodes share no Redis") == 10.0
 
 
 def busiest(**services):
-    """The busiest services, if the node of each region reports these; None: it has the last release."""
+    """The busiest services, if the node of each region reports these; None: it reports no counts."""
     nodes = {
         f"{region}/a": node(region, traffic=failing() if rows is None else failing(services=rows))
         for region, rows in services.items()
@@ -122,7 +122,7 @@ def test_a_region_without_requests_for_a_service_has_zero():
 FULL = [[f"s{number}", 9.0, 0.0] for number in range(SERVICES_MAX)]
 
 
-@pytest.mark.parametrize("us", [None, FULL], ids=["last release", "full list"])
+@pytest.mark.parametrize("us", [None, FULL], ids=["no counts", "full list"])
 def test_a_sum_is_partial_if_a_node_may_have_left_the_service_out(us):
     www, *_ = busiest(eu=[["www", 50.0, 0.0]], us=us)
     assert (www["requests_per_s"], www["is_partial"], [*www["regions"]]) == (50.0, True, ["eu"])
