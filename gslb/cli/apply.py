@@ -513,7 +513,7 @@ def _show_plan(session: _Session, manifest: Manifest, preview_bundle: bytes) -> 
     result.settings = list(dict.fromkeys(key for preview in previews for key in preview.settings))
     result.changes = previews[0].changes  # each node has its own sample of clients
     session.say(f"Compared with {_version_name(manifest.replaces)}:")
-    for line in [f"{key} changes" for key in result.settings] or ["no setting changes"]:
+    for line in [f"changed: {key}" for key in result.settings] or ["no setting has changed"]:
         session.say(f"  {line}")
     for line in result.changes or [NO_IMPACT]:
         session.say(f"  {line}")

@@ -100,10 +100,7 @@ def print_node_statuses(responses: Responses[NodeStatus]) -> None:
 
 def _heading(status: _Sections) -> str:
     node = status.node
-    heading = (
-        f"[bold]{escape(node.node)}[/] ({escape(node.role)}), up {node.uptime_s:.0f} s, "
-        f"plan {status.plan.plan_generation}, status {node.status_generation}"
-    )
+    heading = f"[bold]{escape(node.node)}[/] ({escape(node.role)}), up {node.uptime_s:.0f} s"
     if node.stale:
         heading += " [yellow]stale[/]"
     if status.regions.isolated:
@@ -287,13 +284,14 @@ def _describe_store(endpoint: StoreEndpointStatus) -> str:
         return "in this process: nothing is shared"
     parts = [endpoint.reason] if endpoint.reason else []
     if endpoint.age_s is not None:
-        parts.append(f"{endpoint.age_s:.1f} s ago, in {1000 * endpoint.round_trip_s:.1f} ms")
+        parts.append(f"last reply {endpoint.age_s:.1f} s ago")
+        parts.append(f"round trip {1000 * endpoint.round_trip_s:.1f} ms")
     if endpoint.failures:
-        parts.append(f"{endpoint.failures} failures")
+        parts.append(counted(endpoint.failures, "failure"))
     for reason, count in endpoint.ignored.items():
         # Every starting node causes a few "unproven" values, which would look like a fault.
         if reason != "unproven":
-            parts.append(f"{count} values ignored ({reason})")
+            parts.append(f"{counted(count, 'value')} ignored ({reason})")
     if endpoint.unsigned:
         parts.append(f"not signed by {some_names(endpoint.unsigned)}")
-    return f"{endpoint.kind}: " + "; ".join(parts)
+    return "; ".join(parts)

@@ -24,6 +24,7 @@ from gslb.cli.options import json_option, node_option, own_config_option, secret
 from gslb.cli.render import console, table
 from gslb.cli.terminal import escape, new_console
 from gslb.common import packaged_data
+from gslb.common.text import counted
 from gslb.config.compile.plan import compile_plan
 from gslb.config.compile.region_names import direct_addresses
 from gslb.config.files.key_directory import KeyDirectory
@@ -244,7 +245,7 @@ def _print_losses(changes: Comparison, unreachable: Mapping[str, str]) -> None:
         for address in change.new:
             if address in unreachable:
                 console.print(
-                    f"[red]{escape(region)}[/]: not found at {address} from here: "
+                    f"[red]{escape(region)}[/]: not found at {address} from this host: "
                     f"{escape(unreachable[address])}"
                 )
     for zone, change in changes.nameservers.items():
@@ -401,7 +402,9 @@ def _print_zone(zone: str, result: ZoneComparison, server: str) -> None:
         )
     if len(result.ttls) > TTLS_SHOWN:
         click.echo(f"{len(result.ttls) - TTLS_SHOWN:,} more TTLs differ: see --json")
-    outcome = f"{len(result.differences)} differences" if result.differences else "no difference"
+    outcome = (
+        counted(len(result.differences), "difference") if result.differences else "no difference"
+    )
     click.echo(f"{zone}: {outcome} in {result.compared:,} answers, without its NS and SOA records")
     if not result.transfer_allowed:
         click.echo(

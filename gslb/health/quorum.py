@@ -80,12 +80,14 @@ def _by_quorum(views: Mapping[str, State], before: State | None) -> _Verdict | N
         return None
     down = [observer for observer, state in views.items() if state is State.DOWN]
     if 2 * len(down) > len(views):
-        return State.DOWN, f"{len(down)} of {len(views)} see it down"
-    if 2 * len(down) == len(views) and before is State.DOWN:
-        return State.DOWN, f"{len(down)} of {len(views)} see it down, no majority: it stays down"
-    reason = f"{len(views) - len(down)} of {len(views)} see it up"
+        return State.DOWN, f"{len(down)} of {len(views)} observers see it down"
+    verb = "sees" if len(down) == 1 else "see"
+    if 2 * len(down) == len(views):
+        state = State.DOWN if before is State.DOWN else State.UP
+        tie = f"the {len(views)} observers are tied, so it counts as {state.value}"
+        return state, f"{tie}; {some_names(down)} {verb} it down"
+    reason = f"{len(views) - len(down)} of {len(views)} observers see it up"
     if down:
-        verb = "sees" if len(down) == 1 else "see"
         reason += f"; {some_names(down)} {verb} it down"
     return State.UP, reason
 
@@ -97,14 +99,14 @@ def _by_one_view(
         return State.UP, "still up by other evidence; it answers this node again"
     for observer, state in views.items():
         if state is not State.DOWN or not isolated:
-            return state, f"{observer} sees it {state.value}, the only fresh view"
+            return state, f"{observer} sees it {state.value}, and no other observer reports"
     return None
 
 
 def _by_last_good(last_good: State | None, *, isolated: bool) -> _Verdict:
     if isolated:
-        reason = "isolated: all probes fail here and no peer sees anything up; last known good"
+        reason = "isolated: no region answers this node or its peers; using the last known state"
         return last_good or State.UNKNOWN, reason
     if last_good is None:
         return State.UNKNOWN, "no evidence yet"
-    return last_good, "no fresh evidence; last known good"
+    return last_good, "no recent probe or report; using the last known state"

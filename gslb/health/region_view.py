@@ -409,7 +409,9 @@ class RegionHealth:
             )
             status = decide(override=(overrides or {}).get(name))
             if status.forced:
-                self.unforced[name] = _with_probe_result(decide(override=None), observation)
+                self.unforced[name] = _with_probe_result(
+                    decide(override=None), observation, self.node
+                )
 
             # Uptimes follow only overrides and actual evidence. An isolated observer can't confirm
             # that a region is up.
@@ -417,7 +419,7 @@ class RegionHealth:
                 up[name] = status.state is State.UP and (status.forced or not self.isolated)
 
             if not status.forced and report is not SelfReportState.NO_SERVERS:
-                status = _with_probe_result(status, observation)
+                status = _with_probe_result(status, observation, self.node)
 
             share = 1.0 if status.forced else self.share(name, now)
             if share < 1.0 and status.state is not State.DOWN:
@@ -589,12 +591,14 @@ def _agreed_down(views: Mapping[str, Mapping[str, State]], names: Iterable[str])
     }
 
 
-def _with_probe_result(status: RegionStatus, observation: RegionObservation) -> RegionStatus:
+def _with_probe_result(
+    status: RegionStatus, observation: RegionObservation, node: str
+) -> RegionStatus:
     """Add the result of the last probe, if the status or this observer sees the region down."""
     if observation.ok is None or State.DOWN not in (status.state, observation.tracker.state):
         return status
     result = describe_result(observation.reason, observation.tracker, ok=observation.ok)
-    return replace(status, reason=f"{status.reason}; from here: {result}")
+    return replace(status, reason=f"{status.reason}; last probe from {node}: {result}")
 
 
 def describe_result(reason: str, tracker: Tracker, *, ok: bool) -> str:

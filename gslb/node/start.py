@@ -51,7 +51,7 @@ if TYPE_CHECKING:
 
 WORKERS_MAX = 64
 
-log = logging.getLogger("gslb.parent")
+log = logging.getLogger("gslb.supervisor")
 
 
 def run_node(

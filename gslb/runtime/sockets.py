@@ -31,7 +31,7 @@ BACKLOG = 4096
 UDP_BUFFER_BYTES = 4 << 20
 _IP_FREEBIND = 15
 
-log = logging.getLogger("gslb.parent")
+log = logging.getLogger("gslb.supervisor")
 
 
 def receive(

@@ -53,7 +53,8 @@ def healed(hosts) -> Iterator[None]:
         lambda: (
             hosts.answers() == BOTH_EU
             and all(
-                len(re.findall(r'"reason": "(\d) of \1 see it up"', hosts.status(edge))) == 2
+                len(re.findall(r'"reason": "(\d) of \1 observers see it up"', hosts.status(edge)))
+                == 2
                 for edge in ("edge-1", "edge-2")
             )
         ),

@@ -100,7 +100,7 @@ FAULTS = {
     "an expired certificate": r"shop-1: TLS failed: its certificate has expired",
     "a wrong certificate": r"pay-1: TLS failed: its certificate is not valid for '127\.0\.0\.1'",
     "a check that redirects": rf"2 of 4 servers of web in ap-south are down: web-1 and web-2: {REDIRECT}",
-    "a forced dead server": r"web-3 in ap-south is forced up by .*chaos., but its check fails: no connection",
+    "a forced dead server": r"web-3 in ap-south is forced up by .*chaos., but its check fails: Connection refused",
     "a forgotten drain": r"us-east/shop/shop-2 is drained since \S+ \d\d:\d\d UTC, by ada: \"new disks\"",
     "a weight that was left at 10 %": r"ap-south has weight 10 % since \S+ \d\d:\d\d UTC, by ada: canary",
     "a full Redis": r"redis://10\.99\.7\.3:6379 is full",

@@ -77,7 +77,7 @@ def test_regions_with_other_balancers(tmp_path):
             3,
             "DNS moves away from the region whose nginx has stopped",
         )
-        reason = "sees it down, the only fresh view; from here: no connection"
+        reason = "sees it down, and no other observer reports; last probe from edge-1: Connection refused"
         until(lambda: reason in small.status()["regions"]["us-east"]["reason"], 5, "the reason")
         nginx.enter_context(proxy("nginx", NGINX))
         until(lambda: answer(NEW_YORK) == [NGINX], 20, "DNS returns")

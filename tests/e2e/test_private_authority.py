@@ -38,7 +38,10 @@ def test_why_a_region_is_down_is_said_everywhere_and_a_private_authority_can_be_
         [alert] = alerts()
         [logged] = log_lines(cluster, "edge-1", "control region eu-west is down")
         for text in (region()["reason"], logged, alert["text"]):
-            assert "from here: TLS failed: its certificate is signed by an unknown CA" in text
+            assert (
+                "last probe from edge-1: TLS failed: its certificate is signed by an unknown CA"
+                in text
+            )
         shown = small.gslb("status", "--node", small.admin).stdout
         assert " ".join(shown.split()).count("signed by an unknown CA") == 1
         small.file("gslb.yaml").add("probe/ca", authority.file)

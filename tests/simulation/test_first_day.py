@@ -29,7 +29,7 @@ def test_dead_servers_are_noticed_without_a_configured_check_and_the_log_says_wh
     assert cluster.get("edge-1").headers["x-gslb-region"] == "virginia"
     [line] = cluster.logged("dublin", "server web/dublin-web-1 is down")
     assert " WARNING " in line
-    assert line.endswith("(no connection: Connection refused)")
+    assert line.endswith("(Connection refused)")
 
     cluster.start("dublin-web-1")
     cluster.until(lambda: cluster.resolve() == ["dublin"], within_s=15)

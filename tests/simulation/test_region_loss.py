@@ -102,7 +102,7 @@ def test_all_edges_answer_with_the_same_last_good_regions_if_all_are_lost(new_cl
     cluster.wait(FAILOVER_S)
     assert dns_regions(cluster, MUMBAI) == ["dublin"] * 2
     # The observers are two edges, two regions, and mumbai itself while its last report is fresh.
-    quorum = r"[34] of [45] see it down; from here: no connection: Connection refused"
+    quorum = r"[34] of [45] observers see it down; last probe from edge-1: Connection refused"
     assert re.fullmatch(quorum, region_status(cluster, "mumbai")["reason"])
 
     cluster.kill("virginia")

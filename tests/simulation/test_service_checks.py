@@ -112,7 +112,9 @@ def test_edges_agree_on_a_service_and_wait_for_its_manual_failback(new_cluster):
     dublin.statuses[API] = 503
     cluster.wait(FAILOVER_S + SPREAD_S)
     for edge in edges:
-        assert "2 of 2 see it down" in node_status(cluster, edge)["services"][key]["reason"]
+        assert (
+            "2 of 2 observers see it down" in node_status(cluster, edge)["services"][key]["reason"]
+        )
     cluster.kill("edge-1")
     cluster.start("edge-1")
     cluster.until(lambda: service_states(cluster) == {key: "down"}, FAILOVER_S)
@@ -217,4 +219,7 @@ def test_edges_and_region_nodes_read_each_others_packed_results(new_cluster, mon
     start(cluster)
     virginia.statuses[API] = 503
     cluster.wait(FAILOVER_S + SPREAD_S)
-    assert "3 of 3 see it down" in node_status(cluster)["services"][f"{API}@virginia"]["reason"]
+    assert (
+        "3 of 3 observers see it down"
+        in node_status(cluster)["services"][f"{API}@virginia"]["reason"]
+    )

@@ -55,7 +55,7 @@ def test_a_reload_with_which_a_healthy_region_would_be_down_is_refused(cluster):
     good = file.get()
     for change, reason in (
         ({"check": good["check"] | {"expect": 201}}, "status 200, expected 201"),
-        ({"url": f"{good['url']}:1"}, "no connection: Connection refused"),
+        ({"url": f"{good['url']}:1"}, "Connection refused"),
     ):
         file.write(good | change)
         refusal = reload(cluster, exit_code=2)
@@ -118,7 +118,7 @@ def test_answers_have_only_those_addresses_of_a_host_name_that_are_up(cluster, r
     cluster.until(lambda: region_status(cluster, "virginia")["targets"] == states, 10, poll_s=1)
     assert query(subnet=NEW_YORK)[0] == [alive]
     assert query(subnet=NEW_YORK, record_type="AAAA")[0] == []
-    reason = f"{dead} is excluded: no connection: Connection refused"
+    reason = f"{dead} is excluded: Connection refused"
     assert reason in node_report(cluster)
     assert reason in str(explain(cluster, NEW_YORK))
     cluster.until(lambda: "address_down" in cluster.firing(), within_s=3)

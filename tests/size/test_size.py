@@ -101,7 +101,7 @@ def test_a_large_cluster_answers_rightly_whatever_happens_to_it(box):
             60,
             "workers",
         )
-        ready = "tables of client subnets are ready"  # the next control would build them again
+        ready = "GeoIP lookup tables are ready"  # the next control would build them again
         until(lambda: ready in cluster.log_tail("edge-1", 400), 120, ready)
 
         with Load(lambda: check(box), PAUSE_S) as load:

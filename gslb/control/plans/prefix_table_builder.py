@@ -42,11 +42,15 @@ async def build(plan: Plan) -> bytes:
         async with asyncio.timeout(TIMEOUT_S):
             image, _ = await process.communicate(request)
     except TimeoutError:
-        raise NodeError(f"building prefix tables took longer than {TIMEOUT_S:.0f} s") from None
+        raise NodeError(
+            f"building the GeoIP lookup tables took longer than {TIMEOUT_S:.0f} s"
+        ) from None
     finally:
         await kill_process(process)
     if process.returncode:
-        raise NodeError(f"building prefix tables failed with exit code {process.returncode}")
+        raise NodeError(
+            f"building the GeoIP lookup tables failed with exit code {process.returncode}"
+        )
     return image
 
 

@@ -55,7 +55,7 @@ class PrefixTables(Component):
         if stamp == plan.geo_stamp and _chain_keys(plan) <= tables.keys():
             self._plans.locator.install(tables)  # the workers have them already
             return
-        self._build_task = keep_running("the tables of client subnets", partial(self._build, plan))
+        self._build_task = keep_running("the GeoIP lookup tables", partial(self._build, plan))
 
     async def _build(self, plan: Plan) -> None:
         """Load the tables of `plan` from the cache or build them, and then publish them."""
@@ -73,7 +73,7 @@ class PrefixTables(Component):
         self._last_built = (plan.geo_stamp, tables)
         self._plans.locator.install(tables)  # for `explain`
         self._publisher.renew(NewTables(plan.geo_stamp, image))
-        log.info("the tables of client subnets are ready, for %d chains of policies", len(tables))
+        log.info("the GeoIP lookup tables are ready")
 
 
 def _chain_keys(plan: Plan) -> set[bytes]:

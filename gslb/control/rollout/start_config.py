@@ -26,7 +26,7 @@ from gslb.store.directory import StateDirectory
 # The image of about 3,000 records. An edge signs these before it begins to answer.
 SIGNED_AT_START_BYTES_MAX = 200_000
 
-log = logging.getLogger("gslb.parent")
+log = logging.getLogger("gslb.supervisor")
 
 
 @dataclass(frozen=True, slots=True)

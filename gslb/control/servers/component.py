@@ -391,7 +391,7 @@ class ServerRegistry(Component):
 
         self._planned_at = time.monotonic()
         self._plans.set_registry_rows(self.rows)
-        log.info("servers changed at run time: plan %d", self._plans.plan.generation)
+        log.info("the changes of the server registry are applied")
 
     # Traffic
 

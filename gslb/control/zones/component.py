@@ -26,6 +26,7 @@ from gslb.common.json_documents import JsonObject, from_json, json_fields
 from gslb.common.resolver.client import query_over_tcp
 from gslb.common.resolver.names import ResolvedName
 from gslb.common.tasks import run_once
+from gslb.common.text import counted
 from gslb.config.compile.certificate_names import CHALLENGE_LABEL
 from gslb.control.claims.problems import claims_not_in_zone
 from gslb.control.plans.component import Plans
@@ -444,7 +445,7 @@ class UpdateControl(Component):
         if not changed:
             return
 
-        text = f"{update.key} changed {len(changed)} records of {update.zone}"
+        text = f"{update.key} changed {counted(len(changed), 'record')} of {update.zone}"
         emit(log, "zone", update.zone, "updated", text, author=update.key, level=logging.INFO)
 
         await self._wait_until_served(changed)

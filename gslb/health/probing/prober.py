@@ -115,8 +115,10 @@ class Prober:
         except HttpError as error:
             return Result(False, f"a malformed reply: {error}"), None
         except OSError as error:
-            failure = "can't be run" if isinstance(request, Command) else "no connection"
-            return Result(False, f"{failure}: {_describe_os_error(error)}"), None
+            reason = _describe_os_error(error)
+            if isinstance(request, Command):
+                reason = f"can't be run: {reason}"
+            return Result(False, reason), None
         except ValueError as error:  # an invalid URL that the validation has missed
             return Result(False, f"the probe can't be sent: {type(error).__name__}"), None
         return target.check.evaluate(reply), reply

@@ -362,13 +362,13 @@ class ServiceHealth:
             state = State.DOWN if pair in view.down else State.UP
             states[view.vantage] = min(states.get(view.vantage, state), state, key=_BEST_FIRST)
             if not reason and view.down.get(pair):
-                reason = f"; from {node}: {quoted(view.down[pair])}"
+                reason = f"; last probe from {node}: {quoted(view.down[pair])}"
 
         # This node's own result takes precedence, both at its vantage and as the reason.
         observation = self.observations.get(pair)
         if observation is not None and observation.ok is not None and own:
             states[self.vantage or self.node] = observation.tracker.state
-            reason = f"; from here: {observation.reason}"
+            reason = f"; last probe from {self.node}: {observation.reason}"
             if observation.ok and observation.tracker.state is State.DOWN:
                 reason += f"; recovering after {observation.failure}"
         return states, reason

@@ -20,7 +20,7 @@ from gslb.runtime.sockets import expand_wildcards, open_group
 CHECK_INTERVAL_S = 1.0
 ADDRESSES_MAX = 1024
 
-log = logging.getLogger("gslb.parent")
+log = logging.getLogger("gslb.supervisor")
 
 
 class AddressWatcher:

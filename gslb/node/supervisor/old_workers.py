@@ -22,7 +22,7 @@ SURPLUS_S = 10.0  # surplus old workers end after this time, as when the node st
 LATE_S = 5.0  # a worker that still runs this long after its deadline is killed
 HANG_S = 65.0  # a worker without a heartbeat for this time is killed
 
-log = logging.getLogger("gslb.parent")
+log = logging.getLogger("gslb.supervisor")
 
 
 class OldWorkers:

@@ -23,7 +23,7 @@ from gslb.runtime.stall_timer import StallTimer
 # for a CPU, because an overloaded node may be the one that needs the restart most.
 DRY_RUN_MAX_S = 30.0
 
-log = logging.getLogger("gslb.parent")
+log = logging.getLogger("gslb.supervisor")
 
 
 class InPlaceRestart:

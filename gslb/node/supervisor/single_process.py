@@ -21,7 +21,7 @@ from gslb.node.control import Control
 from gslb.node.worker.worker import Worker
 from gslb.runtime.context import NodeContext
 
-log = logging.getLogger("gslb.parent")
+log = logging.getLogger("gslb.supervisor")
 
 
 async def serve(

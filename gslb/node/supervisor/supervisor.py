@@ -84,7 +84,7 @@ _PR_SET_NAME = 15
 # The `si_code` of a signal that another process has sent.
 _SI_USER = 0
 
-log = logging.getLogger("gslb.parent")
+log = logging.getLogger("gslb.supervisor")
 
 
 @dataclass(slots=True)

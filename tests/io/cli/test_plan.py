@@ -53,14 +53,13 @@ def test_a_mistyped_address(tmp_path, region):
 
     (tmp_path / "new/west.yaml").write_text(west.replace("192.0.2.10", "127.0.0.9"))
     right = plan(tmp_path)
-    assert right.exit_code == 1 and "from here" not in right.output
+    assert right.exit_code == 1 and "from this host" not in right.output
     assert "west: its clients would get 127.0.0.9 instead of 192.0.2.10" in right.output
     assert requests == [("127.0.0.9", "/.well-known/gslb")]
 
     (tmp_path / "new/west.yaml").write_text(west.replace("192.0.2.10", "127.0.0.8"))
     assert (
-        "west: not found at 127.0.0.8 from here: no connection: Connection refused"
-        in plan(tmp_path).output
+        "west: not found at 127.0.0.8 from this host: Connection refused" in plan(tmp_path).output
     )
     assert json.loads(plan(tmp_path, "--json", "--without-secrets").stdout)["unreachable"] == {}, (
         "CI reaches no region"
@@ -70,7 +69,7 @@ def test_a_mistyped_address(tmp_path, region):
         west.replace(f"http://127.0.0.9:{port}", "http://127.0.0.9:1")
     )
     assert (
-        "west: not found at http://127.0.0.9:1 from here: no connection: Connection refused"
+        "west: not found at http://127.0.0.9:1 from this host: Connection refused"
         in plan(tmp_path).output
     )
 
@@ -80,7 +79,7 @@ def test_a_mistyped_address(tmp_path, region):
     (tmp_path / "new/gslb.yaml").write_text(
         shared.replace("    when_all_down: all", f"    {mistyped}")
     )
-    assert f"west: not found at http://127.0.0.8:{port} from here" in plan(tmp_path).output
+    assert f"west: not found at http://127.0.0.8:{port} from this host" in plan(tmp_path).output
     (tmp_path / "new/gslb.yaml").write_text(shared)
 
     east = FILES["east.yaml"].replace("198.51.100.10", "127.0.0.9")
@@ -89,7 +88,7 @@ def test_a_mistyped_address(tmp_path, region):
         east.replace("url: http://east.example.net", f"url: http://east.net:{port}")
     )
     assert (
-        "east: not found at 127.0.0.9 from here: the region west answers there"
+        "east: not found at 127.0.0.9 from this host: the region west answers there"
         in plan(tmp_path).output
     )
 

@@ -122,15 +122,15 @@ def test_6_two_witnesses_that_see_all_down_are_believed():
 @pytest.mark.parametrize(
     ("case", "reason"),
     [
-        ({"views": {"a": DOWN, "b": DOWN, "c": UP}}, "2 of 3 see it down"),
-        ({"views": {"a": DOWN, "b": UP, "c": UP}}, "2 of 3 see it up; a sees it down"),
-        ({"views": {"a": DOWN}}, "a sees it down, the only fresh view"),
+        ({"views": {"a": DOWN, "b": DOWN, "c": UP}}, "2 of 3 observers see it down"),
+        ({"views": {"a": DOWN, "b": UP, "c": UP}}, "2 of 3 observers see it up; a sees it down"),
+        ({"views": {"a": DOWN}}, "a sees it down, and no other observer reports"),
         ({"self_report": SelfReportState.NO_SERVERS}, "self-report: no servers left"),
         ({"views": {"b": DRAINING}}, "no evidence yet"),
         ({"override": (DOWN, "disk swap")}, "an override forces it: disk swap"),
         (
             {"self_report": SelfReportState.UP, "views": {"a": DOWN}},
-            "1 of 2 see it up; a sees it down",
+            "the 2 observers are tied, so it counts as up; a sees it down",
         ),
         ({}, "no evidence yet"),
     ],

@@ -227,9 +227,9 @@ def test_a_regions_node_is_an_observer_of_the_others_and_not_of_its_own():
     statuses = regions.evaluate(6)
     assert (statuses["eu"].state, statuses["eu"].reason) == (
         State.DOWN,
-        "3 of 3 see it down; from here: refused",
+        "3 of 3 observers see it down; last probe from edge-1: refused",
     )
-    assert statuses["us"].reason == "3 of 3 see it up", (
+    assert statuses["us"].reason == "3 of 3 observers see it up", (
         "edge-1, ap and its own word: its node has no view of itself"
     )
 
@@ -241,7 +241,7 @@ def test_several_nodes_of_a_region_have_one_vote_and_the_best_view_counts():
     assert states(regions, 3)["eu"] == "up", "one vantage of two"
     region_says(regions, "us/a", "us", 4, {"eu": "up", "ap": "up"})
     region_says(regions, "us/b", "us", 4, {"eu": "down", "ap": "up"})
-    assert regions.evaluate(4)["eu"].reason == "2 of 2 see it up"
+    assert regions.evaluate(4)["eu"].reason == "2 of 2 observers see it up"
 
 
 def test_an_observer_that_sees_nothing_up_has_no_vote_while_another_sees_something_up():

@@ -99,7 +99,7 @@ def test_a_host_without_ipv6_knows_nothing_about_it():
     both = Targets()
     both.configure(RegionAddresses((A,), (SIX,)), ProbeOptions(rise=2, fall=1))
     both.record_probe(A, True, "status 200", 1.0, 0.1)
-    both.record_probe(SIX, False, "no connection: Network is unreachable", 1.0, 0.1)
+    both.record_probe(SIX, False, "Network is unreachable", 1.0, 0.1)
     assert both.usable().lost == 0
 
 

@@ -22,7 +22,7 @@ def observers_differ(
     down = [observer for observer, state in views.items() if state is State.DOWN]
     others = sum(state is State.UP for state in views.values())
     reason = next((reasons[observer] for observer in sorted(down) if reasons.get(observer)), "")
-    error = f": {quoted(reason.removeprefix('no connection: '))}" if reason else ""
+    error = f": {quoted(reason)}" if reason else ""
     others_text = f"{others} others can" if others > 1 else "1 other can"
     return Problem(
         "quorum_split", region, f"{some_names(down)} can't reach {region}{error} ({others_text})"

@@ -170,7 +170,7 @@ async def test_a_refusing_port():
     for check in (HttpCheck(), TcpCheck()):
         async with running({"a": target(url, check)}) as (_, results):
             await until(lambda: results)
-        assert results[0][1:3] == (False, "no connection: Connection refused")
+        assert results[0][1:3] == (False, "Connection refused")
 
 
 @pytest.mark.parametrize(
@@ -370,7 +370,7 @@ async def test_own_addresses_are_probed_in_turn_and_the_name_is_not_resolved():
     ("check", "reason"),
     [
         (HttpCheck("/"), "status 503, expected 200-399"),
-        (TcpCheck(), "no connection: Connection refused"),
+        (TcpCheck(), "Connection refused"),
     ],
 )
 async def test_a_failure_names_the_address_if_there_are_several(check, reason):

@@ -52,10 +52,12 @@ def test_a_service_fails_alone():
     assert health.statuses([API], UP, health.evaluate(UP))["api@eu"].changes_in_s is not None
     probe(health, EU, False)
     assert down(health) == {
-        "api@eu": "edge-1 sees it down, the only fresh view; from here: status 503"
+        "api@eu": "edge-1 sees it down, and no other observer reports; last probe from edge-1: status 503"
     }
     probe(health, EU, True)
-    assert down(health)["api@eu"].endswith("from here: status 200; recovering after status 503")
+    assert down(health)["api@eu"].endswith(
+        "last probe from edge-1: status 200; recovering after status 503"
+    )
     probe(health, EU, *[True] * 12)
     assert health.statuses([API], UP, health.evaluate(UP)) == {}
 
@@ -71,9 +73,13 @@ def test_one_observer_never_takes_a_service_down_that_others_see_up():
     assert down(health) == {}
     probe(second, EU, False, False, False)
     deliver_reports(health, second, third, number=2)
-    assert down(health) == {"api@eu": "2 of 3 see it down; from here: status 503"}
+    assert down(health) == {
+        "api@eu": "2 of 3 observers see it down; last probe from edge-1: status 503"
+    }
     deliver_reports(third, health, second)
-    assert down(third)["api@eu"].startswith("2 of 3 see it down; from here: status 200")
+    assert down(third)["api@eu"].startswith(
+        "2 of 3 observers see it down; last probe from edge-1: status 200"
+    )
 
 
 def test_the_views_of_others_are_enough_and_end_with_their_reports():
@@ -84,10 +90,14 @@ def test_the_views_of_others_are_enough_and_end_with_their_reports():
         probe(node_health, EU, False, False, False, True)
     deliver_reports(health, *others)
     assert health.choose(1.0)
-    assert down(health) == {"api@eu": '2 of 2 see it down; from edge-2: "status 503"'}
+    assert down(health) == {
+        "api@eu": '2 of 2 observers see it down; last probe from edge-2: "status 503"'
+    }
     assert health.choose(1.0 + FRESH_S + 0.1)
     # silence changes nothing
-    assert down(health)["api@eu"].startswith("no fresh evidence; last known good")
+    assert down(health)["api@eu"].startswith(
+        "no recent probe or report; using the last known state"
+    )
     probe(health, EU, True)
     assert down(health) == {}
 

@@ -13,7 +13,7 @@ UP, DOWN = State.UP, State.DOWN
     [
         (
             {"edge-1": UP, "edge-2": DOWN, "eu-west": UP},
-            {"edge-2": "no connection: Connection refused"},
+            {"edge-2": "Connection refused"},
             'edge-2 can\'t reach ap-south: "Connection refused" (2 others can)',
         ),
         ({"edge-1": UP, "edge-2": DOWN}, {}, "edge-2 can't reach ap-south (1 other can)"),
