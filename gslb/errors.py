@@ -10,6 +10,9 @@ import difflib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+# The remedy for a change that needs confirmation, whether it came from files or from a bundle.
+ACCEPT_HINT = "run `gslb reload --accept` or `gslb apply --accept`"
+
 
 class GslbError(Exception):
     """The base class of gslb's exceptions. The message is one line that a user can act on."""

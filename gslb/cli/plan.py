@@ -135,7 +135,9 @@ def plan(
     else:
         active = _active_answers(list(node_urls(directory, node).values()))
         common = [name for name in new.plan.services if name in active.services]
-        proposed = answers(new.plan, new.locator, len(active.countries), common, active.recent)
+        proposed = answers(
+            new.plan, new.locator, size=len(active.countries), services=common, recent=active.recent
+        )
         changes = compare(active, proposed)
 
     if any(service.source for service in new.config.services.values()):

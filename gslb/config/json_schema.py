@@ -14,24 +14,29 @@ import inspect
 import re
 from collections.abc import Iterable, Mapping
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
+from typing import (
+    Annotated,
+    Any,
+    Literal,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+    is_typeddict,
+)
 
 from annotated_types import Ge, Gt, Le, Lt, MaxLen, MinLen
 from pydantic import BeforeValidator, PlainValidator, WrapValidator
 from pydantic.fields import FieldInfo
 
-from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.common.plugins import Registry
 from gslb.config.reference import describe_key
 from gslb.config.schema.cluster import ClusterFile, ZoneSection
 from gslb.config.schema.region import RegionFile
 from gslb.health.check import CHECKS, CheckRule
-from gslb.model import HealthCheck, Listener
-from gslb.model.balancing import RETRY_KINDS
-from gslb.model.keys import FromText, Hint, NullIs, fields_of
-from gslb.model.types import WORKERS_MAX
+from gslb.model import HealthCheck
+from gslb.model.keys import FromText, NullIs, TextLike, WrittenAs, fields_of
 from gslb.model.units import Parsed, parse_duration, parse_share, parse_size
-from gslb.steering.policy import POLICIES
 
 Schema = dict[str, Any]
 
@@ -39,7 +44,6 @@ DRAFT = "http://json-schema.org/draft-07/schema#"  # the newest one that all edi
 FILES = {"cluster": ClusterFile, "region": RegionFile}
 
 TEXT: Schema = {"type": "string"}
-BOOLEAN: Schema = {"type": "boolean"}
 NULL: Schema = {"type": "null"}
 PLAIN_TYPES = {str: "string", int: "integer", float: "number", bool: "boolean", NoneType: "null"}
 # For each constraint, its attribute and its keyword by the type of the value.
@@ -80,10 +84,6 @@ def _list_of(item: Schema) -> Schema:
     return {"type": "array", "items": item}
 
 
-def _one_or_list(item: Schema) -> Schema:
-    return _any_of(item, _list_of(item))
-
-
 def _object(properties: Mapping[str, Schema], required: Iterable[str] = ()) -> Schema:
     schema = {"type": "object", "properties": dict(properties), "additionalProperties": False}
     return {**schema, "required": names} if (names := list(required)) else schema
@@ -103,43 +103,6 @@ UNITS: dict[object, Schema] = {
     parse_duration: _matching(r"(\d+(\.\d+)?(ms|s|m|h|d))+", "500ms, 2s or 1m30s"),
     parse_share: _matching(r"\d+(\.\d+)?\s*%", "20%"),
     parse_size: _matching(r"\d+\s?(B|KiB|MiB|GiB)", "512KiB or 1MiB"),
-}
-SECRET = _one_key_of(file=TEXT, env=TEXT)
-PATH_PATTERN = _any_of(TEXT, _one_key_of(regex=TEXT))
-DELAY = _matching(r"(after )?\s*(\d+(\.\d+)?(ms|s|m|h|d))+", "after 10m")
-
-# What is written for the values that have a parser of their own, by the text of their `Hint`.
-PARSED_VALUES: dict[str, Schema] = {
-    "text": TEXT,
-    "path": TEXT,
-    "text with [variables](routing.md#variables)": TEXT,
-    "DNS name, or `*.` and one; or list of them": _one_or_list(TEXT),
-    "path, glob or `{regex: …}`; or list of them": _one_or_list(PATH_PATTERN),
-    "RE2 expression": TEXT,
-    "secret": SECRET,
-    "secret, or a list of them": _one_or_list(SECRET),
-    "URL or secret": _any_of(TEXT, SECRET),
-    "URL, or a list of them": _one_or_list(TEXT),
-    "public key, or a list of them": _one_or_list(TEXT),
-    "method, or list of them": _one_or_list(TEXT),
-    "path, glob or `{regex: …}`": PATH_PATTERN,
-    "value, or `{prefix: …}`, `{regex: …}`, `{present: true}`": _any_of(
-        TEXT, _one_key_of(exact=TEXT, prefix=TEXT, regex=TEXT, present=BOOLEAN)
-    ),
-    "requests/time, such as `100/s`": _matching(r"\d+/\d*[smhd]", "100/s"),
-    "`auto` or number": _any_of(
-        _enum("auto"), {"type": "integer", "minimum": 0, "maximum": WORKERS_MAX}
-    ),
-    "`true`, `false` or URL": _any_of(BOOLEAN, TEXT),
-    "`true`, `false` or list of networks": _any_of(BOOLEAN, _list_of(TEXT)),
-    "`immediate`, `after 10m` or `manual`": _any_of(_enum("immediate", "manual"), DELAY),
-    "`never`, `immediate` or `after 10m`": _any_of(_enum("never", "immediate"), DELAY),
-    "`all`, `primary`, `last_good` or `{fallback: [addresses]}`": _any_of(
-        _enum("all", "primary", "last_good"), _one_key_of(fallback=_list_of(TEXT))
-    ),
-    "list of failures": _list_of(
-        _any_of(_enum(*RETRY_KINDS), {"type": "integer", "minimum": 500, "maximum": 599})
-    ),
 }
 
 
@@ -176,34 +139,30 @@ class _SchemaGenerator:
 
     def _parsed_value(self, annotation: Any, marks: list[Any]) -> Schema | None:
         """Return the schema of a value that is converted before its type applies, or else None."""
-        hint = next((mark.text for mark in marks if isinstance(mark, Hint) and mark.text), "")
         for mark in marks:
-            if isinstance(mark, Parsed) and hint.endswith("or `unlimited`"):
-                return _any_of(UNITS[mark.parse], _enum("unlimited"))
+            if isinstance(mark, WrittenAs):
+                forms = [self._form(form) for form in mark.forms]
+                return _any_of(*forms) if len(forms) > 1 else forms[0]
+        for mark in marks:
             if isinstance(mark, Parsed):
                 return UNITS[mark.parse]
             if isinstance(mark, FromText):
                 return TEXT
         if not any(isinstance(m, PlainValidator | BeforeValidator | WrapValidator) for m in marks):
             return None
-        if annotation is Listener:
-            return _any_of(TEXT, self._reference(Listener))
+        if fields_of(annotation):  # the validator fills in defaults
+            return {**self.mapping(annotation), "required": []}
+        return {}  # it lacks a `WrittenAs`, which a test reports
 
-        match hint:
-            case "[policy](steering.md)":
-                return self._plugin(POLICIES)
-            case "[algorithm](algorithms.md)":
-                return self._plugin(ALGORITHMS)
-            case "check":
-                return self._check(CheckRule)
-            case "check, or `none`":
-                return _any_of(self._check(HealthCheck), _enum("none"))
-            case "`auto` or list":
-                return _any_of(_enum("auto"), self._plain_value(annotation, marks))
-            case "" if fields_of(annotation):  # the validator fills in defaults
-                return {**self.mapping(annotation), "required": []}
-        # A value without an entry is not checked. A test lists these.
-        return PARSED_VALUES.get(hint, {})
+    def _form(self, form: Any) -> Schema:
+        """Return the schema of one form of a `WrittenAs`."""
+        if isinstance(form, TextLike):
+            return _matching(form.pattern, form.example)
+        if isinstance(form, Registry):
+            return self._plugin(form)
+        if form in (CheckRule, HealthCheck):
+            return self._check(form)
+        return self._value(form, [])
 
     def _plain_value(self, annotation: Any, marks: list[Any]) -> Schema:
         origin = get_origin(annotation)
@@ -213,7 +172,10 @@ class _SchemaGenerator:
             return _any_of(*(self._value(option, marks) for option in arguments))
         if origin is Literal:
             return _enum(*arguments)
-        if origin in {tuple, frozenset}:
+        if is_typeddict(annotation):
+            keys = get_type_hints(annotation)
+            return _one_key_of(**{key: self._value(kind, []) for key, kind in keys.items()})
+        if origin in {list, tuple, frozenset}:
             schema = _list_of(self._value(arguments[0], []))
         elif origin in {dict, Mapping}:
             schema = {"type": "object", "additionalProperties": self._value(arguments[1], [])}

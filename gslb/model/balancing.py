@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, get_args
 
 from annotated_types import Ge, Le, MaxLen
 from pydantic import PlainValidator, Strict
@@ -14,12 +14,22 @@ from gslb.model.access import AccessRule
 from gslb.model.autoscaling import ScalingRule
 from gslb.model.breakers import BreakerRule, OutlierRule, SlowStart
 from gslb.model.identifiers import ServerKey
-from gslb.model.keys import IN_FILES, FromText, Hint, Internal, NullIs, doc, refusal
+from gslb.model.keys import (
+    IN_FILES,
+    FromText,
+    Hint,
+    Internal,
+    NullIs,
+    WrittenAs,
+    doc,
+    refusal,
+)
 from gslb.model.limits import Limits
 from gslb.model.listeners import ServerTls
 from gslb.model.routes import ErrorPage, HeadEdits, Route, RouteTimeouts
 from gslb.model.steering import Service
 from gslb.model.types import (
+    FAILBACK_DELAY,
     PORT_MAX,
     CookieName,
     Count,
@@ -34,7 +44,8 @@ from gslb.model.types import (
 )
 from gslb.model.units import Size, SizeRange, unescaped
 
-RETRY_KINDS = ("connect", "reset", "timeout")
+RetryKind = Literal["connect", "reset", "timeout"]
+RETRY_KINDS = get_args(RetryKind)
 IDLE_MAX = 65_535  # one for each local port, so effectively unlimited
 CONNECT_FAILOVER_S = 2.0
 CONNECT_S = 60.0
@@ -147,6 +158,7 @@ class Retries:
     on: Annotated[
         frozenset[str | int],
         PlainValidator(_parse_retry_reasons),
+        WrittenAs(list[RetryKind | Annotated[int, Ge(500), Le(599)]]),
         Hint("list of failures"),
         doc(
             "reasons for a retry: `connect` (nothing was sent: others are tried at once); for "
@@ -185,6 +197,7 @@ class Sticky:
     failback_s: Annotated[
         float,
         PlainValidator(parse_failback("never")),
+        WrittenAs(Literal["never", "immediate"], FAILBACK_DELAY),
         Hint("`never`, `immediate` or `after 10m`", "`never`"),
         doc("when a session returns to its first server after it had to move"),
     ] = math.inf

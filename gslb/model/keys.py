@@ -114,6 +114,25 @@ class Hint:
     default: str = ""
 
 
+class WrittenAs:
+    """What a value with a parser of its own may be in YAML, for the JSON Schema.
+
+    Each form is a type, or a registry of plug-ins. A `TypedDict` is a mapping with exactly one of
+    its keys.
+    """
+
+    def __init__(self, *forms: object) -> None:
+        self.forms = forms
+
+
+@dataclass(frozen=True, slots=True)
+class TextLike:
+    """A form for `WrittenAs`: text that matches ``pattern``, such as ``example``."""
+
+    pattern: str
+    example: str
+
+
 @dataclass(frozen=True, slots=True)
 class FromText:
     """Marks a field that is text in YAML, and is converted by ``convert``."""

@@ -16,7 +16,16 @@ from pydantic import (
     WrapValidator,
 )
 
-from gslb.model.keys import FromText, Hint, Internal, NullIs, doc, fitting, refusal
+from gslb.model.keys import (
+    FromText,
+    Hint,
+    Internal,
+    NullIs,
+    WrittenAs,
+    doc,
+    fitting,
+    refusal,
+)
 from gslb.model.types import FilePath, HostName, Name, context_of, listen_address, network, url
 
 UNIX = "unix:"  # the prefix of a Unix socket's address
@@ -105,10 +114,14 @@ Ciphers = Annotated[
 ProxyNetworks = Annotated[
     tuple[str, ...],
     PlainValidator(_parse_proxy_networks),
+    WrittenAs(bool, list[str]),
     Hint("`true`, `false` or list of networks", "`false`"),
 ]
 RedirectToHttps = Annotated[
-    str, PlainValidator(_parse_redirect), Hint("`true`, `false` or URL", "`false`")
+    str,
+    PlainValidator(_parse_redirect),
+    WrittenAs(bool, str),
+    Hint("`true`, `false` or URL", "`false`"),
 ]
 
 
@@ -139,6 +152,7 @@ class ListenTls:
         MinLen(1),
         MaxLen(CERTIFICATES_MAX),
         WrapValidator(_parse_certificates),
+        WrittenAs(Literal["auto"], Annotated[list[KeyPair], MinLen(1), MaxLen(CERTIFICATES_MAX)]),
         Hint("`auto` or list"),
         doc(
             "chosen by the server name that the client sends (SNI): an exact name, then a "

@@ -12,7 +12,7 @@ from pydantic import Strict, ValidatorFunctionWrapHandler, WrapValidator
 
 from gslb.model.access import AccessRule
 from gslb.model.breakers import BreakerRule
-from gslb.model.keys import Hint, NullIs, doc, fitting
+from gslb.model.keys import Hint, NullIs, WrittenAs, doc, fitting
 from gslb.model.limits import Priority
 from gslb.model.types import LongTime, Name, ShortTime
 from gslb.model.units import Size, SizeRange
@@ -63,6 +63,7 @@ BodySize = Annotated[
     SizeRange("1KiB", "1024GiB"),
     or_unlimited(UNLIMITED_BYTES),
     NullIs(0),
+    WrittenAs(Size, Literal["unlimited"]),
     Hint("size, 1KiB to 1024GiB, or `unlimited`"),
 ]
 
@@ -92,6 +93,7 @@ class RouteTimeouts:
         LongTime,
         or_unlimited(math.inf),
         NullIs(0.0),
+        WrittenAs(LongTime, Literal["unlimited"]),
         Hint("duration, 10ms to 1d, or `unlimited`"),
         doc("from a request's head to the end of its response"),
     ] = 0.0

@@ -13,7 +13,7 @@ import math
 import re
 from collections.abc import Callable
 from pathlib import Path
-from typing import Annotated, Any, Literal, Protocol, cast
+from typing import Annotated, Any, Literal, Protocol, TypedDict, cast
 from urllib.parse import urlsplit
 
 from annotated_types import Ge, Le, MaxLen, MinLen
@@ -27,7 +27,7 @@ from pydantic import (
 )
 from pydantic_core import PydanticCustomError
 
-from gslb.model.keys import FromText, Hint, fitting, refusal
+from gslb.model.keys import FromText, Hint, TextLike, WrittenAs, fitting, refusal
 from gslb.model.units import (
     Duration,
     DurationRange,
@@ -296,8 +296,12 @@ def parse_failback(never: str) -> Callable[[Any], float]:
     return read
 
 
+FAILBACK_DELAY = TextLike(r"(after )?\s*(\d+(\.\d+)?(ms|s|m|h|d))+", "after 10m")
 RegionFailback = Annotated[
-    Any, PlainValidator(parse_failback("manual")), Hint("`immediate`, `after 10m` or `manual`")
+    Any,
+    PlainValidator(parse_failback("manual")),
+    WrittenAs(Literal["immediate", "manual"], FAILBACK_DELAY),
+    Hint("`immediate`, `after 10m` or `manual`"),
 ]
 
 
@@ -523,15 +527,31 @@ def _redis_secret(value: object, info: ValidationInfo) -> object:
     return secret if context_of(info).has_secrets else f"redis://{secret[:NAME_MAX]}"
 
 
-Workers = Annotated[Any, PlainValidator(_workers), Hint("`auto` or number")]
+class _SecretForm(TypedDict, total=False):
+    file: str
+    env: str
+
+
+Workers = Annotated[
+    Any,
+    PlainValidator(_workers),
+    WrittenAs(Literal["auto"], Annotated[int, Ge(0), Le(WORKERS_MAX)]),
+    Hint("`auto` or number"),
+]
 Word = Annotated[str, StringConstraints(max_length=4096, pattern=r"^[^\x00]*$")]  # of a command
-SecretText = Annotated[str, PlainValidator(_read_secret), Hint("secret")]
-Secret = Annotated[str | None, PlainValidator(_read_secret), Hint("secret")]
-SlackUrl = Annotated[str | None, PlainValidator(_slack_url), Hint("secret")]
-TsigSecret = Annotated[str, PlainValidator(_tsig_secret), Hint("secret")]
-_KEYS = Hint("secret, or a list of them")
-Keys = Annotated[tuple[str, ...], PlainValidator(_read_keys), _KEYS]
-ClusterKeys = Annotated[tuple[str, ...], PlainValidator(_cluster_keys), _KEYS]
+SecretText = Annotated[str, PlainValidator(_read_secret), WrittenAs(_SecretForm), Hint("secret")]
+Secret = Annotated[str | None, PlainValidator(_read_secret), WrittenAs(_SecretForm), Hint("secret")]
+SlackUrl = Annotated[str | None, PlainValidator(_slack_url), WrittenAs(_SecretForm), Hint("secret")]
+TsigSecret = Annotated[str, PlainValidator(_tsig_secret), WrittenAs(_SecretForm), Hint("secret")]
+_Keys = Annotated[
+    tuple[str, ...], WrittenAs(_SecretForm, list[_SecretForm]), Hint("secret, or a list of them")
+]
+Keys = Annotated[_Keys, PlainValidator(_read_keys)]
+ClusterKeys = Annotated[_Keys, PlainValidator(_cluster_keys)]
 RedisUrl = Annotated[
-    str, BeforeValidator(_redis_secret), AfterValidator(_redis_url), Hint("URL or secret")
+    str,
+    BeforeValidator(_redis_secret),
+    AfterValidator(_redis_url),
+    WrittenAs(str, _SecretForm),
+    Hint("URL or secret"),
 ]

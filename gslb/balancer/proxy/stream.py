@@ -269,7 +269,8 @@ class Stream:
 
         if extras.peer is not None:
             # `forwarded_client` returns the peer itself if the signature is invalid.
-            if extras.peer is not peer:
+            extras.has_invalid_signature = extras.peer is peer
+            if not extras.has_invalid_signature:
                 self._connection.mark_forwarder()
             peer = extras.peer
             recognise_check(self.request, self._writer, data, head)
@@ -481,8 +482,7 @@ class Stream:
         It is unknown if a node's signature or a trusted proxy's report is invalid. Their own
         addresses must not count instead, because these are often in an allowed network.
         """
-        has_invalid_signature = (self.extras or NO_EXTRAS).peer is self._connection.peer
-        if has_invalid_signature and not is_check(specials):
+        if (self.extras or NO_EXTRAS).has_invalid_signature and not is_check(specials):
             return NOBODY
         return parse_address(self._address(specials, NOBODY).decode()) or NOBODY
 

@@ -9,7 +9,7 @@ from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import AfterValidator, BeforeValidator, Field, Strict, model_validator
 
 from gslb.model.alerts import RECEIVERS_MAX, AlertLevel, AlertRule
-from gslb.model.keys import Hint, Section, doc, refusal
+from gslb.model.keys import Hint, Section, WrittenAs, doc, refusal
 from gslb.model.types import (
     FilePath,
     HookUrl,
@@ -57,6 +57,7 @@ Alertmanagers = Annotated[
     Strict(False),
     MinLen(1),
     MaxLen(ALERTMANAGERS_MAX),
+    WrittenAs(str, list[str]),
     Hint("URL, or a list of them"),
     BeforeValidator(lambda value: (value,) if isinstance(value, str) else value),
 ]

@@ -34,7 +34,7 @@ from gslb.config.schema.services import (
 from gslb.health.overrides import SafetyRule
 from gslb.health.probe_options import ProbeOptions
 from gslb.model import AdminAccess, Buffers, FrontDoorMode, Timeouts
-from gslb.model.keys import Hint, Section, fitting, refusal
+from gslb.model.keys import Hint, Section, WrittenAs, fitting, refusal
 from gslb.model.regions import REGIONS_MAX
 from gslb.model.routes import UNLIMITED_BYTES, or_unlimited
 from gslb.model.types import (
@@ -134,6 +134,7 @@ class DnsSection(Section):
         Size,
         SizeRange("1KiB", "1GiB"),
         or_unlimited(UNLIMITED_BYTES),
+        WrittenAs(Size, Literal["unlimited"]),
         Hint("size, 1KiB to 1GiB, or `unlimited`", "`64KiB`"),
     ] = Field(
         64 << 10,
@@ -356,7 +357,10 @@ def _parse_public_keys(value: Any) -> tuple[str, ...]:
 
 
 PublicKeys = Annotated[
-    tuple[str, ...], PlainValidator(_parse_public_keys), Hint("public key, or a list of them")
+    tuple[str, ...],
+    PlainValidator(_parse_public_keys),
+    WrittenAs(str, list[str]),
+    Hint("public key, or a list of them"),
 ]
 
 

@@ -8,7 +8,7 @@ from typing import Annotated
 
 from pydantic import PlainValidator, ValidationInfo
 
-from gslb.model.keys import Hint, fitting, refusal
+from gslb.model.keys import Hint, WrittenAs, fitting, refusal
 from gslb.model.routes import ErrorPage
 from gslb.model.types import context_of, path
 
@@ -45,4 +45,6 @@ ErrorStatus = Annotated[
     Hint("status"),
     fitting(_is_error_status, "is not the status of an error", "write one from 400 to 599"),
 ]
-ErrorPages = dict[ErrorStatus, Annotated[ErrorPage, PlainValidator(_read_page), Hint("path")]]
+ErrorPages = dict[
+    ErrorStatus, Annotated[ErrorPage, PlainValidator(_read_page), WrittenAs(str), Hint("path")]
+]

@@ -9,7 +9,7 @@ from pydantic import AfterValidator, Field, PlainValidator, model_validator
 
 from gslb.balancer.limits.rate import LIMIT_KINDS, LimitKey
 from gslb.model import Adaptive, ConcurrencyLimit, RateLimit
-from gslb.model.keys import Hint, Section, refusal
+from gslb.model.keys import Hint, Section, TextLike, WrittenAs, refusal
 from gslb.model.limits import CONCURRENCY_MAX
 from gslb.model.types import Networks
 from gslb.model.units import Rate, parse_rate
@@ -45,7 +45,10 @@ class LimitSection(Section):
     """
 
     rate: Annotated[
-        Rate | None, PlainValidator(_parse_rate), Hint("requests/time, such as `100/s`")
+        Rate | None,
+        PlainValidator(_parse_rate),
+        WrittenAs(TextLike(r"\d+/\d*[smhd]", "100/s")),
+        Hint("requests/time, such as `100/s`"),
     ] = Field(None, description="the maximum request rate, for each key")
     key: Annotated[str, AfterValidator(_validate_key), Hint("key")] = Field(
         "all",

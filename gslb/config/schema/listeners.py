@@ -12,7 +12,7 @@ from pydantic import AfterValidator, BeforeValidator
 from gslb.common.request_logs.access_lines import AccessLines
 from gslb.edge.dns.query_lines import QueryLines
 from gslb.model import Listener, RequestLogRule
-from gslb.model.keys import Hint, doc, refusal
+from gslb.model.keys import Hint, WrittenAs, doc, refusal
 from gslb.model.types import Network, Percentage
 
 LISTENS_MAX = 64
@@ -24,7 +24,8 @@ def _expand_address(value: Any) -> Any:
 
 
 Listeners = Annotated[
-    tuple[Annotated[Listener, BeforeValidator(_expand_address)], ...], MaxLen(LISTENS_MAX)
+    tuple[Annotated[Listener, BeforeValidator(_expand_address), WrittenAs(str, Listener)], ...],
+    MaxLen(LISTENS_MAX),
 ]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any, TypedDict, TypeVar
 
 from annotated_types import MaxLen, MinLen
 from pydantic import AfterValidator, Field, PlainValidator
@@ -15,7 +15,7 @@ from gslb.balancer.routing.normal_path import normal_path
 from gslb.common.patterns import compile_pattern, is_glob
 from gslb.config.schema.plugins import refusal_at, suggest
 from gslb.model import Condition
-from gslb.model.keys import Hint, Section, refusal
+from gslb.model.keys import Hint, Section, WrittenAs, refusal
 from gslb.model.types import HOST_NAME_MAX, URL_MAX, FieldName, Name, host_name
 
 T = TypeVar("T")
@@ -30,6 +30,17 @@ _METHOD = re.compile(r"[A-Z][A-Z_-]{0,31}")
 # RFC 9110 §5.5
 _VALUE = re.compile(r"[\x21-\x7e\x80-\xff](?:[\t\x20-\x7e\x80-\xff]*[\x21-\x7e\x80-\xff])?")
 _CONDITION_KINDS = ("exact", "prefix", "present", "regex")
+
+
+class _RegexForm(TypedDict):
+    regex: str
+
+
+class _ConditionForm(TypedDict, total=False):
+    exact: str
+    prefix: str
+    regex: str
+    present: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,6 +219,7 @@ def _refuse_client_cert(name: str) -> str:
 ConditionValue = Annotated[
     Any,
     PlainValidator(_parse_condition),
+    WrittenAs(str, _ConditionForm),
     Hint("value, or `{prefix: …}`, `{regex: …}`, `{present: true}`"),
 ]
 Headers = Annotated[
@@ -230,6 +242,7 @@ class MatchSection(Section):
     hosts: Annotated[
         tuple[str, ...],
         _one_or_list(_parse_host),
+        WrittenAs(str, list[str]),
         Hint("DNS name, or `*.` and one; or list of them"),
     ] = Field(
         (),
@@ -239,7 +252,10 @@ class MatchSection(Section):
         ),
     )
     paths: Annotated[
-        Any, _one_or_list(_parse_path), Hint("path, glob or `{regex: …}`; or list of them")
+        Any,
+        _one_or_list(_parse_path),
+        WrittenAs(str, _RegexForm, list[str | _RegexForm]),
+        Hint("path, glob or `{regex: …}`; or list of them"),
     ] = Field(
         (),
         alias="path",
@@ -247,9 +263,12 @@ class MatchSection(Section):
             "an exact path, all below (`/api/*`), a glob (`/v*/photo`), or a regular expression"
         ),
     )
-    method: Annotated[Any, PlainValidator(_parse_methods), Hint("method, or list of them")] = Field(
-        None, description="the request's method"
-    )
+    method: Annotated[
+        Any,
+        PlainValidator(_parse_methods),
+        WrittenAs(str, list[str]),
+        Hint("method, or list of them"),
+    ] = Field(None, description="the request's method")
     headers: Headers | None = Field(None, description="conditions for header fields")
     query: Query | None = Field(
         None, description="conditions for query parameters, which are compared without decoding"

@@ -35,7 +35,7 @@ from gslb.model import (
     Sticky,
     Thresholds,
 )
-from gslb.model.keys import Hint, NullIs, Section, fields_of, refusal
+from gslb.model.keys import Hint, NullIs, Section, WrittenAs, fields_of, refusal
 from gslb.model.listeners import ADMIN_SOCKET_PREFIX, UNIX_PATH_BYTES_MAX
 from gslb.model.routes import BodySize
 from gslb.model.server_address import unix_path
@@ -208,6 +208,7 @@ class PoolSection(Section):
     algorithm: Annotated[
         Any,
         PlainValidator(partial(plugins.from_config, ALGORITHMS)),
+        WrittenAs(ALGORITHMS),
         Hint("[algorithm](algorithms.md)"),
     ] = Field(
         "round_robin",
@@ -215,7 +216,10 @@ class PoolSection(Section):
         description="how a server is chosen: a name, or `{name: {options}}`",
     )
     health: Annotated[
-        HealthCheck | None, PlainValidator(_parse_health), Hint("check, or `none`")
+        HealthCheck | None,
+        PlainValidator(_parse_health),
+        WrittenAs(HealthCheck, Literal["none"]),
+        Hint("check, or `none`"),
     ] = Field(
         {"type": "tcp"},
         validate_default=True,

@@ -18,7 +18,7 @@ from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.routes import ResponseHeaders, RouteSection
 from gslb.health.check import CHECKS, CheckRule
 from gslb.model import Buffers, InternalAddresses, Listener, Location, Shedding, Timeouts
-from gslb.model.keys import Hint, Section, refusal
+from gslb.model.keys import Hint, Section, WrittenAs, refusal
 from gslb.model.routes import BodySize
 from gslb.model.types import (
     Address,
@@ -261,7 +261,7 @@ def _parse_check(value: Any, info: ValidationInfo) -> CheckRule:
     return plugins.build_check(CheckRule, value, info.context)
 
 
-Check = Annotated[Any, PlainValidator(_parse_check), Hint("check")]
+Check = Annotated[Any, PlainValidator(_parse_check), WrittenAs(CheckRule), Hint("check")]
 
 
 class RegionFile(Section):

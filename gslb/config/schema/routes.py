@@ -38,7 +38,7 @@ from gslb.model import (
     Rewrite,
     RouteTimeouts,
 )
-from gslb.model.keys import Hint, Section, refusal
+from gslb.model.keys import Hint, Section, WrittenAs, refusal
 from gslb.model.routes import BodySize
 from gslb.model.types import PORT_MAX, URL_MAX, FieldName, Name, Networks, host_name
 
@@ -78,12 +78,15 @@ def _validate_template(value: object) -> str:
     return text
 
 
-FieldValue = Annotated[str, PlainValidator(field_value), Hint("text")]
+FieldValue = Annotated[str, PlainValidator(field_value), WrittenAs(str), Hint("text")]
 FieldTemplate = Annotated[
-    str, PlainValidator(_validate_template), Hint("text with [variables](routing.md#variables)")
+    str,
+    PlainValidator(_validate_template),
+    WrittenAs(str),
+    Hint("text with [variables](routing.md#variables)"),
 ]
 Fields = Annotated[dict[FieldName, FieldTemplate], MaxLen(FIELDS_MAX)]
-Pattern = Annotated[str, PlainValidator(regex), Hint("RE2 expression")]
+Pattern = Annotated[str, PlainValidator(regex), WrittenAs(str), Hint("RE2 expression")]
 
 
 def _validate_new_path(text: str) -> str:

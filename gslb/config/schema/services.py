@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal, TypedDict, TypeVar
 
 from annotated_types import MaxLen, MinLen
 from pydantic import AfterValidator, Field, PlainValidator, Strict, model_validator
@@ -18,7 +18,7 @@ from gslb.config.schema.region import ADDRESSES_MAX, Check
 from gslb.edge.dns.records import TYPES, type_name, type_number
 from gslb.health.checks.http import HttpCheck
 from gslb.model import FrontDoorMode, Policy, WhenAllDown
-from gslb.model.keys import IN_FILES, Hint, Internal, Section, fitting, refusal
+from gslb.model.keys import IN_FILES, Hint, Internal, Section, WrittenAs, fitting, refusal
 from gslb.model.regions import REGIONS_MAX
 from gslb.model.types import (
     Address,
@@ -117,6 +117,10 @@ class AllDown:
     fallback: Annotated[tuple[Address, ...], MinLen(1), MaxLen(FALLBACK_MAX)] = ()
 
 
+class _FallbackForm(TypedDict):
+    fallback: list[str]
+
+
 def _parse_when_all_down(value: Any) -> AllDown:
     keywords = [kind.value for kind in WhenAllDown if kind is not WhenAllDown.FALLBACK]
     parsed = plugins.validate(AllDown, value) if isinstance(value, Mapping) else None
@@ -129,7 +133,10 @@ def _parse_when_all_down(value: Any) -> AllDown:
 
 
 _Policy = Annotated[
-    Any, PlainValidator(partial(plugins.from_config, POLICIES)), Hint("[policy](steering.md)")
+    Any,
+    PlainValidator(partial(plugins.from_config, POLICIES)),
+    WrittenAs(POLICIES),
+    Hint("[policy](steering.md)"),
 ]
 Chain = Annotated[tuple[_Policy, ...], MinLen(1), MaxLen(CHAIN_MAX)]
 
@@ -259,6 +266,7 @@ class ServiceSection(Section):
     when_all_down: Annotated[
         Any,
         PlainValidator(_parse_when_all_down),
+        WrittenAs(Literal["all", "primary", "last_good"], _FallbackForm),
         Hint("`all`, `primary`, `last_good` or `{fallback: [addresses]}`"),
     ] = Field("all", validate_default=True, description="the answer if no region is up")
     drill: DrillRequestSection = Field(

@@ -8,7 +8,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from gslb.config.compile.certificate_names import is_automatic, is_host_name, wildcard_of
-from gslb.errors import ConfigError, ConfigProblem, TlsError
+from gslb.errors import ACCEPT_HINT, ConfigError, ConfigProblem, TlsError
 from gslb.http.tls.material import CertificateInfo
 from gslb.model import KeyPair, Listener, Plan
 
@@ -53,7 +53,7 @@ def refuse_lost_certificates(old: Plan, new: Plan, directory: Path) -> None:
     ]
     problems += _expiry_problems(after - before, str(directory))
     if problems:
-        remedy = "if this is intended, run `gslb reload --accept`"
+        remedy = f"if this is intended, {ACCEPT_HINT}"
         raise ConfigError(
             [
                 *problems,

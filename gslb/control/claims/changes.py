@@ -12,7 +12,7 @@ from pathlib import Path
 from gslb.common.text import counted
 from gslb.control.claims.admission import Admission, Admitted
 from gslb.control.claims.codec import ClusterClaims
-from gslb.errors import ConfigError, ConfigProblem
+from gslb.errors import ACCEPT_HINT, ConfigError, ConfigProblem
 
 LISTED_MAX = 10  # names in one error
 
@@ -36,7 +36,7 @@ def refuse_lost_claims(
             text += f": the namespace {claim.namespace} would be refused, since {claim.reason}"
         problems.append(ConfigProblem(source, 0, name, text))
     summary = f"{counted(len(lost), 'name')} would lose all claims"
-    remedy = "if this is intended, run `gslb reload --accept`"
+    remedy = f"if this is intended, {ACCEPT_HINT}"
     raise ConfigError([*problems, ConfigProblem(source, 0, "", summary, remedy)])
 
 

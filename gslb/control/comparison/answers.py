@@ -117,10 +117,10 @@ def sample_size(services: Iterable[Service]) -> int:
 def answers(
     plan: Plan,
     locator: Locator,
+    *,
     size: int,
     services: Iterable[str],
     recent: Recent,
-    *,
     names: bool = True,
     skipped_zones: AbstractSet[str] = frozenset(),
 ) -> SampleAnswers:

@@ -192,10 +192,22 @@ def compare_plans(
         }
 
     before = answers(
-        old, old_locator, size, changed, recent, names=names_differ, skipped_zones=unchanged
+        old,
+        old_locator,
+        size=size,
+        services=changed,
+        recent=recent,
+        names=names_differ,
+        skipped_zones=unchanged,
     )
     after = answers(
-        new, new_locator, size, changed, recent, names=names_differ, skipped_zones=unchanged
+        new,
+        new_locator,
+        size=size,
+        services=changed,
+        recent=recent,
+        names=names_differ,
+        skipped_zones=unchanged,
     )
     return compare(before, after)
 

@@ -18,7 +18,7 @@ from gslb.config.schema.config import Config
 from gslb.control.comparison.answers import Recent, answers, sample_size
 from gslb.control.comparison.comparison import Comparison, compare_plans
 from gslb.control.plans.geo_database_copy import FILES
-from gslb.errors import ConfigError, ConfigProblem, GeoError
+from gslb.errors import ACCEPT_HINT, ConfigError, ConfigProblem, GeoError
 from gslb.model import GeoSource, Plan
 from gslb.model.answer_sample import AnswersResponse
 from gslb.steering.geo.database import AsnDatabase, Database, GeoFile
@@ -33,7 +33,11 @@ log = logging.getLogger("gslb.control")
 def sample_answers(plan: Plan, recent: Recent) -> AnswersResponse:
     """Return what a sample of clients gets with `plan`, for the admin API. Raises GeoError."""
     return answers(
-        plan, locator_of(plan), sample_size(plan.services.values()), plan.services, recent
+        plan,
+        locator_of(plan),
+        size=sample_size(plan.services.values()),
+        services=plan.services,
+        recent=recent,
     ).to_response()
 
 
@@ -54,7 +58,7 @@ def refuse_large_changes(old: Plan, config: Config, directory: Path, recent: Rec
     source = str(directory)
     problems = [ConfigProblem(source, 0, name, text) for name, text in changes[:LISTED_MAX]]
     more = f", and {len(changes) - LISTED_MAX} more like these" if len(changes) > LISTED_MAX else ""
-    remedy = "`gslb plan` shows all changes; if they are intended, run `gslb reload --accept`"
+    remedy = f"`gslb plan` shows all changes; if they are intended, {ACCEPT_HINT}"
     raise ConfigError(
         [
             *problems,

@@ -74,12 +74,14 @@ class CanaryDecision:
         reason: The reason, for operators.
         until_ms: When the canary ends; 0 if it hasn't begun.
         canary_node: The node that is the canary; "" if that is not settled yet.
+        is_canary_behind: It is the canary node's turn, but that node lacks the configuration.
     """
 
     step: CanaryStep
     reason: str = ""
     until_ms: int = 0
     canary_node: str = ""
+    is_canary_behind: bool = False
 
 
 def evaluate_canary(
@@ -155,10 +157,10 @@ def _before_canary(
             CanaryStep.WAIT, reason, upstream_decision.until_ms + canary.duration_ms
         )
     if now_ms >= max(canary.requested_ms, upstream_decision.until_ms) + BEGIN_MAX_MS:
-        reason = f"{canary_node} must apply it first, but has another one: run `gslb reload` there"
-        return CanaryDecision(CanaryStep.REFUSE, reason)
-    reason = f"{canary_node} must apply it first: run `gslb reload` there, too"
-    return CanaryDecision(CanaryStep.WAIT, reason)
+        reason = f"{canary_node} must apply it first, but has another one"
+        return CanaryDecision(CanaryStep.REFUSE, reason, is_canary_behind=True)
+    reason = f"{canary_node} must apply it first"
+    return CanaryDecision(CanaryStep.WAIT, reason, is_canary_behind=True)
 
 
 def has_passed_canary(

@@ -59,7 +59,6 @@ CHECK_INTERVAL_S = 1.0
 REPORT_WAIT_MAX_S = 2.0
 REPORT_POLL_S = 0.05
 ANNOUNCE_S = 1.0  # a node publishes two reports in this time
-SKIP_CANARY_HINT = "`gslb reload --skip-canary` applies it anyway"
 
 log = logging.getLogger("gslb.control")
 
@@ -296,7 +295,7 @@ class Reloads(Component):
     def _record_refusal(self, summary: str, reason: str) -> None:
         """Count and log a refused configuration. `/status` shows `summary`, the log `reason`."""
         self._reload_counts["refused"] += 1
-        self.refused = self._with_advice_for_source(summary)
+        self.refused = summary
         text = "the new configuration is refused; the previous one stays active"
         emit(
             log,
@@ -305,11 +304,13 @@ class Reloads(Component):
             "refused",
             text,
             level=logging.ERROR,
-            reason=self._with_advice_for_source(reason),
+            reason=reason,
         )
 
-    def _with_advice_for_source(self, text: str) -> str:
-        return decisions.for_bundles(text) if self.source.is_bundles else text
+    @property
+    def _skip_canary_hint(self) -> str:
+        command = "apply" if self.source.is_bundles else "reload"
+        return f"`gslb {command} --skip-canary` applies it anyway"
 
     # Canaries
 
@@ -341,8 +342,9 @@ class Reloads(Component):
         if decision.step is CanaryStep.REFUSE:
             self._pending = None
             await self.plans.save_accepted(replace(self.plans.accepted, pending=texts.version))
+            reason = self._describe_decision(decision)
             raise ConfigError(
-                [ConfigProblem(self._directory, 0, "", decision.reason, SKIP_CANARY_HINT)]
+                [ConfigProblem(self._directory, 0, "", reason, self._skip_canary_hint)]
             )
 
         followers = self._versions.followers(decisions.canary_order(config, self._context.role))
@@ -415,7 +417,8 @@ class Reloads(Component):
             await self._keep_pending(replace(pending, decision=decision, canary=canary))
         elif decision.step is CanaryStep.REFUSE:
             self._drop_pending(pending)
-            self._record_refusal(f"{decision.reason} ({SKIP_CANARY_HINT})", decision.reason)
+            reason = self._describe_decision(decision)
+            self._record_refusal(f"{reason} ({self._skip_canary_hint})", reason)
         else:
             try:
                 if not pending.confirmed:
@@ -607,8 +610,10 @@ class Reloads(Component):
     # Status and metrics
 
     def _describe_decision(self, decision: CanaryDecision) -> str:
+        if decision.is_canary_behind and not self.source.is_bundles:
+            return f"{decision.reason}: run `gslb reload` there, too"
         if not decision.until_ms:
-            return self._with_advice_for_source(decision.reason)
+            return decision.reason
         return f"{decision.reason} until {self._format_time(decision.until_ms)}"
 
     def _format_time(self, at_ms: int) -> str:

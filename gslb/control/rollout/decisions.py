@@ -12,7 +12,7 @@ from gslb.config.files.accepted import Accepted, Rollback
 from gslb.config.files.bundle import bundle_version, manifest_of
 from gslb.config.files.texts import PackedTexts
 from gslb.config.schema.config import Config
-from gslb.errors import ConfigProblem
+from gslb.errors import ACCEPT_HINT, ConfigProblem
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,25 +151,18 @@ def must_roll_back(accepted: Accepted, pending: str, rollback: Rollback) -> bool
 # Errors
 
 
-def for_bundles(text: str) -> str:
-    """Adapt the advice in a message of the rollout to a node that ignores its files."""
-    text = text.replace(": run `gslb reload` there, too", "")
-    text = text.replace(": run `gslb reload` there", "")
-    return text.replace("`gslb reload --", "`gslb apply --")
-
-
 def rolled_back_error(directory: str, rollback: Rollback) -> ConfigProblem:
     """Return the error for a configuration that an operator has rolled back."""
     author = rollback.author or "an operator"
     text = f"{author} has rolled back this configuration, but the files still have it"
-    remedy = "restore the previous files, or run `gslb reload --accept`"
+    remedy = f"restore the previous files, or {ACCEPT_HINT}"
     return ConfigProblem(directory, 0, "", text, remedy)
 
 
 def servers_lost_error(directory: str) -> ConfigProblem:
     """Return the error for a configuration with which clients have lost their servers before."""
     text = "this node has rolled back this configuration, because its servers were down with it"
-    return ConfigProblem(directory, 0, "", text, "change it, or run `gslb reload --accept`")
+    return ConfigProblem(directory, 0, "", text, f"change it, or {ACCEPT_HINT}")
 
 
 def no_bundle_error(directory: str) -> ConfigProblem:

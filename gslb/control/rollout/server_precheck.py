@@ -25,7 +25,7 @@ from gslb.control.monitors.server_monitor import server_targets
 from gslb.control.plans.component import Plans
 from gslb.control.rollout.empty_pools import lost_pools
 from gslb.control.servers.discovery import resolve
-from gslb.errors import ConfigProblem, KubernetesError, TlsError
+from gslb.errors import ACCEPT_HINT, ConfigProblem, KubernetesError, TlsError
 from gslb.health.check import CHECKS
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.prober import Prober
@@ -135,7 +135,7 @@ class ServerPreCheck:
             0,
             key,
             text,
-            "correct it, or run `gslb reload --accept`",
+            f"correct it, or {ACCEPT_HINT}",
         )
 
     async def _probe_twice(self, target: ProbeTarget) -> ProbeResult:

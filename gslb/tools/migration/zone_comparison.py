@@ -104,7 +104,8 @@ async def compare_zones(
     }
     own = OwnAnswers(plan, locator, regions, resolved)
     names: dict[str, set[str]] = {}
-    for name, kinds in answers(plan, locator, 1, (), {}).names.items():
+    sample = answers(plan, locator, size=1, services=(), recent={})
+    for name, kinds in sample.names.items():
         text = dns.name.from_wire(name, 0)[0].to_text(omit_final_dot=True)
         names[text] = {dns.rdatatype.to_text(dns.rdatatype.RdataType.make(kind)) for kind in kinds}
     comparisons = {}

@@ -144,7 +144,7 @@ def unchecked_values(schema, path: str) -> Iterator[str]:
 
 @pytest.mark.parametrize("kind", FILES)
 def test_every_value_has_a_type(kind):
-    """A value with a parser of its own needs an entry in PARSED_VALUES (gslb/config/json_schema.py)."""
+    """A value with a parser of its own needs a `WrittenAs` (gslb/model/keys.py)."""
     assert list(unchecked_values(json_schema(kind), kind)) == []
 
 

@@ -16,6 +16,7 @@ class RequestExtras:
 
     Attributes:
         peer: The client, if an edge or another region has forwarded its request.
+        has_invalid_signature: The request claims to be forwarded so, but its signature is wrong.
         client: The client's address, if a trusted proxy or another node has named it.
         request_id: The id that a trusted proxy has assigned.
         scheme: The scheme that the client used, if the head had special fields (`client_scheme`).
@@ -31,6 +32,7 @@ class RequestExtras:
 
     __slots__ = (
         "client",
+        "has_invalid_signature",
         "mirrored",
         "original",
         "peer",
@@ -46,6 +48,7 @@ class RequestExtras:
 
     def __init__(self) -> None:
         self.peer: Peer | None = None
+        self.has_invalid_signature = False
         self.client = b""
         self.request_id = b""
         self.scheme = b""

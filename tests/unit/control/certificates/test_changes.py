@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 import pytest
+from cryptography import x509
 
 from gslb.control.certificates.changes import https_hosts, refuse_lost_certificates
 from gslb.errors import ConfigError
@@ -35,13 +36,17 @@ def test_a_host_keeps_its_certificate_and_gets_no_expired_one(tmp_path):
     # it is gone anyway
     refuse_lost_certificates(plan(both), plan(www, services=("www.example.com",)), tmp_path)
     refuse_lost_certificates(plan(), plan(www), tmp_path)
-    for new, message in (
-        (plan(www), "api.example.com: no longer has a certificate"),
-        (plan(), "no longer has a certificate"),
-        (plan(www, late), "has|expired on"),
+    expiry = x509.load_pem_x509_certificate(late.certificate.read_bytes()).not_valid_after_utc
+    lost = "no longer has a certificate for HTTPS"
+    for new, expected in (
+        (plan(www), {("api.example.com", lost)}),
+        (plan(), {("api.example.com", lost), ("www.example.com", lost)}),
+        (plan(www, late), {("", f"{late.certificate} expired on {expiry:%Y-%m-%d}")}),
     ):
-        with pytest.raises(ConfigError, match=message) as refused:
+        with pytest.raises(ConfigError) as refused:
             refuse_lost_certificates(plan(both), new, tmp_path)
+        *problems, _conclusion = refused.value.problems
+        assert {(problem.path, problem.message) for problem in problems} == expected
         assert "gslb reload --accept" in refused.value.summary
 
 
@@ -66,7 +71,7 @@ def test_only_a_listener_that_changes_to_auto_may_lose_its_files(tmp_path):
     old = plan(authority.issue("www.example.com", "api.example.com"))
     new = plan(authority.issue("www.example.com"))
     new.listeners += (Listener("127.0.0.1:443", tls=ListenTls(())),)
-    with pytest.raises(ConfigError, match="no longer has a certificate"):
+    with pytest.raises(ConfigError, match=r"api\.example\.com: no longer has a certificate"):
         refuse_lost_certificates(old, new, tmp_path)
 
     new.listeners = (Listener("127.0.0.1:8443", tls=ListenTls(())),)

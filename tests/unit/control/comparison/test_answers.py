@@ -26,7 +26,11 @@ def test_clients_of_the_whole_world_get_their_nearest_region():
     service = Service("www.example.com", (eu, ap), (Nearest(),))
     plan = Plan("c", 1, {"eu": eu, "ap": ap}, {service.name: service}, {})
     sampled = answers(
-        plan, Locator(Database(geo_database()), plan.services), 500, plan.services, {}
+        plan,
+        Locator(Database(geo_database()), plan.services),
+        size=500,
+        services=plan.services,
+        recent={},
     )
     answers_by_country = dict(zip(sampled.countries, sampled.services[service.name], strict=True))
     assert len(answers_by_country) > 40
@@ -53,7 +57,7 @@ def test_a_region_has_its_own_urls_and_not_those_of_the_region_for_which_it_stan
         "shop.example.com", REGIONS[:2], (Nearest(),), urls={"r1": "http://r1.shop.example.com"}
     )
     plan = Plan("c", 1, regions, {member.name: member for member in (name, shop)}, {})
-    sampled = answers(plan, Locator(None, plan.services), CLIENTS_MIN, (), {})
+    sampled = answers(plan, Locator(None, plan.services), size=CLIENTS_MIN, services=(), recent={})
     assert sampled.addresses["r1"] == (
         "192.0.2.1",
         "http://r.example",

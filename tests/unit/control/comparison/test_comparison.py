@@ -107,9 +107,14 @@ def test_the_clients_of_a_service_are_the_networks_that_asked_lately():
     assert reason.startswith(
         "75% of the 4 networks that queried it recently move (at most 20% may): eu → us"
     )
-    before = answers(old, locators[0], 25, old.services, recent)
+    before = answers(old, locators[0], size=25, services=old.services, recent=recent)
     again = over_the_wire(before)
-    assert compare(again, answers(new, locators[1], 25, new.services, again.recent)) == difference
+    assert (
+        compare(
+            again, answers(new, locators[1], size=25, services=new.services, recent=again.recent)
+        )
+        == difference
+    )
 
 
 def test_a_region_whose_addresses_are_resolved_later_counts_as_usable():
@@ -192,7 +197,9 @@ def test_an_alias_that_no_service_has_any_more_needs_confirmation(old, new, expe
         expected,
         bool(expected),
     )
-    sampled = answers(before, Locator(None, before.services), 25, before.services, {})
+    sampled = answers(
+        before, Locator(None, before.services), size=25, services=before.services, recent={}
+    )
     assert over_the_wire(sampled).hosts == {
         WWW: WWW,
         old: WWW,
@@ -261,7 +268,9 @@ def test_changes_of_name_servers_and_child_zones(tmp_path, before, after, to_acc
     assert len(list(difference.texts())) == 1
     assert accepted(difference) == to_accept
 
-    old, new = (answers(one, Locator(None, one.services), 1, (), {}) for one in plans)
+    old, new = (
+        answers(one, Locator(None, one.services), size=1, services=(), recent={}) for one in plans
+    )
     assert compare(over_the_wire(old), new) == difference
 
 
