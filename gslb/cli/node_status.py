@@ -31,7 +31,6 @@ from gslb.control.monitors.responses import (
 )
 from gslb.control.nodes.models import NodeMonitorStatus, NodeStatus, WorkerStatus
 from gslb.control.overrides.models import DrainStatus, OverridesStatus
-from gslb.control.plans.models import PlanStatus
 from gslb.control.rollout.models import RolloutStatus
 from gslb.control.servers.responses import DiscoveryStatus, RegistryEntry, RegistryStatus
 from gslb.control.sync.models import StoreEndpointStatus, StoreStatus
@@ -46,7 +45,6 @@ class _Sections:
 
     node: NodeStatus
     workers: WorkerStatus
-    plan: PlanStatus
     rollout: RolloutStatus
     alerts: AlertsStatus
     peers: NodeMonitorStatus

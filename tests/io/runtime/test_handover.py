@@ -18,7 +18,7 @@ from gslb.runtime.context import Sockets
 from gslb.runtime.handover import VARIABLE, descriptors, pack, unpack
 from gslb.runtime.local_addresses import local_addresses
 from gslb.runtime.old_worker_table import BEATS, CONNECTIONS, ENDS_MS, OldWorker, OldWorkerTable
-from gslb.runtime.shared_memory import Scoreboard
+from gslb.runtime.shared_memory import RateLimitMemory, Scoreboard
 from gslb.runtime.sockets import open_group, open_socket, open_unix
 from gslb.store.directory import StateDirectory
 from tests.support.sandbox import until
@@ -143,6 +143,7 @@ def predecessor():
             "lock": ["", os.dup(0)],
             "old_workers": [],
             "old_worker_table": OldWorkerTable().descriptor,
+            "rate_limits": RateLimitMemory().descriptor,
         }
         inherited = unpack({VARIABLE: json.dumps({**packed, "dry_run": dry_run})})
         opened.extend([sock, *inherited.sockets[kind, host_port(host, port)]])

@@ -721,9 +721,9 @@ MISTAKES = [
     (
         W,
         "algorithm: least_connections",
-        "§agent: {type: http, port: 9777}",
+        "§panic: http",
         "'http' is not a valid value",
-        "known: text",
+        "known: all",
     ),
     (
         W,

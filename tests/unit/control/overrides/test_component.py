@@ -125,7 +125,8 @@ def test_a_pattern_that_would_take_for_ever_is_dropped_from_the_disk_and_the_res
     node = Node(tmp_path)
     node.apply("us-east", "drain")
     (row,) = node.overrides.overrides.rows()
-    node.directory.save("overrides", {"overrides": [{**row, "target": "*a" * 20 + "*b"}, row]})
+    rows = [{**row, "target": "*a" * 20 + "*b"}, row]
+    node.directory.save("overrides", node.directory.load("overrides") | {"overrides": rows})
     node.directory.close()
     again = Node(tmp_path)
     assert [override["target"] for override in again.reported()] == ["us-east"]

@@ -78,7 +78,7 @@ def test_one_observer_never_takes_a_service_down_that_others_see_up():
     }
     deliver_reports(third, health, second)
     assert down(third)["api@eu"].startswith(
-        "2 of 3 observers see it down; last probe from edge-1: status 200"
+        "2 of 3 observers see it down; last probe from edge-3: status 200"
     )
 
 

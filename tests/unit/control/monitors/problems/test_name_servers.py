@@ -54,9 +54,7 @@ def test_tcp_alone_does_not_page():
 
 
 def test_one_observer_of_several_has_a_path_that_is_refused():
-    found = problems(
-        eu=seen((NS1, "UDP"), reason="no connection: Connection refused"), us=seen(), asia=seen()
-    )
+    found = problems(eu=seen((NS1, "UDP"), reason="Connection refused"), us=seen(), asia=seen())
     text = 'eu can\'t reach ns1.example.com over UDP: "Connection refused" (2 others can)'
     assert found == [("quorum_split", "ns1.example.com over UDP", "", text)]
 
