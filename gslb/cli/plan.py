@@ -25,6 +25,7 @@ from gslb.cli.options import json_option, node_option, own_config_option, secret
 from gslb.cli.render import console, table
 from gslb.cli.terminal import escape, new_console
 from gslb.common import packaged_data
+from gslb.common.text import counted
 from gslb.config.compile.plan import compile_plan
 from gslb.config.compile.region_names import direct_addresses
 from gslb.config.files.key_directory import KeyDirectory
@@ -36,6 +37,7 @@ from gslb.control.comparison.answers import SampleAnswers, answers
 from gslb.control.comparison.comparison import (
     NEW_NAMESERVERS,
     NO_ALIAS,
+    REGION_REMOVED,
     Comparison,
     compare,
     compare_plans,
@@ -134,7 +136,9 @@ def plan(
     else:
         active = _active_answers(list(node_urls(directory, node).values()))
         common = [name for name in new.plan.services if name in active.services]
-        proposed = answers(new.plan, new.locator, len(active.countries), common, active.recent)
+        proposed = answers(
+            new.plan, new.locator, size=len(active.countries), services=common, recent=active.recent
+        )
         changes = compare(active, proposed)
 
     if any(service.source for service in new.config.services.values()):
@@ -238,13 +242,13 @@ def _print_comparison(
 def _print_losses(changes: Comparison, unreachable: Mapping[str, str]) -> None:
     """Print what is removed, and the regions and name servers whose addresses change."""
     for region in changes.regions:
-        console.print(f"[red]{escape(region)}[/]: {escape(changes.removal(region))}")
+        console.print(f"[red]{escape(region)}[/]: {REGION_REMOVED}")
     for region, change in changes.addresses.items():
         console.print(f"[red]{escape(region)}[/]: {escape(str(change))}")
         for address in change.new:
             if address in unreachable:
                 console.print(
-                    f"[red]{escape(region)}[/]: not found at {address} from here: "
+                    f"[red]{escape(region)}[/]: not found at {address} from this host: "
                     f"{escape(unreachable[address])}"
                 )
     for zone, change in changes.nameservers.items():
@@ -281,7 +285,7 @@ def _unreachable_addresses(
         region = config.regions[name]
         check: Any = TcpCheck()
         if region.balancer is not None:
-            check = RegionCheck(region=name, was=region.was or "")
+            check = RegionCheck(region=name)
         if "//" in address:
             url = host_of(address)
             destinations = direct_addresses(replace(plan.regions[name], url=url), plan.services)
@@ -401,7 +405,9 @@ def _print_zone(zone: str, result: ZoneComparison, server: str) -> None:
         )
     if len(result.ttls) > TTLS_SHOWN:
         click.echo(f"{len(result.ttls) - TTLS_SHOWN:,} more TTLs differ: see --json")
-    outcome = f"{len(result.differences)} differences" if result.differences else "no difference"
+    outcome = (
+        counted(len(result.differences), "difference") if result.differences else "no difference"
+    )
     click.echo(f"{zone}: {outcome} in {result.compared:,} answers, without its NS and SOA records")
     if not result.transfer_allowed:
         click.echo(

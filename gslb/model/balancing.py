@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, get_args
 
 from annotated_types import Ge, Le, MaxLen
 from pydantic import PlainValidator, Strict
@@ -14,12 +14,22 @@ from gslb.model.access import AccessRule
 from gslb.model.autoscaling import ScalingRule
 from gslb.model.breakers import BreakerRule, OutlierRule, SlowStart
 from gslb.model.identifiers import ServerKey
-from gslb.model.keys import IN_FILES, FromText, Hint, Internal, NullIs, doc, refusal
+from gslb.model.keys import (
+    IN_FILES,
+    FromText,
+    Hint,
+    Internal,
+    NullIs,
+    WrittenAs,
+    doc,
+    refusal,
+)
 from gslb.model.limits import Limits
 from gslb.model.listeners import ServerTls
 from gslb.model.routes import ErrorPage, HeadEdits, Route, RouteTimeouts
 from gslb.model.steering import Service
 from gslb.model.types import (
+    FAILBACK_DELAY,
     PORT_MAX,
     CookieName,
     Count,
@@ -32,9 +42,10 @@ from gslb.model.types import (
     ShortTime,
     parse_failback,
 )
-from gslb.model.units import Duration, DurationRange, Size, SizeRange, unescaped
+from gslb.model.units import Size, SizeRange, unescaped
 
-RETRY_KINDS = ("connect", "reset", "timeout")
+RetryKind = Literal["connect", "reset", "timeout"]
+RETRY_KINDS = get_args(RetryKind)
 IDLE_MAX = 65_535  # one for each local port, so effectively unlimited
 CONNECT_FAILOVER_S = 2.0
 CONNECT_S = 60.0
@@ -113,13 +124,6 @@ class HealthCheck:
             "`down` after `rise`"
         ),
     ] = "unknown"
-    rise_max: Annotated[
-        Annotated[int, Ge(1), Le(1000)] | None,
-        doc(
-            "the largest value that `rise` grows to for a server that flaps; default: 8 times "
-            "`rise`"
-        ),
-    ] = None
 
     def uses_other_port(self, server: Server) -> bool:
         """Whether the check goes to another port of the server than its requests do."""
@@ -142,18 +146,6 @@ def _parse_retry_reasons(value: Any) -> frozenset[str | int]:
 
 
 @dataclass(frozen=True, slots=True)
-class Backoff:
-    """The random delay before a retry: up to `base`, doubling with each retry until `max`."""
-
-    base_s: Annotated[
-        Duration, DurationRange("0s", "10s"), doc("the longest pause before the first retry")
-    ] = 0.025
-    max_s: Annotated[
-        Duration, DurationRange("0s", "10s"), doc("the longest pause before any retry")
-    ] = 0.25
-
-
-@dataclass(frozen=True, slots=True)
 class Retries:
     """When a request is sent again, if possible to another server."""
 
@@ -166,6 +158,7 @@ class Retries:
     on: Annotated[
         frozenset[str | int],
         PlainValidator(_parse_retry_reasons),
+        WrittenAs(list[RetryKind | Annotated[int, Ge(500), Le(599)]]),
         Hint("list of failures"),
         doc(
             "reasons for a retry: `connect` (nothing was sent: others are tried at once); for "
@@ -186,13 +179,6 @@ class Retries:
             "together"
         ),
     ] = 0.0
-    backoff: Annotated[
-        Backoff,
-        doc(
-            "the random pause before a retry: up to `base`, then up to twice that, four times "
-            "that, but at most `max`"
-        ),
-    ] = Backoff()
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,6 +197,7 @@ class Sticky:
     failback_s: Annotated[
         float,
         PlainValidator(parse_failback("never")),
+        WrittenAs(Literal["never", "immediate"], FAILBACK_DELAY),
         Hint("`never`, `immediate` or `after 10m`", "`never`"),
         doc("when a session returns to its first server after it had to move"),
     ] = math.inf
@@ -316,9 +303,6 @@ class Agent:
     send: Annotated[
         bytes, FromText(unescaped), Hint("text"), doc("sent after connecting, such as `state\\n`")
     ] = b""
-    type: Annotated[
-        Literal["text"], doc("the protocol: `text` is that of HAProxy's `agent-check`")
-    ] = "text"
 
 
 @dataclass(frozen=True, slots=True)
@@ -587,7 +571,6 @@ class Balancer:
         strict_targets: Whether the query must be valid, in addition to the path.
         via: Whether requests to servers get a Via field.
         admins: The admin addresses of all nodes, which no server may have.
-        was: The region's former name.
         access: The clients that may send requests, or None for all.
         body_bytes_max: The largest request body, or 0 for no limit.
         response_fields: Changes to the responses of all routes, and to the proxy's own ones.
@@ -609,7 +592,6 @@ class Balancer:
     admins: tuple[tuple[str, int], ...] = ()
     limits: Limits = field(default_factory=Limits)
     region_failover: RegionFailoverRule = field(default_factory=RegionFailoverRule)
-    was: str = ""
     access: AccessRule | None = None
     body_bytes_max: int = 0
     response_fields: HeadEdits | None = None

@@ -107,9 +107,14 @@ def test_the_clients_of_a_service_are_the_networks_that_asked_lately():
     assert reason.startswith(
         "75% of the 4 networks that queried it recently move (at most 20% may): eu → us"
     )
-    before = answers(old, locators[0], 25, old.services, recent)
+    before = answers(old, locators[0], size=25, services=old.services, recent=recent)
     again = over_the_wire(before)
-    assert compare(again, answers(new, locators[1], 25, new.services, again.recent)) == difference
+    assert (
+        compare(
+            again, answers(new, locators[1], size=25, services=new.services, recent=again.recent)
+        )
+        == difference
+    )
 
 
 def test_a_region_whose_addresses_are_resolved_later_counts_as_usable():
@@ -130,18 +135,6 @@ def test_removed_services_regions_and_addresses_need_confirmation():
     assert accepted(difference, 1.0) == ["us"]  # though nobody moves
     difference = changes(plan(), plan(regions=(replace(EU, ipv6=()), US)))
     assert difference.lost == {WWW: ("AAAA",)}
-
-
-def test_a_renamed_region():
-    old = plan(Weighted({"eu": 3, "us": 1}))
-    dublin = replace(EU, name="dublin")
-    chain = Weighted({"dublin": 3, "us": 1})
-    assert not changes(old, plan(chain, regions=(replace(dublin, was="eu"), US)))
-    large_changes = dict(changes(old, plan(chain, regions=(dublin, US))).large_changes(1.0))
-    assert "dublin has its addresses" in large_changes["eu"]
-    assert (
-        "write `was: eu` into its file: else its users have to log in again" in large_changes["eu"]
-    )
 
 
 @pytest.mark.parametrize(
@@ -204,7 +197,9 @@ def test_an_alias_that_no_service_has_any_more_needs_confirmation(old, new, expe
         expected,
         bool(expected),
     )
-    sampled = answers(before, Locator(None, before.services), 25, before.services, {})
+    sampled = answers(
+        before, Locator(None, before.services), size=25, services=before.services, recent={}
+    )
     assert over_the_wire(sampled).hosts == {
         WWW: WWW,
         old: WWW,
@@ -273,7 +268,9 @@ def test_changes_of_name_servers_and_child_zones(tmp_path, before, after, to_acc
     assert len(list(difference.texts())) == 1
     assert accepted(difference) == to_accept
 
-    old, new = (answers(one, Locator(None, one.services), 1, (), {}) for one in plans)
+    old, new = (
+        answers(one, Locator(None, one.services), size=1, services=(), recent={}) for one in plans
+    )
     assert compare(over_the_wire(old), new) == difference
 
 
