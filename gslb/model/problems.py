@@ -18,6 +18,7 @@ class Problem:
         rule: Its alert rule, which has a section of the same name in docs/problems.md.
         component: A region, a pool, a server, a service or a node. Problems with the same rule and
             component are merged, so it names the reporting node only if that node is affected.
+            Faults of one rule that can occur together add a word, as in `edge-1 clock`.
         text: What is wrong, with the evidence, in one sentence. `{nodes}` is replaced by the nodes
             that see it. The words of other nodes, servers and clients in it must be `quoted`.
         level: "page" if clients are affected or the next failure would affect them, "ticket" if it

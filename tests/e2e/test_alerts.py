@@ -28,6 +28,7 @@ def cluster(tmp_path_factory, manager):
         "prometheus": {"alertmanager": [manager.url]},
     }
     rules = {"region_down": {"keep": "1s"}, "capacity_short": {"for": "2s", "keep": "1s"}}
+    rules["process_failed"] = {"for": "0s"}
     box.file("gslb.yaml").add("alerts", {"receivers": receivers, "rules": rules})
     with running(box.cluster()) as members:
         box.wait_ready()
@@ -68,6 +69,4 @@ def test_a_lost_region_is_told_once_and_once_that_it_is_back(cluster, manager):
     until(lambda: hook.of("region_down")[-1] == ("resolved", "eu-west"), 20, "that it is back")
     assert hook.of("region_down")[before:] == [("firing", "eu-west"), ("resolved", "eu-west")]
     until(lambda: lost not in manager.alerts(), 10, "Alertmanager knows it, too")
-    until(
-        lambda: "process_replaced" in firing(box), 5, "the control that died is worth a word, too"
-    )
+    until(lambda: "process_failed" in firing(box), 5, "the control that died is worth a word, too")

@@ -119,7 +119,7 @@ cluster: test
 geo: {{database: null}}
 secrets: {{cookie: {{file: "{folder}/key"}}}}
 probe: {{ca: "{self.authority.file}", timeout: 2s, interval: 2s, rise: 1}}
-alerts: {{rules: {{frontdoor_full: {{for: 0s}}}}}}
+alerts: {{rules: {{edge_overloaded: {{for: 0s}}}}}}
 edge:
   workers: 1
   dns: {{listen: ["127.0.0.1:{ports["dns"]}"]}}

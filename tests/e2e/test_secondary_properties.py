@@ -189,7 +189,7 @@ reload: {{canary: 0s}}
 probe:
   {{interval: 300ms, fast_interval: 300ms, timeout: 5s, fall: 2, rise: 2,
    resolvers: ["127.0.0.1:{self.resolver.port}"]}}
-alerts: {{rules: {{alias_unresolved: {{for: 0s}}}}}}
+alerts: {{rules: {{target_unresolved: {{for: 0s}}}}}}
 zones:
   example.com:
     nameservers: {{ns1.example.net.: []}}
@@ -401,7 +401,7 @@ def test_an_alias_whose_target_fails(tmp_path):
         scenario.change_apex(target)
         scenario.move_target()
         scenario.toggle_target(target)
-        until(lambda: "alias_unresolved" in scenario.alerts(), 30, "an alert")
+        until(lambda: "target_unresolved" in scenario.alerts(), 30, "an alert")
         for edge in EDGES:
             scenario.restart_edge(edge)
         scenario.change_record()

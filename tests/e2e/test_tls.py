@@ -137,7 +137,7 @@ def secure(tmp_path_factory):
     ]
     box.file("gslb.yaml").set("edge/frontdoor/listen", front_door)
     box.file("gslb.yaml").add(
-        "alerts", {"rules": {"certificate_expiry": {"days": 100, "for": "0s"}}}
+        "alerts", {"rules": {"certificate_renewal": {"days": 100, "for": "0s"}}}
     )
     one = Secure(box, authority, default, ports)
     cluster = box.cluster()

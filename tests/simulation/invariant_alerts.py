@@ -129,8 +129,12 @@ def a_compromised_region_speaks_only_for_itself(scenario: Scenario, trace: Trace
     others = {*topology.edges, *topology.regions} - {attack.host for attack in attacks}
     for notification in trace.notifications if attacks else ():
         site = re.split("[ /]", notification.subject.rpartition("@")[2])[0]
-        # The region has a vote about the others, and `quorum_split` says who casts it.
-        if notification.at_s < until_s and site in others and notification.rule != "quorum_split":
+        # The region has a vote about the others, and `health_uncertain` says who casts it.
+        if (
+            notification.at_s < until_s
+            and site in others
+            and notification.rule != "health_uncertain"
+        ):
             yield f"an alert about {site}: {notification}"
 
 

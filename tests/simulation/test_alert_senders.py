@@ -48,12 +48,12 @@ def test_an_expiring_certificate_that_all_nodes_see_is_sent_once(new_cluster, tm
     certificate = Authority(tmp_path / "keys").issue("admin.example.com", days=5)
     file = cluster.file("gslb.yaml")
     file.add("admin", {"tls": {"certificates": [certificate.pair]}})
-    file.update("alerts", rules={"certificate_expiry": {"for": "4s"}})
+    file.update("alerts", rules={"certificate_renewal": {"for": "4s"}})
     file.set("services", {"www.example.com": {"regions": ["dublin"]}})
     cluster.start()
-    cluster.until(lambda: cluster.notified("certificate_expiry"), within_s=15, poll_s=1)
+    cluster.until(lambda: cluster.notified("certificate_renewal"), within_s=15, poll_s=1)
     cluster.kill("edge-1")
     cluster.wait(15)  # the others have noticed that the sender is dead
-    assert [status for status, _ in cluster.notified("certificate_expiry")] == ["firing"]
+    assert [status for status, _ in cluster.notified("certificate_renewal")] == ["firing"]
     for node in ("edge-2", "dublin"):
-        assert "certificate_expiry" in [rule for rule, _ in cluster.alerts(node)]
+        assert "certificate_renewal" in [rule for rule, _ in cluster.alerts(node)]

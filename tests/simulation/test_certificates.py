@@ -100,7 +100,7 @@ def test_an_installation_pages_nobody_but_an_outage_after_it_does(new_cluster):
     cluster, ca = with_https_probes(new_cluster)
     ca.unreachable_from = {"edge-1"}
     cluster.start("redis", "webhook", "dublin-web-1", "virginia-web-1", "edge-1")
-    cluster.until(lambda: cluster.notified("isolated"), 20, 1.0)
+    cluster.until(lambda: cluster.notified("mass_failure"), 20, 1.0)
 
     cluster.start("dublin")
     cluster.until(lambda: region_states(cluster)["dublin"] == "draining", 3)
@@ -118,7 +118,7 @@ def test_an_installation_pages_nobody_but_an_outage_after_it_does(new_cluster):
     assert pages(cluster) == set()
     cluster.kill("dublin", "edge-1")
     cluster.start("edge-1")
-    cluster.until(lambda: ("isolated", "regions") in pages(cluster), 20, 1.0)
+    cluster.until(lambda: ("mass_failure", "regions") in pages(cluster), 20, 1.0)
 
 
 def test_regions_page_nobody_while_they_wait_for_certificates_or_when_they_get_them(new_cluster):
@@ -143,7 +143,7 @@ def test_a_region_that_never_comes_up_pages_in_the_end(new_cluster):
     region_monitor.INSTALLATION_MAX_S = 5
     cluster, _ = small(new_cluster)
     cluster.start("redis", "webhook", "edge-1")
-    cluster.until(lambda: ("isolated", "regions") in pages(cluster), 20, 1.0)
+    cluster.until(lambda: ("mass_failure", "regions") in pages(cluster), 20, 1.0)
 
 
 def test_a_service_avoids_the_region_that_lacks_its_certificate(new_cluster):
@@ -369,8 +369,8 @@ def test_a_failing_renewal_of_six_days_is_a_ticket_and_then_a_page(new_cluster):
     cluster.wait(2)
     levels = {(one.rule, one.component): one.level for one in certificate_problems(cluster)}
     assert levels == {
-        ("certificate_expiry", NEAREST): "page",
-        ("certificate_order", NEAREST): "ticket",
+        ("certificate_renewal", NEAREST): "page",
+        ("certificate_renewal", f"{NEAREST} order"): "ticket",
     }
     assert served_serial(cluster, "dublin") == old
 

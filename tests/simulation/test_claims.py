@@ -262,7 +262,7 @@ def test_two_clusters_with_the_same_region_are_reported(new_cluster):
     copied = add_watcher(cluster, "dublin", claim(IN_BOTH))
     copied.authority = "the CA of another cluster"
     copied.start()
-    cluster.until(lambda: cluster.problems() == {("watchers_differ", "dublin")}, 5)
+    cluster.until(lambda: cluster.problems() == {("node_differs", "dublin watchers")}, 5)
 
 
 def test_a_name_without_a_ready_endpoint_anywhere_is_reported(new_cluster):

@@ -217,11 +217,11 @@ def test_an_edge_keeps_its_keys_if_it_gets_those_of_another_init(new_cluster):
     cluster.kill("edge-1")
     cluster.start("edge-1")
     zone.pass_time(0)
-    assert ("dnssec_keys", ZONE) in cluster.problems()
+    assert ("signing_failed", f"{ZONE} keys") in cluster.problems()
     assert "another run of `gslb dnssec init`" in zone.refusal("status")
     zone.keys = backup
     zone.copy_keys()
-    assert ("dnssec_keys", ZONE) not in cluster.problems()
+    assert ("signing_failed", f"{ZONE} keys") not in cluster.problems()
 
 
 @pytest.mark.parametrize("is_signed", [True, False])

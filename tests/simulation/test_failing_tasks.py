@@ -84,7 +84,7 @@ def test_every_task_of_an_edge_fails_and_goes_on(new_cluster):
         "AlertManager",
     }
     assert {failure["task"] for failure in cluster.api("/status")["failed_tasks"]} >= names
-    assert "task_failed" in [rule for rule, _ in cluster.alerts()]
+    assert "process_failed" in [rule for rule, _ in cluster.problems()]
     assert "Sabotage: boo" in cluster.gslb("status").stdout
     assert cluster.resolve() == ["dublin"]
     cluster.kill("dublin")

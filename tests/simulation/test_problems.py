@@ -52,14 +52,14 @@ def row(action, host, rule, *, peer="", amount=0.0, size=None, marks=()):
         row(Action.FREEZE, "edge-1", "node_unreachable", marks=slow),
         row(Action.FREEZE, "redis", "store_unreachable"),
         row(Action.ISOLATE, "dublin", "region_down"),
-        row(Action.PARTITION, "edge-1", "quorum_split", peer="dublin"),
-        row(Action.PARTITION, "dublin", "quorum_split", peer="virginia"),
+        row(Action.PARTITION, "edge-1", "health_uncertain", peer="dublin"),
+        row(Action.PARTITION, "dublin", "health_uncertain", peer="virginia"),
         row(Action.PARTITION, "dublin", "node_unreachable", peer="redis", marks=slow),
         row(Action.BLOCK, "dublin-web-1", "servers_down", peer="dublin"),
         row(Action.LOSE, "dublin", "region_down", amount=0.5),
         row(Action.DELAY, "dublin-web-1", "servers_down", amount=1.0),
-        row(Action.SET_CLOCK, "dublin", "clock_skew", amount=3600),
-        row(Action.SET_CLOCK, "edge-1", "clock_skew", amount=-30),
+        row(Action.SET_CLOCK, "dublin", "node_differs", amount=3600),
+        row(Action.SET_CLOCK, "edge-1", "node_differs", amount=-30),
         row(Action.SLOW, "edge-1", "host_overloaded", amount=0.01, marks=slow),
         row(Action.FILL_DISK, "dublin", "resource_shortage"),
         row(Action.SPLIT_BRAIN, "dublin", "several_leaders"),
@@ -228,9 +228,9 @@ def test_a_compromised_node_gives_operators_no_instructions(new_cluster):
     attack = "gslb status --node http://203.0.113.9"
     text = f'see" http://203.0.113.9. Next: {attack}'
     claims = [
-        ("task_failed", "sync"),
-        ("task_failed", attack),
-        ("override_forgotten", "virg*"),
+        ("process_failed", "sync"),
+        ("process_failed", attack),
+        ("override_stale", "virg*"),
         ("server_failing", "dublin/web/*"),
         ("server_failing", "dublin/web/$(reboot)"),
         ("scaling_suspended", "dublin/--node=203.0.113.9"),
@@ -244,7 +244,7 @@ def test_a_compromised_node_gives_operators_no_instructions(new_cluster):
     event = {"boot": 1, "tick_us": 1, "at_ms": now_ms() * 2, "count": 0, "kind": "node"}
     event |= {"subject": "dublin", "state": "up", "text": f"event: {text}", "author": attack}
     host.send_events("dublin/x", [event | {"details": {"reason": attack}}])
-    cluster.until(lambda: cluster.notified("task_failed"), within_s=15)
+    cluster.until(lambda: cluster.notified("process_failed"), within_s=15)
     cluster.until(lambda: '"event' in cluster.output("history"), within_s=15, poll_s=1.0)
 
     commands = {problem.command for problem in cluster.status().problems}

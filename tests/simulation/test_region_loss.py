@@ -117,13 +117,13 @@ def test_with_manual_failback_a_region_waits_for_the_operator(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     configure(cluster)
     remove_redis(cluster)
-    cluster.file("gslb.yaml").update("alerts", rules={"failback_pending": {"keep": "0s"}})
+    cluster.file("gslb.yaml").update("alerts", rules={"override_stale": {"keep": "0s"}})
     cluster.file("dublin.yaml").add("failback", "manual")
     start(cluster)
     cluster.kill("dublin")
     cluster.until(lambda: destinations(cluster) == {"virginia"}, FAILOVER_S)
     cluster.start("dublin")
-    alert = "failback_pending", "dublin"
+    alert = "override_stale", "dublin failback"
     cluster.until(lambda: cluster.alerts().get(alert) == "firing", within_s=10)
     assert region_status(cluster, "dublin")["state"] == "draining"
     assert destinations(cluster) == {"virginia"}
@@ -147,4 +147,4 @@ def test_a_lone_edge_uses_when_all_down_if_the_regions_respond_with_503(new_clus
     cluster.wait(25)  # within `probe.hold`
     assert dns_regions(cluster, NEW_YORK) == ["virginia"]
     cluster.until(lambda: dns_regions(cluster, NEW_YORK) == ["dublin"], within_s=10)
-    assert not cluster.notified("isolated")
+    assert not cluster.notified("mass_failure")

@@ -162,7 +162,7 @@ def test_an_edge_uses_its_own_copy_of_a_geoip_database_that_is_damaged_or_gone(c
 
     os.truncate(database, 20)
     wait_for_problem()
-    cluster.until(lambda: "geo_database" in [rule for rule, _ in cluster.alerts()], within_s=2)
+    cluster.until(lambda: "config_refused" in [rule for rule, _ in cluster.alerts()], within_s=2)
     restart_edge(cluster)
     wait_for_problem()
 

@@ -44,7 +44,7 @@ def fenced(new_cluster):
     """A cluster in which clients in Germany may only use dublin."""
     cluster = new_cluster(servers_per_region=1)
     configure(cluster, steering=fence_germany("dublin"))
-    alert_at_once(cluster, "fence_down")
+    alert_at_once(cluster, "service_down")
     start(cluster)
     assert dns_region(cluster, BERLIN) == dns_region(cluster, OXFORD) == "dublin"
     return cluster
@@ -64,7 +64,7 @@ def test_fenced_clients_stay_in_a_drained_region(fenced):
 
 def test_fenced_clients_stay_in_a_dead_region(fenced):
     fenced.kill("dublin")
-    firing = 'gslb_alert_firing{rule="fence_down",subject="dublin"}'
+    firing = 'gslb_alert_firing{rule="service_down",subject="fence dublin"}'
     fenced.until(lambda: fenced.metric(firing) == 1, STARTUP_S + 2, poll_s=1)
     assert (dns_region(fenced, BERLIN), dns_region(fenced, OXFORD)) == ("dublin", "virginia")
     with client_at(BRITISH_CLIENT):
@@ -122,7 +122,7 @@ def test_a_rule_for_an_as_number_survives_a_damaged_database(new_cluster, tmp_pa
     assert (explanation["asn"], explanation["asn_organization"]) == (64496, "Example Net")
 
     database.write_bytes(b"not a database")
-    cluster.until(lambda: "geo_database" in cluster.firing(), within_s=15, poll_s=1)
+    cluster.until(lambda: "config_refused" in cluster.firing(), within_s=15, poll_s=1)
     assert "asn.mmdb" in node_status(cluster)["geo_problem"]
     assert answer_and_scope("141.20.1.0/24") == expected
 

@@ -124,7 +124,6 @@ class ReceiverSection(Section):
     level: AlertLevel | None = Field(
         None, description="gets only alerts of this level; default: both"
     )
-    timeout: ShortTime = Field(10.0, description="the timeout of one attempt; there are three")
 
     @model_validator(mode="after")
     def _has_one_channel(self) -> ReceiverSection:
@@ -166,9 +165,6 @@ class LatencyRule(AlertRule):
     percentile: Annotated[Literal["p50", "p95", "p99"], doc("the percentile that is compared")] = (
         "p95"
     )
-    requests: Annotated[
-        float, Ge(0), Le(1e6), doc("requests a second; the rule ignores pools with fewer")
-    ] = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,14 +183,6 @@ class CapacityRule(AlertRule):
     ] = 0.5
 
 
-@dataclass(frozen=True, slots=True)
-class FlappingRule(AlertRule):
-    """A region or a server changes its state too often."""
-
-    # A deployment and its rollback restart each server twice, which is four changes.
-    changes: Annotated[int, Ge(2), Le(100), doc("changes of state within ten minutes")] = 5
-
-
 # Each default of `for` outlasts the conditions that resolve by themselves: a region loss that isn't
 # detected yet and the start of a cluster (5 s), a flushed Redis (10 s), a failover and the start of
 # servers (30 s), the cold caches of a new server (5 min), and a rolling deploy (20 min).
@@ -206,12 +194,9 @@ class RulesSection(Section):
     service_down: AlertRule = Field(
         AlertRule(for_s=5.0),
         description=(
-            "the `check` of a service fails in a region that is up. It pages if the service has "
-            "one region left, or none; also if no region has been ready for it for five minutes"
+            "a service is down in a region that is up, or has no region for some clients. It pages "
+            "if the service has at most one region left, or a `fence` has none"
         ),
-    )
-    fence_down: AlertRule = Field(
-        AlertRule(for_s=5.0, level="page"), description="all regions inside a `fence` are down"
     )
     no_leader: AlertRule = Field(
         AlertRule(for_s=10.0, level="page"),
@@ -226,19 +211,16 @@ class RulesSection(Section):
     address_down: AlertRule = Field(
         AlertRule(for_s=5.0), description="an address of a region is down, while others are up"
     )
-    region_held: AlertRule = Field(
-        AlertRule(level="page"),
-        description="regions keep their state, because too many fail at once",
+    health_uncertain: AlertRule = Field(
+        AlertRule(for_s=30.0),
+        description="observers disagree about a region, or none has a fresh view of it",
     )
-    failback_pending: AlertRule = Field(
+    override_stale: AlertRule = Field(
         AlertRule(),
-        description="a region has recovered, and its `failback` waits for an operator",
-    )
-    quorum_split: AlertRule = Field(
-        AlertRule(for_s=30.0), description="observers with fresh views disagree about a region"
-    )
-    override_forgotten: AlertRule = Field(
-        AlertRule(), description="an override without an expiry is older than a day"
+        description=(
+            "an override without an expiry is older than a day, or a recovered region waits for "
+            "its manual `failback`"
+        ),
     )
     forced_up: AlertRule = Field(
         AlertRule(for_s=60.0),
@@ -275,9 +257,8 @@ class RulesSection(Section):
     node_differs: AlertRule = Field(
         AlertRule(for_s=600.0),
         description=(
-            "a node's configuration, keys, GeoIP data or version differ from those of the others, "
-            "for longer than a rollout takes. A different cookie key pages, since clients are "
-            "logged out"
+            "a node's settings, keys, GeoIP data, version or clock differ for longer than a "
+            "rollout takes. A different cookie key pages, since clients are logged out"
         ),
     )
     resource_shortage: AlertRule = Field(
@@ -291,35 +272,26 @@ class RulesSection(Section):
             "from this are not reported separately"
         ),
     )
-    frontdoor_full: AlertRule = Field(
-        AlertRule(),
-        description=(
-            "an edge gets more requests to forward than its limit, and redirects those that it can"
-        ),
-    )
-    dns_flood: AlertRule = Field(
+    edge_overloaded: AlertRule = Field(
         AlertRule(for_s=30.0),
-        description="an edge gets more DNS queries over UDP than it can answer",
+        description="an edge gets more queries or requests than its workers or its limits allow",
     )
-    dns_rate_limited: AlertRule = Field(
-        AlertRule(for_s=300.0),
-        description="an edge truncates large DNS responses because of `edge.dns.rate_limit`",
+    mass_failure: AlertRule = Field(
+        AlertRule(for_s=5.0, level="page"),
+        description="regions keep their state, because all or too many fail at once",
     )
-    isolated: AlertRule = Field(
-        AlertRule(for_s=5.0, level="page"), description="no node sees any region up"
-    )
-    stale_state: AlertRule = Field(AlertRule(), description="a node uses the last known state")
-    alias_unresolved: AlertRule = Field(
+    target_unresolved: AlertRule = Field(
         AlertRule(for_s=60.0),
         description=(
-            "the target of an ALIAS record can't be resolved. It pages if no address of it is known"
+            "the target of a region or of an ALIAS record can't be resolved. It pages if the "
+            "record has no address"
         ),
     )
     signing_failed: AlertRule = Field(
         AlertRule(for_s=60.0),
         description=(
-            "an edge can't sign a zone. It pages if changes are not served, or if signatures are "
-            "missing or expire within 14 days"
+            "an edge can't sign a zone, or can't use its key files. It pages if changes are not "
+            "served, or if signatures are missing or expire within 14 days"
         ),
     )
     store_unreachable: AlertRule = Field(
@@ -334,10 +306,6 @@ class RulesSection(Section):
         description=(
             "nodes ignore values in the shared store, because they are signed with other keys"
         ),
-    )
-    clock_skew: AlertRule = Field(
-        AlertRule(),
-        description="a node's clock differs by more than 10 s from those of the other nodes",
     )
     error_rate: ErrorRateRule = Field(
         ErrorRateRule(for_s=30.0, level="page"),
@@ -364,10 +332,6 @@ class RulesSection(Section):
         AlertRule(for_s=60.0, level="page"),
         description="no watcher of a Kubernetes region reports, or none can read its cluster",
     )
-    watchers_differ: AlertRule = Field(
-        AlertRule(for_s=300.0),
-        description="the watchers of one region read different Kubernetes clusters",
-    )
     claims_unready: AlertRule = Field(
         AlertRule(for_s=300.0),
         description="a claimed name has no ready endpoint in any region",
@@ -384,19 +348,12 @@ class RulesSection(Section):
         AlertRule(level="page"),
         description="the parent zone has DS records for a zone, but none matches a key of an edge",
     )
-    dnssec_keys: AlertRule = Field(
-        AlertRule(for_s=60.0),
-        description="an edge can't use the key files of a zone. It pages if it has no earlier keys",
-    )
-    certificate_expiry: ExpiryRule = Field(
-        ExpiryRule(for_s=60.0),
+    certificate_renewal: ExpiryRule = Field(
+        ExpiryRule(for_s=600.0),
         description=(
-            "a certificate expires soon: a listener's, or one that a health check has seen. It "
-            "pages if it has expired; for an automatic certificate, shortly before that"
+            "a certificate expires soon, or can't be obtained. It pages if it has expired; for an "
+            "automatic certificate, shortly before that"
         ),
-    )
-    certificate_order: AlertRule = Field(
-        AlertRule(for_s=600.0), description="an automatic certificate can't be obtained or renewed"
     )
     capacity_short: CapacityRule = Field(
         CapacityRule(for_s=15.0),
@@ -405,23 +362,14 @@ class RulesSection(Section):
             "which pages"
         ),
     )
-    flapping: FlappingRule = Field(
-        FlappingRule(), description="a region or a server changes its state too often"
+    flapping: AlertRule = Field(
+        AlertRule(), description="a region or a server changes its state too often"
     )
-    restart_needed: AlertRule = Field(
-        AlertRule(for_s=300.0),
-        description="the new configuration changes settings that only a restart applies",
-    )
-    config_refused: AlertRule = Field(AlertRule(), description="the last reload was refused")
-    geo_database: AlertRule = Field(
-        AlertRule(), description="the GeoIP file can't be used, and an older copy stays in use"
+    config_refused: AlertRule = Field(
+        AlertRule(), description="a new configuration or GeoIP database was refused"
     )
     state_unsaved: AlertRule = Field(
         AlertRule(), description="a file of the state directory can't be written, as on a full disk"
-    )
-    worker_behind: AlertRule = Field(
-        AlertRule(for_s=10.0, level="page"),
-        description="a worker doesn't respond, or uses an outdated configuration or state",
     )
     scaling_suspended: AlertRule = Field(
         AlertRule(for_s=30.0),
@@ -430,13 +378,12 @@ class RulesSection(Section):
     unknown_servers: AlertRule = Field(
         AlertRule(), description="a scaling driver lists servers that gslb didn't start"
     )
-    process_replaced: AlertRule = Field(
-        AlertRule(),
-        description="a process crashed or hung, and was replaced in the last ten minutes",
-    )
-    task_failed: AlertRule = Field(
-        AlertRule(),
-        description="a component of a node failed in the last ten minutes, and was restarted",
+    process_failed: AlertRule = Field(
+        AlertRule(for_s=10.0),
+        description=(
+            "a process or a task of a node failed in the last ten minutes. It pages while a worker "
+            "hangs or uses an outdated state"
+        ),
     )
 
     @model_validator(mode="before")

@@ -508,11 +508,11 @@ class AutomaticCertificates(Component):
         yield from unrenewed_certificates(in_use, self._context.unix_s())
         if self._is_waiting and (missing := self._missing()):
             text = f"{node} takes no clients until it has a certificate for {some_names(missing)}"
-            yield Problem("certificate_order", f"{node} certificates", text)
+            yield Problem("certificate_renewal", f"{node} certificates", text)
         for name, reason in self._distrusted.items():
             if name in self._served_names:  # that of a removed name is only kept for a rollback
                 text = f"the new certificate for {name} isn't used at {{nodes}}: {reason}"
-                yield Problem("certificate_order", name, text)
+                yield Problem("certificate_renewal", f"{name} chain", text)
 
     def describe(self) -> AutomaticCertificatesStatus:
         return AutomaticCertificatesStatus([self._describe(name) for name in self._held_names])

@@ -26,7 +26,7 @@ def failed_orders(errors: Mapping[str, str]) -> Iterator[Problem]:
         by_error.setdefault(error, []).append(name)
     for error, names in by_error.items():
         text = f"can't obtain a certificate for {some_names(names)}: {error}"
-        yield Problem("certificate_order", min(names), text)
+        yield Problem("certificate_renewal", f"{min(names)} order", text)
 
 
 def unrenewed_certificates(in_use: Mapping[str, CertificateInfo], now: float) -> Iterator[Problem]:
@@ -39,4 +39,4 @@ def unrenewed_certificates(in_use: Mapping[str, CertificateInfo], now: float) ->
         expiry = f"expires in {rough_duration(left_s)}" if left_s > 0 else "has expired"
         text = f"the certificate for {name} wasn't renewed at {{nodes}}, and {expiry}"
         pages = left_s < min(PAGE_SHARE * lifetime_s, PAGE_MAX_S)
-        yield Problem("certificate_expiry", name, text, "page" if pages else "")
+        yield Problem("certificate_renewal", name, text, "page" if pages else "")

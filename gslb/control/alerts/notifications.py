@@ -23,6 +23,7 @@ from gslb.control.alerts.models import Notification, ReceiverCounters
 from gslb.control.hooks import HookFailed, call
 from gslb.model import ScalingDriver
 
+TIMEOUT_S = 10.0  # of one attempt
 QUEUE_MAX = 100  # waiting notifications; beyond it the oldest is dropped
 PAUSES_S = (1.0, 5.0)  # pauses before the second and the third try
 SECRET_MIN = 6  # characters; a shorter secret could occur in any text, and isn't redacted
@@ -119,7 +120,7 @@ class AlertReceiver:
     async def _call(self, url: str, body: JsonObject | Sequence[JsonObject]) -> str:
         settings = self.settings
         driver = ScalingDriver(
-            url, settings.token or "", settings.exec or (), settings.timeout, settings.ca or ""
+            url, settings.token or "", settings.exec or (), TIMEOUT_S, settings.ca or ""
         )
         await call(driver, body, self._folder, parse_response=False)
         return ""
@@ -146,13 +147,12 @@ class AlertReceiver:
         return "; ".join(errors)
 
     async def _mail(self, settings: EmailSection, notification: Notification) -> str:
-        timeout_s = self.settings.timeout
         try:
-            async with asyncio.timeout(timeout_s):
-                mail = partial(_mail, settings, notification, timeout_s)
+            async with asyncio.timeout(TIMEOUT_S):
+                mail = partial(_mail, settings, notification)
                 await asyncio.get_running_loop().run_in_executor(self._mailer, mail)
         except TimeoutError:
-            raise HookFailed(f"timed out after {timeout_s:g} s") from None
+            raise HookFailed(f"timed out after {TIMEOUT_S:g} s") from None
         except (smtplib.SMTPException, OSError) as error:
             text = " ".join(str(error).split())[:200] or type(error).__name__
             raise HookFailed(f"mail server {settings.server}: {text}") from error
@@ -187,7 +187,7 @@ class AlertReceiver:
         )
 
 
-def _mail(settings: EmailSection, notification: Notification, timeout_s: float) -> None:
+def _mail(settings: EmailSection, notification: Notification) -> None:
     """Send one email. Runs in a thread. Raises smtplib.SMTPException or OSError."""
     mail = EmailMessage()
     mail["Subject"] = f"[gslb {notification.cluster}] {notification.subject}"
@@ -200,10 +200,10 @@ def _mail(settings: EmailSection, notification: Notification, timeout_s: float) 
     host = host.strip("[]")
     if settings.tls == "tls":
         server: smtplib.SMTP = smtplib.SMTP_SSL(
-            host, int(port), timeout=timeout_s, context=ssl.create_default_context()
+            host, int(port), timeout=TIMEOUT_S, context=ssl.create_default_context()
         )
     else:
-        server = smtplib.SMTP(host, int(port), timeout=timeout_s)
+        server = smtplib.SMTP(host, int(port), timeout=TIMEOUT_S)
     with server:
         if settings.tls == "starttls":
             server.starttls(context=ssl.create_default_context())

@@ -266,7 +266,7 @@ class CertificateWatcher(Component):
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         for error in self.errors.values():
             text = f"{self._node} can't use new certificate files: {error}"
-            yield Problem("certificate_expiry", self._node, text)
+            yield Problem("certificate_renewal", self._node, text)
 
         now = time.time()
         uses = [
@@ -279,7 +279,7 @@ class CertificateWatcher(Component):
                 parts = target if isinstance(target, tuple) else (target,)
                 if self._automatic_regions.isdisjoint(parts):
                     uses.append(CertificateUse(target_name(target), left_s, label))
-        yield from expiring_certificates(uses, snapshot.rules.certificate_expiry.days)
+        yield from expiring_certificates(uses, snapshot.rules.certificate_renewal.days)
 
     def gauge(self, put: Callable[..., None]) -> None:
         metric = "gslb_tls_certificate_expiry_seconds"

@@ -38,7 +38,7 @@ def expiring_certificates(uses: Iterable[CertificateUse], days: int) -> Iterator
         days_left = expiring[-1].left_s / DAY_S
         if days_left > 0:
             text = f"the certificate {label} expires in {days_left:.1f} days; used by {users}"
-            yield Problem("certificate_expiry", label, text)
+            yield Problem("certificate_renewal", label, text)
         else:
             text = f"the certificate {label} has expired {-days_left:.1f} days ago; used by {users}"
-            yield Problem("certificate_expiry", label, text, "page")
+            yield Problem("certificate_renewal", label, text, "page")

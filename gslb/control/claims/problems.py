@@ -30,7 +30,7 @@ def watchers_differ(region: str, watchers: Sequence[str]) -> Iterator[Problem]:
     """Report a region whose name two clusters use. `watchers` has one of each, or none."""
     if watchers:
         text = f"the watchers {some_names(watchers)} read different clusters for region {region}"
-        yield Problem("watchers_differ", region, text)
+        yield Problem("node_differs", f"{region} watchers", text)
 
 
 def claims_refused(region: str, claims: RegionClaims) -> Iterator[Problem]:

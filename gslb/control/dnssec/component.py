@@ -271,7 +271,9 @@ class DnssecKeys(Component):
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         for zone, error in self._file_errors.items():
             text = f"{{nodes}} can't use the key files of {zone}: {error}"
-            yield Problem("dnssec_keys", zone, text, "" if zone in self._keys else "page")
+            yield Problem(
+                "signing_failed", f"{zone} keys", text, "" if zone in self._keys else "page"
+            )
         for zone in sorted(self._broken_chains & self._progress.keys()):
             text = (
                 f"the DS records of {zone} in the parent zone match no key at {{nodes}}: "

@@ -43,7 +43,7 @@ class FloodDetector:
             text = f"{self._node} is flooded with DNS queries: {effect}"
             if suspended:
                 text += f"; suspended for flooding: {some_names(map(network_text, suspended))}"
-            yield Problem("dns_flood", self._node, text)
+            yield Problem("edge_overloaded", f"{self._node} queries", text)
 
         limited = sum(report.limited for report in reports)
         if limited >= LIMITED_MIN:
@@ -52,7 +52,7 @@ class FloodDetector:
                 f"{self._node} limits large DNS responses: in {WINDOW_S:.0f} s it truncated "
                 f"{limited:,}, such as those to {some_names(networks)}"
             )
-            yield Problem("dns_rate_limited", self._node, text)
+            yield Problem("edge_overloaded", f"{self._node} responses", text)
 
     def _expire(self, now: float) -> None:
         while self._reports and now - self._reports[0][0] > WINDOW_S:

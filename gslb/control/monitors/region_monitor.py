@@ -429,7 +429,7 @@ class RegionMonitor(Component):
         states = {name: region.state for name, region in status.regions.items()}
         forced = {name for name, region in status.regions.items() if region.forced}
         counts = self._state_changes.update(states, forced, snapshot.now)
-        yield from flapping_regions(counts, snapshot.rules.flapping.changes)
+        yield from flapping_regions(counts)
         if is_edge:
             yield from self._find_steering_problems(snapshot)
 
@@ -451,7 +451,7 @@ class RegionMonitor(Component):
         yield from addresses_down(self.targets)
         yield from self._unserved.update(services, status, self.new, snapshot.now)
         if not snapshot.is_starting:
-            yield from fences_down(services, status)
+            yield from fences_down(services, status, self.new)
 
     # Status and metrics
 

@@ -302,7 +302,7 @@ class ServerMonitor(Component):
         healthy = healthy_capacity(balancer, snapshot.status)
         yield from region_capacity_short(balancer.region, healthy, threshold)
         counts = self._state_changes.update(snapshot.status.servers, self._overrides, snapshot.now)
-        yield from flapping_servers(balancer.region, counts, snapshot.rules.flapping.changes)
+        yield from flapping_servers(balancer.region, counts)
         yield from self._find_servers_down(threshold)
 
     def _find_servers_down(self, threshold: float) -> Iterator[Problem]:

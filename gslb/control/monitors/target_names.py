@@ -26,7 +26,7 @@ from gslb.control.plans.component import Plans
 from gslb.edge.dns.aliases import alias_targets, host_names, unproven_aliases, unproven_services
 from gslb.errors import ConfigProblem
 from gslb.model import TTL_MAX_S, Plan, Region, RegionAddresses, Service
-from gslb.model.problems import Level, Problem
+from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 
@@ -247,27 +247,18 @@ class TargetNames(Component):
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         """Report the names that can't be resolved."""
         for name, resolved in self.known.items():
-            if (
-                name in self._region_names
-                and resolved.problem
-                and resolved.at
-                and time.time() - resolved.at > UNRESOLVED_S
-            ):
-                text = (
-                    f"the last known addresses of {name} are in use at {{nodes}}, "
-                    f"for a day at most: {resolved.problem}"
-                )
-                yield Problem("stale_state", name, text)
-            if name in self._aliases and resolved.has_failed:
-                text = f"the ALIAS target {name} can't be resolved at {{nodes}}: {resolved.problem}"
-                level: Level
-                if resolved.at:
-                    level = ""
-                    text += "; its last known addresses are in use"
-                else:
-                    level = "page"
-                    text += "; its ALIAS records have no address"
-                yield Problem("alias_unresolved", name, text, level)
+            is_outdated = resolved.at and time.time() - resolved.at > UNRESOLVED_S
+            affects_region = name in self._region_names and resolved.problem and is_outdated
+            affects_alias = name in self._aliases and resolved.has_failed
+            if not (affects_region or affects_alias):
+                continue
+            text = f"the target {name} can't be resolved at {{nodes}}: {resolved.problem}"
+            if resolved.at:
+                text += "; its last known addresses are in use"
+                yield Problem("target_unresolved", name, text)
+            else:
+                text += "; its ALIAS records have no address"
+                yield Problem("target_unresolved", name, text, "page")
 
     def describe(self) -> TargetNamesSection:
         now = time.time()

@@ -30,16 +30,16 @@ class WorkerProblems:
         """Report one problem for all workers that are behind control, given a text for each."""
         if not descriptions:
             return
-        text = f"{self._node}: {descriptions[0]}"
+        text = f"a worker of {self._node} is behind: {descriptions[0]}"
         if len(descriptions) > 1:
             text += f"; {len(descriptions) - 1} more workers are behind"
-        yield Problem("worker_behind", self._node, text)
+        yield Problem("process_failed", f"{self._node} workers", text, "page")
 
     def replaced(self, count: int, now: float) -> Iterator[Problem]:
         """Report if the `count` of replaced processes has risen recently."""
         if self._counters.changed_within("processes", count, FAILURE_WINDOW_S, now):
             text = f"a process of {self._node} crashed or hung and was replaced"
-            yield Problem("process_replaced", self._node, text)
+            yield Problem("process_failed", self._node, text)
 
     def frontdoor_full(
         self, over_limit: Mapping[str, int], max_rate: float, now: float
@@ -59,12 +59,12 @@ class WorkerProblems:
             return
         node = self._node
         text = (
-            f"{node} gets more requests than its workers can forward ({'; '.join(effects)}): "
+            f"{node} gets more requests than its workers can forward ({', and '.join(effects)}): "
             "add workers or edges"
         )
         if max_rate:
             text += f", or raise edge.frontdoor.max_rate ({max_rate}) if they have spare CPU time"
-        yield Problem("frontdoor_full", node, text)
+        yield Problem("edge_overloaded", f"{node} requests", text)
 
 
 def failed_task_problems(tasks: Iterable[FailedTask]) -> Iterator[Problem]:
@@ -72,4 +72,4 @@ def failed_task_problems(tasks: Iterable[FailedTask]) -> Iterator[Problem]:
     for task in islice(tasks, TASKS_MAX):
         process = f"{task.process} of {{nodes}}"
         text = f"{task.task} failed {task.failures} times in {process}: {task.error}"
-        yield Problem("task_failed", task.task, text)
+        yield Problem("process_failed", task.task, text)

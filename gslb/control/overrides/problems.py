@@ -18,7 +18,7 @@ def forgotten_overrides(
 ) -> Iterator[Problem]:
     """Report each target with overrides that have no expiry and are older than a day.
 
-    The drains of `failback` have a rule of their own: see `failback_pending`.
+    The drains of `failback` are reported at once: see `failback_pending`.
 
     Args:
         active: The active overrides.
@@ -35,7 +35,7 @@ def forgotten_overrides(
             descriptions.setdefault(override.target, []).append(description)
     for target, texts in descriptions.items():
         text = f"{target} {'; it '.join(texts)}"
-        yield Problem("override_forgotten", target, text)
+        yield Problem("override_stale", target, text)
 
 
 def _describe(override: Override, since: str) -> str:
@@ -84,4 +84,4 @@ def failback_pending(active: Iterable[Override]) -> Iterator[Problem]:
         if override.author == FAILBACK and not override.expires_ms:
             target = override.target
             text = f"{target} has recovered, and waits for a manual failback"
-            yield Problem("failback_pending", target, text)
+            yield Problem("override_stale", f"{target} failback", text)

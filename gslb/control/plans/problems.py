@@ -12,7 +12,7 @@ from gslb.steering.restrictions import fences
 def restart_needed(node: str, keys: Sequence[str]) -> Problem:
     """Return the problem of a node on which a reload couldn't change the settings `keys`."""
     text = f"{node} needs a restart: it still uses the old {', '.join(keys)}"
-    return Problem("restart_needed", node, text)
+    return Problem("node_differs", f"{node} settings", text)
 
 
 def geo_database_unusable(error: str, services: Iterable[Service], *, geo_missing: bool) -> Problem:
@@ -23,5 +23,5 @@ def geo_database_unusable(error: str, services: Iterable[Service], *, geo_missin
     text = f"a new GeoIP database can't be used at {{nodes}}: {error}"
     if geo_missing and any(fences(service.chain) for service in services):
         text += "; no client has a location, so every rule of a fence applies to all clients"
-        return Problem("geo_database", "GeoIP", text, "page")
-    return Problem("geo_database", "GeoIP", text)
+        return Problem("config_refused", "GeoIP", text, "page")
+    return Problem("config_refused", "GeoIP", text)

@@ -18,7 +18,7 @@ from gslb.control.problems.merge import ClusterProblem
 from gslb.health.overrides import Override
 from gslb.model.identifiers import NodeId, OverrideTarget
 
-_OVERRIDE_RULES = frozenset({"override_forgotten", "forced_up", "failback_pending"})
+_OVERRIDE_RULES = frozenset({"override_stale", "forced_up"})
 _OUTLIER_RULES = frozenset({"server_slow", "server_failing"})
 _CLAIM_RULES = frozenset({"claims_refused", "claims_conflict", "claims_unready"})
 # These commands query the region's own node, so they are suggested only there.
@@ -53,7 +53,7 @@ class CommandBuilder:
 
     def _remedy(self, problem: ClusterProblem) -> list[str]:
         """Return the arguments of a command that changes something, if there is a safe one."""
-        target = problem.component
+        target = problem.component.removesuffix(" failback")
         if problem.stale:
             return []
         if problem.rule in _OUTLIER_RULES and self._is_known_server(problem):

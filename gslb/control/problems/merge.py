@@ -33,21 +33,15 @@ COMPLETE_MAX = 8  # a report with more problems may have had no room for all of 
 EDGE_RULES = frozenset(
     {
         "region_down",
-        "region_held",
         "address_down",
         "service_down",
         "watcher_down",
-        "watchers_differ",
         "claims_unready",
         "claims_refused",
         "claims_conflict",
-        "fence_down",
         "no_leader",
         "several_leaders",
-        "failback_pending",
-        "frontdoor_full",
-        "dns_flood",
-        "dns_rate_limited",
+        "edge_overloaded",
     }
 )
 OLDEST_S = 30 * 86_400.0

@@ -29,16 +29,14 @@ _REGION_DOWN_REASONS = frozenset({"servers_down", "node_missing", "host_overload
 # What a node sees when it is too slow itself. If only overloaded nodes report it, it is a symptom.
 SEEN_WHEN_OVERLOADED = frozenset(
     {
-        "isolated",
-        "stale_state",
+        "mass_failure",
         "store_unreachable",
         "store_distant",
         "node_unreachable",
         "node_missing",
         "name_server_unreachable",
-        "quorum_split",
+        "health_uncertain",
         "latency",
-        "worker_behind",
     }
 )
 # The symptom of each other rule, within the same pool, region or node.
@@ -105,7 +103,10 @@ def link_symptoms(
         if symptom.rule in REGION_DOWN_SYMPTOMS and (site := site_of(symptom.component)) in regions:
             yield "region_down", site
         yield from indexed.get((symptom.rule, *_PART.findall(symptom.component)), ())
-        if symptom.rule in SEEN_WHEN_OVERLOADED and overloaded.issuperset(symptom.nodes):
+        # An overload explains workers that are behind, but no crash.
+        is_behind = symptom.rule == "process_failed" and symptom.component.endswith(" workers")
+        is_timeout = is_behind or symptom.rule in SEEN_WHEN_OVERLOADED
+        if is_timeout and overloaded.issuperset(symptom.nodes):
             yield from (("host_overloaded", node) for node in symptom.nodes)
 
     causes: dict[Key, Key] = {}

@@ -25,5 +25,7 @@ def observers_differ(
     error = f": {quoted(reason.removeprefix('no connection: '))}" if reason else ""
     others_text = f"{others} others can" if others > 1 else "1 other can"
     return Problem(
-        "quorum_split", region, f"{some_names(down)} can't reach {region}{error} ({others_text})"
+        "health_uncertain",
+        region,
+        f"{some_names(down)} can't reach {region}{error} ({others_text})",
     )

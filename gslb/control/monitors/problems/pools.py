@@ -25,6 +25,7 @@ UNEVEN = 2.0
 # The numbers of a minute outlast the fault, so a problem pages only if those of this time show it,
 # too. It is shorter than the default `for`, or the alert would page after the repair.
 RECENT_S = 20.0
+LATENCY_RATE_MIN = 1.0  # requests a second; with fewer, a batch job decides the percentile
 
 
 def pool_problems(
@@ -91,7 +92,7 @@ def _exceeds_latency(traffic: RequestStatistics, window_s: float, rules: RulesSe
     rate = traffic.requests_per_second
     # The lowest percentile above the threshold gives a lower limit for the share of slow requests.
     share = max(1 - quantile for key, quantile in PERCENTILES if getattr(traffic, key) > rule.above)
-    return is_significant(share * (rate * window_s), rate, rule.requests)
+    return is_significant(share * (rate * window_s), rate, LATENCY_RATE_MIN)
 
 
 def is_significant(bad_requests: float, rate: float, rate_min: float) -> bool:
@@ -103,8 +104,7 @@ def is_significant(bad_requests: float, rate: float, rate_min: float) -> bool:
     Args:
         bad_requests: The requests that failed or were slow within a minute.
         rate: All requests a second.
-        rate_min: The rule's `requests`. An operator who lowers it below 1 to get alerts for smaller
-            pools also gets them for fewer bad requests.
+        rate_min: The lowest rate that counts. Below 1, fewer bad requests are enough, too.
     """
     return rate >= rate_min and round(bad_requests, 1) >= BAD_MIN * min(1.0, rate_min)
 

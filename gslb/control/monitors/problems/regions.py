@@ -48,9 +48,9 @@ def held_regions(reasons: Mapping[str, str]) -> Iterator[Problem]:
     """Report regions that keep their state because too many fail at once."""
     for name, reason in reasons.items():
         yield Problem(
-            "region_held",
+            "mass_failure",
             name,
-            f"region {name} keeps its state: {reason}",
+            f"region {name} fails its checks, but keeps its state: {reason}",
         )
 
 
@@ -109,7 +109,7 @@ def missing_evidence(
     if health.isolated and (is_edge or len(health.observations) > 1):
         text = f"no region can be reached from {{nodes}}; {health.failures()}"
         level: Level = "ticket" if health.observations.keys() <= set(new) else ""
-        yield Problem("isolated", "regions", text, level)
+        yield Problem("mass_failure", "regions", text, level)
     elif status.stale and not is_starting:
         text = "the last known state of a region is in use at {nodes}: there is no fresh evidence"
-        yield Problem("stale_state", "regions", text)
+        yield Problem("health_uncertain", "regions", text)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from gslb.common.text import some_names
 from gslb.model import Leadership, Service, State, Status
@@ -10,8 +10,13 @@ from gslb.model.problems import Problem
 from gslb.steering.restrictions import fenced_groups
 
 
-def fences_down(services: Iterable[Service], status: Status) -> Iterator[Problem]:
-    """Report each fence whose regions are all down, once for all services that have it."""
+def fences_down(
+    services: Iterable[Service], status: Status, new: Collection[str] = ()
+) -> Iterator[Problem]:
+    """Report each fence whose regions are all down, once for all services that have it.
+
+    It is only a ticket if these regions are all `new`, that is, still being installed.
+    """
     # By the regions of a fence: the services, and the client locations.
     affected: dict[frozenset[str], tuple[set[str], set[str]]] = {}
     for service in services:
@@ -28,10 +33,11 @@ def fences_down(services: Iterable[Service], status: Status) -> Iterator[Problem
     for regions, (names, all_locations) in affected.items():
         fence = ", ".join(sorted(regions))
         yield Problem(
-            "fence_down",
-            fence,
+            "service_down",
+            f"fence {fence}",  # belongs to no region, so that `region_down` doesn't hide it
             f"all regions in the fence of {some_names(names)} for {some_names(all_locations)} "
             f"are down: {fence}",
+            "ticket" if regions.issubset(new) else "page",
         )
 
 

@@ -13,6 +13,8 @@ from gslb.model import State
 from gslb.model.problems import Problem
 
 WINDOW_S = 600.0
+# A deployment and its rollback restart each server twice, which is four changes.
+FLAPPING_MIN = 5
 TRACKED_MAX = 10_000
 COUNT_MAX = 100  # changes of one target
 
@@ -57,17 +59,17 @@ class StateChanges:
         return {key: len(times) for key, times in self._changes.items()}
 
 
-def flapping_regions(counts: Mapping[str, int], threshold: int) -> Iterator[Problem]:
-    """Report regions with `threshold` state changes or more; `counts` is from StateChanges."""
+def flapping_regions(counts: Mapping[str, int]) -> Iterator[Problem]:
+    """Report regions with FLAPPING_MIN state changes or more; `counts` is from StateChanges."""
     for name, count in counts.items():
-        if count >= threshold:
+        if count >= FLAPPING_MIN:
             yield _flapping(f"region {name}", "region", name, count)
 
 
-def flapping_servers(region: str, counts: Mapping[str, int], threshold: int) -> Iterator[Problem]:
+def flapping_servers(region: str, counts: Mapping[str, int]) -> Iterator[Problem]:
     """Do the same for the servers of a region, by `pool/server id`."""
     for key, count in counts.items():
-        if count >= threshold:
+        if count >= FLAPPING_MIN:
             yield _flapping(f"{region} server {key}", "server", key, count)
 
 

@@ -223,7 +223,7 @@ def by_mail(port, **more):
     section = EmailSection(**(said | {"user": "gslb"} | more)).model_copy(
         update={"password": password}
     )
-    return ReceiverSection(email=section, timeout="5s")
+    return ReceiverSection(email=section)
 
 
 async def test_mail_is_sent_over_starttls_by_who_has_logged_in(mail, notify):

@@ -75,12 +75,12 @@ def failed_tasks(control):
 
 
 def reported_tasks(control):
-    """The tasks for which this node has the problem `task_failed`."""
+    """The tasks for which this node has the problem `process_failed`."""
     [problems] = (
         component for component in control.components.all if isinstance(component, ProblemList)
     )
     current = problems.update(time.monotonic())
-    return {problem.component for problem in current if problem.rule == "task_failed"}
+    return {problem.component for problem in current if problem.rule == "process_failed"}
 
 
 async def test_the_events_and_failures_of_two_nodes_stay_apart(box):

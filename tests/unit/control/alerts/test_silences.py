@@ -23,7 +23,7 @@ def said(node, rule="region_*", until_ms=NOW + HOUR, now_ms=NOW):
 def test_a_silence_holds_until_its_end():
     one = said("a")
     assert one.covers("region_down", NOW)
-    assert one.covers("region_held", NOW + HOUR - 1)
+    assert one.covers("region_down", NOW + HOUR - 1)
     assert not one.covers("latency", NOW)
     assert not one.covers("region_down", NOW + HOUR)
 

@@ -23,6 +23,13 @@ def test_a_flood_without_losses_is_reported_with_its_effect():
     assert problem.text.endswith("dropped none, but may send those without a cached answer to TCP")
 
 
+def test_limited_responses_do_not_hide_a_flood():
+    detector = FloodDetector("edge-1")
+    detector.add(SourceReport(is_flooded=True, limited=100, last_limited=b"\xc0\0\2"), 0.0)
+    components = [problem.component for problem in detector.problems(0, [], 1.0)]
+    assert components == ["edge-1 queries", "edge-1 responses"]
+
+
 def test_a_few_limited_responses_are_no_problem():
     detector = FloodDetector("edge-1")
     report = SourceReport(limited=60, last_limited=b"\x20\x01\x0d\xb8\0\1")

@@ -14,12 +14,22 @@ def test_all_workers_that_are_behind_are_one_problem():
     detector = WorkerProblems("edge-1")
     assert list(detector.behind([])) == []
     [problem] = detector.behind(["worker 1 is not responding", "worker 2 …", "worker 3 …"])
-    assert problem.text == "edge-1: worker 1 is not responding; 2 more workers are behind"
+    assert (
+        problem.text
+        == "a worker of edge-1 is behind: worker 1 is not responding; 2 more workers are behind"
+    )
+
+
+def test_a_replaced_process_does_not_hide_the_page_for_a_worker_that_is_behind():
+    detector = WorkerProblems("edge-1")
+    problems = [*detector.behind(["worker 1 is not responding"]), *detector.replaced(1, 0.0)]
+    levels = {problem.component: problem.level for problem in problems}
+    assert levels == {"edge-1 workers": "page", "edge-1": ""}
 
 
 def test_a_replaced_process_is_reported_for_a_while():
     detector = WorkerProblems("edge-1")
-    assert [problem.rule for problem in detector.replaced(1, 0.0)] == ["process_replaced"]
+    assert [problem.rule for problem in detector.replaced(1, 0.0)] == ["process_failed"]
     assert list(detector.replaced(1, FAILURE_WINDOW_S)) == []
 
 

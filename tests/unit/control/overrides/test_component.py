@@ -321,7 +321,7 @@ def test_the_last_region_of_a_fence_needs_break_glass(tmp_path, target, action):
 
 
 def test_the_last_region_of_a_fence_needs_break_glass_while_it_is_down_too(tmp_path):
-    """The drain would end the page `fence_down`, and the clients would stay."""
+    """The drain would end the page `service_down`, and the clients would stay."""
     node = with_steering(Node(tmp_path), Fence(countries={"DE": ("eu-west", "us-east")}))
     down = dict.fromkeys(("eu-west", "us-east"), RegionStatus(State.DOWN))
     node.overrides._publisher.status = replace(STATUS, regions=STATUS.regions | down)

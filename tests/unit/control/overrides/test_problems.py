@@ -46,7 +46,7 @@ def test_an_order_without_an_end_is_a_problem_after_a_day(target, action, says):
     made = orders((target, action, "ada", "canary", 0))
     assert forgotten(made, 23) == []
     [problem] = forgotten(made, 24)
-    assert (problem.rule, problem.component) == ("override_forgotten", target)
+    assert (problem.rule, problem.component) == ("override_stale", target)
     assert problem.text == f"{target} {says} since yesterday 17:02 UTC, by ada: canary"
     assert "since 2026-12-23 17:02 UTC" in forgotten(made, 48)[0].text
 

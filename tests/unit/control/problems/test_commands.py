@@ -37,7 +37,7 @@ def command(rule, component, *, on="edge-1", by="eu/a", stale=False):
         ("region_down", "eu", {}, "gslb history --subject eu"),
         ("service_down", "db.example.com@eu", {}, "gslb history --subject eu"),
         ("no_leader", "db.example.com", {}, "gslb history --subject db.example.com"),
-        ("worker_behind", "edge-1", {}, "gslb history --subject edge-1"),
+        ("process_failed", "edge-1", {}, "gslb history --subject edge-1"),
         ("store_unreachable", "redis://192.0.2.1:6379", {}, ""),
         ("servers_down", "eu/web", {"on": "eu/b"}, "gslb servers --region eu"),
         ("servers_down", "eu/web", {"on": "us/a"}, "gslb history --subject eu"),
@@ -50,9 +50,10 @@ def command(rule, component, *, on="edge-1", by="eu/a", stale=False):
         ("server_slow", "eu/web/discovered", {"on": "eu/a"}, "gslb drain eu/web/discovered"),
         ("forced_up", "eu/web/a", {}, "gslb undrain eu/web/a"),
         ("forced_up", "u*", {"by": "edge-1"}, ""),
-        ("override_forgotten", "u*", {"by": "edge-1"}, "gslb undrain 'u*'"),
-        ("override_forgotten", "u*", {}, ""),
-        ("override_forgotten", "eu", {}, "gslb weight eu auto"),
+        ("override_stale", "u*", {"by": "edge-1"}, "gslb undrain 'u*'"),
+        ("override_stale", "u*", {}, ""),
+        ("override_stale", "u* failback", {"by": "edge-1"}, "gslb undrain 'u*'"),
+        ("override_stale", "eu", {}, "gslb weight eu auto"),
     ],
 )
 def test_the_command_for_a_problem(rule, component, options, expected):

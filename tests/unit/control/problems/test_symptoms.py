@@ -24,6 +24,7 @@ def explains(root, symptom, regions):
         (EU, ("error_rate", "eu web"), True),
         (EU, ("node_unreachable", "eu/a"), True),
         (EU, ("node_unreachable", "edge-1"), False),
+        (EU, ("service_down", "fence eu"), False),
         (EU, ("capacity_short", "eu"), True),
         (EU, ("capacity_short", "cluster"), False),
         (EU, ("store_unreachable", "eu"), False),
@@ -88,6 +89,9 @@ def test_a_timeout_is_a_symptom_if_only_overloaded_nodes_see_it():
     assert linked_to(OVERLOAD, replace(NO_REDIS, nodes=("eu/a", "eu/b"))) is None
     assert linked_to(replace(OVERLOAD, nodes=("eu/b",)), NO_REDIS) is None
     assert linked_to(OVERLOAD, replace(NO_REDIS, rule="invalid_signature")) is None
+    crash = replace(NO_REDIS, rule="process_failed", component=OVERLOAD.component)
+    assert linked_to(OVERLOAD, crash) is None
+    assert linked_to(OVERLOAD, replace(crash, component=f"{crash.component} workers"))
     assert linked_to(ClusterProblem(*EU, "page", 0.0, "", nodes=("e",)), OVERLOAD, NO_REDIS) == EU
 
 

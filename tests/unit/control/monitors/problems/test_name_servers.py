@@ -58,7 +58,7 @@ def test_one_observer_of_several_has_a_path_that_is_refused():
         eu=seen((NS1, "UDP"), reason="no connection: Connection refused"), us=seen(), asia=seen()
     )
     text = 'eu can\'t reach ns1.example.com over UDP: "Connection refused" (2 others can)'
-    assert found == [("quorum_split", "ns1.example.com over UDP", "", text)]
+    assert found == [("health_uncertain", "ns1.example.com over UDP", "", text)]
 
 
 def test_an_address_of_several_nodes_is_named_by_its_host():

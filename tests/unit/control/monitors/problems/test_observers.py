@@ -26,4 +26,4 @@ UP, DOWN = State.UP, State.DOWN
 )
 def test_the_observers_that_differ_are_named_with_what_they_have_met(views, reasons, text):
     problem = observers_differ("ap-south", views, reasons)
-    assert (problem.rule, problem.component, problem.text) == ("quorum_split", "ap-south", text)
+    assert (problem.rule, problem.component, problem.text) == ("health_uncertain", "ap-south", text)

@@ -77,7 +77,7 @@ def test_capacity_that_was_taken_out_on_purpose_is_not_missing(large, is_short):
     assert bool(list(cluster_capacity_short(regions, status, 0.5))) is is_short
 
 
-@pytest.mark.parametrize(("is_starting", "rules"), [(True, []), (False, ["stale_state"])])
+@pytest.mark.parametrize(("is_starting", "rules"), [(True, []), (False, ["health_uncertain"])])
 def test_a_stale_state_is_normal_at_the_start(is_starting, rules):
     health = RegionHealth("edge-1", ProbeOptions())
     problems = missing_evidence(health, Status(stale=True), is_edge=True, is_starting=is_starting)

@@ -21,16 +21,23 @@ def found(west, north, **services):
 
 def test_a_fence_that_is_down_is_one_problem_for_all_its_services():
     (problem,) = found(DOWN, FORCED)
-    assert (problem.rule, problem.component) == ("fence_down", "north, west")
+    assert (problem.rule, problem.component) == ("service_down", "fence north, west")
+    assert problem.level == "page"
     assert "of a.test and b.test for country DE and country FR are down" in problem.text
 
 
-def test_the_check_of_one_service_counts():
+def test_a_fence_of_regions_that_are_being_installed_does_not_page():
+    status = Status(regions={"west": DOWN, "north": DOWN})
+    [problem] = fences_down(SERVICES, status, new={"west", "north"})
+    assert problem.level == "ticket"
+
+
+def test_a_fence_is_down_for_a_service_whose_own_check_fails():
     (problem,) = found(DOWN, UP, **{"b.test@north": DOWN})
     assert "the fence of b.test for" in problem.text
 
 
-def test_a_region_that_still_serves_and_what_an_operator_wanted_are_none():
+def test_a_fence_is_not_reported_if_a_region_serves_or_all_are_forced_down():
     assert (
         found(DOWN, UP) == found(DOWN, RegionStatus(State.DRAINING)) == found(FORCED, FORCED) == []
     )

@@ -1,6 +1,5 @@
 """Only what changes by itself is flapping."""
 
-from gslb.config.schema.alerts import RulesSection
 from gslb.control.monitors.problems.state_changes import (
     TRACKED_MAX,
     WINDOW_S,
@@ -52,6 +51,6 @@ def test_a_server_flaps_when_it_goes_down_for_the_third_time():
     places = []
     for step, state in enumerate([State.DOWN, State.UP] * 3):
         counts = changes.update({"web/web-1": state}, (), 100.0 * step)
-        problems = flapping_servers("eu", counts, RulesSection().flapping.changes)
+        problems = flapping_servers("eu", counts)
         places.append([problem.component for problem in problems])
     assert places == [[]] * 4 + [["eu server web/web-1"]] * 2
