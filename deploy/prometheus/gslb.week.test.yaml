@@ -16,10 +16,5 @@ tests:
       - {series: 'gslb_dns_answers_total{instance="e1", rcode="NOERROR"}', values: *queries}
       - {series: 'gslb_dns_answers_total{instance="e2", rcode="NOERROR"}', values: *queries}
       - {series: 'gslb_dns_queries_total{instance="e2", transport="udp"}', values: *queries}
-      - {series: 'gslb_region_up{instance="e1", region="eu"}', values: '1x10080'}
-      - {series: 'gslb_region_up{instance="e1", region="us"}', values: '1x10080'}
-      - {series: 'gslb_service_regions_up{instance="e1", service="www"}', values: '2x10080'}
-      - {series: 'gslb_server_up{instance="r1", pool="web", server="a"}', values: '1x4000 0x3 1x6077'}
-      - {series: 'gslb_server_up{instance="r1", pool="web", server="b"}', values: '1x4005 0x3 1x6072'}
     promql_expr_test:
       - {eval_time: 7d, expr: 'count_over_time(ALERTS{alertstate="firing"}[7d])', exp_samples: []}

@@ -765,7 +765,7 @@ _ALL = (
         "gslb_alert_firing",
         "gauge",
         "1 for a firing alert, 0 for a pending one.",
-        ("rule", "subject"),
+        ("level", "rule", "subject"),
     ),
     _control("gslb_alerts_silenced", "gauge", "Active silences."),
     _control(

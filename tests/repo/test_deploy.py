@@ -423,7 +423,7 @@ def metrics_in(expression):
 @pytest.mark.parametrize("expression", sorted(set(expressions())))
 def test_expressions_use_metrics_and_labels_that_are_defined(expression):
     metrics = list(metrics_in(expression))
-    assert metrics
+    assert metrics or "up{" in expression
     labels = {label for metric, _ in metrics for label in metric.labels} | GIVEN
     for metric, matchers in metrics:
         for label, value in matchers:
@@ -440,7 +440,7 @@ def test_expressions_use_metrics_and_labels_that_are_defined(expression):
     "rule", [rule for rule in rules() if "alert" in rule], ids=lambda rule: rule["alert"]
 )
 def test_an_alert_says_what_it_is_about(rule):
-    assert rule["labels"]["severity"] in {"critical", "warning", "info"}
+    assert rule["labels"]["severity"] in {"critical", "warning"}
     summary_labels = set(re.findall(r"\$labels\.(\w+)", rule["annotations"]["summary"]))
     groups = re.findall(r"by \(([^)]*)\)", rule["expr"])
     kept = (

@@ -71,7 +71,9 @@ def passing_regions(cluster):
 
 
 def is_firing(cluster, rule):
-    return cluster.metric(f'gslb_alert_firing{{rule="{rule}",subject="{DATABASE}"}}') == 1
+    return (
+        cluster.metric(f'gslb_alert_firing{{level="page",rule="{rule}",subject="{DATABASE}"}}') == 1
+    )
 
 
 def test_the_name_follows_the_primary_and_stays_with_the_last_one(cluster):

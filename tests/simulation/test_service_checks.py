@@ -73,7 +73,7 @@ def test_only_the_dead_service_leaves_its_region(new_cluster):
     assert explained["dublin"]["region_state"] == "up"
     assert cluster.metric(f'gslb_service_regions_up{{service="{API}"}}') == 1
     assert f"{API} would have no region left" in cluster.output("drain", "virginia", exit_code=2)
-    firing = f'gslb_alert_firing{{rule="service_down",subject="{API}@dublin"}}'
+    firing = f'gslb_alert_firing{{level="page",rule="service_down",subject="{API}@dublin"}}'
     cluster.until(lambda: cluster.metric(firing) == 1, within_s=2)
 
     dublin.statuses = {WEBSITE: 503}

@@ -64,7 +64,7 @@ def test_fenced_clients_stay_in_a_drained_region(fenced):
 
 def test_fenced_clients_stay_in_a_dead_region(fenced):
     fenced.kill("dublin")
-    firing = 'gslb_alert_firing{rule="service_down",subject="fence dublin"}'
+    firing = 'gslb_alert_firing{level="page",rule="service_down",subject="fence dublin"}'
     fenced.until(lambda: fenced.metric(firing) == 1, STARTUP_S + 2, poll_s=1)
     assert (dns_region(fenced, BERLIN), dns_region(fenced, OXFORD)) == ("dublin", "virginia")
     with client_at(BRITISH_CLIENT):

@@ -350,7 +350,13 @@ class AlertManager(Component):
 
     def gauge(self, put: Callable[..., None]) -> None:
         for alert in self._alerts.describe(time.monotonic()):
-            put("gslb_alert_firing", alert.has_fired, rule=alert.rule, subject=alert.subject)
+            put(
+                "gslb_alert_firing",
+                alert.has_fired,
+                level=alert.level,
+                rule=alert.rule,
+                subject=alert.subject,
+            )
         put("gslb_alerts_silenced", len(self._silences.active(self._context.now_ms())))
         for name, receiver in self._receivers.items():
             counts = {"sent": receiver.sent, "failed": receiver.failed, "dropped": receiver.dropped}
