@@ -116,3 +116,22 @@ def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(new_
     assert reason == "the configured Redis is used only after a restart"
     restart("edge-2")
     cluster.until(lambda: not missing_edge(), within_s=3, poll_s=1)
+
+
+def test_an_edge_with_a_wrong_cluster_key_is_not_called_stopped(new_cluster):
+    cluster = new_cluster(edge_count=2, servers_per_region=1)
+    cluster.file("cluster.key").path.write_text("a" * 32)
+    cluster.file("gslb.yaml").add("secrets", {"cluster": {"file": "cluster.key"}})
+    cluster.start()
+    cluster.wait_ready()
+    cluster.wait(2)
+
+    cluster.stop("edge-2")
+    cluster.file("cluster.key").path.write_text("b" * 32)
+    cluster.deploy("edge-2")
+    cluster.start("edge-2")
+    cluster.wait(15)
+    status = cluster.status()
+    assert [(row.node, row.state) for row in status.missing] == [("edge-2", "rejected")]
+    for edge in ("edge-1", "edge-2"):
+        assert cluster.problems(edge) == {("invalid_signature", "edge-2")}

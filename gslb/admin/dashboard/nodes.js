@@ -3,10 +3,10 @@ import { count, h, icon, latency, percent } from "/page/draw.js";
 import { get, state } from "/page/api.js";
 import { link, notice, section, table, timestamp } from "/page/components.js";
 
-const STATE_ICONS = { up: "up", unreachable: "down", stopped: "unknown", unknown: "unknown" };
+const STATE_ICONS = { up: "up", unreachable: "down", rejected: "ticket" };
 
 const nameCell = (node) => [
-  icon(STATE_ICONS[node.state]),
+  icon(STATE_ICONS[node.state] ?? "unknown"),
   node.region ? link(`#region/${node.region}`, node.name) : node.name,
 ];
 

@@ -96,7 +96,7 @@ class NodePresence(Component):
     def _find_absent(self, now: float) -> Iterable[Problem]:
         """Report the edges and regions without a running node.
 
-        Those whose last node was lost are excluded, because that is another problem.
+        Those whose last node was lost or has a wrong key are excluded: these are other problems.
         """
         config = self._plans.config
         lost = self.sync.lost
@@ -108,9 +108,12 @@ class NodePresence(Component):
             absences = [absence for site, absence in self._absences.items() if site in expected]
             return absent_nodes(absences, self._running_edges())
         self._shared_since = self._shared_since or now
+        rejected = self.sync.rejected_nodes(now)
+        for node in rejected:
+            self._left.pop(node, None)  # it has started again
         present = {
             self._site(node)
-            for node in lost.may_run(now) | {self._context.node}
+            for node in lost.may_run(now) | rejected | {self._context.node}
             if node not in self._left
         }
         stopped = {

@@ -47,6 +47,11 @@ class NodeFacts:
     def is_reporting(self) -> bool:
         return self.state is ClusterNodeState.UP
 
+    @property
+    def is_lost(self) -> bool:
+        """Whether it may still be serving, although its reports are missing."""
+        return self.state in {ClusterNodeState.UNREACHABLE, ClusterNodeState.REJECTED}
+
 
 @dataclass(frozen=True, slots=True)
 class RegionFacts:

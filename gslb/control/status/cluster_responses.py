@@ -103,12 +103,13 @@ class BusyService(RequestRate):
 class ClusterNodeState(StrEnum):
     """Whether a node reports.
 
-    An `unreachable` node has stopped reporting without a shutdown. An `unknown` edge or region is
-    configured, but there is no recent report from it.
+    An `unreachable` node has stopped reporting without a shutdown. The reports of a `rejected` node
+    have an invalid signature. Any other node without a recent report is `unknown`.
     """
 
     UP = "up"
     UNREACHABLE = "unreachable"
+    REJECTED = "rejected"
     STOPPED = "stopped"
     UNKNOWN = "unknown"
 

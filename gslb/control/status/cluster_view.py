@@ -204,7 +204,7 @@ def _missing_nodes(facts: ClusterFacts) -> list[MissingClusterNode]:
     missing = [
         MissingClusterNode(name, node.state, node.at_s)
         for name, node in sorted(facts.nodes.items())
-        if node.state is ClusterNodeState.UNREACHABLE or (node.region or name) in absent
+        if node.is_lost or (node.region or name) in absent
     ]
     return missing + [
         MissingClusterNode(name, ClusterNodeState.UNKNOWN, None)

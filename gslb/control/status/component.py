@@ -176,6 +176,7 @@ class ClusterMonitor(Component):
         nodes = {}
         health = self._regions.health
         may_run = self._sync.lost.may_run(now)
+        rejected = self._sync.rejected_nodes(now)
         for node, (received_at, report) in self._reports.items():
             age_s = now - received_at
             name = region_of_node(node)
@@ -185,9 +186,16 @@ class ClusterMonitor(Component):
                 timeout_s = REPORT_TIMEOUT_IF_DOWN_S
             else:
                 timeout_s = REPORT_TIMEOUT_S
-            state = ClusterNodeState.UP if age_s <= timeout_s else ClusterNodeState.UNREACHABLE
-            if self._presence.has_left(node) or (age_s > timeout_s and node not in may_run):
+            if self._presence.has_left(node):
                 state = ClusterNodeState.STOPPED
+            elif node in rejected:
+                state = ClusterNodeState.REJECTED
+            elif age_s <= timeout_s:
+                state = ClusterNodeState.UP
+            elif node in may_run:
+                state = ClusterNodeState.UNREACHABLE
+            else:
+                state = ClusterNodeState.UNKNOWN
             if age_s < LOST_S:
                 nodes[node] = NodeFacts(region, unix_s - age_s, state, report)
         own = node_report(Report("", self._context.node, 0, 0, self._sync.last_payload))

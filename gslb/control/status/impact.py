@@ -16,7 +16,6 @@ from gslb.common.text import some_names
 from gslb.control.status.cluster_facts import ClusterFacts
 from gslb.control.status.cluster_responses import (
     ClientImpact,
-    ClusterNodeState,
     ClusterServiceErrors,
     ImpactLevel,
 )
@@ -100,7 +99,7 @@ def _summed_errors(
             if row.requests_per_s * row.failed_share:
                 by_service.setdefault((row.service, region), {})[node] = row
     running = Counter(
-        node.region for node in facts.nodes.values() if node.state is not ClusterNodeState.STOPPED
+        node.region for node in facts.nodes.values() if node.is_reporting or node.is_lost
     )
     services = []
     for (service, region), by_node in by_service.items():
@@ -218,7 +217,7 @@ def _gaps(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
     unreachable = [
         name
         for name, node in sorted(facts.nodes.items())
-        if node.state is ClusterNodeState.UNREACHABLE and node.region in counted
+        if node.is_lost and node.region in counted
     ]
     for name in (*unreachable, *_silent_edges(facts)):
         yield name, "The error rate at {} is unknown: no recent report"

@@ -456,6 +456,17 @@ class StoreSync:
         """The payload of this node's last report, even if no store has accepted it."""
         return {} if self._report is None else self._report.payload
 
+    def rejected_nodes(self, now: float) -> set[str]:
+        """Return the nodes whose current reports are ignored because of their signatures."""
+        if not self._signer.required:
+            return set()
+        return {
+            node
+            for endpoint in self._endpoints
+            for node, read_at in endpoint.store.unsigned.items()
+            if now - read_at < REPORT_TTL_S
+        }
+
     def endpoints(self) -> list[StoreEndpointStatus]:
         """Return the health of each endpoint, for `/status` and the metrics."""
         now = self._clock()

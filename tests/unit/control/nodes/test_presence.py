@@ -22,7 +22,9 @@ class Edge:
         box = Sandbox(folder)
         box.add_edge("edge-2")
         self.now, self.lost = 0.0, UnreachableNodes(15.0)
-        self.sync = SimpleNamespace(lost=self.lost, is_shared=True, hurry=lambda: None)
+        self.sync = SimpleNamespace(
+            lost=self.lost, is_shared=True, hurry=lambda: None, rejected_nodes=lambda _: set()
+        )
         plans = SimpleNamespace(
             config=load(box.config, environment={}), plan=SimpleNamespace(former={})
         )

@@ -33,7 +33,7 @@ def test_a_node_is_unreachable_sooner_if_its_region_is_down(state, age_s, node_s
         regions=SimpleNamespace(
             health=SimpleNamespace(evaluated={"eu-west": state}, isolated=False)
         ),
-        sync=SimpleNamespace(lost=lost, last_payload={}),
+        sync=SimpleNamespace(lost=lost, rejected_nodes=lambda _: set(), last_payload={}),
         presence=SimpleNamespace(has_left=lambda _: False),
         publisher=None,
         servers=None,
