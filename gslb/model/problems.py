@@ -21,6 +21,7 @@ class Problem:
             Faults of one rule that can occur together add a word, as in `edge-1 clock`.
         text: What is wrong, with the evidence, in one sentence. `{nodes}` is replaced by the nodes
             that see it. The words of other nodes, servers and clients in it must be `quoted`.
+            The part before the first colon or semicolon may become the headline of the status.
         level: "page" if clients are affected or the next failure would affect them, "ticket" if it
             can wait, "" for the level of the rule.
         since: When it began, on the monotonic clock of its node; 0 for when it was first detected.

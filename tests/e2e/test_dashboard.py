@@ -400,7 +400,9 @@ async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(de
         assert "The servers of ap-south are unknown" in await page.show("servers")
         await page.shows(r", since \d\d:\d\d:\d\d")  # the end of the alarm
         await page.assert_fits(PHONE, "the alarm")
-        assert "Health checks fail for ap-south" in await page.show("overview")
+        text = await page.show("overview")
+        assert "ap-south is down. Its clients now go to eu-west and us-east." in text
+        assert "Health checks fail for ap-south" in text
         os.kill(int((logs / "demo.pid").read_text()), signal.SIGUSR1)
         text = await page.shows("No client impact", 60)
         assert "2001" not in text

@@ -25,13 +25,11 @@ PARTS = 3  # the requests must have failed in each part of that time
 NEXT_VISIT_S = 1.5  # a visitor pauses for a second between two requests
 NEARBY_S = 15.0  # a verdict on health is compared with the requests this long before and after it
 
-_NO_IMPACT = re.compile(r"|No client impact|No impact on clients was measured")
 _ERRORS = re.compile(
     r"(?P<service>[^:]+?) in (?P<where>[^:]+): (?P<share>all|[\d.]+ % of the) requests "
     r"(?P<kind>fail|get a 4xx status)(, mostly from \w+)?(; also in .+)?"
 )
 _NO_REGION = re.compile(r"No healthy region is left( for (?P<service>\S+)( in .+)?|, or .+)?")
-_NO_EDGE = "No edge is reporting, so DNS queries may get no answer"
 
 
 def observe_verdicts(cluster: Cluster, _: Scenario) -> Iterator[float]:
@@ -136,9 +134,7 @@ def _invented(verdict: Verdict, visits: Sequence[Visit]) -> Iterator[str]:
         )
         if verdict.level == "page" or (of_service and is_served):
             yield "its regions may serve it, or are known to"
-    elif verdict.level == "page" or not (
-        _NO_IMPACT.fullmatch(verdict.text) or verdict.text == _NO_EDGE
-    ):
+    elif verdict.level == "page":  # other headlines state a problem: see invariant_problems.py
         yield "nothing that clients got supports this claim"
 
 

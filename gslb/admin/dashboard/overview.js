@@ -68,7 +68,10 @@ function totals() {
 
 function summary() {
   const { level, text, since_unix_s, others, unknown } = state.cluster.impact;
-  const iconName = level === "ok" ? "healthy" : level;
+  const [worst] = state.cluster.problems;
+  let iconName = level;
+  if (level === "ok") iconName = worst ? "ticket" : "healthy";
+  else if (worst?.level === "page") iconName = "page";
   let since = null;
   if (since_unix_s) {
     const since_ms = since_unix_s * 1000;

@@ -40,5 +40,5 @@ def expiring_certificates(uses: Iterable[CertificateUse], days: int) -> Iterator
             text = f"the certificate {label} expires in {days_left:.1f} days; used by {users}"
             yield Problem("certificate_renewal", label, text)
         else:
-            text = f"the certificate {label} has expired {-days_left:.1f} days ago; used by {users}"
+            text = f"the certificate {label} has expired; used by {users}"
             yield Problem("certificate_renewal", label, text, "page")

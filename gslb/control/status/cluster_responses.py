@@ -29,7 +29,9 @@ class ClientImpact:
             "`ok` if nothing indicates it"
         ),
     ]
-    text: Annotated[str, doc("the worst impact; empty if no node counts requests")]
+    text: Annotated[
+        str, doc("the worst impact, or else the worst problem; empty if nothing is known")
+    ]
     since_unix_s: float | None = None
     others: Annotated[int, doc("the number of further impacts of the same kind")] = 0
     unknown: Annotated[Sequence[str], doc("sentences that say where there is no data")] = ()

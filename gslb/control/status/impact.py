@@ -3,16 +3,18 @@
 There are two kinds of evidence: the responses that region nodes have counted, and the health by
 which steering chooses regions. The rule of a problem is no evidence: a region that is down may have
 no clients, and a service whose check fails may still serve all of them. Where evidence is missing,
-the result says so.
+the result states the worst problem, and then what is unknown.
 """
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Set as AbstractSet
 from dataclasses import replace
 
-from gslb.common.text import some_names
+from gslb.common.text import NAMES_MAX, some_names
 from gslb.control.status.cluster_facts import ClusterFacts
 from gslb.control.status.cluster_responses import (
     ClientImpact,
@@ -30,6 +32,11 @@ _HEALTH_TEXTS = {
     State.DOWN: "Health checks fail for {}",
     State.UNKNOWN: "Health checks have no result for {} yet",
 }
+_NO_ERRORS = "The measured error rate is normal"
+# The statement with which the text of a problem begins. Quotations are kept whole.
+_STATEMENT = re.compile(r'(?:"[^"]*"|[^":;]|[:;](?! [^"]))*')
+# Any other first word of a problem may be a name, which must keep its case.
+_ORDINARY_WORD = re.compile(r"(a|all|in|no|node|only|pool|region|server|service|the|two|zone) ")
 
 
 def client_impact(facts: ClusterFacts) -> ClientImpact:
@@ -48,7 +55,7 @@ def evident_impact(facts: ClusterFacts) -> ClientImpact | None:
     if states == {State.DOWN} and not facts.counted_regions():
         doubt = f", or {facts.node} is cut off from the network" if facts.isolation_reason else ""
         return ClientImpact(level="unknown", text=f"No healthy region is left{doubt}")
-    if stranded := _stranded_clients(facts):
+    if stranded := _stranded_clients(facts, facts.counted_regions()):
         text = f"No healthy region is left for {stranded[0]}"
         return ClientImpact(level="unknown", text=text, others=len(stranded) - 1)
     if facts.edges and set(facts.edges) == set(_silent_edges(facts)):
@@ -68,13 +75,29 @@ def _without_evidence(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpa
         for name, region in facts.regions.items()
         if name not in counted
     )
-    if not counted:
+    if headline := _describe_worst_problem(facts):
+        text = headline
+        if counted:
+            unknown = [f"{_NO_ERRORS}, but excludes failed connections and delays", *unknown]
+    elif not counted:
         text = ""
     elif unknown or facts.problems:
-        text = "No impact on clients was measured"
+        text = _NO_ERRORS
     else:
         text = "No client impact"
     return ClientImpact(level="unknown" if may_be_affected else "ok", text=text, unknown=unknown)
+
+
+def _describe_worst_problem(facts: ClusterFacts) -> str:
+    """Return the worst current problem without its details; "" if there is none."""
+    current = [problem for problem in facts.problems if not problem.stale]
+    if not current:
+        return ""
+    worst = [problem for problem in current if problem.level == current[0].level]
+    if down := {problem.component for problem in worst if problem.rule == "region_down"}:
+        return _describe_failover(facts, down)
+    text: str = _STATEMENT.findall(worst[0].text)[0]
+    return text[0].upper() + text[1:] if _ORDINARY_WORD.match(text) else text
 
 
 # Counted responses
@@ -153,13 +176,34 @@ def _of_errors(
 # Steering
 
 
-def _stranded_clients(facts: ClusterFacts) -> list[str]:
+def _describe_failover(facts: ClusterFacts, down: AbstractSet[str]) -> str:
+    """Name the regions that are down, and those among which their services' policies now choose."""
+    verb, pronoun = ("is", "Its") if len(down) == 1 else ("are", "Their")
+    text = f"{some_names(down)} {verb} down"
+    if stranded := _stranded_clients(facts, counted=set()):
+        return f"{text}. No healthy region is left for {stranded[0]}"
+
+    remaining = set()
+    for service in facts.services:
+        regions = {region.name for region in service.regions}
+        if regions.isdisjoint(down) or follows_leader(service.chain):
+            continue
+        for region in regions - down:
+            status = facts.status.of(service.name, region)
+            if status is not None and status.state is State.UP and status.share:
+                remaining.add(region)
+    if not remaining:
+        return text
+    destination = some_names(remaining) if len(remaining) <= NAMES_MAX else "other regions"
+    return f"{text}. {pronoun} clients now go to {destination}"
+
+
+def _stranded_clients(facts: ClusterFacts, counted: AbstractSet[str]) -> list[str]:
     """Name the groups of clients that can only be sent to regions that are down.
 
-    A region whose requests are counted doesn't count as down: its responses are better evidence.
+    A region whose requests are `counted` doesn't count as down: its responses are better evidence.
     The health of regions says nothing about a service that follows a leader.
     """
-    counted = facts.counted_regions()
 
     def are_down(service: Service, regions: Collection[str]) -> bool:
         statuses = (facts.status.of(service.name, region) for region in regions)

@@ -90,6 +90,6 @@ def test_in_a_pipe_only_changes_are_printed(box):
         assert first[0] == ["No client impact.\n"]
         states += [facts(now_s=1.0), facts(problems=[problem("the disk of edge-1 is full")])]
         second = "".join(out.readline() for _ in range(4))
-        assert "the disk of edge-1 is full" in second
+        assert "The disk of edge-1 is full." in second
         process.terminate()
         assert process.wait(60) == 143

@@ -128,7 +128,7 @@ def test_long_names_are_never_cut():
         )
     )
     assert f"→ gslb drain {name}" in "\n".join(shown)
-    assert "".join(shown).replace(" ", "").count(name) == 3
+    assert "".join(shown).replace(" ", "").count(name) == 4
 
 
 def test_the_change_key_ignores_measurements():

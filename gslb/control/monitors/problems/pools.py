@@ -69,7 +69,7 @@ def pool_problems(
 def _problem(rule: str, component: str, text: str, *, is_current: bool) -> Problem:
     if is_current:
         return Problem(rule, component, text)
-    return Problem(rule, component, f"in the last minute, but not right now: {text}", "ticket")
+    return Problem(rule, component, f"in the last minute, but not right now, {text}", "ticket")
 
 
 def _failed_share(traffic: RequestStatistics) -> float:

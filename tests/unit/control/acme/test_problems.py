@@ -26,4 +26,4 @@ def test_the_level_follows_the_lifetime(days, day, levels):
 
 def test_names_with_the_same_error_are_one_problem():
     problems = failed_orders({"b.test": "down", "a.test": "down", "c.test": "caa"})
-    assert [problem.component for problem in problems] == ["a.test", "c.test"]
+    assert [problem.component for problem in problems] == ["a.test order", "c.test order"]

@@ -92,4 +92,4 @@ def test_only_a_failback_drain_without_an_expiry_waits_for_an_operator():
         ("ap-south", "drain", "ada", "", 0),
     )
     [problem] = failback_pending(overrides.active(ORDERED * 1000))
-    assert problem.component == "eu-west"
+    assert problem.component == "eu-west failback"

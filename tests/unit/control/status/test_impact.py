@@ -1,5 +1,7 @@
 """What the status says about the impact on clients."""
 
+from dataclasses import replace
+
 import pytest
 
 from gslb.common.json_documents import to_json
@@ -29,6 +31,39 @@ def test_problems_without_client_impact():
     assert impact() == (["No client impact"], "ok", True)
     assert impact(problems=[problem("the disk is full")])[1:] == ("ok", True)
     assert impact(problems=[problem("only one edge is left", "page")])[1:] == ("unknown", False)
+
+
+@pytest.mark.parametrize(
+    ("text", "headline"),
+    [
+        ("the certificate a.test has expired; used by :443", "The certificate a.test has expired"),
+        ("web-1 takes 1.2 s, its peers 0.1 s", "web-1 takes 1.2 s, its peers 0.1 s"),
+        ("[::1]:80 is down: refused", "[::1]:80 is down"),
+        ('edge-2 was stopped by "a; b"; no edge is left', 'edge-2 was stopped by "a; b"'),
+    ],
+)
+def test_the_headline_states_the_worst_current_problem_and_then_what_is_unknown(text, headline):
+    stale = replace(problem("it may be over", "page"), stale=True)
+    sentences, _, _ = impact(problems=[stale, problem(text, "page"), problem("a lesser one")])
+    caveat = "The measured error rate is normal, but excludes failed connections and delays"
+    assert sentences == [headline, caveat]
+
+
+@pytest.mark.parametrize(
+    ("other", "headline"),
+    [
+        (State.UP, "eu-west is down. Its clients now go to us-east"),
+        (State.DRAINING, "eu-west is down"),
+        (State.DOWN, "eu-west is down. No healthy region is left for service-0"),
+    ],
+)
+def test_the_headline_sends_the_clients_of_a_failed_region_only_to_healthy_ones(other, headline):
+    down = replace(problem("", "page"), rule="region_down", component="eu-west")
+    states = {"eu-west": State.DOWN, "us-east": other, "without-services": State.UP}
+    status = Status(regions={name: RegionStatus(state) for name, state in states.items()})
+    assert (
+        impact(problems=[problem("an older page", "page"), down], status=status)[0][0] == headline
+    )
 
 
 def test_failing_requests_are_summed_over_the_nodes_of_a_region_the_worst_service_first():
@@ -71,7 +106,7 @@ def test_without_reports_of_an_edge_the_impact_is_unknown():
 
 def test_gaps_in_the_data_are_named():
     regions = facts().regions | {"ap-south": region_facts(State.UP, is_managed=False)}
-    nothing = "No impact on clients was measured"
+    nothing = "The measured error rate is normal"
     unknown = "Health checks pass for ap-south; the error rate is unknown: an external load balancer is in use"
     assert impact(regions=regions) == ([nothing, unknown], "ok", True)
     regions["ap-south"] = region_facts(State.DOWN, is_managed=False)
@@ -124,7 +159,7 @@ def test_no_region_is_left_only_if_all_are_down_and_none_counts_requests():
     down = {"eu_west": State.DOWN, "us_east": State.DOWN}
     assert text({}, **down) == "No healthy region is left for service-0"
     assert text({}, eu_west=State.DOWN, us_east=State.UP) == ""
-    assert text({"eu-west/a": node("eu-west")}, **down) == "No impact on clients was measured"
+    assert text({"eu-west/a": node("eu-west")}, **down) == "The measured error rate is normal"
 
 
 def test_a_small_share_is_not_shown_as_zero():

@@ -60,7 +60,7 @@ def test_a_fault_that_is_over_does_not_page(fault, since):
     [current] = problems(summary(**fault), summary(**fault))
     [past] = problems(summary(**fault), summary(**since))
     assert (current.level, past.level) == ("", "ticket")
-    assert past.text == f"in the last minute, but not right now: {current.text}"
+    assert past.text == f"in the last minute, but not right now, {current.text}"
 
 
 def test_failures_and_latency_are_reported_with_their_figures():
