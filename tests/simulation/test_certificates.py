@@ -66,7 +66,9 @@ def certificate_problems(cluster, on="edge-1"):
     """Return the problems with names. That of a node which waits takes a moment to end."""
     problems = cluster.status(on).problems
     return [
-        one for one in problems if one.rule.startswith("certificate_") and " " not in one.component
+        one
+        for one in problems
+        if one.rule == "certificate_renewal" and not one.component.endswith(" certificates")
     ]
 
 

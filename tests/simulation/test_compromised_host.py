@@ -31,14 +31,14 @@ def test_invented_problems_leave_room_for_a_real_one(new_cluster):
     numbers = itertools.count()
     for _ in range(4):  # the alerts of the earlier problems are still ending
         for node in range(8):
-            rows = [problem("process_failed", f"task-{next(numbers)}") for _ in range(ROWS_MAX)]
+            rows = [problem("config_refused", f"task-{next(numbers)}") for _ in range(ROWS_MAX)]
             host.payloads[f"dublin/x{node}"] = {"problems": rows}
         cluster.wait(2)
     cluster.kill("virginia-web-1", "virginia-web-2")
     cluster.until(lambda: ("firing", "virginia") in cluster.notified("region_down"), within_s=10)
     first_problems = cluster.status().problems[:5]
     assert ("region_down", "virginia") in [one.key for one in first_problems]
-    assert 0 < len(set(cluster.notified("process_failed"))) <= 50
+    assert 0 < len(set(cluster.notified("config_refused"))) <= 50
 
 
 def test_a_region_cannot_report_problems_of_others(new_cluster):

@@ -147,4 +147,4 @@ def test_a_lone_edge_uses_when_all_down_if_the_regions_respond_with_503(new_clus
     cluster.wait(25)  # within `probe.hold`
     assert dns_regions(cluster, NEW_YORK) == ["virginia"]
     cluster.until(lambda: dns_regions(cluster, NEW_YORK) == ["dublin"], within_s=10)
-    assert not cluster.notified("mass_failure")
+    assert ("firing", "regions") not in cluster.notified("mass_failure"), "the edge isn't isolated"

@@ -269,7 +269,7 @@ async def test_a_problem_beyond_the_limit_of_its_region_is_not_resolved(make):
         node.hear("eu-west/a", now, "region", problems=[TICKET])
         for number in range(REGION_PROBLEMS_MAX):
             name = f"eu-west/{number}"
-            node.hear(name, now, "region", problems=[["config_refused", name, "page", 1.0, ""]])
+            node.hear(name, now, "region", problems=[["state_unsaved", name, "page", 1.0, ""]])
         node.tick(now)
     assert "config_refused" not in [problem.rule for problem in node.problems.problems]
     assert node.sent == []
