@@ -28,6 +28,7 @@ def cluster(tmp_path_factory, manager):
         "prometheus": {"alertmanager": [manager.url]},
     }
     rules = {"region_down": {"keep": "1s"}, "capacity_short": {"for": "2s", "keep": "1s"}}
+    rules["process_failed"] = {"for": "0s"}
     box.file("gslb.yaml").add("alerts", {"receivers": receivers, "rules": rules})
     with running(box.cluster()) as members:
         box.wait_ready()
@@ -58,7 +59,10 @@ def test_a_lost_region_is_told_once_and_once_that_it_is_back(cluster, manager):
     assert shown.returncode == 1
     assert "region eu-west is down" in " ".join(shown.stdout.split())
     assert "region_down" in box.gslb("status", "--node", box.admin).stdout
-    assert box.metric('gslb_alert_firing{rule="region_down",subject="eu-west"}', "9470") == 1
+    assert (
+        box.metric('gslb_alert_firing{level="page",rule="region_down",subject="eu-west"}', "9470")
+        == 1
+    )
     # Control dies and a new one goes on: nobody is told again.
     control = next(one["pid"] for one in box.status()["processes"] if one["role"] == "control")
     os.kill(control, signal.SIGKILL)
@@ -68,6 +72,4 @@ def test_a_lost_region_is_told_once_and_once_that_it_is_back(cluster, manager):
     until(lambda: hook.of("region_down")[-1] == ("resolved", "eu-west"), 20, "that it is back")
     assert hook.of("region_down")[before:] == [("firing", "eu-west"), ("resolved", "eu-west")]
     until(lambda: lost not in manager.alerts(), 10, "Alertmanager knows it, too")
-    until(
-        lambda: "process_replaced" in firing(box), 5, "the control that died is worth a word, too"
-    )
+    until(lambda: "process_failed" in firing(box), 5, "the control that died is worth a word, too")

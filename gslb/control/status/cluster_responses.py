@@ -29,7 +29,9 @@ class ClientImpact:
             "`ok` if nothing indicates it"
         ),
     ]
-    text: Annotated[str, doc("the worst impact; empty if no node counts requests")]
+    text: Annotated[
+        str, doc("the worst impact, or else the worst problem; empty if nothing is known")
+    ]
     since_unix_s: float | None = None
     others: Annotated[int, doc("the number of further impacts of the same kind")] = 0
     unknown: Annotated[Sequence[str], doc("sentences that say where there is no data")] = ()
@@ -103,12 +105,13 @@ class BusyService(RequestRate):
 class ClusterNodeState(StrEnum):
     """Whether a node reports.
 
-    An `unreachable` node has stopped reporting without a shutdown. An `unknown` edge or region is
-    configured, but there is no recent report from it.
+    An `unreachable` node has stopped reporting without a shutdown. The reports of a `rejected` node
+    have an invalid signature. Any other node without a recent report is `unknown`.
     """
 
     UP = "up"
     UNREACHABLE = "unreachable"
+    REJECTED = "rejected"
     STOPPED = "stopped"
     UNKNOWN = "unknown"
 

@@ -22,8 +22,12 @@ class Edge:
         box = Sandbox(folder)
         box.add_edge("edge-2")
         self.now, self.lost = 0.0, UnreachableNodes(15.0)
-        self.sync = SimpleNamespace(lost=self.lost, is_shared=True, hurry=lambda: None)
-        plans = SimpleNamespace(config=load(box.config, environment={}))
+        self.sync = SimpleNamespace(
+            lost=self.lost, is_shared=True, hurry=lambda: None, rejected_nodes=lambda _: set()
+        )
+        plans = SimpleNamespace(
+            config=load(box.config, environment={})
+        )
         self.presence = NodePresence(SimpleNamespace(node="edge-1"), plans, self.sync)
         monkeypatch.setattr(node_presence.time, "monotonic", lambda: self.now)
         self.receive("edge-2")
