@@ -40,6 +40,16 @@ class Admitted:
     refused: tuple[RefusedClaim, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class _AcceptedClaim:
+    """A claim that counts for `name`, which differs from its host if that is an alias."""
+
+    name: str
+
+
+_Verdict = _AcceptedClaim | RefusedClaim | None
+
+
 class Admission:
     """Applies one configuration to the claims of clusters."""
 
@@ -54,7 +64,7 @@ class Admission:
             (each.count(".") + 1 for each in known_names), default=0
         )
         # The results of `_judge` for the last claims of each region, by host and namespace.
-        self._verdicts: dict[str, dict[tuple[str, str], str | RefusedClaim]] = {}
+        self._verdicts: dict[str, dict[tuple[str, str], _Verdict]] = {}
 
     def current_name(self, region: str) -> str:
         """Return the name of a region that may have been renamed."""
@@ -73,14 +83,15 @@ class Admission:
             verdicts[key] = verdict
             if isinstance(verdict, RefusedClaim):
                 refused.append(verdict)
-            elif verdict:
+            elif verdict is not None:
+                name = verdict.name
                 claim = _claim(region, _readiness(ready, backends_down), _share(ready, total))
-                names[verdict] = _both(names[verdict], claim) if verdict in names else claim
-                namespaces.setdefault(verdict, set()).add(namespace)
+                names[name] = _both(names[name], claim) if name in names else claim
+                namespaces.setdefault(name, set()).add(namespace)
         return Admitted(names, namespaces, tuple(refused))
 
-    def _judge(self, region: str, host: str, namespace: str) -> str | RefusedClaim:
-        """Return the name for which a claim counts, "" if it is ignored, or the refusal."""
+    def _judge(self, region: str, host: str, namespace: str) -> _Verdict:
+        """Accept or refuse a claim. Return None if it is to be ignored."""
         # Further labels can't change the verdict, and 10,000 hosts with 120 would take seconds.
         labels = host.removesuffix(".").rsplit(".", self._labels_read)
         tail = host if len(labels) <= self._labels_read else ".".join(labels[1:])
@@ -92,14 +103,18 @@ class Admission:
             return RefusedClaim(region, host, namespace, "it is not a valid host name")
 
         service = self._plan.services.get(self._plan.service_of(name))
+        if service is None and zone is None:
+            return None  # other name servers have this name
         if service is None:
-            return RefusedClaim(region, host, namespace, "no service matches it") if zone else ""
+            return RefusedClaim(region, host, namespace, "no service matches it")
         if service.home:
-            return ""  # the name of a region, which its Ingresses list for redirected clients
+            return None  # the name of a region, which its Ingresses list for redirected clients
         if not service.is_wildcard:
             name = service.name  # the host may be an alias
         reason = self._check_owner(service, region, namespace) or self._check_name(service, name)
-        return RefusedClaim(region, host, namespace, reason) if reason else name
+        if reason:
+            return RefusedClaim(region, host, namespace, reason)
+        return _AcceptedClaim(name)
 
     def _check_owner(self, service: Service, region: str, namespace: str) -> str:
         section = self._sections.get(service.name)
