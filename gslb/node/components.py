@@ -297,9 +297,7 @@ class Components:
         self.automatic_certificates = AutomaticCertificates(
             context, plans, self.store, self.certificates, self.regions
         )
-        self.updates = UpdateControl(
-            context, plans, publisher, evaluate, sync.hurry, lambda: sync.is_shared, self.signing
-        )
+        self.updates = UpdateControl(context, plans, publisher, evaluate, sync.hurry, self.signing)
 
         self._registry: ServerRegistry | None = None
         self._scaler: Autoscaler | None = None

@@ -213,17 +213,15 @@ class FoundSessions(Message):
 class DnsUpdate(Message):
     """A dynamic update (RFC 2136) from `source`, whose signature the worker has verified.
 
-    It was signed at `signed_s` with `key` of `zone`. `is_forwarded` means that another edge has
-    forwarded it. Control replies with a DnsUpdateAnswer that has the same `mac` and `is_forwarded`.
+    It was signed at `signed_s` with `key` of `zone`. Control replies with a DnsUpdateAnswer that has
+    the same `mac`.
     """
 
-    wire: bytes
     message: UpdateMessage
     source: str
     zone: str
     key: str
     mac: bytes
-    is_forwarded: bool
     signed_s: int
 
 
@@ -242,7 +240,6 @@ class DnsUpdateAnswer(Message):
     """The RCODE or TSIG error for a DnsUpdate. `reason` explains a refusal in the log."""
 
     mac: bytes
-    is_forwarded: bool
     result: int
     reason: str = ""
 

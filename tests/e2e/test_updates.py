@@ -21,7 +21,6 @@ NAME = "_acme-challenge.example.com"
 PATIENT = PATIENT_UPDATES | {
     "edge.dns.updates.reports.FRESH_S": 15.0,
     "control.zones.component.FRESH_S": 3.0,
-    "control.zones.component.FORWARD_INTERVAL_S": 0.5,
 }
 
 

@@ -17,7 +17,6 @@ from tests.simulation.programs import CLUSTER_KEY
 from tests.simulation.trace import NEAREST
 
 RUNNING = {"edge-1": "edge-1", "dublin-a": "dublin"}  # by host: its name in `node_keys`
-APEX = f"{ZONE}."
 TXT = 16
 SHARED_SECRET = {"cluster": {"file": "cluster.key"}}
 NODE_SECRET = {"node": {"file": "node.key"}}
@@ -143,7 +142,7 @@ def harmful_payload(**fields):
         "region": "dublin",
         "state": "no_servers",
         "regions": {"dublin": "down"},
-        "updates": dynamic_records(APEX, CHALLENGE),
+        "updates": dynamic_records(CHALLENGE),
         "overrides": drains("dublin", f"{NEAREST}@dublin", "dub*"),
         **fields,
     }
@@ -187,8 +186,7 @@ def test_the_key_of_an_edge_speaks_only_for_that_edge(new_cluster):
     }
     hosts.send_forged_reports("edge-2", payloads)
     assert [hosts.overridden(host) for host in RUNNING] == [{"mumbai"}] * 2
-    assert txt_records("edge-1", CHALLENGE) == ["forged"], "a dynamic update may set this name"
-    assert txt_records("edge-1", APEX) == []
+    assert txt_records("edge-1", CHALLENGE) == ["forged"], "edges trust each other"
     assert hosts.ignored_count("signature") > 2
     assert hosts.ignored_count("unlisted") > 2
     hosts.assert_dublin_is_unharmed()

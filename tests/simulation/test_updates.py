@@ -1,9 +1,7 @@
-"""All edges serve a dynamic update before its client gets the response, with or without Redis."""
+"""All edges serve a dynamic update before its client gets the response."""
 
-import pytest
 from dns.rcode import BADTIME, NOERROR, NOTAUTH
 
-from gslb.control.zones.component import FORWARD_INTERVAL_S
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.dynamic_updates import (
     CHALLENGE,
@@ -28,25 +26,9 @@ def delete(edge, text):
     assert exchange(edge, update.to_wire()).rcode() == NOERROR
 
 
-@pytest.mark.parametrize(
-    "edges_with_redis",
-    [
-        pytest.param(EDGES, id="both edges have Redis"),
-        pytest.param(EDGES[:1], id="one edge has Redis", marks=pytest.mark.slow),
-        pytest.param((), id="no edge has Redis", marks=pytest.mark.slow),
-    ],
-)
-def test_both_edges_serve_an_update_at_once_and_a_dead_one_gets_it_later(
-    new_cluster, edges_with_redis
-):
-    """An edge forwards the update to the name servers that it doesn't reach through Redis."""
+def test_both_edges_serve_an_update_at_once_and_catch_up_after_an_outage(new_cluster):
     cluster = new_cluster(edge_count=2)
     allow_updates(cluster)
-    cluster.deploy()
-    remove_redis(cluster)
-    for edge in EDGES:
-        if edge not in edges_with_redis:
-            cluster.deploy(edge)
     cluster.start("redis", *EDGES)
     cluster.wait(2)
 
@@ -59,7 +41,14 @@ def test_both_edges_serve_an_update_at_once_and_a_dead_one_gets_it_later(
     delete("edge-1", "first")
     cluster.start("edge-2")
     cluster.wait(1)
-    cluster.until(lambda: txt_records("edge-2") == ["second"], within_s=FORWARD_INTERVAL_S + 1)
+    cluster.until(lambda: txt_records("edge-2") == ["second"], within_s=5)
+
+    cluster.kill("redis")
+    cluster.wait(4)
+    add("edge-1", "third")
+    assert [txt_records(edge) for edge in EDGES] == [["second", "third"], ["second"]]
+    cluster.start("redis")
+    cluster.until(lambda: txt_records("edge-2") == ["second", "third"], within_s=5)
 
 
 def test_a_repeated_update_gets_the_same_response_but_a_replay_is_refused(new_cluster):

@@ -19,7 +19,6 @@ KEY_FILE = f'key "certbot" {{\n\talgorithm hmac-sha256;\n\tsecret "{SECRET}";\n}
 PATIENT_UPDATES = PATIENT | {
     "control.zones.update_queue.WAIT_MAX_S": 30.0,
     "control.zones.component.PATIENCE_S": 30.0,
-    "control.zones.component.ANSWER_MAX_S": 30.0,
     "edge.dns.server.RELAY_WAIT_S": 60.0,
     "edge.dns.server.IDLE_TIMEOUT_S": 60.0,
 }

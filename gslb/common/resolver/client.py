@@ -72,13 +72,13 @@ async def _query(host: str, port: int, name: str, kind: str) -> DnsReply:
             data = await loop.sock_recv(sock, UDP_BYTES_MAX)
     reply = parse_reply(data, name, kind, query_id)
     if reply.truncated:
-        reply = parse_reply(await query_over_tcp(host, port, wire), name, kind, query_id)
+        reply = parse_reply(await _query_over_tcp(host, port, wire), name, kind, query_id)
         if reply.truncated:
             raise UnusableReply("it is truncated over TCP, too")
     return reply
 
 
-async def query_over_tcp(host: str, port: int, message: bytes) -> bytes:
+async def _query_over_tcp(host: str, port: int, message: bytes) -> bytes:
     """Send a DNS message over TCP and return the reply, or raise `OSError` or `EOFError`."""
     reader, writer = await asyncio.open_connection(host, port)
     try:

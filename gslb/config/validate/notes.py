@@ -66,6 +66,7 @@ def notes(config: Config) -> list[str]:
         *_note_unknown_countries(config),
         *_note_discarded_rankings(config),
         *_note_acme_challenges(config),
+        *_note_unshared_updates(config),
         *_note_unencrypted_failover(config),
         *_note_https_records(config),
         *_note_address_hints(config, plan),
@@ -117,6 +118,18 @@ def _note_unused_dnssec_keys(config: Config) -> Iterator[str]:
             yield (
                 f"{zone} has a DNSSEC key, but not `dnssec: true`. Edges that sign it refuse this "
                 f"configuration until `gslb dnssec unsign {zone}` has finished"
+            )
+
+
+def _note_unshared_updates(config: Config) -> Iterator[str]:
+    """This is no error, because a node may get its Redis and the key when it is started."""
+    if config.state.redis and config.secrets.cluster:
+        return
+    for name, zone in config.zones.items():
+        if zone.updates and len(config.edges or zone.nameservers) > 1:
+            yield (
+                f"{name} has `updates`, but only the edge that receives an update will serve it. "
+                "Several edges need both state.redis and secrets.cluster: see docs/state.md"
             )
 
 

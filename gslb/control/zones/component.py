@@ -1,8 +1,8 @@
 """Applies the dynamic updates that an edge's workers relay, and assigns the serials of its zones.
 
 NOERROR is answered only when the change is on disk (RFC 2136 §3.5), and is served by every edge
-that is alive. Edges include the records in their reports, but only those that all of their workers
-serve. Without a store, or while it is unreachable, they forward the signed updates (RFC 2136 §6).
+that reports to Redis. Edges include the records in their reports, but only those that all of their
+workers serve.
 
 With a store or with secondaries, the serial of a zone increases whenever its content changes:
 through an update, the expiry of a record, a new configuration, or anything else that secondaries
@@ -15,7 +15,6 @@ import asyncio
 import contextlib
 import logging
 import math
-import secrets
 import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
@@ -23,10 +22,8 @@ from typing import Any, NamedTuple
 
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, json_fields
-from gslb.common.resolver.client import query_over_tcp
 from gslb.common.resolver.names import ResolvedName
 from gslb.common.tasks import run_once
-from gslb.config.compile.certificate_names import CHALLENGE_LABEL
 from gslb.control.claims.problems import claims_not_in_zone
 from gslb.control.plans.component import Plans
 from gslb.control.signing.component import ZoneSigning
@@ -45,22 +42,19 @@ from gslb.edge.dns.updates.reports import (
     FRESH_S,
     EdgeReports,
     PackedRecords,
-    permitted,
     unpack_records,
 )
 from gslb.edge.dns.updates.tsig import BADTIME
-from gslb.edge.dns.wire import NOERROR, RCODES, REFUSED, SERVFAIL, TXT, encode_name
-from gslb.errors import NodeError, WireError
-from gslb.model import Plan, Status, UpdateKey, Zone, ZoneUpdates
+from gslb.edge.dns.wire import NOERROR, REFUSED, SERVFAIL, TXT, encode_name
+from gslb.errors import WireError
+from gslb.model import Plan, Status, Zone, ZoneUpdates
 from gslb.model.problems import Problem
 from gslb.model.steering import Claims, NamespacesByName
-from gslb.model.units import host_port
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import DnsUpdate, DnsUpdateAnswer, LostUpdates
 from gslb.runtime.publisher import Publisher
 from gslb.runtime.shared_memory import DNS, STATUS_NUMBER
-from gslb.runtime.sockets import expand_wildcards
 from gslb.store.store import Report
 
 # An update that isn't served everywhere within this time after it was applied gets SERVFAIL.
@@ -77,18 +71,10 @@ RESENDS_MAX = 40
 KNOWN_MAX = 10_000
 # While this many tasks are running, new updates get SERVFAIL.
 TASKS_MAX = 5000
-# While this many tasks are running, forwarding isn't retried. This leaves room for new updates.
-RETRY_TASKS_MAX = 1000
-# How long and how often forwarding is retried. Signatures are valid for 300 s.
-FORWARD_S = 250.0
-FORWARD_INTERVAL_S = 5.0
-# An edge that takes longer to answer a forwarded update counts as unreachable.
-ANSWER_MAX_S = 2.0
 # While records can't be signed, the report is rebuilt at this interval.
 UNSIGNED_RETRY_S = 1.0
-EDGES_MAX = 64
-# Describes the TXT records with which edges obtain automatic certificates. It can't sign updates.
-CHALLENGE_KEY = UpdateKey("", "", b"", (f"{CHALLENGE_LABEL}.*",), frozenset({TXT}), 600.0)
+# The lifetime of the TXT records with which edges obtain automatic certificates.
+CHALLENGE_LIFETIME_MS = 600_000
 # A test record and the challenge follow each other within milliseconds, and a name shares its record
 # with its wildcard. With any other TTL, a resolver would give the CA the previous text.
 CHALLENGE_TTL_S = 0
@@ -128,7 +114,6 @@ class UpdateControl(Component):
         publisher: Publisher,
         evaluate: Callable[[], None],
         report_soon: Callable[[], None],
-        has_store: Callable[[], bool],
         signing: ZoneSigning,
     ) -> None:
         """Start without records. `prepare` restores the saved ones.
@@ -139,7 +124,6 @@ class UpdateControl(Component):
             publisher: Exchanges messages with the workers.
             evaluate: Computes a new Status at once.
             report_soon: Requests an early report to the other nodes.
-            has_store: Returns whether a shared store is up.
             signing: Signs the records of signed zones, before the workers get them.
         """
         self._context = context
@@ -147,7 +131,6 @@ class UpdateControl(Component):
         self._publisher = publisher
         self._evaluate = evaluate
         self._report_soon = report_soon
-        self._has_store = has_store
         self._signing = signing
         self._signing_digests: Mapping[str, int] = {}
 
@@ -166,8 +149,7 @@ class UpdateControl(Component):
         self._damper = Damper(TransferInputs())
         self._agreement = Agreement(context.node, int(context.unix_s()))
 
-        # These two prevent repeated warnings. Each new Plan resets them.
-        self._disputing_edges: set[str] = set()
+        # This prevents repeated warnings. Each new Plan resets it.
         self._has_logged_unreported = False
 
         # The host names that have been looked up.
@@ -180,8 +162,6 @@ class UpdateControl(Component):
         self._unmerged_reports: dict[str, _UnmergedReport] = {}  # by edge
         # The report to the other edges contains only records that all workers already serve.
         self._report = PackedRecords("")
-        # The edges that didn't answer a forwarded update, as (host, port).
-        self._unreachable_edges: set[tuple[str, int]] = set()
         # This event is set when the records have changed since `_report` was built.
         self._report_outdated = asyncio.Event()
         # This event wakes the updates that wait for other edges, each time a report is merged.
@@ -190,7 +170,6 @@ class UpdateControl(Component):
         self._poll_lock = asyncio.Lock()
 
         self._reader = UpdateReader(Plan("", 0, {}, {}, {}))
-        self._keys: Mapping[str, Sequence[UpdateKey]] = {}  # by zone
         # Maps the MAC of each recent update to its source address and the future for its RCODE.
         self._recent_updates: dict[bytes, tuple[str, asyncio.Future[int]]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
@@ -214,17 +193,9 @@ class UpdateControl(Component):
 
     def configure(self, plan: Plan) -> None:
         self._reader = UpdateReader(plan)
-        # Edges accept each other's challenges as if a key had set them.
-        challenges = (CHALLENGE_KEY,) if self._plans.config.acme.agree_to_terms else ()
-        self._keys = {name: (*zone.updates, *challenges) for name, zone in plan.zones.items()}
-        # The new keys may permit records that were rejected in earlier reports.
-        self._edges.read_again()
-
         self._views = SecondaryViews(plan)
         self._claims.configure(plan.zones)
         self._damper.hurry()
-        self._agreement.regions = plan.regions
-        self._disputing_edges.clear()
         self._has_logged_unreported = False
 
         # Without a store, only the zones that have secondaries get their serials from here.
@@ -346,7 +317,7 @@ class UpdateControl(Component):
         if len(self._tasks) < TASKS_MAX:
             self._start_task(self._process_update(slot, update))
         else:
-            self._send_answer(slot, DnsUpdateAnswer(update.mac, update.is_forwarded, SERVFAIL))
+            self._send_answer(slot, DnsUpdateAnswer(update.mac, SERVFAIL))
 
     def _send_answer(self, slot: int, answer: DnsUpdateAnswer) -> None:
         """Send an answer to the worker in `slot`.
@@ -378,9 +349,7 @@ class UpdateControl(Component):
             reason = str(error)
         finally:
             # Always answer the worker. After an unexpected exception, the result is SERVFAIL.
-            self._send_answer(
-                slot, DnsUpdateAnswer(update.mac, update.is_forwarded, result, reason)
-            )
+            self._send_answer(slot, DnsUpdateAnswer(update.mac, result, reason))
 
     def _receive_lost_updates(self, _: int, lost: LostUpdates) -> None:
         """Mark updates as failed that may have crashed the previous control process.
@@ -408,21 +377,9 @@ class UpdateControl(Component):
         if update.mac in self._recent_updates:
             first_source, result = self._recent_updates[update.mac]
 
-            # A client may send an update to several edges, which then forward it to each other. Let
-            # the first copy leave the queue before answering the forwarded one.
-            while update.is_forwarded and update in self._queue:
-                await asyncio.sleep(POLL_S)
-
-            # The first copy is applied here, but may be waiting for the edge that has forwarded
-            # this one. Waiting for its result could therefore block both edges.
-            if update.is_forwarded and not result.done():
-                await self._wait_for_signatures(update.zone)
-                await self._wait_for_workers()
-                return NOERROR
-
             # A retransmission gets the original result. The same signed message from another
             # address is treated as a replay.
-            if update.is_forwarded or update.source == first_source:
+            if update.source == first_source:
                 return await result
             raise WireError("a replay", BADTIME)
 
@@ -448,11 +405,6 @@ class UpdateControl(Component):
         emit(log, "zone", update.zone, "updated", text, author=update.key, level=logging.INFO)
 
         await self._wait_until_served(changed)
-
-        # Edges that don't report through the store can only learn of the change from the signed
-        # message itself. A forwarded update is never forwarded again.
-        if not update.is_forwarded and not self._all_edges_report():
-            await self._forward(update)
 
     async def _wait_until_served(self, changed: Sequence[DynamicRecord]) -> None:
         """Wait until all workers and all live edges serve these records. Raises WireError."""
@@ -608,7 +560,7 @@ class UpdateControl(Component):
         changed = self._records.change(
             zone,
             [Change(encode_name(f"{owner}."), TXT, rdata, ttl_s)],
-            lifetime_ms=int(CHALLENGE_KEY.lifetime_s * 1000),
+            lifetime_ms=CHALLENGE_LIFETIME_MS,
             signed_s=int(self._context.unix_s()),
             now_ms=self._context.now_ms(),
         )
@@ -617,54 +569,6 @@ class UpdateControl(Component):
         return changed
 
     # Replication between edges
-
-    def _all_edges_report(self) -> bool:
-        """Whether all edges of the configuration learn of changes through the store."""
-        alive = {self._context.node, *self._edges.alive(time.monotonic())}
-        return self._has_store() and alive >= self._plans.config.edges.keys()
-
-    async def _forward(self, update: DnsUpdate) -> None:
-        """Send an update to the other edges. Raises WireError if one refuses it."""
-        # The edges are the name servers of the zones, except for the secondaries.
-        zones = self._plans.config.zones.values()
-        secondaries = {
-            host for zone in zones for secondary in zone.secondaries for host, _ in secondary.notify
-        }
-        addresses = {
-            host for zone in zones for hosts in zone.nameservers.values() for host in hosts
-        }
-        edges = other_edges(sorted(addresses - secondaries), self._context.dns_listen)
-
-        # Don't make the client wait for edges that are known to be unreachable. They get the update
-        # from a retry in the background.
-        self._unreachable_edges.intersection_update(edges)
-        alive = [edge for edge in edges if edge not in self._unreachable_edges]
-        rcodes = await asyncio.gather(*(forward(update.wire, edge) for edge in alive))
-        answers = dict(zip(alive, rcodes, strict=True))
-
-        for edge in edges:
-            rcode = answers.get(edge)
-            if rcode is None:
-                if edge not in self._unreachable_edges:
-                    log.warning(
-                        "edge %s doesn't respond: forwarding updates to it will be retried",
-                        host_port(*edge),
-                    )
-                self._unreachable_edges.add(edge)
-                if len(self._tasks) < RETRY_TASKS_MAX:
-                    self._start_task(self._retry_forwarding(update, edge))
-            elif rcode:
-                raise WireError(
-                    f"edge {host_port(*edge)} responded with {RCODES.get(rcode, rcode)}", SERVFAIL
-                )
-
-    async def _retry_forwarding(self, update: DnsUpdate, edge: tuple[str, int]) -> None:
-        """Retry forwarding for as long as the signature is valid."""
-        while self._context.unix_s() < update.signed_s + FORWARD_S:
-            if await forward(update.wire, edge) is not None:
-                self._unreachable_edges.discard(edge)
-                return
-            await asyncio.sleep(FORWARD_INTERVAL_S)
 
     async def run(self) -> None:
         """Report the records whenever all workers serve a new version of them."""
@@ -718,7 +622,6 @@ class UpdateControl(Component):
                 continue
             if self._agreement.receive(report.node, report.get(TRANSFERS), now):
                 needs_renewal = True
-                self._log_disputed(report.node)
 
             packed = PackedRecords(report.get(UPDATES), report.get(UPDATE_RECEIPTS))
             if self._edges.receive(report.node, packed, now):
@@ -740,8 +643,7 @@ class UpdateControl(Component):
                 # Not all records fit into a report. Send another one with what this edge lacks.
                 self._report_outdated.set()
 
-            accepted = permitted(records, self._keys, then_ms, self._context.unix_s())
-            changed = self._records.merge_entries(accepted, now_ms, then_ms) or changed
+            changed = self._records.merge_entries(records, now_ms, then_ms) or changed
 
             # Wake the updates that are waiting now. Later ones wait for the next report.
             self._merged.set()
@@ -770,60 +672,7 @@ class UpdateControl(Component):
             },
         )
 
-    def _log_disputed(self, edge: str) -> None:
-        if edge not in self._disputing_edges and (
-            regions := self._agreement.disputed_regions(edge)
-        ):
-            self._disputing_edges.add(edge)
-            log.warning(
-                "%s reports addresses of %s that are not in this node's configuration: "
-                "secondaries don't get them",
-                edge,
-                ", ".join(regions),
-            )
-
     # Metrics
 
     def gauge(self, put: Callable[..., None]) -> None:
         put("gslb_dns_update_records", sum(len(zone.names) for zone in self._zones.values()))
-
-
-def other_edges(nameservers: Iterable[str], listen: Iterable[str]) -> list[tuple[str, int]]:
-    """Return the host and port of each name server other than this node.
-
-    Args:
-        nameservers: The addresses of all name servers.
-        listen: The addresses on which this node listens. All edges are assumed to use its port.
-    """
-    try:
-        own = expand_wildcards(list(listen))
-    except NodeError:
-        # The machine currently has no address.
-        return []
-
-    port = own[0][1] if own else 53
-    own_hosts = {host for host, _ in own}
-    hosts = [host for host in dict.fromkeys(nameservers) if host not in own_hosts]
-    return [(host, port) for host in hosts[:EDGES_MAX]]
-
-
-async def forward(wire: bytes, edge: tuple[str, int]) -> int | None:
-    """Send an update to one edge over TCP.
-
-    The message gets another ID than the one in its signature, so no edge forwards it again.
-
-    Returns:
-        The RCODE, or None if the edge doesn't answer.
-    """
-    # Choose a random ID that differs from the original one.
-    message_id = (int.from_bytes(wire[:2], "big") + 1 + secrets.randbelow(0xFFFF)) & 0xFFFF
-    message = message_id.to_bytes(2, "big") + wire[2:]
-
-    try:
-        async with asyncio.timeout(ANSWER_MAX_S):
-            answer = await query_over_tcp(*edge, message)
-    except (OSError, EOFError, TimeoutError):
-        return None
-
-    # The RCODE is in the low four bits of the fourth byte. Ignore a response with another ID.
-    return answer[3] & 15 if len(answer) > 3 and answer[:2] == message[:2] else None

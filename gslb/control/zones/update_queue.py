@@ -50,13 +50,9 @@ class UpdateQueue:
         self._commit = commit
         # By zone and key, in round-robin order.
         self._queues: dict[tuple[str, str], deque[_QueuedUpdate]] = {}
-        self._queued_macs: set[bytes] = set()
         self._merge: Callable[[], None] | None = None  # waits for the next turn
         self._timer: asyncio.TimerHandle | None = None
         self._paused_until = 0.0
-
-    def __contains__(self, update: DnsUpdate) -> bool:
-        return update.mac in self._queued_macs
 
     async def submit(self, update: DnsUpdate) -> list[DynamicRecord]:
         """Queue an update, and wait until its batch is applied.
@@ -71,12 +67,8 @@ class UpdateQueue:
             update, time.monotonic(), asyncio.get_running_loop().create_future()
         )
         self._queues.setdefault((update.zone, update.key), deque()).append(waiting)
-        self._queued_macs.add(update.mac)
         self._schedule()
-        try:
-            outcome = await asyncio.shield(waiting.outcome)
-        finally:
-            self._queued_macs.discard(update.mac)
+        outcome = await asyncio.shield(waiting.outcome)
         if isinstance(outcome, WireError):
             raise outcome
         return outcome

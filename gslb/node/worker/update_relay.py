@@ -82,8 +82,8 @@ class UpdateRelay:
         self._send = send
         self._clock_s = clock_s
         self._transfer = transfer
-        # By MAC and whether an edge forwarded the update, the oldest first.
-        self._known: dict[tuple[bytes, bool], _RelayedUpdate] = {}
+        # By MAC, the oldest first.
+        self._known: dict[bytes, _RelayedUpdate] = {}
         self._buckets: dict[tuple[str, str], float] = {}  # by zone and key
         self._long_udp_bucket = LONG_UDP_RATE.empty_state
         # The state of LOG_LINES, separately for valid and invalid signatures.
@@ -134,10 +134,9 @@ class UpdateRelay:
     def _relay(self, request: SignedRequest, source: str, reply: SendAnswer) -> None:
         """Send a verified update to control, or repeat the answer that it got before."""
         assert request.signature is not None
-        update_id = (request.signature.mac, request.is_forwarded)
         now = time.monotonic()
-        update = self._known.get(update_id)
-        if update is not None and update.source != source and not request.is_forwarded:
+        update = self._known.get(request.signature.mac)
+        if update is not None and update.source != source:
             self._refuse(request, BADTIME, source, reply, "a replay")
         elif update is not None and update.result is not None:
             self._answer(request, update.result, reply)
@@ -174,22 +173,19 @@ class UpdateRelay:
         except WireError as error:
             self._refuse(request, error.rcode, source, reply, str(error))
             return
-        update_id = signature.mac, request.is_forwarded
-        if self._send(
-            DnsUpdate(request.wire, message, source, *bucket, *update_id, signature.signed_s)
-        ):
-            self._known.pop(update_id, None)
-            self._known[update_id] = _RelayedUpdate(source, now, [(request, reply)])
+        if self._send(DnsUpdate(message, source, *bucket, signature.mac, signature.signed_s)):
+            self._known.pop(signature.mac, None)
+            self._known[signature.mac] = _RelayedUpdate(source, now, [(request, reply)])
             if len(self._known) > KNOWN_MAX:
                 oldest = next(iter(self._known))
-                self.answered(DnsUpdateAnswer(*oldest, SERVFAIL, "too many updates are pending"))
+                self.answered(DnsUpdateAnswer(oldest, SERVFAIL, "too many updates are pending"))
                 del self._known[oldest]
         else:
             self._answer(request, SERVFAIL, reply)
 
     def answered(self, answer: DnsUpdateAnswer) -> None:
         """Send control's answer to all clients that wait for it."""
-        update = self._known.get((answer.mac, answer.is_forwarded))
+        update = self._known.get(answer.mac)
         if update is not None and update.result is None:
             update.result = answer.result
             for request, reply in update.waiting:
@@ -203,15 +199,11 @@ class UpdateRelay:
 
         Pending updates are not resent, since one of them may have crashed the previous process.
         """
-        lost = {
-            update_id: update.source
-            for update_id, update in self._known.items()
-            if update.result is None
-        }
+        lost = {mac: update.source for mac, update in self._known.items() if update.result is None}
         if lost:
-            self._send(LostUpdates({mac: source for (mac, _), source in lost.items()}))
-        for update_id in lost:
-            self.answered(DnsUpdateAnswer(*update_id, SERVFAIL))
+            self._send(LostUpdates(lost))
+        for mac in lost:
+            self.answered(DnsUpdateAnswer(mac, SERVFAIL))
 
     def _answer(self, request: SignedRequest, result: int, reply: SendAnswer) -> None:
         self._responder.counters.updated(rcode_of(result), result_name(result))

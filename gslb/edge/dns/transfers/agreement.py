@@ -4,15 +4,12 @@ Each edge reports its inputs (damper.py, report_parts.py), and all rank the edge
 the one that has run longest comes first, and those that reach no region come last. The states are
 those of the first edge. Addresses are those of the first edge that has any, and if possible of one
 whose last lookup has succeeded.
-
-A compromised edge can make itself the first. So for a region without host names, only addresses
-from our own configuration are accepted.
 """
 
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Annotated, Literal, NamedTuple
@@ -31,7 +28,7 @@ from gslb.edge.dns.transfers.report_parts import (
 )
 from gslb.edge.dns.transfers.serials import EDGES_MAX, SILENT_S
 from gslb.edge.dns.updates.reports import pack, unpack
-from gslb.model import TTL_MAX_S, Region, RegionAddresses, State
+from gslb.model import TTL_MAX_S, RegionAddresses, State
 from gslb.model.identifiers import OverrideTarget
 
 # The compressed sizes of the two sections of the inputs, which have a comma between them.
@@ -90,10 +87,6 @@ class Agreement:
     periodically. `agreed` returns the inputs from which zones are transferred.
 
     In all methods, `now` is on the monotonic clock.
-
-    Attributes:
-        regions: The regions of the current Plan, against which reported addresses are checked. The
-            owner sets it for each new Plan.
     """
 
     def __init__(self, node: str, started_s: int) -> None:
@@ -109,7 +102,6 @@ class Agreement:
         self._sender.set_text(text)
 
         self._others: dict[str, _EdgeInputs] = {}
-        self.regions: Mapping[str, Region] = {}
 
     def offer(self, inputs: TransferInputs, *, is_isolated: bool) -> bool:
         """Set this edge's inputs; return whether its report has changed."""
@@ -192,8 +184,7 @@ class Agreement:
         aliases: dict[str, AliasTarget] = {}
         for inputs in ranked:
             for name, reported in inputs.addresses.items():
-                if self._are_addresses_allowed(name, reported):
-                    addresses.setdefault(name, reported)
+                addresses.setdefault(name, reported)
             for name, target in inputs.aliases.items():
                 if name not in aliases or (aliases[name].is_stale and not target.is_stale):
                     aliases[name] = target
@@ -203,28 +194,6 @@ class Agreement:
         return TransferInputs(
             ranked[0].states, {**own.addresses, **addresses}, {**own.aliases, **aliases}
         )
-
-    def disputed_regions(self, node: str) -> list[str]:
-        """Return the regions for which another edge reports addresses that are not accepted."""
-        if node not in self._others:
-            return []
-        reported = self._others[node].inputs.addresses
-        return [
-            name
-            for name, addresses in reported.items()
-            if not self._are_addresses_allowed(name, addresses)
-        ]
-
-    def _are_addresses_allowed(self, name: str, addresses: RegionAddresses) -> bool:
-        """Whether our configuration allows the addresses that an edge reports for a region.
-
-        A region with host names may have any address. Those of an unknown region are accepted,
-        because no transfer uses them.
-        """
-        region = self.regions.get(name)
-        if region is None or region.names:
-            return True
-        return {*addresses.ipv4, *addresses.ipv6} <= {*region.ipv4, *region.ipv6}
 
 
 def encode(inputs: TransferInputs) -> str:

@@ -25,7 +25,7 @@ from dataclasses import replace
 from gslb.model import Zone, ZoneUpdates
 
 MODULUS = 1 << 32
-# A wrong clock or a hostile edge can move a serial at most this far ahead, which is 34 years. All
+# A wrong clock or a forged report can move a serial at most this far ahead, which is 34 years. All
 # serials then stay comparable.
 AHEAD_MAX_S = 1 << 30
 # An edge that has no serial for a zone accepts one from another edge up to this age, 17 years.

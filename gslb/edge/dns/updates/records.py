@@ -22,7 +22,8 @@ from pydantic import Strict, StrictBool, StrictStr
 from gslb.common.json_documents import json_fields
 from gslb.common.lww_map import LwwMap
 from gslb.common.report_fields import Count, EntryStamp, ReportType
-from gslb.edge.dns.wire import decode_name, encode_name, suffixes
+from gslb.edge.dns.updates.message import UpdateRecord, has_valid_data
+from gslb.edge.dns.wire import CLASS_IN, decode_name, encode_name, suffixes
 from gslb.model import ZoneUpdates
 
 # The limit on the active records of a cluster. Each has a receipt in every edge's report (see
@@ -116,15 +117,17 @@ class DynamicRecord:
 
 
 def _is_well_formed(record: DynamicRecord) -> bool:
-    """Whether a record is in its zone, isn't too long, and has the key that an update gives it.
+    """Whether a record is in its zone, has valid data, and has the key that an update gives it.
 
     No update could delete a record whose name or data is spelled differently. May raise ValueError.
     """
     change = Change(record.wire_owner.lower(), record.type, record.rdata, record.ttl_s)
+    addition = UpdateRecord(record.wire_owner, record.type, CLASS_IN, record.ttl_s, record.rdata)
     return (
         record.key == _key(record.zone, change)
         and encode_name(record.zone + ".") in suffixes(record.wire_owner)
         and len(record.rdata) <= RDATA_MAX
+        and has_valid_data(addition)
     )
 
 
@@ -232,7 +235,7 @@ class DynamicRecords(LwwMap[DynamicRecord]):
             expires_ms = now_ms + lifetime_ms
             if previous is not None:
                 if previous.signed_s == signed_s and previous.deleted == deleted:
-                    # Another edge has reported this change before it forwarded the message.
+                    # The client has also sent this update to another edge, which has reported it.
                     changed[key] = previous
                     continue
                 # A tombstone only has to last until the deleted value would have expired.

@@ -10,25 +10,18 @@ from __future__ import annotations
 import base64
 import json
 import zlib
-from collections.abc import Hashable, Iterable, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Hashable, Iterable, Sequence
 from operator import attrgetter
 from typing import Annotated, NamedTuple
 
 from gslb.common.lww_map import Stamp
-from gslb.common.patterns import wildcard_matcher
 from gslb.common.report_fields import Entries, ReportType
-from gslb.edge.dns.updates.message import UpdateRecord, has_valid_data
 from gslb.edge.dns.updates.records import (
-    LATE_MS,
     RECEIPT_BYTES,
     RECORDS_MAX,
     DynamicRecord,
     ValidRecord,
-    is_too_deep,
 )
-from gslb.edge.dns.wire import CLASS_IN
-from gslb.model import UpdateKey
 
 REPORT_BYTES_MAX = 12_000  # compressed: about 140 records of ACME, or the largest record
 ROWS_MAX = 250  # in one report; a receiver ignores further ones
@@ -84,52 +77,6 @@ def unpack_records(text: str) -> tuple[DynamicRecord, ...]:
     return _RECORD_ROWS.parse(unpack(text))
 
 
-def permitted(
-    records: Iterable[DynamicRecord],
-    keys: Mapping[str, Sequence[UpdateKey]],
-    then_ms: int,
-    unix_s: float,
-) -> list[DynamicRecord]:
-    """Select the records of another edge that an update could have made.
-
-    A compromised edge can therefore set no other records, and none that later updates couldn't
-    change.
-
-    Args:
-        records: The result of `unpack_records`.
-        keys: The update keys in our configuration, by zone.
-        then_ms: The time on the other edge's clock when it reported them.
-        unix_s: Our time. It may be behind; signing times are then capped to a time after which
-            no message is valid here yet.
-    """
-    accepted = []
-    latest_s = int(unix_s) + LATE_MS // 1000
-    for record in records:
-        # A higher revision would mean more than one change a second since 1970.
-        if record.revision > latest_s:
-            continue
-        if is_too_deep(record.owner, record.zone):
-            continue
-        if not any(_may_set(key, record, then_ms) for key in keys.get(record.zone, ())):
-            continue
-        # Secondaries reject a whole transfer because of one malformed record.
-        addition = UpdateRecord(
-            record.wire_owner, record.type, CLASS_IN, record.ttl_s, record.rdata
-        )
-        if has_valid_data(addition):
-            accepted.append(replace(record, signed_s=min(record.signed_s, latest_s)))
-    return accepted
-
-
-def _may_set(key: UpdateKey, record: DynamicRecord, then_ms: int) -> bool:
-    name = record.owner.removesuffix(".")
-    return (
-        record.type in key.types
-        and record.expires_ms <= then_ms + LATE_MS + key.lifetime_s * 1000
-        and any(wildcard_matcher(pattern)(name) for pattern in key.names)
-    )
-
-
 class EdgeReports:
     """Tracks which dynamic records each other edge serves, and builds this edge's report.
 
@@ -160,10 +107,6 @@ class EdgeReports:
         is_new = self._last_reports.get(node) != packed
         self._last_reports[node] = packed
         return is_new
-
-    def read_again(self) -> None:
-        """Treat the next report of each edge as changed: new keys may permit more of its rows."""
-        self._last_reports.clear()
 
     def serves(self, node: str, records: Iterable[DynamicRecord], receipts: str = "") -> None:
         """Note the records and the receipts of an edge's last report."""

@@ -64,12 +64,6 @@ class SignedRequest:
     malformed: str = ""
     secondary: Secondary | None = None
 
-    @property
-    def is_forwarded(self) -> bool:
-        """Whether another edge has sent it: the ID is not the one that was signed."""
-        assert self.signature is not None
-        return self.wire[:2] != self.signature.original_id
-
     def response(self, result: int, now_s: int, answer: bytes = b"") -> bytes:
         """Build the response, signed if the request was. `answer` is the answer to a query."""
         error = result if result in ERRORS else NOERROR

@@ -90,7 +90,7 @@ class Worker:
 
     def answer(self, number=-1, result=0):
         update = self.sent[number]
-        self.relay.answered(DnsUpdateAnswer(update.mac, update.is_forwarded, result))
+        self.relay.answered(DnsUpdateAnswer(update.mac, result))
 
     def _count(self, names, metric, label):
         index = self.counters.index
@@ -150,8 +150,8 @@ def test_control_gets_a_message_once():
     assert worker.results() == {"BADTIME": 1, "NOERROR": update_relay.REPLIES_MAX}
     worker.forward(wire)
     assert (len(worker.sent), worker.results()["NOERROR"]) == (1, update_relay.REPLIES_MAX + 1)
-    worker.forward(b"xx" + wire[2:], "192.0.2.53")  # as another edge forwards it
-    assert [message.is_forwarded for message in worker.sent] == [False, True]
+    worker.forward(b"xx" + wire[2:], "192.0.2.53")  # the signature doesn't cover the ID
+    assert (len(worker.sent), worker.results()["BADTIME"]) == (1, 2)
 
 
 def test_an_update_without_an_answer_is_sent_again_later(monkeypatch):
@@ -210,10 +210,11 @@ def test_without_control_clients_get_servfail():
 
 def test_what_control_gets():
     worker = Worker()
-    worker.forward(signed("a value"))
+    wire = signed("a value")
+    worker.forward(wire)
     [update] = worker.sent
-    assert (update.zone, update.key, update.is_forwarded) == ("example.com", "k", False)
-    assert update.message == parse_update(update.wire)
+    assert (update.zone, update.key) == ("example.com", "k")
+    assert update.message == parse_update(wire)
     assert abs(update.signed_s - time.time()) < 60
     long = b"\1a" * 115 + ZONE_NAME  # each of many names is a pointer to a long one
     update = dns.update.UpdateMessage("example.com", keyring=KEYRING)

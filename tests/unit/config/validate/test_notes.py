@@ -26,6 +26,34 @@ def notes_of(folder, *, geo="", **files):
     return notes(load(folder, environment={"KEY": "A" * 43 + "="}))
 
 
+@pytest.mark.parametrize(
+    ("edges", "redis", "cluster_key", "is_noted"),
+    [
+        ("{a: {}, b: {}}", "[]", "", True),
+        ("{}", "[]", "", True),
+        ("{a: {}, b: {}}", "['redis://192.0.2.5']", "", True),
+        ("{a: {}, b: {}}", "['redis://192.0.2.5']", "cluster: {env: KEY}", False),
+        ("{a: {}}", "[]", "", False),
+    ],
+)
+def test_several_edges_need_redis_and_signatures_for_updates(
+    tmp_path, edges, redis, cluster_key, is_noted
+):
+    cluster = f"""\
+cluster: test
+edges: {edges}
+state: {{redis: {redis}}}
+secrets: {{cookie: {{env: KEY}}, {cluster_key}}}
+services: {{www.example.com: {{regions: [east, west]}}}}
+zones:
+  example.com:
+    nameservers: {{ns1: [192.0.2.53], ns2: [192.0.2.54]}}
+    updates: [{{key: certbot, secret: {{env: KEY}}, names: [_acme-challenge]}}]
+"""
+    messages = notes_of(tmp_path, gslb=cluster)
+    assert any("Several edges need both state.redis" in note for note in messages) is is_noted
+
+
 def test_one_note_for_all_regions_with_other_balancers(tmp_path):
     [note] = notes_of(
         tmp_path,
@@ -106,7 +134,7 @@ def test_an_order_of_regions_that_a_later_policy_undoes(tmp_path, chain, undone_
 def test_services_that_get_no_certificate_by_the_keys_of_updates(tmp_path, names, missing):
     key = f"    updates: [{{key: certbot, {names}secret: {{env: KEY}}}}]\n    ttl: 1h\n"
     messages = notes_of(tmp_path, gslb=CLUSTER.replace("    ttl: 1h\n", key, 1))
-    assert [note.partition(":")[0] for note in messages] == missing
+    assert [note.partition(":")[0] for note in messages if "Several edges" not in note] == missing
 
 
 @pytest.mark.parametrize(

@@ -15,26 +15,20 @@ import dns.tsig
 import dns.update
 import pytest
 
-from gslb.common.json_documents import to_json
 from gslb.common.resolver.names import ResolvedName
-from gslb.config.schema.acme import AcmeSection
 from gslb.control.signing.component import ZoneSigning
 from gslb.control.zones import component as update_control
 from gslb.control.zones.component import UpdateControl
 from gslb.edge.dns.responder import Responder
-from gslb.edge.dns.transfers.report_parts import PartSender
 from gslb.edge.dns.updates.message import parse_update
 from gslb.edge.dns.updates.records import RECORDS_MAX, Change, DynamicRecords
 from gslb.edge.dns.updates.reports import FRESH_S, pack
 from gslb.edge.dns.wire import REFUSED, YXDOMAIN, encode_name
 from gslb.model import (
-    Location,
     Plan,
     Record,
-    Region,
     RegionAddresses,
     Secondary,
-    Service,
     Status,
     UpdateKey,
     World,
@@ -42,7 +36,6 @@ from gslb.model import (
 from gslb.node.worker.update_relay import UpdateRelay
 from gslb.runtime.messages import DnsUpdate, DnsUpdateAnswer, LostUpdates
 from gslb.steering.geo.locate import Locator
-from gslb.steering.policies.failover import Failover
 from gslb.store.directory import StateDirectory
 from gslb.store.store import Report
 from tests.support.counters import local_counters
@@ -66,7 +59,6 @@ def now_ms():
 
 
 def control(folder, publisher=None, redis=(), node="edge-1"):
-    """With a store that is up."""
     context = SimpleNamespace(
         node=node,
         directory=StateDirectory(folder, node),
@@ -74,12 +66,10 @@ def control(folder, publisher=None, redis=(), node="edge-1"):
         **clock_fields(),
     )
     edges = dict.fromkeys(("edge-1", "edge-2") if redis else ())
-    config = SimpleNamespace(state=SimpleNamespace(redis=redis), edges=edges, acme=AcmeSection())
+    config = SimpleNamespace(state=SimpleNamespace(redis=redis), edges=edges)
     plans = SimpleNamespace(config=config)
     signing = ZoneSigning(context, plans, publisher, None, None, dict, lambda: None)
-    return UpdateControl(
-        context, plans, publisher, lambda: None, lambda: None, lambda: True, signing
-    )
+    return UpdateControl(context, plans, publisher, lambda: None, lambda: None, signing)
 
 
 @pytest.mark.parametrize(
@@ -111,17 +101,15 @@ def plan_with_key(name):
     return Plan("test", 1, {}, {}, {zone.origin: zone})
 
 
-def test_another_edge_sets_what_our_keys_permit_and_the_rest_when_they_do(tmp_path):
+def test_a_record_of_another_edge_is_served_before_its_key_is_configured_here(tmp_path):
     other = DynamicRecords("edge-2")
+    change = [Change(OWNER, 16, b"\3one", 60)]
+    other.change("example.com", change, lifetime_ms=60_000, signed_s=1, now_ms=now_ms())
     component = control(tmp_path)
-    for number, owner in enumerate(("example.com.", "_acme-challenge.example.com."), 1):
-        change = [Change(encode_name(owner), 16, b"\3one", 60)]
-        other.change("example.com", change, lifetime_ms=60_000, signed_s=number, now_ms=now_ms())
-    for sequence, name in enumerate(("_acme-challenge.example.com", "*example.com"), 1):
-        component.configure(plan_with_key(name))
-        report = Report("view", "edge-2", 1, sequence, {"updates": pack(other.rows())}, signed=True)
-        component.receive("view", [report], 1.0)
-        assert len(component.zones()["example.com"].names) == sequence
+    component.configure(plan_with_key("other.example.com"))
+    report = Report("view", "edge-2", 1, 1, {"updates": pack(other.rows())}, signed=True)
+    component.receive("view", [report], 1.0)
+    assert OWNER in component.zones()["example.com"].names
 
 
 KEY = UpdateKey("k", "hmac-sha256", b"x" * 32, ("x.example.com",), frozenset({16}), 60.0)
@@ -158,9 +146,7 @@ def update(value, name="x", source="192.0.2.9", key="k"):
     message = dns.update.UpdateMessage("example.com")
     message.add(name, 60, "TXT", value)
     wire = message.to_wire()
-    return DnsUpdate(
-        wire, parse_update(wire), source, "example.com", key, value.encode(), False, NOW_S
-    )
+    return DnsUpdate(parse_update(wire), source, "example.com", key, value.encode(), NOW_S)
 
 
 async def test_an_edge_that_is_alive_but_does_not_serve_it_makes_it_servfail(tmp_path, monkeypatch):
@@ -192,9 +178,7 @@ def test_a_worker_writes_a_line_for_what_control_refuses(caplog):
     )
     message.add("other", 60, "TXT", "a")
     relay.forward("udp", message.to_wire(), "192.0.2.9", lambda _: None)
-    relay.answered(
-        DnsUpdateAnswer(sent[0].mac, sent[0].is_forwarded, REFUSED, "the key k may not set it")
-    )
+    relay.answered(DnsUpdateAnswer(sent[0].mac, REFUSED, "the key k may not set it"))
     [line] = caplog.records
     assert line.getMessage() == "an update of example.com from 192.0.2.9 is refused: REFUSED"
     assert line.reason == "the key k may not set it"
@@ -387,16 +371,6 @@ async def test_a_batch_that_cannot_be_saved_changes_nothing(tmp_path, monkeypatc
     assert (sent, component.zones()) == ([2, 2], {})
 
 
-async def test_a_forwarded_copy_gets_the_result_of_the_update_that_waits(tmp_path):
-    component, sent = serving(tmp_path)
-    first = update("a", "other")
-    await asyncio.gather(
-        component._process_update(1, first),
-        component._process_update(1, dataclasses.replace(first, is_forwarded=True)),
-    )
-    assert sent == [REFUSED, REFUSED]
-
-
 async def test_other_work_has_its_turn_in_a_flood_and_so_has_another_key(tmp_path, monkeypatch):
     monkeypatch.setattr("gslb.control.zones.update_queue.TURN_S", 0.0)
     component, sent = serving(tmp_path)
@@ -542,39 +516,3 @@ def test_a_new_address_of_an_alias_target_raises_the_serial_also_without_redis(t
     before = component.zones()["example.com"].serial
     resolve_to(component, "192.0.2.2", 100.0)
     assert component.zones()["example.com"].serial > before > 0
-
-
-@pytest.mark.parametrize(
-    ("names", "ipv4", "ipv6", "is_taken"),
-    [
-        ((), ["192.0.2.2"], ["2001:db8::1"], True),
-        ((), ["192.0.2.2", "203.0.113.6"], [], False),
-        ((), ["192.0.2.2"], ["2001:db8::6"], False),
-        (("lb.example.net",), ["203.0.113.6"], [], True),
-    ],
-)
-def test_another_edge_only_chooses_among_literal_addresses(
-    tmp_path, caplog, names, ipv4, ipv6, is_taken
-):
-    component = control(tmp_path, redis=["redis://127.0.0.1"])
-    region = Region(
-        "eu", Location(0.0, 0.0), ("192.0.2.1", "192.0.2.2"), ("2001:db8::1",), "", names=names
-    )
-    service = Service("www.example.com", (region,), (Failover(),))
-    zone = make_zone("example.com", {"ns.example.net": ()}, services=[service.name])
-    zones = {zone.origin: dataclasses.replace(zone, secondaries=(Secondary(None),))}
-    component.configure(Plan("test", 1, {"eu": region}, {service.name: service}, zones))
-    sender = PartSender()
-    sender.set_text(pack([["region", "eu", ipv4, ipv6, 0]]))
-    for started_s in (2, 1):
-        transfers = {
-            "isolated": False,
-            "started_s": started_s,
-            **to_json(sender.report(0.0)),
-        }
-        component.receive(
-            "view", [Report("view", "edge-2", 1, 1, {"transfers": transfers}, signed=True)], 1.0
-        )
-    expected = {"eu": RegionAddresses(tuple(ipv4), tuple(ipv6))} if is_taken else {}
-    assert component.zones()["example.com"].view.addresses == expected
-    assert caplog.text.count("edge-2 reports addresses of eu") == (not is_taken)

@@ -180,12 +180,14 @@ def test_a_name_that_consists_of_escapes_is_accepted():
     remote = DynamicRecords("b")
     owner = (b"\x3c" + b"\xff" * 60) * 3 + b"\x3a" + b"\xff" * 58 + encode_name(f"{ZONE}.")
     assert len(owner) == 255
-    remote.change(ZONE, [Change(owner, 16, b"x", 60)], lifetime_ms=HOUR_MS, signed_s=1, now_ms=1000)
+    remote.change(
+        ZONE, [Change(owner, 16, b"\1x", 60)], lifetime_ms=HOUR_MS, signed_s=1, now_ms=1000
+    )
     assert local.merge(remote.rows(), 1000)
 
 
 def large(number):
-    return (b"%d " % number).ljust(RDATA_MAX)
+    return (b"\xff%d " % number).ljust(256) * (RDATA_MAX // 256)
 
 
 def test_the_data_of_all_records_has_a_limit():

@@ -8,7 +8,7 @@ import zlib
 import pytest
 
 from gslb.control.zones.models import UPDATE_RECEIPTS, UPDATES
-from gslb.edge.dns.updates.records import LATE_MS, RDATA_MAX, RECORDS_MAX, Change, DynamicRecords
+from gslb.edge.dns.updates.records import RDATA_MAX, RECORDS_MAX, Change, DynamicRecords
 from gslb.edge.dns.updates.reports import (
     FRESH_S,
     REPORT_BYTES_MAX,
@@ -16,13 +16,11 @@ from gslb.edge.dns.updates.reports import (
     EdgeReports,
     PackedRecords,
     pack,
-    permitted,
     unpack,
     unpack_records,
 )
 from gslb.edge.dns.updates.tsig import FUDGE_MAX_S
 from gslb.edge.dns.wire import encode_name
-from gslb.model import UpdateKey
 
 OWNER = encode_name("_acme-challenge.example.com.")
 
@@ -65,57 +63,15 @@ def test_anything_invalid_is_nothing():
         assert unpack(UPDATES.parse(text)) == []
 
 
-def test_another_edge_sets_only_what_an_update_could():
-    """The last rows are of an edge that somebody took over: what is always newer, or stays, would stop all updates."""
-    now_ms = 1_800_000_000_000
-    records = DynamicRecords("edge-2")
-    key = UpdateKey("k", "hmac-sha256", b"", ("_acme-challenge.*",), frozenset({16}), 3600.0)
-    records.change(
-        "example.com",
-        [Change(OWNER, 16, b"\1x", 60)],
-        lifetime_ms=3_600_000,
-        signed_s=1_800_000_000,
-        now_ms=now_ms,
-    )
-    [row] = records.rows()
-    now_s = now_ms / 1000
-    assert permitted(received([row]), {"example.com": (key,)}, now_ms, now_s) == [
-        *records.entries.values()
-    ]
-    assert (
-        permitted(received([row]), {"example.com": (), "example.net": (key,)}, now_ms, now_s) == []
-    )
-    for name, value in (
-        ("owner", "example.com."),
-        ("owner", "www.example.com."),
-        ("type", 1),
-        ("zone", "com"),
-        ("revision", 2**52),
-        ("expires_ms", 2**52),
-        ("owner", None),
-    ):
-        assert (
-            permitted(
-                received([{**row, name: value}, None, 7]), {"example.com": (key,)}, now_ms, now_s
-            )
-            == []
-        ), name
-    [late] = permitted(
-        received([{**row, "signed_s": 2**52}]), {"example.com": (key,)}, now_ms, now_s
-    )
-    assert late.signed_s == now_s + LATE_MS / 1000
-
-
 def test_an_edge_whose_clock_is_late_takes_the_records_of_others_and_still_refuses_replays():
     now_ms = 1_800_000_000_000
     late_s = 1_800_000_000 - 3600
     records = DynamicRecords("edge-2")
-    key = UpdateKey("k", "hmac-sha256", b"", ("_acme-challenge.*",), frozenset({16}), 3600.0)
     change = [Change(OWNER, 16, b"\1x", 60)]
     records.change(
         "example.com", change, lifetime_ms=3_600_000, signed_s=1_800_000_000, now_ms=now_ms
     )
-    rows = permitted(received(records.rows()), {"example.com": (key,)}, now_ms, late_s)
+    rows = received(records.rows())
     local = DynamicRecords("edge-1")
     assert local.merge_entries(rows, late_s * 1000, now_ms)
     assert local.zones(late_s * 1000 + 3_599_000)[0]["example.com"].names
@@ -140,11 +96,14 @@ def test_a_change_waits_for_each_edge_that_is_alive():
     assert edges.behind(add(local, b"\3two"), 21.0) == ["edge-2"]
 
 
-@pytest.mark.parametrize(("count", "size_bytes"), [(250, 255), (7, RDATA_MAX)])
-def test_an_update_of_64_kib_travels_in_several_reports(count, size_bytes):
+@pytest.mark.parametrize(("count", "strings"), [(250, 1), (7, RDATA_MAX // 256)])
+def test_an_update_of_64_kib_travels_in_several_reports(count, strings):
+    def random_txt():
+        return b"".join(b"\xff" + secrets.token_bytes(255) for _ in range(strings))
+
     records = {node: DynamicRecords(node) for node in ("edge-1", "edge-2")}
     edges = {node: EdgeReports() for node in records}
-    changes = [Change(OWNER, 16, secrets.token_bytes(size_bytes), 60) for _ in range(count)]
+    changes = [Change(OWNER, 16, random_txt(), 60) for _ in range(count)]
     changed = records["edge-1"].change(
         "example.com", changes, lifetime_ms=60_000, signed_s=1, now_ms=1000
     )
@@ -229,31 +188,13 @@ def test_invalid_receipts_confirm_nothing(receipts):
     assert edges.behind(add(DynamicRecords("edge-1"), b"\3one"), 1.0) == ["edge-2"]
 
 
-@pytest.mark.parametrize(
-    ("zone", "labels", "is_taken"),
-    [
-        ("example.com", 8, True),
-        ("example.com", 9, False),
-        ("2.ip6.arpa", 31, True),
-        ("2.ip6.arpa", 33, False),
-    ],
-)
-def test_another_edge_sets_no_deeper_names_than_an_update(zone, labels, is_taken):
-    key = UpdateKey("k", "hmac-sha256", b"", ("*",), frozenset({16}), 3600.0)
-    records = DynamicRecords("edge-2")
-    change = Change(encode_name("a." * labels + zone + "."), 16, b"\1x", 60)
-    records.change(zone, [change], lifetime_ms=1000, signed_s=1, now_ms=1000)
-    assert bool(permitted(received(records.rows()), {zone: (key,)}, 1000, 1.0)) == is_taken
-
-
 def is_accepted(kind, rdata, **changed_fields):
-    """Whether an edge whose key may set any name takes this record from another edge."""
-    key = UpdateKey("k", "hmac-sha256", b"", ("*",), frozenset({kind}), 3600.0)
+    """Whether an edge takes this record from another edge."""
     [record] = DynamicRecords("edge-2").change(
         "example.com", [Change(OWNER, kind, rdata, 60)], lifetime_ms=1000, signed_s=1, now_ms=1000
     )
     records = received([{**record.row, **changed_fields}])
-    return bool(permitted(records, {"example.com": (key,)}, 1000, 1.0))
+    return bool(records)
 
 
 @pytest.mark.parametrize(

@@ -66,6 +66,6 @@ def test_each_byte_is_signed(client):
     update.add("_acme-challenge", 60, "TXT", "x")
     wire = update.to_wire()
     now_s = update.tsig[0].time_signed
-    for at in range(2, len(wire)):  # the ID may change: edges forward updates with another one
+    for at in range(2, len(wire)):  # the ID may change, as when a server forwards it
         broken = wire[:at] + bytes((wire[at] ^ 1,)) + wire[at + 1 :]
         assert client.verifier.update(broken, now_s).result, at
