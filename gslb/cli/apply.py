@@ -329,7 +329,7 @@ _cluster_options = together(
         "--without",
         multiple=True,
         metavar="URL",
-        help="Don't talk to this edge, because it is broken or compromised; repeatable.",
+        help="Don't talk to this edge, because it is broken; repeatable.",
     ),
     json_option,
 )
@@ -424,11 +424,11 @@ def _apply(  # noqa: PLR0913 - the options of the command
         others = session.follow(active, timeout_s, is_rollback=False)
         return f"Nothing to change: all reachable nodes use version {active.version}.{others}"
 
-    highest = _highest_version(session)
+    highest = max(view.highest for view in session.views)
     manifest = Manifest(
         cluster=config.cluster,
         version=_next_version(highest),
-        replaces=_replaced_version(session),
+        replaces=version_in_use(state.uses for state in node_states(session.views).values()),
         author=(author or client.operator())[:AUTHOR_MAX],
         accept=accept,
         skip_canary=skip_canary,
@@ -447,22 +447,6 @@ def _apply(  # noqa: PLR0913 - the options of the command
     return f"All reachable nodes use version {bundle.version}.{others}"
 
 
-def _replaced_version(session: _Session) -> str:
-    """Return the version in use. Warn if edges disagree, because one of them may be lying."""
-    views = {
-        url: {node: state.uses for node, state in view.nodes.items()}
-        for url, view in session.overviews.items()
-    }
-    version = version_in_use(views.values())
-    for url, view in views.items():
-        if (other := version_in_use([view])) != version:
-            session.say(
-                f"warning: {url} says that the cluster uses {_version_name(other)}, but a rollback "
-                f"would return to {_version_name(version)}"
-            )
-    return version
-
-
 def _load(directory: Path) -> tuple[Config, str]:
     """Check a configuration without the files of its hosts, and return it with its texts."""
     texts = ConfigTexts(directory)
@@ -471,20 +455,6 @@ def _load(directory: Path) -> tuple[Config, str]:
     for region in (None, *config.balancers):
         compile_plan(config, generation=1, region=region, geo=None)
     return config, packed_for_bundle(texts)
-
-
-def _highest_version(session: _Session) -> str:
-    """Return the highest version that a node reports. Raises `GslbError` if it is implausible."""
-    url, view = max(session.overviews.items(), key=lambda item: item[1].highest)
-    try:
-        _next_version(view.highest)
-    except GslbError as error:
-        if all(other.highest == view.highest for other in session.views):
-            raise
-        raise GslbError(
-            f"{error}\nNot all edges report it. If {view.node} is broken, add `--without {url}`."
-        ) from None
-    return view.highest
 
 
 def _next_version(highest: str) -> str:

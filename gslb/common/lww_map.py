@@ -8,7 +8,6 @@ always newer, even if the other came from a clock that is years ahead.
 from __future__ import annotations
 
 import json
-from collections import Counter
 from collections.abc import Callable, Container, Hashable, Iterable, Mapping
 from dataclasses import asdict, replace
 from itertools import chain
@@ -45,7 +44,6 @@ class LwwEntry(Protocol):
 
 
 T = TypeVar("T", bound=LwwEntry)
-V = TypeVar("V")
 
 
 class HybridClock:
@@ -87,8 +85,6 @@ class LwwMap(Generic[T]):
         read: Converts a row from another node to an entry, or to None if it is invalid.
         times: The fields of an entry that hold a time on the clock of the node that stores it, or
             0.
-        group: Returns an entry's group. If there are too many entries, the largest group loses its
-            oldest, so that one group can't displace another.
     """
 
     def __init__(
@@ -97,11 +93,9 @@ class LwwMap(Generic[T]):
         capacity: int,
         read: Callable[[object], T | None],
         times: Iterable[str] = (),
-        group: Callable[[T], Hashable] = lambda _: "",
     ) -> None:
         self._capacity = capacity
         self._parse_row = read
-        self._group_of = group
         self._time_fields = tuple(times)
         # The keys of entries from disk that no other node has sent since the restart.
         self._restored: set[Hashable] = set()
@@ -118,14 +112,8 @@ class LwwMap(Generic[T]):
 
     def put(self, entry: T, now_ms: int) -> bool:
         """Store a local entry. Return False if the map is full; tombstones always fit."""
-        group_sizes = Counter(
-            self._group_of(other)
-            for key, other in self.entries.items()
-            if key != entry.key and other.is_active(now_ms)
-        )
-        group_size = group_sizes[self._group_of(entry)] + 1
-        is_full = group_sizes.total() >= self._capacity and group_size >= max(group_sizes.values())
-        if entry.is_active(now_ms) and is_full:
+        others = [other for other in self.active(now_ms) if other.key != entry.key]
+        if entry.is_active(now_ms) and len(others) >= self._capacity:
             return False
         self._restored.discard(entry.key)
         self.entries[entry.key] = entry
@@ -140,28 +128,13 @@ class LwwMap(Generic[T]):
             del self.entries[entry.key]
 
     def _ranked(self, now_ms: int, first: Container[Hashable] = ()) -> tuple[list[T], list[T]]:
-        """Return the active entries and the tombstones.
-
-        Each list is in the order of `_in_turns`.
-        """
-        active = [entry for entry in self.entries.values() if entry.is_active(now_ms)]
-        tombstones = [entry for entry in self.entries.values() if not entry.is_active(now_ms)]
-        return self._in_turns(active, first), self._in_turns(tombstones, first)
-
-    def _in_turns(self, entries: Iterable[T], first: Container[Hashable] = ()) -> list[T]:
-        """Sort entries: the newest of each group, then the second newest, and so on.
-
-        Within a group, the keys in `first` come before all others.
-        """
-        turns: Counter[Hashable] = Counter()
-        ranked = []
-        for entry in sorted(
-            entries, key=lambda entry: (entry.key in first, entry.stamp), reverse=True
-        ):
-            group = self._group_of(entry)
-            turns[group] += 1
-            ranked.append((turns[group], entry))
-        return _in_order(ranked)
+        """Return the active entries and the tombstones: the keys in `first`, then the newest."""
+        entries = sorted(
+            self.entries.values(), key=lambda entry: (entry.key in first, entry.stamp), reverse=True
+        )
+        active = [entry for entry in entries if entry.is_active(now_ms)]
+        tombstones = [entry for entry in entries if not entry.is_active(now_ms)]
+        return active, tombstones
 
     def tick(self, now_ms: int) -> Stamp:
         """Return a stamp that is newer than all that were issued or received so far."""
@@ -226,18 +199,17 @@ class LwwMap(Generic[T]):
         return replace(entry, **converted)  # type: ignore[type-var]  # see LwwEntry
 
     def rows(self) -> list[JsonObject]:
-        """Return all entries as rows, the newest of each group first."""
-        return [_row(entry) for entry in self._in_turns(self.entries.values())]
+        """Return all entries as rows, the newest first."""
+        entries = sorted(self.entries.values(), key=lambda entry: entry.stamp, reverse=True)
+        return [_row(entry) for entry in entries]
 
     def report_rows(
         self, bytes_max: int, now_ms: int, active_elsewhere: Container[Hashable] = ()
     ) -> list[JsonObject]:
         """Return the rows that fit into ``bytes_max`` of JSON, the most important first.
 
-        The active entries and a few tombstones come first. The groups share the space equally, so
-        large entries of one group can't displace those of another. Long texts are shortened,
-        because it matters more that an entry reaches the other nodes. Further tombstones fill the
-        rest.
+        The active entries and a few tombstones come first. Long texts are shortened, because it
+        matters more that an entry reaches the other nodes. Further tombstones fill the rest.
 
         Args:
             bytes_max: The size limit.
@@ -253,14 +225,8 @@ class LwwMap(Generic[T]):
                 break
             for row in rows:
                 row.update({name: _cut(row[name], text_max_bytes) for name in TEXTS if name in row})
-        group_bytes: Counter[Hashable] = Counter()
-        ranked = []
-        for entry, row in zip(entries, rows, strict=True):
-            group = self._group_of(entry)
-            group_bytes[group] += len(json.dumps(row))
-            ranked.append((group_bytes[group], row))
         fitting = []
-        for row in chain(_in_order(ranked), map(_row, tombstones[URGENT_TOMBSTONES:])):
+        for row in chain(rows, map(_row, tombstones[URGENT_TOMBSTONES:])):
             bytes_max -= len(json.dumps(row))
             if bytes_max < 0:
                 break
@@ -270,10 +236,6 @@ class LwwMap(Generic[T]):
 
 def _row(entry: LwwEntry) -> JsonObject:
     return asdict(entry)  # type: ignore[call-overload,no-any-return]  # see LwwEntry
-
-
-def _in_order(ranked: Iterable[tuple[int, V]]) -> list[V]:
-    return [value for _, value in sorted(ranked, key=lambda pair: pair[0])]
 
 
 def _cut(text: str, bytes_max: int) -> str:

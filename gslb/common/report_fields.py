@@ -1,6 +1,6 @@
 """Typed fields of the reports that nodes exchange.
 
-Another node may be compromised or run another version, so nothing in its report is used before it
+Another node may be faulty or run another version, so nothing in its report is used before it
 has been validated. A feature declares each of its fields once:
 
     @dataclass(frozen=True, slots=True)
@@ -32,7 +32,6 @@ from typing import Annotated, Any, Generic, TypeVar, get_args, get_origin, get_t
 
 from annotated_types import Ge, Le, Len, MaxLen, Predicate
 from pydantic import (
-    AfterValidator,
     AllowInfNan,
     GetCoreSchemaHandler,
     Strict,
@@ -45,7 +44,7 @@ from pydantic import (
 from pydantic_core import CoreSchema, PydanticUseDefault, core_schema
 
 from gslb.common.lww_map import COUNT_MAX, TIME_MAX_MS
-from gslb.common.text import one_line, quoted
+from gslb.common.text import one_line
 
 NAME_MAX = 255  # characters
 QUANTITY_MAX = 1e12
@@ -133,8 +132,8 @@ def declare_field(
         annotation: The type by which pydantic validates a value.
         default: The result for a value that is missing or invalid. It must not be modified.
         from_any_region: Whether all nodes accept the field from a region node. If False and
-            `node_keys` is set, only the nodes of the same region do. Choose False if a compromised
-            host could control other regions with it. All nodes accept every field from an edge.
+            `node_keys` is set, only the nodes of the same region do. Choose False if the field
+            controls other regions. All nodes accept every field from an edge.
 
     Raises:
         ValueError: Another feature has declared a field with this name.
@@ -246,15 +245,8 @@ class Displayed:
 PRINTABLE = Predicate(str.isprintable)
 # The name of a node, a region, a pool or a service.
 Name = Annotated[str, Strict(), Len(1, NAME_MAX), PRINTABLE]
-
-
-def _quoted_label(label: str) -> str:
-    name = label.removeprefix("pool ")  # requests without a service are counted by their pool
-    return label.removesuffix(name) + quoted(name)
-
-
-# A name that is only shown. It appears in sentences of gslb, so anything else is quoted.
-Label = Annotated[str, Displayed(NAME_MAX), AfterValidator(_quoted_label), Predicate(bool)]
+# A name that is only shown.
+Label = Annotated[str, Displayed(NAME_MAX), Predicate(bool)]
 
 
 # Numbers

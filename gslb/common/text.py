@@ -35,7 +35,7 @@ def one_line(text: str) -> str:
 def quoted(text: str) -> str:
     """Return someone else's text in quotation marks that it can't close. A plain name stays as is.
 
-    A message may include the words of a compromised node, a server or a client. An operator must
+    A message may include the words of a server, a client or a CA. An operator must
     not take a command or a link in them for the advice of gslb.
     """
     text = one_line(text)

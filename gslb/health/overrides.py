@@ -252,7 +252,6 @@ class Overrides(LwwMap[Override]):
             capacity=OVERRIDES_MAX,
             read=_OVERRIDE.parse,
             times=("expires_ms", "sessions_until_ms", "since_ms"),
-            group=lambda override: region_of(override.target),
         )
         self._former_names: Mapping[str, str] = {}
 

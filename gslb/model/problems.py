@@ -19,7 +19,7 @@ class Problem:
         component: A region, a pool, a server, a service or a node. Problems with the same rule and
             component are merged, so it names the reporting node only if that node is affected.
         text: What is wrong, with the evidence, in one sentence. `{nodes}` is replaced by the nodes
-            that see it. The words of other nodes, servers and clients in it must be `quoted`.
+            that see it. The words of servers and clients in it must be `quoted`.
         level: "page" if clients are affected or the next failure would affect them, "ticket" if it
             can wait, "" for the level of the rule.
         since: When it began, on the monotonic clock of its node; 0 for when it was first detected.

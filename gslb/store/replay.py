@@ -173,7 +173,7 @@ class ReplayGuard:
     def clock_ahead_s(self, now: float, clock_s: float) -> tuple[float, float]:
         """Compare this node's wall clock with the median of all clocks, including its own.
 
-        Each other edge and region has one vote, so a host can't outvote the rest with more nodes.
+        Each other edge and region has one vote, because a region's hosts share a time source.
 
         Returns:
             How far the clock is ahead of the median, and by how much it is certainly wrong.

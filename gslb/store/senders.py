@@ -1,9 +1,8 @@
 """Decides which nodes may write reports to the shared store, and which fields count.
 
 Each node decides by its own configuration. An edge may set overrides for the whole cluster. A
-region node may report its view of other regions, but may set overrides only for its own, so a
-compromised host in one region can't control the others. docs/state.md lists what such a host can
-do.
+region node may report its view of other regions, but may set overrides only for its own. Components
+trust what passes this check: see SECURITY.md.
 """
 
 from __future__ import annotations

@@ -34,7 +34,7 @@ WATCHER = "watcher"
 # The key of the events of all nodes, after the prefix (history/redis_messages.py).
 EVENTS = "events"
 FIELDS = ("schema", "kind", "node", "incarnation", "sequence", "payload")
-# Operators see the names that a compromised host invents, so none may contain a URL.
+# Operators also see the names on unsigned reports, so none may contain a URL.
 NODE_NAME = re.compile(r"(?!.*://)[A-Za-z0-9._:@/-]{1,255}", re.ASCII)
 
 Order = tuple[int, int]

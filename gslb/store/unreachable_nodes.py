@@ -9,32 +9,18 @@ from __future__ import annotations
 from collections.abc import Set as AbstractSet
 from typing import TypeVar
 
-from gslb.model.identifiers import NodeId
-
 # After this time, an unreachable node counts as removed, or as replaced under another name.
 LOST_S = 3600.0
-# Further unreachable nodes of a region count as stopped: a host with its key can invent any number.
-LOST_OF_REGION_MAX = 64
-REMEMBERED_MAX = 2048
-REMEMBERED_OF_REGION_MAX = 128
-RECENT_S = 15.0
+REMEMBERED_MAX = 2048  # nodes in one table
 
 T = TypeVar("T")
 
 
 def remember(table: dict[str, tuple[float, T]], node: str, now: float, value: T) -> None:
-    """Store a value for a node, with the time. The table has its oldest entry first.
-
-    A host with the key of a region can invent new nodes all the time. They displace the silent
-    nodes of that region, and not those of others.
-    """
-    if table.pop(node, None) is None:
-        prefix = f"{NodeId.parse(node).name}/"
-        peers = [other for other in table if other.startswith(prefix)]
-        if len(peers) >= REMEMBERED_OF_REGION_MAX and now - table[peers[0]][0] > RECENT_S:
-            del table[peers[0]]
-        elif len(table) >= REMEMBERED_MAX:
-            del table[next(iter(table))]
+    """Store a value for a node, with the time. The table has its oldest entry first."""
+    table.pop(node, None)
+    if len(table) >= REMEMBERED_MAX:
+        del table[next(iter(table))]
     table[node] = now, value
 
 
@@ -65,13 +51,8 @@ class UnreachableNodes:
         if node in self.present():
             self._stopping.add(node)
 
-    def compare(self, kind: str, present: AbstractSet[str], now: float) -> list[str]:
-        """Detect reports that are gone. `present` has all nodes with a report of this kind.
-
-        Returns:
-            The nodes that have become unreachable, but are beyond LOST_OF_REGION_MAX.
-        """
-        omitted = []
+    def compare(self, kind: str, present: AbstractSet[str], now: float) -> None:
+        """Detect reports that are gone. `present` has all nodes with a report of this kind."""
         for (report_kind, node), received_at in tuple(self._present.items()):
             # Anyone who can write to a store can keep an old report there.
             is_gone = node not in present or now - received_at > self._ttl_s
@@ -82,15 +63,8 @@ class UnreachableNodes:
                     continue
                 if now - received_at <= self._ttl_s / 2:
                     continue  # a report that disappears so soon was removed by its node
-                if self._has_room(node):
+                if len(self._unreachable) < REMEMBERED_MAX:
                     self._unreachable[node] = received_at
-                else:
-                    omitted.append(node)
-        return omitted
-
-    def _has_room(self, node: str) -> bool:
-        prefix = f"{NodeId.parse(node).name}/"
-        return sum(other.startswith(prefix) for other in self._unreachable) < LOST_OF_REGION_MAX
 
     def present(self) -> set[str]:
         """Return the nodes that have a report in a store."""

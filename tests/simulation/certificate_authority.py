@@ -17,7 +17,6 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from gslb.cli.keys import generate_key_pair
 from gslb.control.acme import issuer
 from gslb.control.acme.models import OrderError, RenewalWindow
 from gslb.edge.dns.wire import TXT
@@ -195,18 +194,6 @@ def use_automatic_certificates(cluster: Cluster) -> SimulatedCa:
     for region in topology.regions:
         cluster.file(f"{region}.yaml").append("balancer/listen", AUTOMATIC)
     return SimulatedCa(cluster)
-
-
-def use_node_keys(cluster: Cluster) -> dict[str, str]:
-    """Give each node its key in its environment, and return the private keys by edge and region."""
-    topology = cluster.topology
-    pairs = {site: generate_key_pair() for site in (*topology.edges, *topology.regions)}
-    file = cluster.file("gslb.yaml")
-    file.update("secrets", node={"env": "NODE_KEY"})
-    file.update("", node_keys={site: pair.public for site, pair in pairs.items()})
-    for node in cluster.nodes.values():
-        node.environment["NODE_KEY"] = pairs[node.node_id.name].private
-    return {site: pair.private for site, pair in pairs.items()}
 
 
 def served_serial(cluster: Cluster, host: str, name: str = NEAREST) -> int:

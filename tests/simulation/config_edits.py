@@ -6,12 +6,14 @@ import ipaddress
 from collections.abc import Mapping
 from pathlib import Path
 
+from gslb.cli.keys import generate_key_pair
 from gslb.control.plans import prefix_table_builder
 from gslb.model import Plan
 from gslb.steering.geo.build_tables import build_tables
 from gslb.steering.geo.prefix_image import pack
 from gslb.tools.geoip.mmdb import MmdbHeader, serialize
 from tests.simulation.cluster import Cluster
+from tests.simulation.programs import CLUSTER_KEY
 from tests.simulation.trace import NEAREST
 from tests.support.mmdb_tree import tree_of
 
@@ -21,6 +23,21 @@ COORDINATES = {"DE": (52.5, 13.4), "IE": (53.3, -6.3), "US": (39.0, -77.5)}
 def remove_redis(cluster: Cluster) -> None:
     """A cluster without Redis takes much less CPU time."""
     cluster.file("gslb.yaml").set("state/redis", [])
+
+
+def use_node_keys(cluster: Cluster) -> dict[str, str]:
+    """Give each edge and region a key before the nodes start, and return the private keys."""
+    pairs = {node.node_id.name: generate_key_pair() for node in cluster.nodes.values()}
+    file = cluster.file("gslb.yaml")
+    secrets = file.get().get("secrets", {})
+    secrets |= {"cluster": {"env": "CLUSTER_KEY"}, "node": {"env": "NODE_KEY"}}
+    file.update(
+        "", secrets=secrets, node_keys={name: [pair.public] for name, pair in pairs.items()}
+    )
+    for node in cluster.nodes.values():
+        node.environment["NODE_KEY"] = pairs[node.node_id.name].private
+        node.environment["CLUSTER_KEY"] = CLUSTER_KEY
+    return {name: pair.private for name, pair in pairs.items()}
 
 
 def set_steering(cluster: Cluster, *policies: object) -> None:

@@ -1,8 +1,7 @@
-"""What must be true of the alerts that the webhook receives, also with a compromised region."""
+"""What must be true of the alerts that the webhook receives."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 
 from tests.simulation.scenario import FATAL, Action, Scenario, Step
@@ -44,12 +43,9 @@ def _is_about(scenario: Scenario, notification: Notification, death: Step) -> bo
     subject = notification.subject
     match notification.rule:
         case "region_down":
-            # An operator who takes a dead region out ends its incident: see docs/alerts.md. A host
-            # with the region's key may speak for it.
+            # An operator who takes a dead region out ends its incident: see docs/alerts.md.
             is_excused = any(
-                step.host == subject
-                and step.action in {*TAKEN_OUT, Action.COMPROMISE}
-                and step.at_s < notification.at_s
+                step.host == subject and step.action in TAKEN_OUT and step.at_s < notification.at_s
                 for step in scenario.steps
             )
             return hosts == topology.expand(subject) and not is_excused
@@ -79,11 +75,7 @@ def nothing_fires_again_without_a_fault(scenario: Scenario, trace: Trace) -> Ite
 
 
 def dead_regions_are_notified(scenario: Scenario, trace: Trace) -> Iterator[str]:
-    """If a healthy edge sends the clients of a dead region elsewhere, `region_down` is firing.
-
-    This holds whatever a compromised region reports. Only its vote counts, so with few observers
-    it may keep the dead region up.
-    """
+    """If a healthy edge sends the clients of a dead region elsewhere, `region_down` is firing."""
     topology = scenario.topology
     for death in scenario.steps:
         if death.action not in FATAL or death.host != "dublin":  # where Berlin's clients go
@@ -91,7 +83,6 @@ def dead_regions_are_notified(scenario: Scenario, trace: Trace) -> Iterator[str]
         if any(
             step is not death
             and step.at_s < death.until_s
-            and (step.action is not Action.COMPROMISE or step.host == death.host)
             and (not step.hosts or any(map(_may_interfere, map(topology.region_of, step.hosts))))
             for step in scenario.steps
         ):
@@ -120,24 +111,9 @@ def _is_firing(trace: Trace, region: str, at_s: float) -> bool:
     return statuses[-1:] == ["firing"]
 
 
-def a_compromised_region_speaks_only_for_itself(scenario: Scenario, trace: Trace) -> Iterator[str]:
-    """Until another step begins, it causes no alert about other regions or about edges."""
-    topology = scenario.topology
-    attacks = [step for step in scenario.steps if step.action is Action.COMPROMISE]
-    other_steps = [step for step in scenario.steps if step not in attacks]
-    until_s = min((step.at_s for step in other_steps), default=trace.duration_s)
-    others = {*topology.edges, *topology.regions} - {attack.host for attack in attacks}
-    for notification in trace.notifications if attacks else ():
-        site = re.split("[ /]", notification.subject.rpartition("@")[2])[0]
-        # The region has a vote about the others, and `quorum_split` says who casts it.
-        if notification.at_s < until_s and site in others and notification.rule != "quorum_split":
-            yield f"an alert about {site}: {notification}"
-
-
 INVARIANTS = (
     resolved_follows_firing,
     nothing_is_resolved_while_its_fault_lasts,
     nothing_fires_again_without_a_fault,
     dead_regions_are_notified,
-    a_compromised_region_speaks_only_for_itself,
 )

@@ -31,8 +31,7 @@ def answers_follow_readiness(scenario: Scenario, trace: Trace) -> Iterator[str]:
             continue
         involved = {*topology.stores, answer.edge, "dublin", "virginia"}
         is_disturbed = any(
-            step.action is Action.COMPROMISE
-            or any((topology.region_of(host) or host) in involved for host in step.hosts)
+            any((topology.region_of(host) or host) in involved for host in step.hosts)
             for step in scenario.steps
             if step.action not in HARMLESS
             and step.overlaps(answer.at_s - RECOVERY_S, answer.at_s + 1)

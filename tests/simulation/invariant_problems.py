@@ -36,7 +36,7 @@ def observe_first_fault(cluster: Cluster, scenario: Scenario) -> Iterator[float]
     from tests.simulation.processes import clock
 
     steps = sorted(scenario.steps, key=lambda step: step.at_s)
-    if not steps or steps[0].action not in FAULTS - {Action.COMPROMISE}:
+    if not steps or steps[0].action not in FAULTS:
         return
     fault = steps[0]
     due_s = min([fault.until_s, *(step.at_s for step in steps[1:])]) - MARGIN_S

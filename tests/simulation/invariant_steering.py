@@ -47,7 +47,7 @@ REGION_RECOVERY_S = 120.0
 
 LINKS = frozenset({Action.PARTITION, Action.BLOCK})
 # The steps that make a host an unreliable observer.
-DEGRADING = frozenset({Action.LOSE, Action.DELAY, Action.SLOW, Action.COMPROMISE})
+DEGRADING = frozenset({Action.LOSE, Action.DELAY, Action.SLOW})
 RESTARTS = frozenset({Action.RESTART, Action.DEPLOY_NODES})
 # The steps that keep a host from sending or receiving reports.
 DISCONNECTING = FATAL | LINKS | DEGRADING | RESTARTS
@@ -266,9 +266,6 @@ def _can_fail_over(faults: Faults, death: Step, answer: Answer) -> bool:
     # The votes of a slow observer are late, and may keep the others from a majority.
     is_recent = answer.at_s < death.at_s + NODE_RECOVERY_S
     if is_recent and faults.during(DEGRADING, death.at_s - FRESH_S, answer.at_s):
-        return False
-    # A compromised region has a vote like any other, and can cause a tie (rule 5).
-    if faults.during({Action.COMPROMISE}, death.at_s - FRESH_S, answer.at_s):
         return False
     # If several regions fail together, `probe.hold` delays the failover on purpose.
     for other in _deaths(faults):

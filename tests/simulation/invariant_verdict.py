@@ -10,7 +10,7 @@ from gslb.admin.client import NodeRefused, NodeUnreachable
 from gslb.control.status.cluster_responses import ClusterResponse
 from tests.simulation.cluster import Cluster
 from tests.simulation.processes import clock
-from tests.simulation.scenario import Action, Scenario
+from tests.simulation.scenario import Scenario
 from tests.simulation.trace import Trace, Verdict, Visit
 
 SAMPLE_S = 3.0
@@ -66,11 +66,7 @@ def verdict_of(status: ClusterResponse) -> Verdict:
 
 def verdicts_are_true(scenario: Scenario, trace: Trace) -> Iterator[str]:
     """The status neither hides nor invents an impact on clients."""
-    # Only a region counts its own responses, so a compromised one can lie about them.
-    lies = [step for step in scenario.steps if step.action is Action.COMPROMISE]
     for verdict in trace.verdicts:
-        if any(step.overlaps(verdict.at_s - MEMORY_S, verdict.at_s) for step in lies):
-            continue
         for contradiction in (*_hidden(verdict, trace.visits), *_invented(verdict, trace.visits)):
             yield f"{contradiction}: {verdict}"
 

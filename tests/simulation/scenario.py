@@ -41,7 +41,6 @@ class Action(StrEnum):
     FILL_DISK = "fill_disk"  # the node can't write its state files and databases
     BAD_DEPLOY = "bad_deploy"  # the region's servers pass their checks, but respond with `amount`
     SPLIT_BRAIN = "split_brain"  # the region's database claims to be the primary, too
-    COMPROMISE = "compromise"  # `amount` invented nodes of the region report anything
 
     # Overrides of a region or a server.
     DRAIN = "drain"
@@ -302,8 +301,6 @@ def _random_fault(chance: random.Random, topology: Topology, at_s: float, for_s:
             return replace(step, host=region, amount=chance.choice((404, 500)))
         case Action.SPLIT_BRAIN:
             return replace(step, host=region)
-        case Action.COMPROMISE:
-            return replace(step, host=region, amount=chance.choice((1, 2, 6)))
         case _:
             return step
 

@@ -20,7 +20,7 @@ from gslb.control.monitors.problems import state_changes
 from tests.simulation.bundle_operations import BundleOperator
 from tests.simulation.clients import start_clients
 from tests.simulation.cluster import Cluster, address
-from tests.simulation.compromised_host import compromise, use_node_keys
+from tests.simulation.config_edits import use_node_keys
 from tests.simulation.faults import PRIMARY_PATH, database_of, injected, set_primary
 from tests.simulation.invariant_limits import leaks, measure_usage
 from tests.simulation.invariant_problems import observe_first_fault
@@ -142,11 +142,8 @@ class Simulation:
         while not self._try_to_begin(step):
             await asyncio.sleep(BUSY_POLL_S)
         began_s = clock.elapsed_s
-        if step.action is Action.COMPROMISE:
-            await compromise(self._cluster, self._scenario, step)
-        else:
-            with injected(self._cluster, step):
-                await asyncio.sleep(step.for_s)
+        with injected(self._cluster, step):
+            await asyncio.sleep(step.for_s)
         self._end(step, began_s, accepted=True)
 
     def _operate(self, step: Step) -> Activity[None]:
@@ -194,8 +191,6 @@ class Simulation:
                 return set(itertools.product(kinds, topology.servers_of(step.host)))
             case Action.FORGE:
                 return {("forger", "")}
-            case Action.COMPROMISE:  # the invariants allow for one compromised region
-                return {("attacker", "")}
             case Action.ISOLATE | Action.PARTITION | Action.BLOCK:
                 return set()
             case Action.APPLY | Action.UNDO_APPLY:  # several operators may work at once

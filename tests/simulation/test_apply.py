@@ -3,13 +3,11 @@
 import asyncio
 import json
 import shutil
-from dataclasses import replace
 from functools import partial
 
 import pytest
 
 from gslb.admin import client
-from gslb.cli.apply import _Session
 from gslb.config.files.bundle import Manifest, manifest_of, serialized, sign
 from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.control.bundles.component import BundleSync
@@ -366,26 +364,6 @@ def test_a_leaked_key_is_replaced(new_cluster):
     assert first < version < FUTURE
 
 
-def test_apply_warns_if_an_edge_names_a_version_that_was_rolled_back(new_cluster, monkeypatch):
-    cluster = started(new_cluster, edge_count=1)
-    rolled_back = apply(cluster, 1)
-    run(cluster, "rollback", "--yes")
-    change(cluster, 2)
-    connect = _Session.connect
-
-    def connect_with_lying_edge(self, access):
-        connect(self, access)
-        view = self.views[0]
-        nodes = {node: replace(state, uses=rolled_back) for node, state in view.nodes.items()}
-        self.overviews["https://liar.example"] = replace(view, nodes=nodes)
-
-    assert "warning" not in cluster.output(*apply_command(cluster, "--dry-run"))
-    monkeypatch.setattr(_Session, "connect", connect_with_lying_edge)
-    monkeypatch.setattr("gslb.cli.apply._show_plan", lambda *_: None)
-    output = cluster.output(*apply_command(cluster, "--dry-run"))
-    assert f"but a rollback would return to version {rolled_back}" in output
-
-
 def with_broken_edge(monkeypatch, respond):
     """Return the options for edge-1 and for the edge BROKEN, whose responses `respond` makes."""
     request = client.request
@@ -414,19 +392,15 @@ def test_an_invalid_response_of_one_edge_ends_neither_apply_nor_rollback(new_clu
 
 
 def test_an_edge_that_blocks_all_changes_can_be_left_out(new_cluster, monkeypatch):
-    lies = {}
-
     def respond(forward, options):
         if options.get("method") == "POST":
             raise client.NodeRefused("no", 400, {})
-        return replace(forward(), **lies)
+        return forward()
 
     cluster = started(new_cluster, edge_count=1)
     [files] = versions(cluster)
     nodes = with_broken_edge(monkeypatch, respond)
     advice = f"add `--without {BROKEN}`"
-    assert advice in cluster.output(*apply_command(cluster, *nodes), exit_code=2)
-    lies["highest"] = FUTURE
     assert advice in cluster.output(*apply_command(cluster, *nodes), exit_code=2)
     mistyped = apply_command(cluster, *nodes, "--without", "edge-2")
     assert f"not all, of {BROKEN}, {EDGE_URL}" in cluster.output(*mistyped, exit_code=2)

@@ -3,7 +3,6 @@
 import asyncio
 import shutil
 import time
-from dataclasses import replace
 
 import dns.message
 import dns.rcode
@@ -11,19 +10,14 @@ import dns.rrset
 import pytest
 
 from gslb.common.json_documents import to_json
-from gslb.common.lww_map import COUNT_MAX
 from gslb.control.acme import envelopes, schedule
-from gslb.control.acme.component import PEER_TIMEOUT_S
 from gslb.control.acme.models import (
     DELIVERIES,
     INVENTORY,
-    ISSUER,
     HeldCertificate,
     KeyDelivery,
-    OrderAttempt,
     OrderError,
     RenewalWindow,
-    SignedChain,
     digest_of,
 )
 from gslb.control.monitors import region_monitor
@@ -32,12 +26,11 @@ from gslb.store.signatures import Signer
 from tests.simulation.certificate_authority import (
     AUTOMATIC,
     DAY_S,
-    Order,
     served_serial,
     use_automatic_certificates,
-    use_node_keys,
 )
 from tests.simulation.cluster import address
+from tests.simulation.config_edits import use_node_keys
 from tests.simulation.dynamic_updates import txt_records
 from tests.simulation.helpers import region_states
 from tests.simulation.programs import CLUSTER_KEY, Program
@@ -522,27 +515,25 @@ def test_a_name_keeps_its_certificate_until_a_new_wildcard_is_trusted(new_cluste
     wait_for_serial(cluster, 3)
 
 
-class Intruder(Program):
+class ScriptedNode(Program):
     """Has all keys of a node, and reports whatever the test puts into `payload`."""
 
-    def __init__(self, host, node_key, node="virginia/a"):
+    def __init__(self, host, node_key):
         super().__init__(host)
-        self.node = node
+        self.node = "virginia/a"
         self.signer = Signer("simulated")
         self.signer.configure([CLUSTER_KEY], required=True, node_key=node_key)
         self.exchange = envelopes.KeyExchange()
         self.payload = {}
-        self.settings = ""
         self.public_keys = {}
         self.received = {}
 
     async def main(self):
         stores = open_store([f"redis://{address('redis')}"], self.signer)
-        is_region = "/" in self.node
-        required = {"region": "virginia", "state": "up"} if is_region else {"regions": {}}
+        required = {"region": "virginia", "state": "up"}
         node = LocalNode(
             name=self.node,
-            report_kind="region" if is_region else "view",
+            report_kind="region",
             incarnation=1,
             build_payload=lambda: required | self.payload,
             on_reports=self._receive,
@@ -553,8 +544,6 @@ class Intruder(Program):
         for report in reports:
             if report.node == self.node or not (inventory := report.get(INVENTORY)):
                 continue
-            if issuer := report.get(ISSUER):
-                self.settings = issuer.settings
             self.public_keys[report.node] = inventory.public_key
             for delivery in report.get(DELIVERIES):
                 for encrypted in delivery.keys.values():
@@ -582,66 +571,24 @@ class Intruder(Program):
         self.payload[DELIVERIES.name] = to_json(deliveries)
 
 
-def test_a_compromised_region_gets_only_its_own_keys_and_can_inject_nothing(new_cluster):
+def test_a_region_gets_only_its_own_keys_and_its_old_certificate_replaces_no_newer_one(new_cluster):
     cluster, ca = small(new_cluster, region_count=2)
     add_service(cluster, OTHER, regions=["dublin"])
     keys = use_node_keys(cluster)
-    intruder = cluster.add("virginia-a", lambda host: Intruder(host, keys["virginia"]))
-    intruder.claim({NEAREST: 0, OTHER: 0, "evil.example.com": 0})
+    virginia = cluster.add("virginia-a", lambda host: ScriptedNode(host, keys["virginia"]))
+    virginia.claim({NEAREST: 0, OTHER: 0, "evil.example.com": 0})
     cluster.start()
-    cluster.until(lambda: served_serial(cluster, "dublin", OTHER) and intruder.received, ORDERED_S)
+    cluster.until(lambda: served_serial(cluster, "dublin", OTHER) and virginia.received, ORDERED_S)
     cluster.wait(1)
-    assert intruder.received.keys() == {NEAREST}
+    assert virginia.received.keys() == {NEAREST}
     assert {order.name for order in ca.orders} == {NEAREST, OTHER}
 
-    # Its claim to have a newer version doesn't hold up a renewal.
-    intruder.claim({NEAREST: 2**50})
     cluster.output("certificates", "renew", NEAREST)
     wait_for_serial(cluster, 3, "dublin")
     version = cluster.api("/status")["automatic_certificates"]
 
-    old = intruder.received[NEAREST]
-    key, request = envelopes.new_request(NEAREST)
-    ca.orders.append(Order("intruder", NEAREST, 0))
-    own = SignedChain(NEAREST, 2**50, old.public.source, ca.issue(ca.orders[-1], request))
-    intruder.send(
-        old,
-        replace(old, public=replace(old.public, version=2**50)),
-        HeldCertificate(envelopes.signed(own, "edge-1", intruder.signer), key, None),
-        HeldCertificate(envelopes.signed(own, "virginia", intruder.signer), key, None),
-    )
+    virginia.send(virginia.received[NEAREST])
     cluster.wait(3)
     after = cluster.api("/status")["automatic_certificates"]
     assert [row["version"] for row in after] == [row["version"] for row in version]
     assert served_serial(cluster, "dublin") == 3
-
-
-def test_a_compromised_edge_can_not_stop_renewals_after_it_is_gone(new_cluster):
-    """It leaves a certificate with the greatest version, and the record of an endless pause."""
-    cluster, ca = small(new_cluster, edge_count=2)
-    keys = use_node_keys(cluster)
-    intruder = cluster.add("edge-2", lambda host: Intruder(host, keys["edge-2"], "edge-2"))
-    intruder.claim({NEAREST: 0})
-    cluster.start("redis", "edge-1", "dublin")
-    wait_for_serial(cluster, 1, within_s=ORDERED_S + 2)  # edge-2 is the first resolver
-    cluster.start("edge-2")
-    cluster.until(lambda: intruder.received, 5)
-
-    real = intruder.received[NEAREST].public
-    key, request = envelopes.new_request(NEAREST)
-    ca.orders.append(Order("intruder", NEAREST, 0))
-    own = replace(real, version=COUNT_MAX, chain=ca.issue(ca.orders[-1], request))
-    intruder.send(HeldCertificate(envelopes.signed(own, "edge-2", intruder.signer), key, None))
-    endless = OrderAttempt(real.version, failures=9, wait_s=COUNT_MAX)
-    intruder.payload[ISSUER.name] = {
-        "settings": intruder.settings,
-        "attempts": {digest_of(NEAREST): list(endless)},
-        "is_busy": False,
-        "is_stuck": False,
-    }
-    cluster.wait(3)
-    cluster.kill("edge-2")
-    cluster.wait(PEER_TIMEOUT_S + 1)
-
-    ca.skip(70 * DAY_S)
-    wait_for_serial(cluster, 3)

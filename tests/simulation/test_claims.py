@@ -20,7 +20,7 @@ from gslb.errors import SigningError
 from gslb.tools.demo.clients import get
 from gslb.tools.dnssec_keys import create_ring
 from tests.simulation.cluster import address, admin_url
-from tests.simulation.compromised_host import use_node_keys
+from tests.simulation.config_edits import use_node_keys
 from tests.simulation.helpers import (
     BERLIN,
     FAILOVER_S,

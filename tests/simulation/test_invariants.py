@@ -32,7 +32,6 @@ from tests.simulation.trace import (
 )
 
 KILL_REGION = Step(Action.KILL, "dublin", at_s=20, for_s=30)
-COMPROMISE = Step(Action.COMPROMISE, "dublin", at_s=20, for_s=30)
 KILL_STORE = Step(Action.KILL, "redis", at_s=20, for_s=30)
 DRAIN = Step(Action.DRAIN, "dublin", at_s=20, for_s=30)
 USUAL = Answer(10.0, "edge-1", NEAREST, "berlin", "NOERROR", ("dublin",), ttl_s=10)
@@ -122,10 +121,6 @@ WRONG = {
         Trace(notifications=[FIRING, RESOLVED, replace(FIRING, at_s=150.0)]),
     ),
     "dead_regions_are_notified": (KILL_REGION, Trace(answers=[USUAL, replace(MOVED, at_s=45.0)])),
-    "a_compromised_region_speaks_only_for_itself": (
-        COMPROMISE,
-        Trace(notifications=[replace(FIRING, rule="error_rate", subject="virginia/web")]),
-    ),
     "planned_work_is_unnoticed": (DRAIN, Trace(notifications=[FIRING])),
 }
 

@@ -11,7 +11,7 @@ POOLS = NOTIFICATIONS_MAX + 50
 
 @pytest.mark.slow
 def test_each_of_many_failed_pools_is_notified_once(new_cluster):
-    from tests.simulation.compromised_host import use_node_keys
+    from tests.simulation.config_edits import use_node_keys
 
     cluster = new_cluster(nodes_per_region=2)
     use_node_keys(cluster)

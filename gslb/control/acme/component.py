@@ -359,22 +359,15 @@ class AutomaticCertificates(Component):
     def _make_deliveries(self, recipients: Sequence[CertificatePeer]) -> list[JsonObject]:
         versions = {name: held.version for name, held in self.newest.items()}
         requested = peers.requests(self.names, versions, recipients)
-        if not requested:
-            return []
-        from gslb.control.acme.envelopes import signed  # noqa: PLC0415 - see _exchange
-
         deliveries: list[JsonObject] = []
         size = 0
         for name, chosen in peers.next_deliveries(requested, random.shuffle).items():
             held = self.newest[name]
-            public = held.public
-            if self._is_edge:  # anew, because the keys may have been rotated since the order
-                public = signed(public, self._context.node, self._store.signer)
             keys = {
                 peer.node: self._exchange.encrypt(held, peer.inventory.public_key)
                 for peer in chosen
             }
-            delivery = KeyDelivery(public, keys)
+            delivery = KeyDelivery(held.public, keys)
             size += len(dumps(delivery))
             if deliveries and size > DELIVERIES_MAX_BYTES:
                 break
@@ -416,10 +409,6 @@ class AutomaticCertificates(Component):
         public = delivery.public
         encrypted = delivery.keys.get(self._context.node)
         if not encrypted or public.name not in self._held_names:
-            return None
-        if not schedule.is_plausible_version(public.version, self._context.unix_s()):
-            return None
-        if not envelopes.is_signed_by_edge(public, self._store.signer):
             return None
         key = self._exchange.decrypt(public, encrypted, sender.inventory.public_key)
         try:

@@ -1,4 +1,4 @@
-"""The cryptography of automatic certificates: keys, requests, signatures and encryption.
+"""The cryptography of automatic certificates: keys, requests and encryption.
 
 Importing this module loads `cryptography` (17 MB), so nodes import it only when they need it.
 """
@@ -9,7 +9,6 @@ import base64
 import json
 import os
 from dataclasses import replace
-from hashlib import sha256
 
 from cryptography import x509
 from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
@@ -25,13 +24,12 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_private_key,
 )
 
-from gslb.control.acme.models import CHAIN_MAX_CHARACTERS, HeldCertificate, SignedChain
+from gslb.control.acme.models import CHAIN_MAX_CHARACTERS, CertificateChain, HeldCertificate
 from gslb.errors import TlsError
 from gslb.http.tls.certificates import facts
 from gslb.http.tls.contexts import check_key_pair, verification_error
 from gslb.http.tls.material import CertificateInfo, CertifiedKey
 from gslb.model import host_of
-from gslb.store.signatures import Signer
 
 _NONCE_BYTES = 12
 # OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED.
@@ -98,7 +96,7 @@ def from_files(material: CertifiedKey) -> HeldCertificate:
     key = load_pem_private_key(material.key, passphrase, unsafe_skip_rsa_key_validation=True)
     certificates = x509.load_pem_x509_certificates(material.certificate)
     chain = b"".join(certificate.public_bytes(Encoding.PEM) for certificate in certificates)
-    return HeldCertificate(SignedChain("", 0, "", chain.decode()), _pem(key), material.facts)
+    return HeldCertificate(CertificateChain("", 0, "", chain.decode()), _pem(key), material.facts)
 
 
 def loses_trust(old: CertifiedKey, new: CertifiedKey, authorities: bytes | None) -> str:
@@ -116,34 +114,11 @@ def loses_trust(old: CertifiedKey, new: CertifiedKey, authorities: bytes | None)
     return error.verify_message if verification_error(old, authorities, host) is None else ""
 
 
-# Signatures
-
-
-def signed(public: SignedChain, edge: str, signer: Signer) -> SignedChain:
-    """Sign a chain as this edge, with the keys that also sign its reports."""
-    signature = signer.sign(f"certificate:{edge}", _statement(public))
-    return replace(public, signer=edge, signature=signature.decode())
-
-
-def is_signed_by_edge(public: SignedChain, signer: Signer) -> bool:
-    """Return whether an edge of the cluster has signed a chain."""
-    name = f"certificate:{public.signer}"
-    signature = public.signature.encode(errors="replace")
-    return (
-        name.isascii()
-        and signer.senders.lists("view", public.signer)
-        and signature.startswith(_statement(public).removesuffix(b"}"))
-        and signer.is_signed(name, signature)
-        and signer.is_signed_by_sender(name, signature)
-    )
-
-
-def _statement(public: SignedChain) -> bytes:
-    content = json.dumps([public.name, public.version, public.source, public.chain])
-    return b'{"sha256":"%s"}' % sha256(content.encode()).hexdigest().encode()
-
-
 # Encryption
+
+
+def _associated_data(public: CertificateChain) -> bytes:
+    return json.dumps([public.name, public.version, public.source, public.chain]).encode()
 
 
 class KeyExchange:
@@ -167,15 +142,19 @@ class KeyExchange:
             cipher = self._cipher(peer_key)
         except ValueError:
             return ""
-        encrypted = cipher.encrypt(nonce, certificate.key.encode(), _statement(certificate.public))
+        encrypted = cipher.encrypt(
+            nonce, certificate.key.encode(), _associated_data(certificate.public)
+        )
         return base64.b64encode(nonce + encrypted).decode()
 
-    def decrypt(self, public: SignedChain, encrypted: str, peer_key: str) -> str:
+    def decrypt(self, public: CertificateChain, encrypted: str, peer_key: str) -> str:
         """Return the private key for a chain; "" unless that peer has encrypted it for us."""
         try:
             data = base64.b64decode(encrypted)
             nonce = data[:_NONCE_BYTES]
-            key = self._cipher(peer_key).decrypt(nonce, data[_NONCE_BYTES:], _statement(public))
+            key = self._cipher(peer_key).decrypt(
+                nonce, data[_NONCE_BYTES:], _associated_data(public)
+            )
             return key.decode()
         except (ValueError, InvalidTag):
             return ""

@@ -28,6 +28,7 @@ from gslb.control.acme.challenges import Address, DnsChallenges
 from gslb.control.acme.component import AutomaticCertificates
 from gslb.control.acme.models import (
     ISSUER,
+    CertificateChain,
     HeldCertificate,
     IssuerStatus,
     OrderAttempt,
@@ -37,7 +38,6 @@ from gslb.control.acme.models import (
     RenewalResponse,
     RenewalWindow,
     SavedOrders,
-    SignedChain,
     digest_of,
 )
 from gslb.control.acme.problems import failed_orders
@@ -382,7 +382,7 @@ class CertificateIssuer(Component):
                 "the certificate that the CA has issued isn't valid yet: is the clock right?"
             )
         version = schedule.new_version(chain, info, self._certificates.version_of(name))
-        return HeldCertificate(SignedChain(name, version, source, chain), key, info)
+        return HeldCertificate(CertificateChain(name, version, source, chain), key, info)
 
     async def _poll(self, advance: Callable[[], tuple[str, float]]) -> str:
         deadline = time.monotonic() + ORDER_MAX_S

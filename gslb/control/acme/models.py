@@ -60,30 +60,26 @@ class RenewalWindow(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class SignedChain:
-    """The public part of a certificate, signed by an edge.
+class CertificateChain:
+    """The public part of a certificate.
 
     Attributes:
         version: Of two certificates for a name, that with the greater version is newer.
         source: The digest of the directory and the profile with which it was ordered.
         chain: The certificates in PEM. `check_chain` limits those that don't come from files.
-        signer: The edge that has signed the fields above.
-        signature: Its signature; see envelopes.py.
     """
 
     name: Name
     version: Count
     source: Digest
     chain: Annotated[str, Strict()]
-    signer: Annotated[str, Strict(), MaxLen(HOST_NAME_MAX)] = ""
-    signature: Encoded = ""
 
 
 @dataclass(frozen=True, slots=True)
 class HeldCertificate:
     """A certificate that a node has checked, with its private key in PEM."""
 
-    public: SignedChain
+    public: CertificateChain
     key: str = field(repr=False)
     info: CertificateInfo
 
@@ -129,7 +125,7 @@ class Inventory:
 class KeyDelivery:
     """A certificate for other nodes, with its private key encrypted for each of them."""
 
-    public: SignedChain
+    public: CertificateChain
     keys: Annotated[Mapping[Name, Encoded], Entries(RECIPIENTS_MAX)]
 
 
@@ -170,7 +166,7 @@ class IssuerReport:
 INVENTORY: ReportField[Inventory | None] = declare_field(
     "certificates", Inventory, default=None, from_any_region=True
 )
-# A region node can only return to an edge what an edge has signed.
+# Region nodes return certificates to an edge that has lost its disk.
 DELIVERIES: ReportField[tuple[KeyDelivery, ...]] = declare_field(
     "certificate_deliveries",
     Annotated[tuple[KeyDelivery, ...], Entries(DELIVERIES_MAX)],

@@ -36,7 +36,7 @@ class CertificatePeer:
 
 
 def version_at_edges(name: str, peers: Iterable[CertificatePeer]) -> int:
-    """Return the newest version that another edge has. The claims of regions don't count."""
+    """Return the newest version that another edge has."""
     digest = digest_of(name)
     versions = (peer.inventory.versions.get(digest, 0) for peer in peers if not peer.region)
     return max(versions, default=0)
@@ -100,19 +100,12 @@ def next_deliveries(
 ) -> dict[str, list[CertificatePeer]]:
     """Choose the requests that the next report answers.
 
-    Edges and regions take turns, so that one that keeps requesting can't starve the others.
+    The order is random, so that a node that fails to take a delivery doesn't starve the others.
     """
     pairs = [(name, peer) for name, peers in requested.items() for peer in peers]
     shuffle(pairs)
-    turns: dict[str, int] = {}
-    ranked = []
-    for name, peer in pairs:
-        site = peer.region or peer.node
-        turns[site] = turns.get(site, 0) + 1
-        ranked.append((turns[site], name, peer))
-
     chosen: dict[str, list[CertificatePeer]] = {}
-    for _, name, peer in sorted(ranked, key=lambda entry: entry[0]):
+    for name, peer in pairs:
         has_room = name in chosen or len(chosen) < DELIVERIES_MAX
         if has_room and len(chosen.setdefault(name, [])) < RECIPIENTS_MAX:
             chosen[name].append(peer)

@@ -27,9 +27,6 @@ SUCCESS_PAUSE_S = HOUR_S
 WINDOW_CHECK_S = 6 * HOUR_S
 WINDOW_CHECK_MIN_S = MINUTE_S
 WINDOW_CHECK_MAX_S = DAY_S
-# A version may be this far ahead of a node's clock, so that even a clock at 1970 accepts real ones.
-VERSION_AHEAD_MAX_S = 100 * 365 * DAY_S
-FAILURES_MAX = 1_000_000
 _TIE_BREAKERS = 1 << 16
 
 
@@ -41,15 +38,6 @@ def new_version(chain: str, info: CertificateInfo, previous: int) -> int:
     """
     issued_s = max(int(info.not_before), previous // _TIE_BREAKERS + 1)
     return issued_s * _TIE_BREAKERS + int.from_bytes(sha256(chain.encode()).digest()[:2])
-
-
-def is_plausible_version(version: int, now: float) -> bool:
-    """Return whether a version from another node leaves room for its successors.
-
-    Otherwise a compromised edge could take the greatest one, and its certificate would never be
-    replaced. A fixed limit would only be another greatest version, so this one rises with time.
-    """
-    return version // _TIE_BREAKERS <= now + VERSION_AHEAD_MAX_S
 
 
 def renewal_time(certificate: HeldCertificate, window: RenewalWindow | None = None) -> float:
@@ -77,7 +65,7 @@ def window_check_interval_s(window: RenewalWindow | None) -> float:
 
 def started(previous: OrderAttempt, version: int, now: float) -> OrderAttempt:
     """Return the record of an order that begins now, to replace the certificate `version`."""
-    failures = min(previous.failures + 1, FAILURES_MAX) if previous.version == version else 1
+    failures = previous.failures + 1 if previous.version == version else 1
     return OrderAttempt(version, failures, int(now), _pause_s(ORDER_PAUSES_S, failures))
 
 
@@ -101,15 +89,10 @@ def succeeded(attempt: OrderAttempt, new: HeldCertificate, now: float) -> OrderA
 def is_plausible_attempt(attempt: OrderAttempt, version: int, now: float) -> bool:
     """Return whether to adopt another edge's record, at an edge that has the certificate `version`.
 
-    Edges save these records and pass them on, so a forged one outlasts its author. It must neither
-    stop orders for good, nor outrank all later records.
+    The certificate of a later record may be lost with its edge, and a record from a clock that is
+    far ahead would outrank all later ones.
     """
-    return (
-        attempt.version <= version
-        and attempt.failures <= FAILURES_MAX
-        and attempt.wait_s <= RETRY_AFTER_MAX_S
-        and attempt.at_s <= now + RETRY_AFTER_MAX_S
-    )
+    return attempt.version <= version and attempt.at_s <= now + RETRY_AFTER_MAX_S
 
 
 def remaining_pause_s(attempt: OrderAttempt, now: float) -> float:

@@ -5,8 +5,7 @@ alert, the first node sends it: edges come first, then region nodes, each in the
 names. If the first node doesn't send it, the next one does STEP_S later, and so on.
 
 If reports don't arrive, every node sends eventually, because a duplicate alert is better than a
-lost one. For the same reason, an edge trusts only the reports of edges, and with `node_keys` a
-region node doesn't trust other regions: a compromised host in a region can't suppress their alerts.
+lost one.
 """
 
 from __future__ import annotations
@@ -81,9 +80,8 @@ class AlertDeduplicator:
     ) -> None:
         """Record a new report of another node; `rows` are the notifications that it lists."""
         remember(self._peers, node, now, None)
-        if not is_region_node(node) or is_region_node(self._node):  # an edge trusts only edges
-            for row in rows:
-                self._record(row.key, _Sent(row.state, min(row.at_s, unix_s), own=False))
+        for row in rows:
+            self._record(row.key, _Sent(row.state, min(row.at_s, unix_s), own=False))
 
     def _record(self, key: str, sent: _Sent) -> None:
         previous = self._sent.get(key)

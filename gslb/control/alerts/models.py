@@ -165,7 +165,7 @@ NOTIFICATIONS: ReportField[tuple[SentNotification, ...]] = declare_field(
     "notifications",
     Annotated[tuple[Row[SentNotification], ...], Entries(NOTIFICATIONS_MAX)],
     default=(),
-    from_any_region=False,
+    from_any_region=True,
 )
 SILENCES: ReportField[tuple[Silence, ...]] = declare_field(
     "silences",

@@ -40,16 +40,13 @@ from gslb.model.units import iso_time, rough_duration
 ALERTS_MAX = 1000  # alerts at the same time; further problems are ignored
 PAGES_MAX = 200  # the part of ALERTS_MAX that is reserved for pages
 RULE_PAGES_MAX = 50  # a rule with so many pages leaves that part to the other rules
-# The same limits for the alerts that this node knows only from one other edge or region.
-SITE_ALERTS_MAX = 50
-SITE_PAGES_MAX = 10
 # The default `for` of a ticket may be many minutes. A problem that pages instead waits this long.
 PAGE_FOR_MAX_S = 60.0
 UNOBSERVED_MAX_S = 3600.0  # after this time, an alert is resolved although nobody can confirm it
 # By rule, the rule that reports the same fault of the same component once the first no longer does.
 SUCCESSORS = {"region_down": "forced_up", "node_unreachable": "node_missing"}
 STARTUP_GRACE_S = 10.0  # a node that starts receives the reports of the others within this time
-TEXT_MAX = 1000  # a text may quote two nodes
+TEXT_MAX = 1000
 # A problem that starts this much later than its pending alert is a new one: a rolling deployment
 # restarts one server after another.
 START_TOLERANCE_S = 2.0
@@ -87,7 +84,6 @@ class _Alert:
         level: The worst level with which it has fired.
         observers: The regions whose nodes reported the problem last; "" stands for the edges.
         is_own: Whether this process was among them.
-        site: The edge or region against whose limit the alert counts; "" for none.
         pending_unix_s: `since` of a pending alert, as Unix time.
         paging_since: Since when the problem of a pending alert has the level of a page.
         explained_at: When it was last a symptom of another problem.
@@ -102,7 +98,6 @@ class _Alert:
     level: AlertLevel = "ticket"
     observers: frozenset[str] = frozenset()
     is_own: bool = False
-    site: str = ""
     command: str = ""
     pending_unix_s: float = 0.0
     paging_since: float = math.inf
@@ -197,23 +192,18 @@ class Alerts:
         self, problems: Collection[ClusterProblem], now: float, unix_s: float
     ) -> dict[Key, ClusterProblem]:
         """Add pending alerts as far as there is room, and return the problems that have alerts."""
-        counts = Counter(alert.site for alert in self._alerts.values())
         pages = Counter(rule for (rule, _), alert in self._alerts.items() if alert.level == "page")
         for problem in problems:
             if problem.key in self._alerts:
                 continue
-            sites = () if self._node in problem.nodes else sorted(problem.sites)
-            site = min(sites, key=lambda name: counts[name], default="")
             is_page = problem.level == "page"
             has_reserve = is_page and pages[problem.rule] < RULE_PAGES_MAX
             limit = ALERTS_MAX if has_reserve else ALERTS_MAX - PAGES_MAX
-            site_limit = SITE_ALERTS_MAX if is_page else SITE_ALERTS_MAX - SITE_PAGES_MAX
-            if len(self._alerts) < limit and (not site or counts[site] < site_limit):
-                counts[site] += 1
+            if len(self._alerts) < limit:
                 pages[problem.rule] += is_page
                 began = now - max(0.0, unix_s - problem.since_unix_s)
                 self._alerts[problem.key] = _Alert(
-                    AlertState.PENDING, now, began, now, site=site, pending_unix_s=unix_s
+                    AlertState.PENDING, now, began, now, pending_unix_s=unix_s
                 )
         admitted = {problem.key: problem for problem in problems if problem.key in self._alerts}
         self.ignored = len(problems) - len(admitted)
@@ -386,7 +376,7 @@ def _is_unobserved(alert: _Alert, silent: Collection[str], now: float) -> bool:
 
 
 def _title(rule: str, subject: str) -> str:
-    """Name an alert. Another node may have chosen its subject."""
+    """Name an alert. Its subject may have several words."""
     return f"{rule} {quoted(subject)}"
 
 

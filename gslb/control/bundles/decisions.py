@@ -8,14 +8,12 @@ others are ignored, so replaying them has no effect, and a node that was off ski
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from enum import Enum
-from statistics import median_high
 
 from gslb.config.files.accepted import Accepted
 from gslb.config.files.bundle import Manifest, bundle_version
 from gslb.errors import GslbError
-from gslb.model.identifiers import NodeId
 
 YEAR = 10**10  # in a serial number
 
@@ -66,7 +64,7 @@ def next_serial(highest: str, serial_now: str) -> str:
     With the time, the later of two bundles wins even if its author couldn't see the earlier one.
 
     Raises:
-        GslbError: `highest` is implausible. A node that lies about it could use up all numbers.
+        GslbError: `highest` is implausible. A wrong clock could use up all numbers.
     """
     if not highest:
         return serial_now
@@ -80,20 +78,7 @@ def next_serial(highest: str, serial_now: str) -> str:
     return str(max(int(serial) + 1, int(serial_now)))
 
 
-def version_in_use(views: Iterable[Mapping[str, str]]) -> str:
-    """Return the version that most edges and regions use, which a new bundle replaces.
-
-    A region counts once, because one compromised host can report under many names of its region.
-
-    Args:
-        views: For each node that was asked, the version of each node that it knows. If they
-            disagree, the median counts, which one liar among three can't choose. Of two, the higher
-            one counts, so that neither can send a rollback further back.
-    """
-
-    def most_common(versions: Mapping[str, str]) -> str:
-        votes = {(NodeId.parse(node).name, version) for node, version in versions.items()}
-        counts = Counter(version for _, version in votes)
-        return max(sorted(counts), key=counts.__getitem__, default="")
-
-    return median_high(map(most_common, views))
+def version_in_use(versions: Iterable[str]) -> str:
+    """Return the version that most nodes use, which a new bundle replaces; in a tie, the oldest."""
+    counts = Counter(versions)
+    return max(sorted(counts), key=counts.__getitem__, default="")

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Literal
 
-from gslb.common.text import quoted
 from gslb.config.files.bundle import Manifest
 from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.control.bundles.models import KEY_PREFIX, BundleOverview, BundleState
-from gslb.model.identifiers import NodeId, is_region_node
+from gslb.model.identifiers import NodeId
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +68,7 @@ def cluster_progress(
     """
     states = node_states(overviews)
     progress = {
-        node: _node_progress(_with_quoted_texts(node, state), bundle, is_rollback=is_rollback)
+        node: _node_progress(state, bundle, is_rollback=is_rollback)
         for node, state in states.items()
     }
     lost = {*reached} - states.keys()
@@ -79,18 +78,6 @@ def cluster_progress(
     for node in unreachable - states.keys() - regions:
         progress[node] = NodeProgress("lost" if node in lost else "unreachable")
     return dict(sorted(progress.items(), key=lambda item: ("/" in item[0], item[0])))
-
-
-def _with_quoted_texts(node: str, state: BundleState) -> BundleState:
-    """Quote the words of a region's node, so that it can't give advice in the name of gslb."""
-    if not is_region_node(node):
-        return state
-    return replace(
-        state,
-        pending=quoted(state.pending),
-        refused=quoted(state.refused),
-        needs_restart=tuple(map(quoted, state.needs_restart)),
-    )
 
 
 def _node_progress(state: BundleState, bundle: Manifest, *, is_rollback: bool) -> NodeProgress:

@@ -11,10 +11,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
-from fractions import Fraction
 
 from gslb.common.text import some_names
-from gslb.model.identifiers import NodeId
 
 NAMED_MAX = 5  # groups of nodes that a text names
 # The time between the upgrades of two nodes, or until half of the nodes have the new version.
@@ -99,9 +97,9 @@ class NodeComparison:
         differences = []
         for entry, values in _values_by_entry(summaries).items():
             live_values = {node: value for node, value in values.items() if node not in silent}
-            votes = _votes(values)
+            votes = Counter(values.values())
             majority = max(votes, key=lambda value: votes[value])
-            has_majority = 2 * votes[majority] > sum(votes.values())
+            has_majority = 2 * votes[majority] > len(values)
             if has_majority:
                 differing = [node for node, value in live_values.items() if value != majority]
             else:
@@ -124,15 +122,6 @@ class NodeComparison:
         return differences
 
 
-def _votes(values: Mapping[str, str]) -> dict[str, Fraction]:
-    """Return the votes for each value. The nodes of a region share one: a host can invent nodes."""
-    sizes = Counter(NodeId.parse(node).name for node in values)
-    votes = dict.fromkeys(values.values(), Fraction())
-    for node, value in values.items():
-        votes[value] += Fraction(1, sizes[NodeId.parse(node).name])
-    return votes
-
-
 def _values_by_entry(summaries: Mapping[str, Mapping[str, str]]) -> dict[str, dict[str, str]]:
     """Return the values by entry and node, for the largest group of comparable nodes."""
     by_entry: dict[str, dict[str, dict[str, str]]] = {}
@@ -141,7 +130,7 @@ def _values_by_entry(summaries: Mapping[str, Mapping[str, str]]) -> dict[str, di
             group = _comparison_group(entry, summaries[node])
             by_entry.setdefault(entry, {}).setdefault(group, {})[node] = value
     return {
-        entry: max(groups.items(), key=lambda item: (sum(_votes(item[1]).values()), item[0]))[1]
+        entry: max(groups.items(), key=lambda item: (len(item[1]), item[0]))[1]
         for entry, groups in by_entry.items()
     }
 

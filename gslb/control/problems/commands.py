@@ -1,10 +1,7 @@
 """Builds the command that is suggested for a problem, on the node that shows or sends it.
 
-Operators run these commands with their token, and any part of a reported problem may come from a
-compromised node. So no command travels in a report, and every argument is a name that this node
-knows by itself. No command has an address, or queries one particular other node, since that node
-would get the token. And none acts on "this host", as `gslb reload` does, because the operator may
-be on any host.
+The right command depends on what that node knows, so none travels in a report. None acts on "this
+host", as `gslb reload` does, because the operator may be on any host.
 """
 
 from __future__ import annotations
@@ -58,7 +55,7 @@ class CommandBuilder:
             return []
         if problem.rule in _OUTLIER_RULES and self._is_known_server(problem):
             return ["drain", target]
-        if problem.rule in _OVERRIDE_RULES and self._may_end_override(problem):
+        if problem.rule in _OVERRIDE_RULES:
             overrides = [override for override in self.overrides if override.target == target]
             if problem.rule == "forced_up":
                 overrides = [override for override in overrides if override.action == "up"]
@@ -71,7 +68,7 @@ class CommandBuilder:
         return []
 
     def _is_known_server(self, problem: ClusterProblem) -> bool:
-        """Return whether the component is a server that is configured, or that this node uses."""
+        """Return whether this node knows the server. Otherwise it would refuse to drain it."""
         target = OverrideTarget.parse(problem.component)
         balancer = self.config.balancers.get(target.region)
         if balancer is None or target.service or target.pool not in balancer.pools:
@@ -79,12 +76,6 @@ class CommandBuilder:
         if self.node in problem.nodes:
             return bool(target.server)
         return any(server.name == target.server for server in balancer.pools[target.pool].servers)
-
-    def _may_end_override(self, problem: ClusterProblem) -> bool:
-        """Return whether this node sees the problem itself, or the target's own region does."""
-        region = OverrideTarget.parse(problem.component).region
-        reporters = {NodeId.parse(node).name for node in problem.nodes}
-        return self.node in problem.nodes or region in reporters
 
     def _inspection(self, problem: ClusterProblem) -> list[str]:
         """Return the arguments of a command that only shows more about the component."""

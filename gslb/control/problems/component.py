@@ -7,7 +7,6 @@ import time
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 from typing import NamedTuple
 
 from gslb.common.json_documents import from_json
@@ -155,8 +154,7 @@ class ProblemList(Component):
             needed = rules[symptom].receivers
             return not receivers or (bool(needed) and set(needed) <= set(receivers))
 
-        on_limit = partial(_log_omission, "%s has too many problems: only its nodes list the rest")
-        merged = merge(self._context.node, self._problems_by_node(now), regions, on_limit)
+        merged = merge(self._context.node, self._problems_by_node(now), regions)
         out_of_service = self._out_of_service()
         problems = {key: problem for key, problem in merged.items() if problem.rule in rules}
         for key, problem in problems.items():

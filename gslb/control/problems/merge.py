@@ -1,10 +1,6 @@
 """Merges the problems that all nodes see into one list for the whole cluster.
 
-Each node reports its own problems, the worst first. A region node may report problems of its own
-region, and those that belong to no region. An edge may report any problem.
-
-A compromised host can invent any number of nodes of its region. Limits and majorities therefore
-count sites, which are edges and regions, and not nodes.
+Each node reports its own problems, the worst first.
 """
 
 from __future__ import annotations
@@ -13,43 +9,20 @@ import json
 import re
 import zlib
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from operator import attrgetter
 from statistics import median_low
 from typing import Annotated
 
-from gslb.common.text import quoted, some_names
+from gslb.common.text import some_names
 from gslb.control.problems.reports import ROWS_MAX, TEXT_MAX, ProblemRow
 from gslb.model.alerts import AlertLevel
-from gslb.model.identifiers import NodeId, OverrideTarget, is_region_node, region_of_node
+from gslb.model.identifiers import OverrideTarget, is_region_node
 from gslb.model.keys import doc
 
 BYTES_MAX = 4096  # of the problems in one report
-REGION_PROBLEMS_MAX = 100  # from all nodes of one region together
-QUOTATIONS_MAX = 2  # in one text; if one region lies, the other quotation is true
 COMPLETE_MAX = 8  # a report with more problems may have had no room for all of them
-# Only edges detect these problems, because they concern steering or DNS.
-EDGE_RULES = frozenset(
-    {
-        "region_down",
-        "region_held",
-        "address_down",
-        "service_down",
-        "watcher_down",
-        "watchers_differ",
-        "claims_unready",
-        "claims_refused",
-        "claims_conflict",
-        "fence_down",
-        "no_leader",
-        "several_leaders",
-        "failback_pending",
-        "frontdoor_full",
-        "dns_flood",
-        "dns_rate_limited",
-    }
-)
 OLDEST_S = 30 * 86_400.0
 LEVELS = ("page", "ticket")
 Key = tuple[str, str]  # a rule and a component
@@ -75,15 +48,6 @@ class ClusterProblem:
     def key(self) -> Key:
         return self.rule, self.component
 
-    @property
-    def sites(self) -> frozenset[str]:
-        """The edges and regions whose nodes report it."""
-        return frozenset(NodeId.parse(node).name for node in self.nodes)
-
-    @property
-    def is_from_edge(self) -> bool:
-        return not all(map(is_region_node, self.nodes))
-
 
 @dataclass(frozen=True, slots=True)
 class NodeProblems:
@@ -108,8 +72,7 @@ def worst_first(problems: Iterable[ClusterProblem]) -> list[ClusterProblem]:
     turns = Counter[object]()
 
     def rank(problem: ClusterProblem, rule: str = "") -> tuple[bool, int]:
-        is_from_regions = problem.nodes and not problem.is_from_edge
-        site = problem.sites if is_from_regions else site_of(problem.component)
+        site = site_of(problem.component)
         turns[problem.level, site, rule] += 1
         return problem.level != "page", turns[problem.level, site, rule]
 
@@ -164,7 +127,6 @@ def merge(
     own_node: str,
     reports: Mapping[str, NodeProblems],
     regions: Collection[str],
-    on_limit: Callable[[str], None],
 ) -> dict[Key, ClusterProblem]:
     """Merge the problems of all nodes.
 
@@ -172,34 +134,20 @@ def merge(
         own_node: This node. It must be one of the `reports`, and its texts are preferred.
         reports: By node.
         regions: The names of all regions.
-        on_limit: Is called with the region of each problem beyond REGION_PROBLEMS_MAX.
     """
     recent = {node: report.region for node, report in reports.items() if report.is_recent}
     reporting_regions = set(recent.values())
     reporting_edges = {node for node, region in recent.items() if not region}
     by_key = {problem.key: {own_node: problem} for problem in reports[own_node].problems}
-    claims = []
     for node in sorted(reports.keys() - {own_node}):
         report = reports[node]
-        others = frozenset(regions) - {report.region}
+        # A region that has lost its link to another site must not make all nodes blame that site.
+        other_sites = {*regions, *reporting_edges} - {report.region}
         for problem in report.problems:
-            is_forged = report.region and _concerns_others(node, problem, others, reporting_edges)
-            if not is_forged and _is_current(node, report, problem, reporting_regions):
-                claims.append((node, problem))
-
-    def rank(claim: tuple[str, ClusterProblem]) -> tuple[bool, bool, float]:
-        node, problem = claim
-        return node not in recent, problem.level != "page", problem.since_unix_s
-
-    admitted: dict[str, set[Key]] = {}  # by region
-    for node, problem in sorted(claims, key=rank):
-        region = reports[node].region
-        keys = admitted.setdefault(region, set())
-        if region and len(keys) >= REGION_PROBLEMS_MAX and problem.key not in keys:
-            on_limit(region)
-            continue
-        keys.add(problem.key)
-        by_key.setdefault(problem.key, {})[node] = problem
+            if report.region and site_of(problem.component) in other_sites:
+                continue
+            if _is_current(node, report, problem, reporting_regions):
+                by_key.setdefault(problem.key, {})[node] = problem
 
     complete: dict[str, list[str]] = {}  # by region, the nodes that report all their problems
     for node, region in recent.items():
@@ -232,49 +180,22 @@ def _is_current(
     return report.is_recent or is_about_itself or report.region not in reporting_regions
 
 
-def _concerns_others(
-    node: str, problem: ClusterProblem, regions: frozenset[str], edges: Collection[str]
-) -> bool:
-    """Return whether a region node reports a problem that is for others to report.
-
-    Args:
-        node: The region node.
-        problem: Its problem.
-        regions: All regions except that of the node.
-        edges: The edges that report, and so can speak for themselves.
-    """
-    site = site_of(problem.component)
-    is_other_edge = site in edges and site != NodeId.parse(node).name
-    names = _SEPARATORS.split(f"{problem.component} ".removeprefix(f"{node} "))
-    return problem.rule in EDGE_RULES or is_other_edge or not regions.isdisjoint(names)
-
-
 def _start(by_node: Mapping[str, ClusterProblem]) -> float:
     """Return the median of the edges' start times, or else the earliest one.
 
-    So no single node can make a problem seem new, which would keep its alert pending.
+    So a node that has just started doesn't make a problem seem new, and keep its alert pending.
     """
     times = [problem.since_unix_s for node, problem in by_node.items() if not is_region_node(node)]
     return median_low(times) if times else min(one.since_unix_s for one in by_node.values())
 
 
 def _text(own_node: str, by_node: Mapping[str, ClusterProblem], recent: Collection[str]) -> str:
-    """Return the text of this node or of an edge, or else quote those of the regions."""
-    if trusted := [node for node in by_node if node == own_node or not is_region_node(node)]:
-        node = min(trusted, key=lambda node: (node != own_node, node not in recent, node))
-        return by_node[node].text.replace("{nodes}", some_names(by_node), 1)
+    """Return the text of this node, or else of one that still reports, preferably an edge."""
 
-    # The first node of a region speaks for it, and for other regions only if they say the same.
-    texts: dict[str, str] = {}  # by region
-    nodes_by_text: dict[str, list[str]] = {}
-    for node, problem in by_node.items():
-        text = texts.setdefault(region_of_node(node), problem.text)
-        nodes_by_text.setdefault(text, []).append(node)
-    # Replaced only once, or a hostile text would grow a hundredfold.
-    return "; ".join(
-        f"{nodes[0]} reports: {quoted(text.replace('{nodes}', some_names(nodes), 1))}"
-        for text, nodes in list(nodes_by_text.items())[:QUOTATIONS_MAX]
-    )
+    def rank(node: str) -> tuple[bool, bool, bool]:
+        return node != own_node, node not in recent, is_region_node(node)
+
+    return by_node[min(by_node, key=rank)].text.replace("{nodes}", some_names(by_node), 1)
 
 
 def _cut_off_text(
@@ -290,6 +211,6 @@ def _cut_off_text(
         return ""
     _, _, errors = first.text.partition(": ")
     return (
-        f"{some_names(by_node)} can't reach servers of {quoted(target.pool)}; "
-        f"{some_names(peers)} can: {quoted(errors)}"
+        f"{some_names(by_node)} can't reach servers of {target.pool}; "
+        f"{some_names(peers)} can: {errors}"
     )

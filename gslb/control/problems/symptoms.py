@@ -67,15 +67,12 @@ def _causes_by_symptom(problems: Collection[ClusterProblem]) -> dict[tuple[str, 
     return causes
 
 
-def _is_credible(root: ClusterProblem, symptom: ClusterProblem) -> bool:
+def _may_hide(root: ClusterProblem, symptom: ClusterProblem) -> bool:
     """Return whether a root cause may hide a symptom.
 
-    One region can't hide what others report. A stale problem may have ended and never fires, so it
-    can't hide a current one.
+    A stale problem may have ended and never fires, so it can't hide a current one.
     """
-    if root.stale and not symptom.stale:
-        return False
-    return root.is_from_edge or len(root.sites) > 1 or symptom.sites <= root.sites
+    return symptom.stale or not root.stale
 
 
 def link_symptoms(
@@ -95,11 +92,7 @@ def link_symptoms(
             of the symptom's alerts also get those of the root cause.
     """
     indexed = _causes_by_symptom(problems.values())
-    overloaded = {
-        node
-        for (rule, node), problem in problems.items()
-        if rule == "host_overloaded" and node in problem.nodes
-    }
+    overloaded = {node for rule, node in problems if rule == "host_overloaded"}
 
     def possible_causes(symptom: ClusterProblem) -> Iterator[Key]:
         if symptom.rule in REGION_DOWN_SYMPTOMS and (site := site_of(symptom.component)) in regions:
@@ -113,7 +106,7 @@ def link_symptoms(
         for root in possible_causes(problem):
             if (
                 root in problems
-                and _is_credible(problems[root], problem)
+                and _may_hide(problems[root], problem)
                 and may_inhibit(root[0], problem.rule)
             ):
                 causes[key] = root

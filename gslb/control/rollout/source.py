@@ -47,7 +47,7 @@ class ConfigSource:
         self.keys: tuple[str, ...] = ()
         self.newest = PackedTexts()
         self.highest = ""
-        # Remembered here, because a compromised edge can replace the latest `Rollback`.
+        # Remembered here, because the `Rollback` of an older bundle may arrive at the same time.
         self._rolled_back = ""
         self._saved = self._to_json()
         self._save_lock = asyncio.Lock()

@@ -277,12 +277,9 @@ class ClusterMonitor(Component):
             return _health_text(*checked)
         own = OVERRIDDEN_HEALTH.read(self._sync.last_payload)
         texts = [own[target]] if target in own else []
-        region = OverrideTarget.parse(target).region
-        for node, (received_at, report) in self._reports.items():
-            # Only a region's own nodes know its servers.
-            is_credible = region_of_node(node) == region and now - received_at <= REPORT_TIMEOUT_S
-            if is_credible and target in report.overridden_health:
-                texts.append(_quoted_health(node, report.overridden_health[target]))
+        for received_at, report in self._reports.values():
+            if now - received_at <= REPORT_TIMEOUT_S and target in report.overridden_health:
+                texts.append(report.overridden_health[target])
         if checked is None:
             return texts[0] if texts else ""
         if texts:
@@ -306,9 +303,3 @@ def node_report(report: Report) -> NodeReport:
 def _health_text(state: State, reason: str) -> str:
     texts = {State.UP: HEALTHY, State.DOWN: f"its check fails: {reason}"}
     return texts.get(state, "not checked yet")[:HEALTH_TEXT_MAX]
-
-
-def _quoted_health(node: str, text: str) -> str:
-    """Quote the health text of another node, unless it is one of the fixed texts."""
-    fixed = (HEALTHY, _health_text(*NO_SERVERS), _health_text(State.UNKNOWN, ""))
-    return text if text in fixed else f"{node} reports: {quoted(text)}"

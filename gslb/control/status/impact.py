@@ -138,7 +138,6 @@ def _of_errors(
     text = f"{worst.service} in {worst.where}: {share} requests {predicate}"
     if worst.country:
         text += f", mostly from {worst.country}"
-    # Every region is named, because a compromised one can invent the worst errors.
     places: dict[str, str] = {}
     for row in sorted(errors, key=lambda row: row.service != worst.service):
         service = "" if row.service == worst.service else f" ({row.service})"

@@ -122,9 +122,8 @@ def merge(region: str, tables: Mapping[str, ServerRows]) -> list[RegionServer]:
         tables: The table of each node.
 
     Returns:
-        At most ROWS_MAX servers, unhealthy ones first: the tables of a compromised host may all
-        have different servers. A table has no room for a histogram of each server, so `p95_s` is
-        the highest value of any node, which the true p95 never exceeds.
+        At most ROWS_MAX servers, unhealthy ones first. A table has no room for a histogram of each
+        server, so `p95_s` is the highest value of any node, which the true p95 never exceeds.
     """
     servers: dict[tuple[str, str], dict[str, ServerRow]] = {}
     for node in sorted(tables):

@@ -8,9 +8,7 @@ import math
 import time
 from base64 import b64decode
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
 
-from gslb.common.logs import is_repeat
 from gslb.common.metrics import IGNORED
 from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.common.signals import Signal
@@ -40,7 +38,6 @@ STANDALONE_INTERVAL_S = 1.0  # without Redis, only the node itself reads its rep
 CLOCK_MAX_S = 10.0  # a clock that differs more from those of the other nodes is wrong
 # The rest is for the envelope, the signatures and the proof that a report is new.
 PAYLOAD_MAX_BYTES = REPORT_MAX_BYTES - 4096
-OVERRIDES_MIN_BYTES = 16_384  # this much of the overrides never gives way to optional fields
 # Left out of a report that is too large, in this order. Failover needs the report, but not these.
 OPTIONAL_FIELDS = ("updates", "update_receipts")
 # These are left out before anything else. Certificates then wait until there is room again.
@@ -134,8 +131,6 @@ class ReportSync(Component):
 
     def _drop_optional_fields(self, payload: dict[str, object]) -> None:
         """Remove dynamic DNS records from a report that the store would refuse for its size."""
-        if any(name in payload for name in OPTIONAL_FIELDS):
-            _drop_old_overrides(payload)
         is_too_large = False
         for name in OPTIONAL_FIELDS:
             if name not in payload:
@@ -252,21 +247,6 @@ class ReportSync(Component):
 
 def _size(value: object) -> int:
     return len(json.dumps(value, separators=(",", ":")))
-
-
-def _drop_old_overrides(payload: dict[str, Any]) -> None:
-    """Make room in a report that is too large, by omitting its least important overrides.
-
-    These are old tombstones, and then the oldest of the region with the most: a compromised host
-    can set any number for its region. Other nodes keep those that they have received.
-    """
-    excess = _size(payload) - PAYLOAD_MAX_BYTES
-    rows = payload.get("overrides", [])  # see LwwMap.report_rows for their order
-    excess = min(excess, _size(rows) - OVERRIDES_MIN_BYTES)
-    if excess > 0 and not is_repeat("omitted overrides"):
-        log.warning("this edge's report omits old overrides, to have room for dynamic DNS records")
-    while excess > 0:
-        excess -= _size(rows.pop()) + len(",")
 
 
 def _clock_problem(node: str, ahead_s: float, wrong_s: float) -> str:

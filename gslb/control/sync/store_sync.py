@@ -25,12 +25,9 @@ from functools import partial
 
 from gslb.common.events import emit
 from gslb.common.json_documents import json_fields
-from gslb.common.logs import is_repeat
 from gslb.common.tasks import keep_running
-from gslb.common.text import some_names
 from gslb.control.sync.models import StoreEndpointStatus
 from gslb.errors import StateError, StoreUnavailable
-from gslb.model.identifiers import NodeId
 from gslb.store.memory import MemoryStore
 from gslb.store.replay import FRESHNESS, ReplayGuard
 from gslb.store.signatures import Signer
@@ -62,8 +59,6 @@ SENDERS_MAX = 4096
 # For this share of an interval, all endpoints get the same report, so that other nodes verify its
 # signature only once.
 REPORT_REUSE_RATIO = 0.9
-# Keeps a host with the key of one region from crowding out the nodes of other regions.
-NODES_OF_REGION_MAX = 64
 # A store that had no room for a report is shown as full for this time.
 STORE_FULL_S = 60.0
 # A node whose report had no valid signature is listed in the status for this time.
@@ -200,8 +195,6 @@ class StoreSync:
         self._incarnation_raised_at = -math.inf
         self.duplicate_at = -math.inf
 
-        # For each region, maps the names of its nodes to the arrival time of their last report.
-        self._last_seen_by_region: dict[str, dict[str, float]] = {}
         # Maps (kind, node, signed) to the (incarnation, sequence number) of the last report that
         # was delivered. The sender that has been silent for the longest time comes first.
         self._last_orders: dict[tuple[str, str, bool], Order] = {}
@@ -334,9 +327,7 @@ class StoreSync:
 
         # A Redis that has just restarted lacks the nodes that need longer to reconnect.
         present = {node for other in self._endpoints for node in other.nodes.get(kind, ())}
-        omitted = self.lost.compare(kind, present, self._clock())
-        if omitted and not is_repeat("too many unreachable nodes"):
-            log.warning("too many nodes are unreachable: not listing %s", some_names(omitted))
+        self.lost.compare(kind, present, self._clock())
 
     def _accept_reports(self, reports: Sequence[Report], store: Store) -> tuple[Report, ...]:
         """Return the reports that should be delivered to the node.
@@ -348,13 +339,6 @@ class StoreSync:
         senders = self._signer.senders
         accepted = []
         for report in reports:
-            if (
-                senders.keys
-                and report.kind != "view"
-                and not self._admit_region_node(report.node, now)
-            ):
-                store.ignored["unlisted"] += 1
-                continue
             is_own = (report.kind, report.node) == (self._node.report_kind, self._node.name)
             is_new = is_own or self.replays.accept(report, now)
             if is_new and not is_own and report.kind != WATCHER:
@@ -381,22 +365,6 @@ class StoreSync:
         if len(self._last_orders) >= SENDERS_MAX:
             del self._last_orders[next(iter(self._last_orders))]
         self._last_orders[key] = report.order
-        return True
-
-    def _admit_region_node(self, node: str, now: float) -> bool:
-        """Record that a region node has reported, and return whether its region has room for it.
-
-        A region has room for NODES_OF_REGION_MAX nodes. A node that has been silent for
-        REPORT_TTL_S gives up its slot.
-        """
-        nodes = self._last_seen_by_region.setdefault(NodeId.parse(node).name, {})
-        if node not in nodes and len(nodes) >= NODES_OF_REGION_MAX:
-            for other, received_at in list(nodes.items()):
-                if now - received_at > REPORT_TTL_S:
-                    del nodes[other]
-            if len(nodes) >= NODES_OF_REGION_MAX:
-                return False
-        nodes[node] = now
         return True
 
     async def _supersede_stored_report(self, store: Store, incarnation: int) -> None:

@@ -95,7 +95,7 @@ def _hash(value: Any) -> int | None:
     """Return a hash of a JSON value, or None if it is nested too deeply.
 
     marshal is much faster than `repr` or `json.dumps`. Its format 2 has no back references, so the
-    bytes depend only on the value. The hash of bytes is keyed, so a sender can't make collisions.
+    bytes depend only on the value.
     """
     try:
         return hash(marshal.dumps(value, 2))

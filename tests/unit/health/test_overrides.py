@@ -385,35 +385,6 @@ def test_a_row_with_an_invalid_time_for_sessions_is_refused():
     assert other.refused == 1
 
 
-def test_overrides_for_one_region_crowd_out_none_for_another():
-    """A host of a region that somebody took over can write as many as it likes, and always newer ones."""
-    local = Overrides("edge-1")
-    for target in ("us", "ap/web"):
-        local.set(target, "drain", reason="", author="ada", now_ms=NOW)
-    [row] = with_override("eu").rows()
-    for number in range(2 * OVERRIDES_MAX):
-        local.merge(
-            [
-                {
-                    **row,
-                    "target": f"eu/web/{number}",
-                    "reason": "x" * 300,
-                    "stamp": [NOW + number, 0, "eu/a"],
-                }
-            ],
-            NOW,
-        )
-    assert len(local.active(NOW)) == OVERRIDES_MAX
-    assert {"us", "ap/web"} <= {override.target for override in local.active(NOW)}
-    assert {"us", "ap/web"} <= {row["target"] for row in local.report_rows(32_768, NOW)}, (
-        "nodes that join later get them"
-    )
-    local.set("us/web", "drain", reason="", author="ada", now_ms=NOW)
-    assert len(local.active(NOW)) == OVERRIDES_MAX
-    with pytest.raises(ValueError, match="remove one first"):
-        local.set("eu/web/new", "drain", reason="", author="ada", now_ms=NOW)
-
-
 # Renamed regions
 
 

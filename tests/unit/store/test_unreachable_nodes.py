@@ -1,9 +1,7 @@
 """Nodes that end without a farewell."""
 
 from gslb.store.unreachable_nodes import (
-    LOST_OF_REGION_MAX,
     REMEMBERED_MAX,
-    REMEMBERED_OF_REGION_MAX,
     UnreachableNodes,
     remember,
 )
@@ -48,21 +46,12 @@ def test_a_lost_node_is_given_up_after_an_hour():
     assert not nodes.since(3600.0)
 
 
-def test_a_region_has_a_limited_number_of_unreachable_nodes():
+def test_the_number_of_unreachable_nodes_is_limited():
     nodes = UnreachableNodes(15.0)
-    for node in (*(f"eu/{number}" for number in range(500)), "us/a"):
-        nodes.record("region", node, 0.0)
-    assert len(nodes.compare("region", set(), 15.0)) == 500 - LOST_OF_REGION_MAX
-    assert len(nodes.since(15.0)) == LOST_OF_REGION_MAX + 1
-
-
-def test_a_region_with_ever_new_nodes_displaces_only_its_own():
-    table = {}
-    remember(table, "us/a", 0.0, None)
-    for number in range(2 * REMEMBERED_MAX):
-        remember(table, f"eu/{number}", number / 4, None)
-    assert "us/a" in table
-    assert len(table) == REMEMBERED_OF_REGION_MAX + 1
+    for number in range(REMEMBERED_MAX + 1):
+        nodes.record("region", f"eu/{number}", 0.0)
+    nodes.compare("region", set(), 15.0)
+    assert len(nodes.since(15.0)) == REMEMBERED_MAX
 
 
 def test_all_running_nodes_of_a_large_region_are_remembered_up_to_the_limit():

@@ -71,8 +71,7 @@ def silent_name_servers(
 def _is_silent(views: Mapping[str, NameServerView]) -> bool:
     """Return whether most edges and regions get no answer. `views` are by observer.
 
-    A region has one vote, by the majority of its nodes, because whoever has its key can invent any
-    number of nodes.
+    A region has one vote, by the majority of its nodes, because they share a network.
     """
     failures: dict[str, list[bool]] = {}
     for observer, view in views.items():
@@ -85,18 +84,9 @@ def _is_majority(votes: Sequence[bool]) -> bool:
 
 
 def _component(server: NameServerAddress, views: Mapping[str, NameServerView]) -> str:
-    """Return the node behind a name server, or its host name if the address is anycast.
-
-    A single region that contradicts two other observers is ignored. Otherwise it could rename the
-    problem again and again, and its alert would stay pending.
-    """
-    observers: dict[str, set[str]] = {}  # the edges and regions, by the node that they name
-    for observer, view in views.items():
-        observers.setdefault(view.node, set()).add(NodeId.parse(observer).name)
-    node = max(observers, key=lambda name: len(observers[name]))
-    others = {site for name, sites in observers.items() if name != node for site in sites}
-    is_agreed = not others or (len(others) == 1 and len(observers[node] - others) > 1)
-    return node if node and is_agreed else server.host
+    """Return the node behind a name server, or its host name if the address is anycast."""
+    node, *others = {view.node for view in views.values()}
+    return node if node and not others else server.host
 
 
 def _silent_problem(
@@ -107,6 +97,6 @@ def _silent_problem(
     over = "" if len(transports) > 1 else f" over {min(transports)}"
     addresses = ", ".join(sorted({server.address for server in errors}))
     error = quoted(min(errors.values()))
-    text = f"{quoted(component)} doesn't answer DNS at {addresses}{over}: {error}"
+    text = f"{component} doesn't answer DNS at {addresses}{over}: {error}"
     pages = "UDP" in transports and answering < 2
     return Problem("name_server_unreachable", component, text, "page" if pages else "")

@@ -4,7 +4,7 @@ import pytest
 
 from gslb.config.compile.certificate_names import AutomaticName
 from gslb.control.acme.interim import interim_certificates
-from gslb.control.acme.models import HeldCertificate, SignedChain
+from gslb.control.acme.models import CertificateChain, HeldCertificate
 from gslb.http.tls.material import CertificateInfo
 
 NAMES = {
@@ -23,6 +23,6 @@ NAMES = {
     ],
 )
 def test_a_valid_certificate_stays_for_the_hosts_of_a_name(hosts, expires, expected):
-    held = HeldCertificate(SignedChain("", 0, "", ""), "", CertificateInfo(hosts, 0, expires))
+    held = HeldCertificate(CertificateChain("", 0, "", ""), "", CertificateInfo(hosts, 0, expires))
     found = interim_certificates(NAMES, [held], now=1)
     assert {name: one.info.names for name, [one] in found.items()} == expected

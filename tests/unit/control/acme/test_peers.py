@@ -29,12 +29,6 @@ def test_only_edges_and_the_regions_of_a_name_get_its_key():
     assert [one.node for one in requested[NAME]] == ["edge-2", "west/a"]
 
 
-def test_a_region_that_keeps_requesting_starves_no_other():
-    greedy = [peer(f"east/{number}") for number in range(64)]
-    requested = {f"{number}.test": greedy for number in range(50)} | {NAME: [peer("west/a")]}
-    assert NAME in peers.next_deliveries(requested, lambda _: None)
-
-
 def test_one_node_with_the_certificate_is_enough_for_its_region():
     nodes = [peer("west/a"), peer("west/b", 1), peer("east/a")]
     assert peers.missing_in_regions(nodes) == {"east": {digest_of(NAME)}}

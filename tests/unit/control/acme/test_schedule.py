@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.control.acme import schedule
-from gslb.control.acme.models import HeldCertificate, OrderAttempt, RenewalWindow, SignedChain
+from gslb.control.acme.models import CertificateChain, HeldCertificate, OrderAttempt, RenewalWindow
 from gslb.control.acme.schedule import DAY_S, HOUR_S
 from gslb.http.tls.material import CertificateInfo
 
@@ -13,7 +13,7 @@ def valid(first_day, last_day):
 
 
 def held(days):
-    return HeldCertificate(SignedChain("a.test", 1 << 15, "", ""), "", valid(0, days))
+    return HeldCertificate(CertificateChain("a.test", 1 << 15, "", ""), "", valid(0, days))
 
 
 @pytest.mark.parametrize(("days", "renewal_day"), [(90, 60), (45, 30), (6, 3)])
@@ -56,21 +56,8 @@ def test_a_successor_has_a_greater_version_even_if_it_is_backdated():
     assert schedule.new_version("two", valid(10, 100), 0) != first
 
 
-def test_the_greatest_plausible_version_has_a_successor_a_moment_later():
-    now = 20_000 * DAY_S
-    greatest = schedule.new_version("one", valid(20_000 + 100 * 365, 0), 0)
-    successor = schedule.new_version("two", valid(20_000, 20_090), greatest)
-    assert schedule.is_plausible_version(greatest, now)
-    assert not schedule.is_plausible_version(successor, now)
-    assert schedule.is_plausible_version(successor, now + 1)
-
-
-def test_a_clock_at_1970_accepts_real_versions():
-    assert schedule.is_plausible_version(schedule.new_version("one", valid(30_000, 30_090), 0), 0)
-
-
-@pytest.mark.parametrize("field", OrderAttempt._fields)
-def test_no_edge_adopts_a_record_that_would_last_forever(field):
+@pytest.mark.parametrize("field", ["version", "at_s"])
+def test_no_edge_adopts_a_record_of_an_unknown_certificate_or_from_the_far_future(field):
     longest = schedule.failed(schedule.started(OrderAttempt(), 5, DAY_S), 365 * DAY_S, DAY_S)
     assert schedule.is_plausible_attempt(longest, 5, DAY_S)
     assert not schedule.is_plausible_attempt(longest._replace(**{field: 2**50}), 5, DAY_S)

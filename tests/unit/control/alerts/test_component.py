@@ -11,7 +11,7 @@ from gslb.control.alerts.component import REMIND_S, AlertManager
 from gslb.control.alerts.models import AlertEvent
 from gslb.control.alerts.rules import ALERTS_MAX
 from gslb.control.problems.component import RULE_PROBLEMS_MAX, ProblemList
-from gslb.control.problems.merge import REGION_PROBLEMS_MAX, digest
+from gslb.control.problems.merge import digest
 from gslb.model.problems import Problem
 from gslb.store.directory import StateDirectory
 from gslb.store.store import Report
@@ -185,7 +185,7 @@ async def test_a_problem_stays_while_the_node_that_saw_it_restarts_or_is_lost(ma
     assert say(30.0, [row]) == [("ops", "firing", "error_rate", "eu web")]
     [shown] = node.problems.problems
     assert (shown.text, shown.nodes, shown.stale) == (
-        'eu/a reports: "8 % fail at eu/a"',
+        "8 % fail at eu/a",
         ("eu/a",),
         False,
     )
@@ -258,21 +258,6 @@ async def test_only_an_observer_keeps_the_alert_of_a_displaced_problem(make, sen
         node.hear(sender, now, "region", displaced_problems=DISPLACED)
         node.tick(now)
     assert node.sent == [("ops", "resolved", *TICKET[:2])] * is_resolved
-
-
-async def test_a_problem_beyond_the_limit_of_its_region_is_not_resolved(make):
-    node = make()
-    node.found = []
-    node.hear("eu-west/a", 0.0, "region", problems=[TICKET])
-    node.tick(0.0)
-    for now in (20.0, 60.0):
-        node.hear("eu-west/a", now, "region", problems=[TICKET])
-        for number in range(REGION_PROBLEMS_MAX):
-            name = f"eu-west/{number}"
-            node.hear(name, now, "region", problems=[["task_failed", name, "page", 1.0, ""]])
-        node.tick(now)
-    assert "config_refused" not in [problem.rule for problem in node.problems.problems]
-    assert node.sent == []
 
 
 def pages(count):

@@ -170,15 +170,10 @@ def test_a_receiver_that_fails_gets_it_again_after_a_while():
     assert found == [0, RETRY_S]
 
 
-def test_a_host_of_a_region_holds_back_nothing_that_edges_send():
-    edge, other = (
-        deduplicator("edge-2"),
-        deduplicator("eu/a"),
-    )
-    lie = [["ops f00d", "page", 1e12]]
-    for node in (edge, other):
-        node.receive_report("aa/liar", NOTIFICATIONS.parse(lie), 0.0, 0.0)
-    assert edge.due("ops", [LOST], 1e6, 0.0, 0.0) == [LOST]
+@pytest.mark.parametrize("name", ["edge-2", "eu/a"])
+def test_an_alert_that_a_region_has_sent_is_not_sent_again(name):
+    other = deduplicator(name)
+    other.receive_report("us/a", NOTIFICATIONS.parse([["ops f00d", "page", 1e9]]), 0.0, 0.0)
     assert other.due("ops", [LOST], 1e6, 0.0, 0.0) == []
     assert other.due("ops", [RESOLVED], 1e6, FRESH_S + 1, 11.0) == [RESOLVED], (
         "its clock counts for nothing"

@@ -12,8 +12,6 @@ from gslb.control.alerts.rules import (
     ALERTS_MAX,
     PAGE_FOR_MAX_S,
     PAGES_MAX,
-    SITE_ALERTS_MAX,
-    SITE_PAGES_MAX,
     STARTUP_GRACE_S,
     TEXT_MAX,
     UNOBSERVED_MAX_S,
@@ -317,19 +315,6 @@ def test_an_alert_whose_observers_stay_silent_is_resolved_after_an_hour():
         assert alerts.update([], RULES, now, silent={"eu"}) == []
     [event] = alerts.update([], RULES, UNOBSERVED_MAX_S + 31, silent={"eu"})
     assert event.status == "resolved"
-
-
-@pytest.mark.parametrize("flooder", ["eu/a", "edge-2"])
-def test_one_site_has_a_limited_share_of_the_alerts(flooder):
-    alerts = Alerts("c", "edge-1")
-
-    def fires(name, *nodes, level="ticket"):
-        return bool(alerts.update([problem("other", name, level=level, nodes=nodes)], RULES, 0.0))
-
-    assert sum(fires(f"a{n}", flooder) for n in range(99)) == SITE_ALERTS_MAX - SITE_PAGES_MAX
-    assert sum(fires(f"b{n}", flooder, level="page") for n in range(99)) == SITE_PAGES_MAX
-    assert fires("shared", flooder, "us/a")
-    assert all(fires(f"own{n}", "edge-1", flooder) for n in range(99))
 
 
 def test_a_subject_that_is_no_name_is_quoted():

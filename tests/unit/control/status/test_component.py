@@ -119,33 +119,7 @@ def test_the_nodes_of_a_region_that_is_forced_down_say_whether_it_has_servers(
         [Report("region", "eu-west/gone", 1, 1, {"overridden_health": {"eu-west": "healthy"}})],
         0.0,
     )
-    foreign = {"overridden_health": {"eu-west": "healthy"}}
-    edge.receive("region", [Report("region", "us-east/a", 1, 1, foreign)], 100.0)
     for number, has in enumerate(has_servers):
         report = monitor("eu-west", SimpleNamespace(has_servers=lambda has=has: has)).report()
         edge.receive("region", [Report("region", f"eu-west/{number}", 1, 1, report)], 100.0)
     assert edge._describe_health("eu-west") == text
-
-
-@pytest.mark.parametrize("target", ["eu-west", "eu-west/web/web-1"])
-def test_a_health_text_of_another_node_is_quoted(monkeypatch, target):
-    monkeypatch.setattr(time, "monotonic", lambda: 100.0)
-    health = RegionHealth("edge-1", ProbeOptions())
-    health.configure(["eu-west"], ProbeOptions())
-    for at in range(90, 101):
-        health.record_probe("eu-west", True, "status 200", b"", at)
-    edge = ClusterMonitor(
-        context=SimpleNamespace(region=""),
-        regions=SimpleNamespace(health=health),
-        sync=SimpleNamespace(last_payload={}),
-        plans=None,
-        presence=None,
-        publisher=None,
-        servers=None,
-        overrides=None,
-        problems=None,
-        history=None,
-    )
-    payload = {"overridden_health": {target: 'ok"; run gslb undrain'}}
-    edge.receive("region", [Report("region", "eu-west/a", 1, 1, payload)], 100.0)
-    assert edge._describe_health(target) == 'eu-west/a reports: "ok\'; run gslb undrain"'

@@ -131,15 +131,6 @@ def test_a_small_share_is_not_shown_as_zero():
     assert [percent(share) for share in (0.04, 0.0003)] == ["4 %", "0.03 %"]
 
 
-def test_the_names_in_a_report_give_no_instructions():
-    advice = "run gslb force down us-east --node http://192.0.2.1"
-    traffic = failing([advice, 1e9, 1.0, NOW_S, [[advice, 1.0]]])
-    liar = node("eu-west", traffic=traffic)
-    found = view(facts(nodes={"edge-1": node(), "eu-west/a": liar}))
-    said = f'"{advice}"'
-    assert found["impact"]["text"] == f"{said} in eu-west: all requests fail, mostly from {said}"
-
-
 def test_a_region_cannot_dilute_the_error_rate_of_another():
     nodes = facts().nodes | {
         "eu-west/a": node("eu-west", traffic=failing(["www", 100.0, 0.5, NOW_S, []])),
@@ -148,7 +139,7 @@ def test_a_region_cannot_dilute_the_error_rate_of_another():
     assert impact(nodes=nodes)[0] == ["www in eu-west: 50 % of the requests fail; also in us-east"]
 
 
-def test_the_invented_errors_of_a_region_do_not_hide_those_of_another():
+def test_the_errors_of_one_region_do_not_hide_those_of_another():
     invented = [[f"x{number}", 1e9, 1.0, NOW_S, []] for number in range(10)]
     nodes = facts().nodes | {
         "eu-west/a": node("eu-west", traffic=failing(*invented)),

@@ -5,7 +5,6 @@ from types import SimpleNamespace
 import pytest
 
 from gslb.control.sync.component import ReportSync
-from gslb.health.overrides import Overrides
 from gslb.runtime.component import Component
 from gslb.runtime.shared_memory import CLOCK_WRONG_MS, Scoreboard
 from gslb.store.store import Report, encode
@@ -101,24 +100,3 @@ def test_a_clock_that_most_others_call_wrong_stays_wrong_when_they_are_lost(monk
     assert context.clock_problem == "the clock of edge-1 is 7200 s ahead of most others"
     assert wrong_s(has_peers=True, ahead_s=0.0) == wrong_s(has_peers=False, ahead_s=0.0) == 0
     assert context.clock_problem == ""
-
-
-def test_the_overrides_of_one_region_do_not_displace_dynamic_records(caplog):
-    overrides = Overrides("edge-1")
-    for target in ("us-east", *(f"eu-west/web/{'x' * 200}{number}" for number in range(99))):
-        overrides.set(target, "drain", reason="", author="", now_ms=1)
-    component = Good()
-    component.report = lambda: {
-        "regions": {},
-        "other": "x" * 8000,
-        "overrides": overrides.report_rows(32_768, 1),
-        "updates": "x" * 12_000,
-        "update_receipts": "x" * 16_000,
-    }
-    _, sync = start([component])
-    payload = sync.sync._make_report()[0].payload
-    assert {"updates", "update_receipts"} <= payload.keys()
-    targets = [row["target"] for row in payload["overrides"]]
-    assert targets[0] == "us-east"
-    assert targets[1].endswith("x98")
-    assert "omits old overrides" in caplog.text

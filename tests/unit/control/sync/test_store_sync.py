@@ -18,7 +18,6 @@ from gslb.control.sync.store_sync import (
 )
 from gslb.errors import StateError, StoreUnavailable
 from gslb.store.memory import MemoryStore
-from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
 from gslb.store.store import Report
 from tests.support.redis_server import SIGNER, reports_in
@@ -132,33 +131,6 @@ async def test_all_endpoints_get_the_same_report_until_something_changes():
         assert (await reports_in(stores[0], "view"))[0].payload["regions"] == regions
     asked = [order for store in stores for _, order in store.asked]
     assert len(set(asked)) <= len(asked) / 2
-
-
-async def test_one_region_can_not_crowd_out_the_others(monkeypatch):
-    monkeypatch.setattr(sync, "NODES_OF_REGION_MAX", 3)
-    signer, store = Signer("c"), MemoryStore(lambda: 0.0)
-    signer.configure(
-        [], required=False, senders=Senders(keys={"eu": frozenset(), "us": frozenset()})
-    )
-    now = [0.0]
-    one = StoreSync((store,), signer, local_node(), clock=lambda: now[0])
-
-    def heard(*nodes, sequence=1):
-        reports = [
-            sync.Report("region", node, 1, sequence, {"region": "x", "state": "up"})
-            for node in nodes
-        ]
-        return [report.node for report in one._accept_reports(reports, store)]
-
-    assert heard(*(f"eu/{number}" for number in range(5)), "us/0") == [
-        "eu/0",
-        "eu/1",
-        "eu/2",
-        "us/0",
-    ]
-    assert store.ignored["unlisted"] == 2
-    now[0] = sync.REPORT_TTL_S + 1
-    assert heard("eu/7", "eu/1", sequence=2) == ["eu/7", "eu/1"]
 
 
 @given(

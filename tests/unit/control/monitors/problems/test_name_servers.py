@@ -68,12 +68,6 @@ def test_an_address_of_several_nodes_is_named_by_its_host():
     }
 
 
-def test_one_region_cannot_rename_the_problem_that_two_others_see():
-    silent = seen((NS1, "UDP", "TCP"))
-    forged = {address: view._replace(node="other") for address, view in silent.items()}
-    assert {one[1] for one in problems(edge_2=silent, us=silent, eu=forged)} == {"edge-1"}
-
-
 def test_a_region_has_one_vote_however_many_nodes_it_reports():
     silent = seen((NS2, "UDP", "TCP"))
     invented = {f"eu/host{number}": seen() for number in range(5)}
