@@ -20,7 +20,7 @@ class Problem:
             component are merged, so it names the reporting node only if that node is affected.
             Faults of one rule that can occur together add a word, as in `edge-1 clock`.
         text: What is wrong, with the evidence, in one sentence. `{nodes}` is replaced by the nodes
-            that see it. The words of other nodes, servers and clients in it must be `quoted`.
+            that see it. The words of servers and clients in it must be `quoted`.
             The part before the first colon or semicolon may become the headline of the status.
         level: "page" if clients are affected or the next failure would affect them, "ticket" if it
             can wait, "" for the level of the rule.
