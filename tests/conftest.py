@@ -88,7 +88,6 @@ def patient_redis(monkeypatch):
     for module in (
         "control.limits.redis",
         "control.sessions.records",
-        "control.history.redis_messages",
     ):
         monkeypatch.setattr(f"gslb.{module}.TIMEOUT_S", 10.0)
 

@@ -18,8 +18,7 @@ from gslb.admin import client
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, node_urls, show
 from gslb.cli.options import node_options
 from gslb.cli.status_screen import cut, describe_event
-from gslb.common.text import quoted, some_names
-from gslb.control.history.entries import grouped, leave_room
+from gslb.control.history.entries import grouped
 from gslb.control.history.models import (
     READ_MAX,
     EventResponse,
@@ -31,7 +30,6 @@ from gslb.control.history.period import period
 from gslb.control.history.summary import Interval
 from gslb.control.status.impact import percent
 from gslb.errors import GslbError
-from gslb.model.identifiers import region_of_node
 
 LINES_MAX = 100  # event lines shown without --from
 NODE_WIDTH = 18
@@ -64,7 +62,7 @@ def history(
     """Show past failures, problems, overrides and events of the cluster.
 
     TIME is a time of day (03:00, its most recent occurrence), a date and time (2026-12-24T03:00),
-    or a duration before now (2h). Any node can answer for the whole cluster.
+    or a duration before now (2h). A node shows what it has seen of the whole cluster.
     """
     from_s, to_s = period(begin, end, time.time())
     query = {"from": f"{from_s:.3f}", "limit": str(READ_MAX), "subject": subject}
@@ -104,8 +102,7 @@ def _print(response: HistoryResponse, limit: int) -> None:
             click.echo("\n".join(textwrap.wrap(line, width, subsequent_indent=indent)))
         else:
             click.echo(line)
-    newest = leave_room(events[::-1], limit or len(events), lambda row: region_of_node(row.node))
-    for line in _event_lines(newest[::-1], width):
+    for line in _event_lines(events[-limit:], width):
         click.echo(line)
     if not events:
         click.echo("No events in this time range.")
@@ -150,31 +147,25 @@ def _severity(interval: PastProblem | PastOverride) -> tuple[bool, float]:
 
 
 def _describe_override(override: PastOverride) -> str:
-    parts = override.action, override.target, override.author, override.reason
-    return "{} {} by {}: {}".format(*map(quoted, parts))
+    return f"{override.action} {override.target} by {override.author}: {override.reason}"
 
 
 def _client_impact(response: HistoryResponse) -> Iterator[str]:
     traffic = response.traffic
     failures = traffic.failures
-    for failure in leave_room(failures, SUMMARY_MAX, lambda failure: failure.region):
+    for failure in failures[:SUMMARY_MAX]:
         share = percent(failure.failed / failure.requests)
         during = _format_interval(failure.from_unix_s, failure.to_unix_s)
-        yield f"{failure.service} in {failure.region}: {share} of the requests failed, from {during}"
+        yield f"{failure.service} in {failure.where}: {share} of the requests failed, from {during}"
     if len(failures) > SUMMARY_MAX:
         yield f"… and {len(failures) - SUMMARY_MAX} more"
-    if traffic.truncated_regions:
-        yield (
-            f"The older traffic of {some_names(traffic.truncated_regions)} is left out: "
-            "use a shorter time range."
-        )
-    if traffic.counted_from_unix_s is None:
+    if not traffic.counted:
         yield "Client impact is unknown: no requests were counted in this time range."
     elif not failures and response.problems:
         yield "No impact on clients was measured. Requests that reached no region were not counted."
-    elif not failures and not traffic.truncated_regions:
-        interval = _format_interval(traffic.counted_from_unix_s, traffic.counted_to_unix_s)
-        yield f"No client impact from {interval}."
+    elif not failures:
+        for from_s, to_s in traffic.counted[-SUMMARY_MAX:]:
+            yield f"No client impact from {_format_interval(from_s, to_s)}."
     if response.external_regions:
         regions = ", ".join(response.external_regions)
         yield f"Client impact is unknown for {regions}: served by an external load balancer."

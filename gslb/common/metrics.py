@@ -799,14 +799,6 @@ _ALL = (
         "gslb_state_files_unsaved", "gauge", "Files of the state directory that can't be written."
     ),
     _control(
-        "gslb_events_dropped_total",
-        "counter",
-        "Events dropped from the history because the disk was full.",
-    ),
-    _control(
-        "gslb_traffic_sums_dropped_total", "counter", "Traffic totals dropped from the history."
-    ),
-    _control(
         "gslb_tls_certificate_expiry_seconds",
         "gauge",
         "Expiry of the certificate in use, in Unix time.",

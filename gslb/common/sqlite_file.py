@@ -30,8 +30,6 @@ class SqliteFile:
         upgrades: The SQL that upgrades from each older version.
         durable: Whether writes survive a power failure, and the file is checked for damage on
             opening.
-        page_bytes: The page size of a new file. Rows of 1 KB or more take less space on larger
-            pages.
         spare_bytes: How much disk space to leave for other files.
     """
 
@@ -39,7 +37,6 @@ class SqliteFile:
     version: ClassVar[int]
     upgrades: ClassVar[Mapping[int, str]] = {}
     durable: ClassVar[bool] = True
-    page_bytes: ClassVar[int] = 4096
     spare_bytes: ClassVar[int] = 0
 
     def __init__(self, path: Path) -> None:
@@ -74,7 +71,6 @@ class SqliteFile:
                 f"{self.path} has schema version {version}, this version of gslb supports "
                 f"{self.version}: run the version that wrote it, or move the file away"
             )
-        connection.execute(f"PRAGMA page_size = {self.page_bytes}")
         connection.execute("PRAGMA journal_mode = WAL")
         connection.execute(f"PRAGMA synchronous = {'FULL' if self.durable else 'NORMAL'}")
         connection.execute(f"PRAGMA journal_size_limit = {JOURNAL_MAX_BYTES}")

@@ -23,8 +23,9 @@ from gslb.control.certificates.component import CertificateWatcher
 from gslb.control.claims.component import ClaimSync
 from gslb.control.dnssec.component import DnssecKeys
 from gslb.control.floods.component import FloodControl
+from gslb.control.history.api import HistoryApi
+from gslb.control.history.client_move_events import ClientMoves
 from gslb.control.history.component import History
-from gslb.control.history.event_history import EventHistory
 from gslb.control.limits.component import SharedLimits
 from gslb.control.monitors.agents import AgentMonitor
 from gslb.control.monitors.breakers import BreakerControl
@@ -148,7 +149,8 @@ class Components:
             self._alerts,
             StateFiles(context),
             # The views of the cluster for operators
-            *self._history.components,
+            self._history,
+            HistoryApi(context, plans, self._history, self._alerts.end_times),
             self.presence,
             self._cluster,
             self._client_map,
@@ -189,6 +191,7 @@ class Components:
         """Return the components that only edges have, or only region nodes."""
         if self._registry is None or self._scaler is None:
             return [
+                ClientMoves(self.plans, self._publisher),
                 self.plans.recent,
                 FloodControl(self._context, self._publisher),
                 self.dnssec_keys,
@@ -317,7 +320,6 @@ class Components:
         publisher = self._publisher
         plans = self.plans
         sync = self.store.sync
-        signer = self.store.signer
         registry = self._registry
 
         self._traffic = TrafficMonitor(
@@ -339,7 +341,7 @@ class Components:
         )
         self._alerts = AlertManager(context, plans, self._problems, lambda: sync.is_shared)
 
-        events = EventHistory(context, signer, plans.config.state.redis, context.events)
+        self._history = History(context, is_shared=bool(plans.config.state.redis))
         self._cluster = ClusterMonitor(
             context,
             plans,
@@ -349,20 +351,10 @@ class Components:
             sync,
             self.overrides.overrides,
             self._problems,
-            events,
+            self._history,
             self.presence,
         )
         self._alerts.known_impact = self._cluster.known_impact
-        self._history = History(
-            context,
-            plans,
-            publisher,
-            signer,
-            traffic=registry.traffic if registry else None,
-            events=events,
-            recent_traffic=self._cluster.recent_traffic,
-            alert_ends=self._alerts.end_times,
-        )
         self._client_map = ClientMap(context, plans, publisher, self.leaders.known)
         self._server_tables = ServerTables(
             context, plans, self.regions, registry, sync, self._cluster.is_reporting

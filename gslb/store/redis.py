@@ -22,7 +22,6 @@ from gslb.errors import StoreUnavailable
 from gslb.store.redis_client import CLOSE_TIMEOUT_S, CONNECT_TIMEOUT_S, SESSIONS, RedisEndpoint
 from gslb.store.signatures import Signer
 from gslb.store.store import (
-    EVENTS,
     NODE_MAX,
     NODE_NAME,
     NODES_MAX,
@@ -121,10 +120,9 @@ end
 return replies
 """
 
-# Makes room in a full Redis, because health reports matter most. It removes session records, or
-# else the events, which the nodes also have on disk.
+# Makes room in a full Redis, because health reports matter most. It removes session records.
 _SHED_SCRIPT = f"""
-if redis.call('TYPE', KEYS[1]).ok ~= 'zset' then return redis.call('DEL', KEYS[2]) end
+if redis.call('TYPE', KEYS[1]).ok ~= 'zset' then return 0 end
 local keys = redis.call('ZREVRANGE', KEYS[1], 0, {SHED_MAX - 1})
 for _, key in ipairs(keys) do
     redis.call('DEL', key)
@@ -214,8 +212,7 @@ class RedisStore(RedisEndpoint):
         try:
             stored = await write()
         except OutOfMemoryError:
-            expendable_keys = [f"{self._prefix}:{SESSIONS}", f"{self._prefix}:{EVENTS}"]
-            if not await self._shed_script(expendable_keys):
+            if not await self._shed_script([f"{self._prefix}:{SESSIONS}"]):
                 raise
             self.full_at = time.monotonic()
             stored = await write()

@@ -31,8 +31,6 @@ NUMBER_MAX = 2**53 - 1
 KINDS = ("region", "view")
 # The kind of a Kubernetes watcher's report. A watcher is not a node: it has no vote on anything.
 WATCHER = "watcher"
-# The key of the events of all nodes, after the prefix (history/redis_messages.py).
-EVENTS = "events"
 FIELDS = ("schema", "kind", "node", "incarnation", "sequence", "payload")
 # Operators see the names that a compromised host invents, so none may contain a URL.
 NODE_NAME = re.compile(r"(?!.*://)[A-Za-z0-9._:@/-]{1,255}", re.ASCII)

@@ -80,7 +80,6 @@ NOT_DRIVEN = {
     "gslb.edge.dns.updates.tsig.verify": "it hashes the message once",
     "gslb.steering.geo.prefix_image.decode_view": "it reads what control has written",
     "gslb.steering.geo.prefix_image.unpack": "it reads what control has written",
-    "gslb.control.history.sums.text_bytes": "it only decompresses, as decode does, which is driven",
     "gslb.http.cookies.set_cookie": "it writes our own cookie",
     "gslb.http.region_hop.sign": "it writes our own field",
     "gslb.http.response_head.bad_response": "it shows the first bytes of what is invalid",

@@ -5,10 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-import json
 import random
 import time
-import zlib
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -16,15 +14,12 @@ from gslb.cli.keys import generate_key_pair
 from gslb.common.json_documents import json_fields
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.alerts.rules import Alerts
-from gslb.control.history.entries import Entry
-from gslb.control.history.redis_messages import RedisMessages
-from gslb.control.history.sums import COUNTED, MINUTE_S
 from gslb.control.sync.store_sync import REPORT_TTL_S
 from gslb.errors import StateError
 from gslb.store.redis import RedisStore
 from gslb.store.replay import FRESHNESS, ReplayGuard
 from gslb.store.signatures import Signer
-from gslb.store.store import EVENTS, KINDS, Report
+from gslb.store.store import KINDS, Report
 from tests.simulation.cluster import Cluster, address
 from tests.simulation.forged_reports import Forger
 from tests.simulation.processes import Process, clock
@@ -36,7 +31,6 @@ from tests.simulation.trace import FENCED, NEAREST
 CLUSTER = "simulated"
 KEY_VARIABLE = "NODE_KEY"
 INTERVAL_S = 1.0
-MESSAGES_MAX = 5000
 RECONNECT_S = 15.0  # after a fault, all nodes read from Redis again within this time
 
 
@@ -92,10 +86,8 @@ class CompromisedHost:
         self._signer.configure([CLUSTER_KEY], required=False, node_key=self._node_key)
         self._url = f"redis://{address(STORE)}:{REDIS_PORT}"
         self._store = RedisStore(self._url, self._signer)
-        self._logs: dict[str, RedisMessages] = {}
         self._process = Process(node.host)
         self.payloads: dict[str, dict[str, Any]] = {}
-        self._messages: list[tuple[str, str, bytes]] = []
         self._task = self._process.start(self._run())
 
     async def _run(self) -> None:
@@ -110,8 +102,6 @@ class CompromisedHost:
                 for node, payload in list(self.payloads.items()):
                     report = Report("region", node, incarnation, sequence, required | payload)
                     await self._store.publish(report, REPORT_TTL_S)
-                while self._messages:
-                    await self._add_message(*self._messages.pop(0))
             await asyncio.sleep(INTERVAL_S)
 
     async def _learn_challenges(self, guard: ReplayGuard) -> None:
@@ -119,11 +109,6 @@ class CompromisedHost:
             async for reports in self._store.read(kind):
                 for report in reports:
                     guard.accept(report, time.monotonic())
-
-    async def _add_message(self, kind: str, node: str, data: bytes) -> None:
-        if kind not in self._logs:
-            self._logs[kind] = RedisMessages(self._url, CLUSTER, kind, MESSAGES_MAX)
-        await self._logs[kind].add(node, (node, data), "", "")
 
     async def leave(self) -> None:
         """Remove the invented nodes, as if they had stopped."""
@@ -136,29 +121,12 @@ class CompromisedHost:
         await asyncio.sleep(INTERVAL_S)  # the last reports may still be on their way
         await self._process.start(remove())
 
-    # The history
-
-    def send_traffic(
-        self, node: str, at_s: int, services: Sequence[str], counts: Sequence[Sequence[int]]
-    ) -> int:
-        """Queue a node's traffic of one minute, and return the size of the message."""
-        body = {"at": at_s, "labels": [services, COUNTED], "counts": counts}
-        data = zlib.compress(self._signed("minutes", node, body))
-        self._messages.append(("minutes", node, data))
-        return len(data)
-
-    def send_events(self, node: str, events: Sequence[dict[str, Any]]) -> None:
-        self._messages.append((EVENTS, node, self._signed(EVENTS, node, {"events": events})))
-
-    def _signed(self, kind: str, node: str, body: dict[str, Any]) -> bytes:
-        return self._signer.sign(f"{kind}:{node}", json.dumps(body, separators=(",", ":")).encode())
-
     # Random attacks
 
     async def forge(
         self, node_count: int, is_over: Callable[[], bool], chance: random.Random
     ) -> None:
-        """Send random reports, events and traffic until `is_over`, and then leave.
+        """Send random reports until `is_over`, and then leave.
 
         With the shared key, a host may sign as any node and set any override, by design. It then
         plays a faulty node, which sends only the fields that nodes take from any region.
@@ -172,11 +140,6 @@ class CompromisedHost:
                 if not self._node_key:
                     payload.pop("region", None)
                 self.payloads[node] = _expiring(payload, now_ms() + 1000 * round_s)
-            node = chance.choice(nodes)
-            self.send_events(node, [forger.value(Entry) for _ in range(5)])
-            services = [forger.value(str) for _ in range(3)]
-            counts = [[forger.value(int) for _ in services] for _ in COUNTED]
-            self.send_traffic(node, int(time.time()) // MINUTE_S * MINUTE_S, services, counts)
             await asyncio.sleep(round_s)
         await self.leave()
 

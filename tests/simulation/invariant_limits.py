@@ -23,9 +23,8 @@ TIMEOUT_MAX_S = 60.0  # the longest default timeout that a visitor's request can
 # Probes and requests are in progress at any time, and some connections and files are opened on
 # first use. So this finds what leaks with each probe, request or retry, but not a single loss.
 GROWTH_MAX = 10
-# A node gets one such key for each log of the history when it first writes to it, which may take
-# an hour. They are not counted, and neither are bundles, which stay for ten minutes.
-UNCOUNTED_KEY = re.compile(rb":(events|minutes|hours|bundle):")
+# Bundles stay for ten minutes.
+UNCOUNTED_KEY = re.compile(rb":bundle:")
 
 Usage = Counter[tuple[str, str]]  # by host and resource
 

@@ -241,15 +241,11 @@ def test_a_compromised_node_gives_operators_no_instructions(new_cluster):
         "problems": [[*one, "page", 0, text, attack] for one in claims],
         "overrides": [override | {"stamp": [now_ms(), 0, "dublin/x"], "since_ms": now_ms()}],
     }
-    event = {"boot": 1, "tick_us": 1, "at_ms": now_ms() * 2, "count": 0, "kind": "node"}
-    event |= {"subject": "dublin", "state": "up", "text": f"event: {text}", "author": attack}
-    host.send_events("dublin/x", [event | {"details": {"reason": attack}}])
     cluster.until(lambda: cluster.notified("task_failed"), within_s=15)
-    cluster.until(lambda: '"event' in cluster.output("history"), within_s=15, poll_s=1.0)
 
     commands = {problem.command for problem in cluster.status().problems}
     assert commands == {"", "gslb history --subject dublin"}
-    texts = [cluster.output("status", exit_code=1), cluster.output("history")]
+    texts = [cluster.output("status", exit_code=1)]
     texts += [problem.text for problem in cluster.status().problems]
     assert "drain dublin/web/x" in texts[0]
     for shown_text in texts:

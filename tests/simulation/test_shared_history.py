@@ -89,20 +89,33 @@ def test_the_history_shows_where_the_clients_of_a_drained_region_went(new_cluste
 
 
 @pytest.mark.slow
-def test_an_edge_has_the_requests_of_a_region_when_the_minute_is_over(new_cluster):
+def test_failed_requests_stay_in_the_history_after_a_restart_of_the_edge(new_cluster):
     cluster = new_cluster(servers_per_region=1)
-    for host in network.hosts.values():
-        host.clock_error_s = 50  # the first minute ends after ten seconds
     cluster.start()
     cluster.wait_ready()
+    server = cluster.servers["dublin-web-1"]
+    server.respond = lambda _: b"HTTP/1.1 500 Error\r\nContent-Length: 0\r\n\r\n"
     for _ in range(20):
-        assert cluster.get("dublin").status == 200
+        cluster.get("dublin")
+    cluster.until(lambda: "requests failed" in cluster.output("history"), within_s=20, poll_s=2)
+    cluster.stop("edge-1", "dublin")
+    cluster.start("edge-1")
+    cluster.wait(1)
+    assert re.match(r".* in dublin: \d+ % of the requests failed", cluster.output("history"))
+    assert any(cluster.api("/timeline")["regions"]["dublin"])
 
-    def requests_in_dublin():
-        totals = cluster.api("/history", **{"from": "10m"})["traffic"]["totals"]
-        return sum(total["requests"] for total in totals if total["region"] == "dublin")
 
-    assert cluster.until(requests_in_dublin, within_s=15, poll_s=1) == 20
+@pytest.mark.slow
+def test_events_during_an_outage_of_redis_reach_the_edge_afterwards(new_cluster):
+    cluster = new_cluster(region_count=1)
+    cluster.start()
+    cluster.wait_ready()
+    cluster.kill("redis", "dublin-web-1")
+    cluster.wait(20)
+    cluster.start("redis")
+    cluster.wait(10)
+    events = cluster.api("/events", subject="dublin-web-1")["events"]
+    assert [event["state"] for event in events].count("down") == 1
 
 
 def test_a_problem_ends_in_the_history_before_its_alert_is_resolved(new_cluster):
@@ -124,17 +137,3 @@ def test_a_problem_ends_in_the_history_before_its_alert_is_resolved(new_cluster)
     assert reload_with("nearest") == 0
     cluster.until(lambda: ends_of_the_problem() not in ([None], []), within_s=10, poll_s=1)
     assert cluster.alerts()["config_refused", "configuration"] == "ending"
-
-
-def test_the_read_limit_of_the_traffic_grows_with_the_pools_of_a_region(new_cluster):
-    """A pool without a service of its own is stored like a service, also on other nodes."""
-    cluster = new_cluster()
-    servers = [{"host": "192.0.2.1", "port": 80}]
-    pools = {f"pool-{number}": {"servers": servers} for number in range(50)}
-    cluster.file("dublin.yaml").update("balancer/pools", **pools)
-    cluster.start("edge-1")
-    cluster.until(cluster.status, within_s=10)
-    components = cluster.nodes["edge-1"]._control.components.all
-    counts = [one.table.service_count for one in components if hasattr(one, "span_s")]
-    assert len(counts) == 2
-    assert min(counts) > len(pools)

@@ -55,7 +55,6 @@ _LOADED = (
     "gslb.node.supervisor.single_process",
     "gslb.control.monitors.prober_process",
     "gslb.store.redis",
-    "gslb.control.history.redis_messages",
     "gslb.control.sessions.records",
     "gslb.control.limits.redis",
     "gslb.http.tls.loader",

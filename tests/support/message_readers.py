@@ -25,7 +25,6 @@ from gslb.common.request_logs.access_lines import Details
 from gslb.common.request_logs.line_format import escaped
 from gslb.common.resolver.dns_query import parse_reply
 from gslb.control.claims.codec import decode_claims, digest_of
-from gslb.control.history import entries, sums
 from gslb.control.overrides.models import OVERRIDES
 from gslb.control.sessions import records as session_records
 from gslb.edge.dns.edns import Cookies, parse_opt
@@ -409,27 +408,6 @@ def read_report(data: bytes) -> None:
         Overrides("edge").merge_entries(report.get(OVERRIDES), 1)
 
 
-COUNTED = sums.Sums("eu/n", 60, ("www",), [[1], [1], [1]])
-SUMS = zlib.decompress(sums.encode("minutes", COUNTED, Signer("cluster"), labelled=True).data)
-
-
-def read_sums(data: bytes) -> None:
-    row = sums.decode(
-        "minutes", zlib.compress(SIGNER.sign("minutes:eu/n", data), 1), "eu/n", SIGNER, 1_000_000
-    )
-    if row is not None and row.services is not None:
-        sums.read("eu/n", 60, row.services, row.data)
-
-
-EVENT = entries.Entry(
-    "n", 1, 2, 3, 4, "region", "eu", "down", "eu is down", "ada", {"reason": "disks"}
-)
-
-
-def read_events(data: bytes) -> None:
-    entries.decode(SIGNER.sign("events:n", data), "n", SIGNER, 1)
-
-
 def read_claims(data: bytes) -> None:
     encoded = zlib.compress(data, 1)
     digest_of(encoded)
@@ -513,12 +491,6 @@ READERS = {
     ),
     # and its signature
     "report": Reader(read_report, store.REPORT_MAX_BYTES - 512, (json.dumps(REPORT).encode(),)),
-    "sums": Reader(read_sums, entries.BATCH_MAX_BYTES, (SUMS,)),
-    "events": Reader(
-        read_events,
-        entries.BATCH_MAX_BYTES - 512,
-        (entries.encode("n", [EVENT], Signer("cluster")),),
-    ),
     "master file": Reader(
         lambda data: MasterFileReader(b"\1a\1b\0", 60, lambda _: None, lambda _: ("", b"")).read(
             "", data

@@ -159,6 +159,18 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             "keys": ["AAAAAAAA"],
         },
         "manifest": 'AAAA {"cluster": "example", "version": "20260102040506-3d4e5f"}',
+        "events": [
+            {
+                "tick_us": 1,
+                "at": unix_s,
+                "kind": "override",
+                "subject": region,
+                "state": "drain",
+                "text": f"override: drain {region}",
+                "author": "ada",
+                "details": {"reason": "new disks"},
+            }
+        ],
         "queries_per_s": 12.5,
         "round_trips_s": {"eu-west": 0.3},
         "clients": [[0x510245, 40]],

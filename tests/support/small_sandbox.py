@@ -17,7 +17,6 @@ from tests.support.sandbox import Sandbox, until
 
 PATIENT = {
     "store.redis.TIMEOUT_S": 10,
-    "control.history.redis_messages.TIMEOUT_S": 10,
 }
 
 

@@ -2,7 +2,7 @@
 
 const SVG_NAMESPACE = "http://www.w3.org/2000/svg";
 const SVG_TAGS = new Set(["svg", "path", "use", "g", "line", "circle", "symbol", "rect"]);
-export const DAY_MS = 86_400_000;
+const DAY_MS = 86_400_000;
 
 const isMissing = (value) => value === null || value === undefined;
 const isOmitted = (value) => isMissing(value) || value === false;

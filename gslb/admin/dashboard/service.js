@@ -1,5 +1,5 @@
 // One service: which clients get which region, and why.
-import { count, counted, h, icon, latency, percent, sum, wholePercent } from "/page/draw.js";
+import { count, counted, h, icon, percent, sum, wholePercent } from "/page/draw.js";
 import {
   ApiError,
   countries,
@@ -27,7 +27,6 @@ import { sankey } from "/page/sankey.js";
 const DIAGRAM_COUNTRIES = 13;
 const DIAGRAM_REGIONS = 10;
 const ADDRESS_MAX = 64; // characters; an IPv6 prefix has at most 49
-const HISTORY_CACHE_MS = 30_000; // the history changes once a minute
 
 function mergeCountries(group) {
   const total = sum(group.map((country) => country.share));
@@ -186,49 +185,22 @@ async function lookupSection(service, client, downRegion, claimedName) {
   );
 }
 
-let historyCache = { service: "", fetchedAt: 0, byRegion: {} };
-
-// A service's traffic in the last 15 minutes, by region. The history counts by pool, so it lacks
-// services that share a pool.
-async function recentTraffic(service) {
-  const isFresh = performance.now() - historyCache.fetchedAt <= HISTORY_CACHE_MS;
-  if (historyCache.service === service && isFresh) return historyCache.byRegion;
-  const { traffic } = await get("/history", { from: "15m", subject: service });
-  const counted_s = traffic.counted_to_unix_s - traffic.counted_from_unix_s;
-  const byRegion = {};
-  for (const row of traffic.totals) {
-    if (row.service !== service || !row.requests) continue;
-    byRegion[row.region] = {
-      requests_per_s: row.requests / counted_s,
-      failed_share: row.failed / row.requests,
-      p95_s: row.p95_s,
-    };
-  }
-  historyCache = { service, fetchedAt: performance.now(), byRegion };
-  return byRegion;
-}
-
-function regionSection(service, recent) {
+function regionSection(service) {
   const rows = regions(service.name)
     .filter((region) => service.regions.includes(region.name))
     .sort((a, b) => b.share - a.share);
-  // Only the busiest services have live figures.
+  // Only the busiest services have figures.
   const live = state.cluster.busiest_services?.find((row) => row.service === service.name)?.regions;
-  const traffic = (region) =>
-    (live ?? recent)[region.name] ?? { requests_per_s: null, failed_share: null };
-  const hasHistory = Object.keys(recent).length > 0;
-  const p95Cell = (region) => latency(recent[region.name]?.p95_s);
+  const traffic = (region) => live?.[region.name] ?? { requests_per_s: null, failed_share: null };
   const columns = [
     ["Region", (region) => [regionIcon(region), regionLink(region.name)], "wrap"],
     ["Clients", (region) => wholePercent(region.share), "number"],
     ["Requests/s", (region) => count(traffic(region).requests_per_s), "number"],
     ["Errors", (region) => percent(traffic(region).failed_share), "number"],
-    hasHistory && ["p95, 15 min", p95Cell, "number.desktop-only"],
   ];
   return section(
     "regions",
     "Requests by region",
-    !live && hasHistory && h("p", {}, "15-minute average"),
     table("The service in its regions", columns, rows, { limit: 8 }),
   );
 }
@@ -278,12 +250,9 @@ async function render(...segments) {
     state.services[0];
   if (!service) return [h("h1", {}, "Services"), h("p.empty", {}, "No service is configured.")];
   state.service = service.name;
-  const [, recent] = await Promise.all([
-    loadClients(service.name),
-    recentTraffic(service.name).catch(() => ({})),
-  ]);
+  await loadClients(service.name);
   const distribution = distributionSection(service);
-  const traffic = regionSection(service, recent);
+  const traffic = regionSection(service);
   const downRegion = service.regions.includes(assumedDown) ? assumedDown : "";
   const lookup = await lookupSection(service, client, downRegion, claimedName);
   const claims = service.takes_claims && (await claimSection(service, client));

@@ -3,14 +3,12 @@
 //
 // A `range` is the time that is shown: {from, to, span} in milliseconds.
 import {
-  DAY_MS,
   SCALES,
   axisTop,
   chart,
   clamp,
   clock,
   count,
-  dateTime,
   h,
   icon,
   latency,
@@ -33,7 +31,6 @@ const SPANS = [
   { span_s: 3600, tick_s: 600, title: "1 h" },
   { span_s: 21600, tick_s: 3600, title: "6 h" },
   { span_s: 86400, tick_s: 14400, title: "24 h" },
-  { span_s: 604800, tick_s: 86400, title: "7 days" },
 ];
 const DEFAULT_SPAN_S = 900;
 const REGION_ROWS = 6;
@@ -163,13 +160,10 @@ function addCursor(timeline, times, range, selected_ms, onMove) {
   moveTo(restIndex);
 }
 
-function timeAxis(range, now_ms) {
+function timeAxis(range) {
   const preset = SPANS.find(({ span_s }) => span_s * 1000 === range.span);
   const step_ms = preset ? preset.tick_s * 1000 : range.span / 6;
-  const label = (tick) => {
-    if (range.span <= 2 * DAY_MS) return clock(tick, showsSeconds(range));
-    return dateTime(tick, now_ms).split(" ").slice(0, 2).join(" ");
-  };
+  const label = (tick) => clock(tick, showsSeconds(range));
   const axis = h("div.axis");
   for (let tick = Math.ceil(range.from / step_ms) * step_ms; tick <= range.to; tick += step_ms) {
     axis.append(h("span", { "--x": (tick - range.from) / range.span }, label(tick)));
@@ -177,27 +171,24 @@ function timeAxis(range, now_ms) {
   return axis;
 }
 
-function spanLinks(range, selected_ms, encodedSubject) {
+function spanLinks(range, selected_ms) {
   const center = selected_ms ? isoTime(selected_ms) : "now";
-  const suffix = encodedSubject ? `/${encodedSubject}` : "";
   const links = SPANS.map(({ span_s, title }) => {
     const current = span_s * 1000 === range.span ? "true" : null;
-    return h("a", { href: `#time/${center}/${span_s}${suffix}`, "aria-current": current }, title);
+    return h("a", { href: `#time/${center}/${span_s}`, "aria-current": current }, title);
   });
   return h("nav.spans", { "aria-label": "Time range" }, links);
 }
 
-// #time/CENTER/SECONDS/SUBJECT. CENTER is "now", or a time in UTC. Alerts link to this URL.
+// #time/CENTER/SECONDS. CENTER is "now", or a time in UTC. Alerts link to this URL.
 // Returns the header, the timeline and the list of events, which the drill report uses, too.
-async function render(center = "now", span_s = "", encodedSubject = "") {
+async function render(center = "now", span_s = "") {
   const span = 1000 * (Number(span_s) || DEFAULT_SPAN_S);
   const now_ms = nodeTime();
   const selected_ms = center === "now" ? null : Date.parse(`${center}Z`) || null;
   const to = selected_ms ? Math.min(now_ms, selected_ms + span / 2) : now_ms;
   const range = { from: to - span, to, span };
-  const subject = decodeURIComponent(encodedSubject);
   const query = { from: (range.from / 1000).toFixed(0), to: (range.to / 1000).toFixed(0) };
-  if (subject) query.subject = subject;
   const [series, response] = await Promise.all([
     get("/timeline", query),
     get("/events", { ...query, limit: 300, grouped: "yes" }),
@@ -215,7 +206,7 @@ async function render(center = "now", span_s = "", encodedSubject = "") {
       ...labelled.map((event) => annotation(event, range)),
       ...eventMarks(unlabelled, range),
       ...rows,
-      timeAxis(range, now_ms),
+      timeAxis(range),
     );
     addCursor(timeline, series.times, range, selected_ms, (index) => {
       showValues(index);
@@ -224,16 +215,13 @@ async function render(center = "now", span_s = "", encodedSubject = "") {
   } else {
     timeline.append(h("p.empty", {}, "No region reported requests in this time range."));
   }
-  const truncated = series.truncated_regions.join(", ");
-  if (truncated)
-    timeline.append(h("p.empty", {}, `The older traffic of ${truncated} is left out.`));
   return [
     h(
       "header.title",
       {},
-      h("h1", {}, subject ? `Timeline of ${subject}` : "Timeline"),
+      h("h1", {}, "Timeline"),
       hasData && h("p", {}, "at ", cursorTime, " UTC"),
-      spanLinks(range, selected_ms, encodedSubject),
+      spanLinks(range, selected_ms),
     ),
     timeline,
     eventList(events, "Events", { withSeconds: showsSeconds(range) }),

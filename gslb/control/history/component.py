@@ -1,203 +1,173 @@
-"""Serves `GET /history` and `GET /timeline` from the stored events and traffic."""
+"""Stores what this node has seen: its own events, those in other nodes' reports, and the traffic.
+
+The database has its own thread, so nothing else waits for the disk.
+"""
 
 from __future__ import annotations
 
-import math
+import asyncio
+import contextlib
+import logging
+import time
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import NamedTuple
+from itertools import takewhile
+from pathlib import Path
+from typing import Any, TypeVar
 
-from gslb.admin.handlers import Operations
-from gslb.control.history.client_move_events import ClientMoves
-from gslb.control.history.entries import KEEP_S, Entry
-from gslb.control.history.event_history import EventHistory
-from gslb.control.history.models import (
-    READ_MAX,
-    EventsQuery,
-    HistoryResponse,
-    PeriodQuery,
-    PeriodTraffic,
-    TimelineResponse,
-)
-from gslb.control.history.period import period
-from gslb.control.history.sum_history import HourSums, MinuteSums
-from gslb.control.history.summary import concerning, failures, past_overrides, past_problems, totals
-from gslb.control.history.sums import HOUR_S, MINUTE_S, Sums
-from gslb.control.history.timeline import Moment, moments, time_series
-from gslb.control.history.traffic_history import TrafficHistory
-from gslb.control.plans.component import Plans
-from gslb.control.problems.merge import Key
-from gslb.control.servers.traffic import Traffic
-from gslb.model import Plan
+from gslb.common.events import Event
+from gslb.common.json_documents import json_fields
+from gslb.common.logs import is_repeat
+from gslb.common.tasks import SerialExecutor
+from gslb.control.history.database import FILE, HistoryDatabase
+from gslb.control.history.entries import EVENTS, Entry, EventFilter, EventKey, Outbox, entry_of
+from gslb.control.history.models import EventResponse
+from gslb.control.history.timeline import POINTS_MAX, Moment
+from gslb.control.sync.store_sync import PEER_DISCOVERY_S
+from gslb.errors import DatabaseUnavailable
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
-from gslb.runtime.publisher import Publisher
-from gslb.store.signatures import Signer
+from gslb.store.store import Report
 
-BY_MINUTE_MAX_S = 7200.0  # a longer time range has a resolution of one hour
-HOUR_LATE_S = 180.0  # all nodes have the sums of an hour within this time after its end
+UNSAVED_MAX = 5000  # events that wait for the disk: a full report from each of 100 nodes
+SAVE_INTERVAL_S = 0.5
+RETRY_S = 10.0  # the same, after the database has failed
+CLOSE_TIMEOUT_S = 1.0
 
-
-class _StoredTraffic(NamedTuple):
-    """The traffic of a time range: by the hour before `minutes_from_s`, and then by the minute."""
-
-    minutes_from_s: int
-    hours: Sequence[Sums]
-    minutes: Sequence[Sums]
-    truncated_regions: Sequence[str]
+T = TypeVar("T")
+log = logging.getLogger("gslb.history")
 
 
 class History(Component):
-    """Stores and queries the history."""
+    """The events and the traffic of the cluster, as far as this node has seen them.
 
-    def __init__(
-        self,
-        context: NodeContext,
-        plans: Plans,
-        publisher: Publisher,
-        signer: Signer,
-        traffic: Traffic | None,
-        events: EventHistory,
-        recent_traffic: Callable[[], Sequence[Moment]],
-        alert_ends: Callable[[], Mapping[Key, float | None]],
-    ) -> None:
-        """Create the components that store the traffic. `components` lists all of them.
+    Attributes:
+        is_shared: Whether the nodes have a Redis.
+        storage_error: Why the database can't be used, or None.
+    """
 
-        Args:
-            context: The node.
-            plans: Its Plans.
-            publisher: Its Status.
-            signer: Signs and verifies what nodes share.
-            traffic: The traffic of a region node, or None at an edge.
-            events: The events of all nodes.
-            recent_traffic: Returns the cluster's traffic in the last half hour, oldest first.
-            alert_ends: Returns the unresolved alerts; see `past_problems`.
-        """
+    def __init__(self, context: NodeContext, *, is_shared: bool) -> None:
         self._context = context
-        self._plans = plans
-        self._signer = signer
-        self.events = events
-        self._recent_traffic = recent_traffic
-        self._alert_ends = alert_ends
-        urls = plans.config.state.redis
-        self._minutes = MinuteSums(context, signer, urls)
-        self._hours = HourSums(context, signer, urls)
-        self.components: list[Component] = [self, self.events, self._minutes, self._hours]
-        if traffic is None:
-            self.components.append(ClientMoves(plans, publisher))
-        else:
-            self.components.append(
-                TrafficHistory(context, plans, traffic, self._minutes, self._hours)
-            )
+        self.is_shared = is_shared
+        self.storage_error: str | None = None
+        self._database = HistoryDatabase(Path(context.directory.path) / FILE)
+        self._thread = SerialExecutor("history")
+        self._outbox = Outbox()
+        self._unsaved_events: dict[EventKey, EventResponse] = {}
+        self._unsaved_moments = deque[Moment](maxlen=POINTS_MAX)
+        # Only the reports of other nodes show whether this host's clock is wrong.
+        self._collect_from = time.monotonic() + (PEER_DISCOVERY_S if is_shared else 0.0)
+        self._last_collected: Event | None = None
 
-    def configure(self, plan: Plan) -> None:
-        # A pool that has no service of its own is counted like a service.
-        balancers = self._plans.config.balancers.values()
-        pool_count = max((len(balancer.pools) for balancer in balancers), default=0)
-        for sums in (self._minutes, self._hours):
-            sums.table.service_count = len(plan.services) + pool_count
-            sums.table.region_count = len(balancers)
+    async def run(self) -> None:
+        while True:
+            await self._save()
+            await asyncio.sleep(RETRY_S if self.storage_error else SAVE_INTERVAL_S)
 
-    def gauge(self, put: Callable[..., None]) -> None:
-        put("gslb_traffic_sums_dropped_total", self._minutes.dropped + self._hours.dropped)
+    async def stop(self) -> None:
+        """Save the remaining events, even if the node stops soon after its start."""
+        self._collect_from = 0.0
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(CLOSE_TIMEOUT_S):
+                await self._save()
+                await self._in_thread(self._database.close)
+        self._thread.shutdown(wait=False)
 
-    def add_routes(self, api: Operations) -> None:
-        api.get(
-            "/history",
-            "Summarize a time range: client impact, problems, overrides and events; "
-            "by default the last day",
-            self._get_history,
-        )
-        api.get(
-            "/timeline",
-            "Get the traffic of a time range as time series; by default of the last hour",
-            self._get_timeline,
-        )
+    # Input
 
-    async def _get_history(self, query: EventsQuery) -> HistoryResponse:
-        now_s = self._context.unix_s()
-        subject = query.subject
-        from_s, to_s = period(query.begin or "1d", query.end, now_s)
-        events = await self.events.find(from_s, to_s, query)
-        alerts = await self._events_around("alert", from_s, to_s, subject)
-        override_events = await self._events_around("override", from_s, to_s, subject)
-        traffic = await self._summarize_traffic(from_s, to_s, subject, now_s)
-        return HistoryResponse(
-            events=events.events,
-            has_more=events.has_more,
-            node=events.node,
-            is_shared=events.is_shared,
-            storage_error=(
-                self.events.storage_error
-                or self._minutes.storage_error
-                or self._hours.storage_error
-            ),
-            traffic=traffic,
-            problems=past_problems(alerts, from_s, to_s, self._alert_ends()),
-            overrides=past_overrides(override_events, from_s, to_s, self._signer.senders),
-            external_regions=[
-                region
-                for region in self._plans.plan.regions
-                if region not in self._plans.config.balancers and subject in {region, ""}
-            ],
-        )
+    def report(self) -> Mapping[str, object]:
+        self._collect()
+        entries = [json_fields(entry) for entry in self._outbox.batch()]
+        return {EVENTS.name: entries} if entries else {}
 
-    async def _events_around(
-        self, kind: str, from_s: float, to_s: float, subject: str
-    ) -> list[Entry]:
-        """Return the events of one kind that may begin or end something in a time range."""
-        earlier, _ = await self.events.select(from_s - KEEP_S, to_s, subject, READ_MAX, (kind,))
-        # This is a query of its own, so that newer events don't displace those of the range.
-        later, _ = await self.events.select(to_s, to_s + KEEP_S, subject, READ_MAX, (kind,))
-        return earlier + later
+    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
+        for report in reports:
+            if report.node == self._context.node:
+                self._outbox.confirm(report.get(EVENTS), now)
+                continue
+            for entry in report.get(EVENTS):
+                # Queries end at the current time, and the sender's clock may be ahead.
+                at = min(entry.at, self._context.unix_s())
+                self._add_event(report.node, replace(entry, at=at))
 
-    async def _get_timeline(self, query: PeriodQuery) -> TimelineResponse:
-        now_s = self._context.unix_s()
-        from_s, to_s = period(query.begin or "1h", query.end, now_s)
-        traffic = await self._read_traffic(from_s, to_s, now_s)
+    def add_moment(self, moment: Moment) -> None:
+        self._unsaved_moments.append(moment)
 
-        def build_series() -> TimelineResponse:
-            stored: list[Moment] = []
-            for rows, span_s in ((traffic.hours, HOUR_S), (traffic.minutes, MINUTE_S)):
-                stored += moments(concerning(rows, query.subject), span_s)
-            # The recent points cover the whole cluster, so they can't be filtered by subject.
-            live = [] if query.subject else self._recent_traffic()
-            live_from_s = live[0].at_s if live else math.inf
-            points = [*(point for point in stored if point.at_s < live_from_s), *live]
-            series = time_series(points, from_s, to_s)
-            return replace(series, truncated_regions=traffic.truncated_regions)
+    def _collect(self) -> None:
+        """Take the events that this node has emitted since the last call."""
+        if time.monotonic() < self._collect_from:
+            return
+        newest_first = reversed(list(self._context.events))
+        events = list(takewhile(lambda event: event is not self._last_collected, newest_first))
+        epoch_s = self._context.unix_s() - time.monotonic()
+        for event in reversed(events):
+            self._last_collected = event
+            entry = entry_of(event, epoch_s)
+            self._add_event(self._context.node, entry)
+            if not self.is_shared:
+                continue
+            if self._outbox.is_full and not is_repeat("too many events"):
+                log.warning("too many events wait for Redis: other nodes will miss the oldest")
+            self._outbox.add(entry)
 
-        return await self._minutes.in_thread(build_series)
+    def _add_event(self, node: str, entry: Entry) -> None:
+        self._unsaved_events.setdefault((node, entry.tick_us), entry.to_response(node))
+        if len(self._unsaved_events) > UNSAVED_MAX:
+            del self._unsaved_events[next(iter(self._unsaved_events))]
 
-    async def _summarize_traffic(
-        self, from_s: float, to_s: float, subject: str, now_s: float
-    ) -> PeriodTraffic:
-        """Summarize the traffic and the failed requests of a time range."""
-        minutes_from_s, hours, minutes, truncated = await self._read_traffic(from_s, to_s, now_s)
+    # Queries. They include the unsaved rows, so that they also work while the disk is full.
 
-        def summarize() -> PeriodTraffic:
-            rows = [*hours, *minutes]
-            selected = concerning(rows, subject)
-            ends = [row.at_s + MINUTE_S for row in minutes] + [row.at_s + HOUR_S for row in hours]
-            return PeriodTraffic(
-                failures=failures(selected, minutes_from_s),
-                totals=totals(selected),
-                counted_from_unix_s=min((row.at_s for row in rows), default=None),
-                counted_to_unix_s=min(max(ends), int(now_s)) if ends else None,
-                truncated_regions=truncated,
-            )
+    async def events(self, wanted: EventFilter, limit: int) -> list[EventResponse]:
+        """Return the newest events that match a filter, newest first."""
+        self._collect()
+        found = {key: event for key, event in self._unsaved_events.items() if wanted.matches(event)}
+        with contextlib.suppress(DatabaseUnavailable):
+            found |= await self._in_thread(self._database.events, wanted, limit)
+        newest_first = sorted(found, key=lambda key: (found[key].at, key), reverse=True)
+        return [found[key] for key in newest_first[:limit]]
 
-        return await self._minutes.in_thread(summarize)
+    async def moments(self, from_s: float, to_s: float, step_s: float) -> list[Moment]:
+        """Return the traffic of a time range at a resolution of `step_s`, oldest first."""
+        found = [moment for moment in self._unsaved_moments if from_s <= moment.at_s <= to_s]
+        with contextlib.suppress(DatabaseUnavailable):
+            found += await self._in_thread(self._database.moments, from_s, to_s, step_s)
+        return sorted(found, key=lambda moment: moment.at_s)
 
-    async def _read_traffic(self, from_s: float, to_s: float, now_s: float) -> _StoredTraffic:
-        """Read a time range. A long or old one has minutes only where there are no hours yet."""
-        by_minute = to_s - from_s <= BY_MINUTE_MAX_S and from_s > now_s - self._minutes.keep_s
-        span_s = MINUTE_S if by_minute else HOUR_S
-        first_s = int(from_s) // span_s * span_s
-        end_s = int(to_s) + 1
-        complete_hours_end_s = int(now_s - HOUR_LATE_S) // HOUR_S * HOUR_S
-        minutes_from_s = first_s if by_minute else max(first_s, complete_hours_end_s)
-        hours = await self._hours.between(first_s, min(minutes_from_s, end_s))
-        minutes = await self._minutes.between(minutes_from_s, end_s)
-        truncated = sorted(hours.truncated_regions | minutes.truncated_regions)
-        return _StoredTraffic(minutes_from_s, hours.rows, minutes.rows, truncated)
+    # The database
+
+    async def _save(self) -> None:
+        self._collect()
+        events = dict(self._unsaved_events)
+        moments = list(self._unsaved_moments)
+        if self._database.is_open and not events and not moments:
+            return
+        try:
+            await self._in_thread(self._database.add, events, moments)
+        except DatabaseUnavailable:
+            return
+
+        # More rows may have arrived in the meantime.
+        for key in events:
+            self._unsaved_events.pop(key, None)
+        while self._unsaved_moments and self._unsaved_moments[0] in moments:
+            self._unsaved_moments.popleft()
+        if self.storage_error:
+            log.info("the history can be written again: %s", self._database.path)
+            self.storage_error = None
+
+    async def _in_thread(self, work: Callable[..., T], *args: Any) -> T:
+        """Call a method of the database. A failure is logged once, and a damaged file deleted."""
+        loop = asyncio.get_running_loop()
+        try:
+            return await loop.run_in_executor(self._thread, work, *args)
+        except DatabaseUnavailable as error:
+            if not self.storage_error:
+                self.storage_error = str(error)
+                log.error(
+                    "the history can't be written; the node continues without it",
+                    extra={"reason": str(error)},
+                )
+            if error.corrupt:
+                await loop.run_in_executor(self._thread, self._database.delete)
+            raise

@@ -15,10 +15,6 @@ from gslb.model.keys import doc
 EVENTS_DEFAULT = 1_000  # events in a response if the request has no `limit`
 READ_MAX = 5_000  # the highest `limit`
 
-TruncatedRegions = Annotated[
-    Sequence[str], doc("the regions whose older traffic is left out, because the range is too long")
-]
-
 
 # Queries
 
@@ -30,12 +26,12 @@ class PeriodQuery(QueryModel):
         str, doc("the start: a time of day (`03:00`), a timestamp, or an age (`2h`)", "from")
     ] = ""
     end: Annotated[str, doc("the end, in the same formats; default: now", "to")] = ""
-    subject: Annotated[str, doc("only this region, service, pool, server or node")] = ""
 
 
 class EventsQuery(PeriodQuery):
     """A query for the events in a time range."""
 
+    subject: Annotated[str, doc("only this region, service, pool, server or node")] = ""
     limit: Annotated[int, Ge(1), Le(READ_MAX), doc("the maximum number of events")] = EVENTS_DEFAULT
     grouped: Annotated[
         YesNo, doc("`yes`: merge the events in which several nodes report the same change")
@@ -78,23 +74,12 @@ class EventsResponse:
 class ServiceImpact:
     """A period in which a noticeable share of a service's requests failed in a region."""
 
-    region: str
     service: str
-    from_unix_s: int
-    to_unix_s: int
-    requests: Annotated[int, doc("all requests in this period")]
+    where: Annotated[str, doc("the region, or those of its nodes at which requests failed")]
+    from_unix_s: float
+    to_unix_s: float
+    requests: Annotated[int, doc("all requests in this period, estimated from their rate")]
     failed: int
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ServiceTotals:
-    """The traffic of one service in one region."""
-
-    region: str
-    service: str
-    requests: int
-    failed: int
-    p95_s: Annotated[float, doc("the 95th percentile of the response times")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -126,10 +111,9 @@ class PeriodTraffic:
     """The requests of a time range."""
 
     failures: Annotated[Sequence[ServiceImpact], doc("the most failed requests first")]
-    totals: Sequence[ServiceTotals]
-    counted_from_unix_s: Annotated[int | None, doc("the start of the traffic data; null if none")]
-    counted_to_unix_s: Annotated[int | None, doc("the end of the traffic data; null if none")]
-    truncated_regions: TruncatedRegions = ()
+    counted: Annotated[
+        Sequence[tuple[float, float]], doc("the periods with data, as pairs of Unix times")
+    ]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -157,8 +141,5 @@ class TimelineResponse:
     requests_per_s: Sequence[float]
     failed_share: Sequence[float | None]
     p95_s: Sequence[float | None]
-    queries_per_s: Annotated[
-        Sequence[float | None], doc("the DNS queries of all edges, for the last half hour")
-    ]
+    queries_per_s: Annotated[Sequence[float | None], doc("the DNS queries of all edges")]
     regions: Annotated[Mapping[str, Sequence[float | None]], doc("requests a second, by region")]
-    truncated_regions: TruncatedRegions = ()

@@ -1,74 +1,99 @@
-"""Turns the traffic of a time range into series for the dashboard's timeline."""
+"""Samples of the cluster's traffic, as series for the dashboard and as a summary of failures."""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Sequence
-from typing import NamedTuple
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 
-from gslb.control.history.models import TimelineResponse
-from gslb.control.history.sums import Sums
-from gslb.control.traffic.latency import merge, p95_of
-from gslb.model.identifiers import NodeId
+from gslb.control.history.models import PeriodTraffic, ServiceImpact, TimelineResponse
 
-POINTS_MAX = 400
+MOMENT_S = 5.0  # the interval between two samples
+GAP_S = 60.0  # samples that are further apart belong to different periods
+FAILURES_MAX = 10  # in one sample
+POINTS_MAX = 400  # in one series
 
 
-class Moment(NamedTuple):
-    """One point of the timeline.
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """A service whose requests fail. `where` is a region, or some of its nodes."""
+
+    service: str
+    where: str
+    requests_per_s: float
+    failed_share: float
+
+
+@dataclass(frozen=True, slots=True)
+class Moment:
+    """The traffic that `gslb status` showed at one time.
 
     Attributes:
         at_s: Its Unix time.
-        regions: The requests per second, by region.
-        queries_per_s: The DNS queries of all edges. They are known only for the last half hour.
+        regions: The requests per second of the regions that were reporting.
+        queries_per_s: The DNS queries of all edges.
     """
 
     at_s: float
     requests_per_s: float
     failed_share: float | None
     p95_s: float | None
-    regions: dict[str, float]
+    regions: Mapping[str, float]
     queries_per_s: float | None = None
+    failures: tuple[Failure, ...] = ()
 
 
-def moments(rows: Iterable[Sums], span_s: int) -> list[Moment]:
-    """Return a point for each minute or hour in the rows of region nodes, oldest first."""
-    by_time: dict[int, list[Sums]] = {}
-    for row in rows:
-        by_time.setdefault(row.at_s, []).append(row)
-    return [_moment(at_s, span_s, by_time[at_s]) for at_s in sorted(by_time)]
-
-
-def _moment(at_s: int, span_s: int, rows: Sequence[Sums]) -> Moment:
-    by_region = Counter[str]()
-    failed = 0
-    for row in rows:
-        row_requests, row_failed, _ = row.counts
-        by_region[NodeId.parse(row.node).name] += sum(row_requests)
-        failed += sum(row_failed)
-    requests = by_region.total()
-    return Moment(
-        at_s=at_s + span_s / 2,
-        requests_per_s=round(requests / span_s, 3),
-        failed_share=failed / requests if requests else None,
-        p95_s=p95_of(merge(row.histogram() for row in rows)),
-        regions={name: round(count / span_s, 3) for name, count in by_region.items()},
-    )
-
-
-def time_series(points: Sequence[Moment], from_s: float, to_s: float) -> TimelineResponse:
-    """Return the series of a time range, with at most POINTS_MAX evenly spaced points."""
-    in_range = [point for point in points if from_s <= point.at_s <= to_s]
-    step = max(1, -(-len(in_range) // POINTS_MAX))
-    sample = in_range[::-step][::-1]  # this includes the newest point
-    names = sorted({name for point in sample for name in point.regions})
+def time_series(moments: Sequence[Moment], from_s: float, to_s: float) -> TimelineResponse:
+    """Return the series for the samples of a time range."""
+    names = sorted({name for moment in moments for name in moment.regions})
     return TimelineResponse(
         from_unix_s=from_s,
         to_unix_s=to_s,
-        times=[point.at_s for point in sample],
-        requests_per_s=[point.requests_per_s for point in sample],
-        failed_share=[point.failed_share for point in sample],
-        p95_s=[point.p95_s for point in sample],
-        queries_per_s=[point.queries_per_s for point in sample],
-        regions={name: [point.regions.get(name) for point in sample] for name in names},
+        times=[moment.at_s for moment in moments],
+        requests_per_s=[moment.requests_per_s for moment in moments],
+        failed_share=[moment.failed_share for moment in moments],
+        p95_s=[moment.p95_s for moment in moments],
+        queries_per_s=[moment.queries_per_s for moment in moments],
+        regions={name: [moment.regions.get(name) for moment in moments] for name in names},
     )
+
+
+def period_traffic(moments: Sequence[Moment], subject: str) -> PeriodTraffic:
+    """Return when requests were counted, and when those of a region or service ("": any) failed."""
+    by_service = defaultdict[tuple[str, str], dict[float, Failure]](dict)
+    for moment in moments:
+        for failure in moment.failures:
+            region = failure.where.partition("/")[0]
+            if subject in {"", failure.service, region}:
+                by_service[failure.service, failure.where][moment.at_s] = failure
+
+    impacts = []
+    for (service, where), by_time in by_service.items():
+        for times in _periods(by_time):
+            samples = [by_time[at_s] for at_s in times]
+            requests = sum(sample.requests_per_s for sample in samples)
+            failed = sum(sample.requests_per_s * sample.failed_share for sample in samples)
+            impacts.append(
+                ServiceImpact(
+                    service=service,
+                    where=where,
+                    from_unix_s=times[0],
+                    to_unix_s=times[-1],
+                    requests=max(1, round(requests * MOMENT_S)),
+                    failed=round(failed * MOMENT_S),
+                )
+            )
+    impacts.sort(key=lambda impact: -impact.failed)
+
+    counted = _periods(moment.at_s for moment in moments if moment.regions)
+    return PeriodTraffic(failures=impacts, counted=[(times[0], times[-1]) for times in counted])
+
+
+def _periods(times: Iterable[float]) -> list[list[float]]:
+    """Split ascending times at each gap."""
+    periods: list[list[float]] = []
+    for at_s in times:
+        if not periods or at_s - periods[-1][-1] > GAP_S:
+            periods.append([])
+        periods[-1].append(at_s)
+    return periods

@@ -102,15 +102,15 @@ class OverridePreviews:
         self, before: Mapping[str, float], after: Mapping[str, float]
     ) -> list[RegionLoadChange]:
         """Return each region's share of the clients and its load."""
-        traffic_samples = self._cluster.recent_traffic()
+        traffic = self._cluster.last_moment
         changes = []
         for name, region in self._plans.plan.regions.items():
             share = before.get(name, 0.0)
             share_after = after.get(name, 0.0)
             load = None
             load_after = None
-            if traffic_samples and region.capacity:
-                rate = traffic_samples[-1].requests_per_s
+            if traffic and region.capacity:
+                rate = traffic.requests_per_s
                 load = rate * share / region.capacity
                 load_after = rate * share_after / region.capacity
             changes.append(

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from gslb.common.json_documents import json_fields
 from gslb.control.history.entries import newest_changes
-from gslb.control.history.timeline import Moment
+from gslb.control.history.timeline import FAILURES_MAX, Failure, Moment
 from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, NodeReport, RegionFacts
 from gslb.control.status.cluster_responses import (
     BusyService,
@@ -159,6 +159,10 @@ def moment_of(view: ClusterResponse) -> Moment:
             if region.requests_per_s is not None
         },
         queries_per_s=view.totals.queries_per_s,
+        failures=tuple(
+            Failure(row.service, row.where, row.requests_per_s, row.failed_share)
+            for row in view.failing[:FAILURES_MAX]
+        ),
     )
 
 

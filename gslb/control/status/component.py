@@ -7,15 +7,15 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections import deque
 from collections.abc import Mapping, Sequence
 
 from gslb.admin.handlers import Operations
 from gslb.common.text import quoted
 from gslb.control.comparison.statuses import with_own_region
-from gslb.control.history.event_history import EventHistory
+from gslb.control.history.component import History
+from gslb.control.history.entries import EventFilter
 from gslb.control.history.models import EventResponse
-from gslb.control.history.timeline import Moment
+from gslb.control.history.timeline import MOMENT_S, Moment
 from gslb.control.monitors.region_monitor import RegionMonitor
 from gslb.control.monitors.server_monitor import ServerMonitor
 from gslb.control.nodes.models import SUMMARY
@@ -55,8 +55,6 @@ NO_SERVERS = (State.DOWN, "no servers left")
 REPORT_TIMEOUT_IF_DOWN_S = 3.0
 EVENTS_READ = 1000  # many nodes may report the same change
 EVENTS_TIMEOUT_S = 0.5  # a slow disk must not delay the response
-MOMENT_S = 5.0  # the interval between two points of the timeline
-MOMENTS_MAX = 360  # half an hour
 
 
 class ClusterMonitor(Component):
@@ -72,7 +70,7 @@ class ClusterMonitor(Component):
         sync: StoreSync,
         overrides: Overrides,
         problems: ProblemList,
-        history: EventHistory,
+        history: History,
         presence: NodePresence,
     ) -> None:
         self._context = context
@@ -85,7 +83,7 @@ class ClusterMonitor(Component):
         self._problems = problems
         self._history = history
         self._presence = presence
-        self._moments = deque[Moment](maxlen=MOMENTS_MAX)
+        self.last_moment: Moment | None = None
         # By node, oldest first: when the last report was received, and its fields.
         self._reports: dict[str, tuple[float, NodeReport]] = {}
 
@@ -93,15 +91,12 @@ class ClusterMonitor(Component):
         for report in reports:
             remember(self._reports, report.node, now, node_report(report))
 
-    def recent_traffic(self) -> list[Moment]:
-        """Return the traffic of all regions in the last half hour, oldest first."""
-        return list(self._moments)
-
     async def run(self) -> None:
-        """Record the recent traffic for the dashboard's timeline."""
+        """Record the traffic for the history."""
         while True:
             await asyncio.sleep(MOMENT_S)
-            self._moments.append(moment_of(cluster_view(self._facts([], time.monotonic()))))
+            self.last_moment = moment_of(cluster_view(self._facts([], time.monotonic())))
+            self._history.add_moment(self.last_moment)
 
     def add_routes(self, api: Operations) -> None:
         text = "The state of the cluster: client impact, problems, overrides, regions and nodes"
@@ -119,7 +114,7 @@ class ClusterMonitor(Component):
         """Return the response of `GET /cluster`."""
         try:
             async with asyncio.timeout(EVENTS_TIMEOUT_S):
-                events = await self._history.newest(EVENTS_READ)
+                events = await self._history.events(EventFilter(), EVENTS_READ)
         except TimeoutError:
             events = None
         return cluster_view(self._facts(events, time.monotonic()))

@@ -43,8 +43,8 @@ PAYLOAD_MAX_BYTES = REPORT_MAX_BYTES - 4096
 OVERRIDES_MIN_BYTES = 16_384  # this much of the overrides never gives way to optional fields
 # Left out of a report that is too large, in this order. Failover needs the report, but not these.
 OPTIONAL_FIELDS = ("updates", "update_receipts")
-# These are left out before anything else. Certificates then wait until there is room again.
-CERTIFICATE_FIELDS = ("certificate_deliveries", "certificate_orders", "certificates")
+# These are left out before anything else. They wait until there is room again.
+DEFERRABLE_FIELDS = ("events", "certificate_deliveries", "certificate_orders", "certificates")
 
 log = logging.getLogger("gslb.state")
 
@@ -126,7 +126,7 @@ class ReportSync(Component):
         for component in self._components:
             with Contained(f"the report of {type(component).__name__}"):
                 payload |= component.report()
-        for name in CERTIFICATE_FIELDS:
+        for name in DEFERRABLE_FIELDS:
             if name in payload and _size(payload) > PAYLOAD_MAX_BYTES:
                 del payload[name]
         self._drop_optional_fields(payload)

@@ -1,7 +1,7 @@
-"""Histograms of response times, as nodes exchange and store them, and their percentiles.
+"""Histograms of response times, as nodes exchange them, and their percentiles.
 
 Percentiles can't be averaged: if 90 % of the requests take 10 ms and 10 % take 5 s, the p95 is 5 s,
-but the weighted mean of the two is 0.5 s. Services, nodes and minutes are therefore combined by
+but the weighted mean of the two is 0.5 s. Pools and nodes are therefore combined by
 adding their histograms.
 """
 
@@ -29,15 +29,6 @@ def from_counts(counts: Sequence[int]) -> Histogram:
     if not used:
         return []
     return [used[0], *(max(0, count) for count in counts[used[0] : used[-1] + 1])]
-
-
-def from_p95(p95_s: float, requests: int) -> Histogram:
-    """Estimate a histogram from a p95, by assuming that all requests took that long.
-
-    When added to other histograms, it can make the p95 too high, since most of these requests were
-    faster, or too low, since 5 % of them may have been much slower.
-    """
-    return [bisect_left(TIMES, p95_s), requests] if requests else []
 
 
 def is_histogram(value: object) -> TypeGuard[Histogram]:

@@ -87,9 +87,7 @@ GOOD_RESPONSE = json_response(
         "external_regions": [],
         "traffic": {
             "failures": [],
-            "totals": [],
-            "counted_from_unix_s": None,
-            "counted_to_unix_s": None,
+            "counted": [],
         },
     }
 )

@@ -16,14 +16,8 @@ from gslb.control.history.models import (
 )
 
 
-def response(failures=(), counted_from_unix_s=1766570400, truncated_regions=(), **changes):
-    traffic = PeriodTraffic(
-        failures=failures,
-        totals=(),
-        counted_from_unix_s=counted_from_unix_s,
-        counted_to_unix_s=1766574000,
-        truncated_regions=truncated_regions,
-    )
+def response(failures=(), counted=((1766570400, 1766574000),), **changes):
+    traffic = PeriodTraffic(failures=failures, counted=counted)
     empty = HistoryResponse(
         events=(),
         has_more=False,
@@ -81,7 +75,7 @@ def test_only_the_last_lines_are_shown_without_a_begin(shown):
     assert "--from 24h shows all" in hint
 
 
-def test_it_says_what_is_missing(shown):
+def test_missing_redis_and_storage_error_are_shown(shown):
     assert shown(is_shared=False, storage_error="no disk") == [
         "No events in this time range.",
         "The nodes share no Redis, so these are only the events of edge-1.",
@@ -98,7 +92,7 @@ def summary(monkeypatch):
     time.tzset()
 
 
-def test_it_begins_with_what_clients_noticed(summary):
+def test_summary_begins_with_client_impact(summary):
     at = 1766545320  # 03:02
     failed = ServiceImpact(
         service="www",
@@ -106,7 +100,7 @@ def test_it_begins_with_what_clients_noticed(summary):
         to_unix_s=at + 420,
         requests=1000,
         failed=40,
-        region="eu-west",
+        where="eu-west",
     )
     override = PastOverride(
         target="us-east",
@@ -133,7 +127,7 @@ def test_it_begins_with_what_clients_noticed(summary):
     assert summary(problems=[problem])[0].startswith(
         "No impact on clients was measured. Requests that reached no region"
     )
-    assert summary(counted_from_unix_s=None, external_regions=["ap-south"]) == [
+    assert summary(counted=(), external_regions=["ap-south"]) == [
         "Client impact is unknown: no requests were counted in this time range.",
         "Client impact is unknown for ap-south: served by an external load balancer.",
         "",
@@ -169,8 +163,9 @@ def test_an_override_that_expires_later_lasts_to_now(summary):
     assert "  12-24 03:02 to now    drain us-east by ada: disks" in summary(overrides=[override])
 
 
-def test_an_incomplete_range_is_not_called_free_of_impact(summary):
-    assert summary(truncated_regions=["eu-west"]) == [
-        "The older traffic of eu-west is left out: use a shorter time range.",
+def test_a_gap_in_the_data_is_not_called_free_of_impact(summary):
+    assert summary(counted=[(60, 120), (600, 660)]) == [
+        "No client impact from 01-01 00:01 to 01-01 00:02.",
+        "No client impact from 01-01 00:10 to 01-01 00:11.",
         "",
     ]

@@ -1,27 +1,7 @@
 import pytest
 
 from gslb.common.json_documents import to_json
-from gslb.control.history.sums import Sums
-from gslb.control.history.timeline import POINTS_MAX, Moment, moments, time_series
-
-SERVICES = ("www", "api")
-
-
-def sums(node, at_s, requests, failed=(0, 0), p95_us=(10_000, 30_000)):
-    return Sums(node, at_s, SERVICES, [list(requests), list(failed), list(p95_us)])
-
-
-def test_all_nodes_and_services_of_a_minute_are_one_moment():
-    rows = [
-        sums("eu/a", 60, (60, 0)),
-        sums("us/a", 120, (0, 0)),
-        sums("eu/b", 60, (30, 30), (0, 12)),
-    ]
-    first, second = moments(rows, 60)
-    assert first == Moment(
-        90.0, 2.0, pytest.approx(0.1), pytest.approx(0.03, rel=0.05), {"eu": 2.0}
-    )
-    assert second == Moment(150.0, 0.0, None, None, {"us": 0.0})
+from gslb.control.history.timeline import Failure, Moment, period_traffic, time_series
 
 
 def test_series_have_a_value_for_each_moment():
@@ -39,13 +19,29 @@ def test_series_have_a_value_for_each_moment():
         "p95_s": [0.2, None],
         "queries_per_s": [None, None],
         "regions": {"eu": [2.0, None], "us": [None, 0.0]},
-        "truncated_regions": [],
     }
 
 
-def test_many_moments_are_thinned_out_and_the_newest_stays():
-    times = time_series(
-        [Moment(float(at), 0.0, None, None, {}) for at in range(2000)], 0, 999
-    ).times
-    assert len(times) <= POINTS_MAX
-    assert times[-1] == 999.0
+def moment(at_s, failed_share=0.0):
+    failures = (Failure("www", "eu/a", 10.0, failed_share),) if failed_share else ()
+    return Moment(at_s, 10.0, failed_share, 0.1, {"eu": 10.0}, failures=failures)
+
+
+def test_separate_outages_are_listed_separately_and_the_worst_first():
+    shares = {100: 0.1, 500: 0.2, 505: 0.4}
+    moments = [moment(at_s, shares.get(at_s, 0.0)) for at_s in range(0, 1000, 5)]
+    assert [
+        (one.from_unix_s, one.to_unix_s, one.failed, one.requests)
+        for one in period_traffic(moments, "").failures
+    ] == [(500, 505, 30, 100), (100, 100, 5, 50)]
+
+
+@pytest.mark.parametrize(("subject", "count"), [("www", 1), ("eu", 1), ("api", 0), ("us", 0)])
+def test_failures_are_filtered_by_service_or_region(subject, count):
+    assert len(period_traffic([moment(0, 0.5)], subject).failures) == count
+
+
+def test_time_without_reports_is_not_counted():
+    isolated = [Moment(at_s, 0.0, None, None, {}) for at_s in range(10, 500, 5)]
+    moments = [moment(0), moment(5), *isolated, moment(500), moment(505)]
+    assert period_traffic(moments, "").counted == [(0, 5), (500, 505)]
