@@ -107,7 +107,7 @@ def test_failed_requests_stay_in_the_history_after_a_restart_of_the_edge(new_clu
 
 @pytest.mark.slow
 def test_events_during_an_outage_of_redis_reach_the_edge_afterwards(new_cluster):
-    cluster = new_cluster(region_count=1)
+    cluster = new_cluster()
     cluster.start()
     cluster.wait_ready()
     cluster.kill("redis", "dublin-web-1")

@@ -15,7 +15,7 @@ POINTS_MAX = 400  # in one series
 
 
 @dataclass(frozen=True, slots=True)
-class Failure:
+class FailureRate:
     """A service whose requests fail. `where` is a region, or some of its nodes."""
 
     service: str
@@ -40,7 +40,7 @@ class Moment:
     p95_s: float | None
     regions: Mapping[str, float]
     queries_per_s: float | None = None
-    failures: tuple[Failure, ...] = ()
+    failures: tuple[FailureRate, ...] = ()
 
 
 def time_series(moments: Sequence[Moment], from_s: float, to_s: float) -> TimelineResponse:
@@ -60,7 +60,7 @@ def time_series(moments: Sequence[Moment], from_s: float, to_s: float) -> Timeli
 
 def period_traffic(moments: Sequence[Moment], subject: str) -> PeriodTraffic:
     """Return when requests were counted, and when those of a region or service ("": any) failed."""
-    by_service = defaultdict[tuple[str, str], dict[float, Failure]](dict)
+    by_service = defaultdict[tuple[str, str], dict[float, FailureRate]](dict)
     for moment in moments:
         for failure in moment.failures:
             region = failure.where.partition("/")[0]

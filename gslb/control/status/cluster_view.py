@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from gslb.common.json_documents import json_fields
 from gslb.control.history.entries import newest_changes
-from gslb.control.history.timeline import FAILURES_MAX, Failure, Moment
+from gslb.control.history.timeline import FAILURES_MAX, FailureRate, Moment
 from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, NodeReport, RegionFacts
 from gslb.control.status.cluster_responses import (
     BusyService,
@@ -160,7 +160,7 @@ def moment_of(view: ClusterResponse) -> Moment:
         },
         queries_per_s=view.totals.queries_per_s,
         failures=tuple(
-            Failure(row.service, row.where, row.requests_per_s, row.failed_share)
+            FailureRate(row.service, row.where, row.requests_per_s, row.failed_share)
             for row in view.failing[:FAILURES_MAX]
         ),
     )

@@ -1,7 +1,7 @@
 import pytest
 
 from gslb.common.json_documents import to_json
-from gslb.control.history.timeline import Failure, Moment, period_traffic, time_series
+from gslb.control.history.timeline import FailureRate, Moment, period_traffic, time_series
 
 
 def test_series_have_a_value_for_each_moment():
@@ -23,7 +23,7 @@ def test_series_have_a_value_for_each_moment():
 
 
 def moment(at_s, failed_share=0.0):
-    failures = (Failure("www", "eu/a", 10.0, failed_share),) if failed_share else ()
+    failures = (FailureRate("www", "eu/a", 10.0, failed_share),) if failed_share else ()
     return Moment(at_s, 10.0, failed_share, 0.1, {"eu": 10.0}, failures=failures)
 
 
