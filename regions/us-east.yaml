@@ -28,4 +28,4 @@ balancer:
         down: {requests: 50}
         cooldown: {up: 20s, down: 30s}
         drain: 10s
-        driver: {exec: [python3, -m, gslb.tools.demo.scaler], list: true}   # local processes, in the demo only
+        driver: {exec: [python3, -m, gslb.tools.demo.scaler]}   # local processes, in the demo only

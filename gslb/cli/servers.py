@@ -339,32 +339,25 @@ def _print_scaling(responses: Responses[ScalingOverview]) -> None:
             console.print(f"[bold]{escape(name)}[/]: no pool has autoscaling")
         for pool, state in overview.pools.items():
             if state.leader:
-                console.print(escape(f"  {pool}: {state.leader} calls the driver"))
+                console.print(escape(f"  {pool}: {state.leader} decides"))
             for problem in state.problems:
                 console.print(f"  [red]{escape(pool)}[/]: {escape(problem)}")
-            for machine in state.unknown:
-                server = f"{machine.server_id} at {machine.host} port {machine.port}"
-                console.print(
-                    escape(f"  {pool}: the driver lists {server}, which gslb didn't start")
-                )
         for event in overview.events:
-            action = f"{event.at} {event.pool} {event.action} {event.count}"
-            reason = f": {event.reason}" if event.reason else ""
-            console.print(escape(f"  {action}{reason}; {event.result}: {event.outcome}"))
+            console.print(escape(f"  {event.at} {event.pool}: {event.text}"))
     render.print_failures(responses.failures)
 
 
 def _scaling_table(pools: Mapping[str, PoolScaling]) -> Table:
-    rows = render.table("pool", "servers", "min-max", "mean per server", "terminating", "cooldown")
+    rows = render.table("pool", "servers", "min-max", "mean per server", "draining", "cooldown")
     for pool, state in pools.items():
         means = [f"{name} {mean:.3g}" for name, mean in state.means.items() if mean is not None]
-        cooldown_s = max(state.retry_after_s, min(state.up_after_s, state.down_after_s))
+        cooldown_s = min(state.up_after_s, state.down_after_s)
         rows.add_row(
             escape(pool),
             f"{state.active} of {state.servers}",
             f"{state.min}-{state.max}",
             escape(", ".join(means)),
-            escape(", ".join(state.terminating)),
+            escape(", ".join(state.draining)),
             f"{cooldown_s:g} s" if cooldown_s else "",
         )
     return rows

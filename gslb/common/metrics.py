@@ -675,8 +675,8 @@ _ALL = (
     _control(
         "gslb_scaling_events_total",
         "counter",
-        "Servers to be added, removed and stopped by autoscaling.",
-        ("pool", "action", "result"),
+        "Decisions to scale `up` or `down`, and calls of the driver (`called`, `failed`).",
+        ("pool", "action"),
     ),
     _control(
         "gslb_registry_corrupt_files_total",

@@ -20,30 +20,27 @@ from gslb.common import json_documents
 from gslb.common.json_documents import JsonObject
 from gslb.common.subprocesses import kill_process_group
 from gslb.errors import GslbError
-from gslb.model import ScalingDriver
+from gslb.model import Hook
 
 REPLY_MAX_BYTES = 1 << 20
 REASON_MAX_CHARACTERS = 500  # a hook's own error message is truncated to this length
 RETRY_AFTER_MAX_S = 60.0
-_GATEWAY_ERRORS = {502, 504}  # the hook may have received the request
 
 
 class HookFailed(GslbError):
     """A hook failed, or its response was invalid.
 
     Attributes:
-        ambiguous: Whether the hook may have processed the event anyway.
         retry_after_s: The delay that it requested with Retry-After; 0 if none.
     """
 
-    def __init__(self, text: str, *, ambiguous: bool = False, retry_after_s: float = 0.0) -> None:
+    def __init__(self, text: str, *, retry_after_s: float = 0.0) -> None:
         super().__init__(text)
-        self.ambiguous = ambiguous
         self.retry_after_s = retry_after_s
 
 
 async def call(
-    driver: ScalingDriver,
+    hook: Hook,
     event: object,
     folder: Path,
     *,
@@ -52,7 +49,7 @@ async def call(
     """Send an event to a hook.
 
     Args:
-        driver: The webhook or command, and its timeout.
+        hook: The webhook or command, and its timeout.
         event: The value to send as JSON. It may contain dataclasses.
         folder: The working directory of a command.
         parse_response: Whether to parse the response.
@@ -65,37 +62,37 @@ async def call(
     """
     body = json_documents.dumps(event).encode()
     try:
-        async with asyncio.timeout(driver.timeout_s):
-            if driver.webhook:
-                reply = await _post_webhook(driver, body)
+        async with asyncio.timeout(hook.timeout_s):
+            if hook.webhook:
+                reply = await _post_webhook(hook, body)
             else:
-                reply = await _run_command(driver, body, folder)
+                reply = await _run_command(hook, body, folder)
     except TimeoutError:
-        raise HookFailed(f"timed out after {driver.timeout_s:g} s", ambiguous=True) from None
+        raise HookFailed(f"timed out after {hook.timeout_s:g} s") from None
     if len(reply) > REPLY_MAX_BYTES:
-        raise HookFailed(f"the response is larger than {REPLY_MAX_BYTES} bytes", ambiguous=True)
+        raise HookFailed(f"the response is larger than {REPLY_MAX_BYTES} bytes")
     if not parse_response or not reply.strip():
         return {}
     try:
         response = json.loads(reply)
     except (ValueError, RecursionError) as error:
-        raise HookFailed(f"the response is not valid JSON: {error}", ambiguous=True) from error
+        raise HookFailed(f"the response is not valid JSON: {error}") from error
     if not isinstance(response, dict):
-        raise HookFailed("the response is not a JSON object", ambiguous=True)
+        raise HookFailed("the response is not a JSON object")
     return response
 
 
-async def _post_webhook(driver: ScalingDriver, body: bytes) -> bytes:
+async def _post_webhook(hook: Hook, body: bytes) -> bytes:
     """Post `body` to the webhook, and return the body of its response."""
     headers = {"Content-Type": "application/json", "User-Agent": "gslb"}
-    if driver.token:
-        headers["Authorization"] = f"Bearer {driver.token}"
+    if hook.token:
+        headers["Authorization"] = f"Bearer {hook.token}"
     try:
-        tls = _trusting(driver.ca) if driver.ca else True
+        tls = _trusting(hook.ca) if hook.ca else True
         async with (
             aiohttp.ClientSession() as session,
             session.post(
-                driver.webhook, data=body, headers=headers, allow_redirects=False, ssl=tls
+                hook.webhook, data=body, headers=headers, allow_redirects=False, ssl=tls
             ) as reply,
         ):
             content = await reply.content.read(REPLY_MAX_BYTES + 1)
@@ -105,22 +102,21 @@ async def _post_webhook(driver: ScalingDriver, body: bytes) -> bytes:
                     break
                 content += chunk
             if reply.status // 100 != 2:
-                ambiguous = reply.status in _GATEWAY_ERRORS
                 text = f"HTTP status {reply.status} {_excerpt(content)}".rstrip()
                 retry_after = reply.headers.get("Retry-After", "")
                 retry_after_s = 0.0
                 if retry_after.isascii() and retry_after.isdigit():
                     retry_after_s = min(float(retry_after), RETRY_AFTER_MAX_S)
-                raise HookFailed(text, ambiguous=ambiguous, retry_after_s=retry_after_s)
+                raise HookFailed(text, retry_after_s=retry_after_s)
             return content
     except aiohttp.ClientConnectorError as error:
         raise HookFailed(f"can't connect: {error}") from error
     except (aiohttp.ClientError, OSError) as error:
         reason = str(error) or type(error).__name__
-        raise HookFailed(f"no response: {reason}", ambiguous=True) from error
+        raise HookFailed(f"no response: {reason}") from error
 
 
-async def _run_command(driver: ScalingDriver, body: bytes, folder: Path) -> bytes:
+async def _run_command(hook: Hook, body: bytes, folder: Path) -> bytes:
     """Run the command with `body` as its input, and return its output.
 
     The directory of this interpreter comes first in PATH. If the command fails, the exception
@@ -129,7 +125,7 @@ async def _run_command(driver: ScalingDriver, body: bytes, folder: Path) -> byte
     path = os.pathsep.join((str(Path(sys.executable).parent), os.environ.get("PATH", os.defpath)))
     try:
         process = await asyncio.create_subprocess_exec(
-            *driver.exec,
+            *hook.exec,
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
@@ -138,7 +134,7 @@ async def _run_command(driver: ScalingDriver, body: bytes, folder: Path) -> byte
             start_new_session=True,
         )
     except OSError as error:
-        raise HookFailed(f"can't run {driver.exec[0]}: {error.strerror}") from error
+        raise HookFailed(f"can't run {hook.exec[0]}: {error.strerror}") from error
     assert process.stdin is not None
     assert process.stdout is not None
     assert process.stderr is not None
@@ -156,10 +152,7 @@ async def _run_command(driver: ScalingDriver, body: bytes, folder: Path) -> byte
         if process.returncode is None:  # timed out, or control is shutting down
             await kill_process_group(process)
     if code:
-        raise HookFailed(
-            f"{driver.exec[0]} exited with code {code} {_excerpt(errors)}".rstrip(),
-            ambiguous=code < 0,
-        )
+        raise HookFailed(f"{hook.exec[0]} exited with code {code} {_excerpt(errors)}".rstrip())
     return output
 
 

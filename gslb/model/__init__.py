@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from gslb.model.access import AccessRule, NetworkSet
 from gslb.model.admin_access import AdminAccess, Operator, Scope
-from gslb.model.autoscaling import ScalingDriver, ScalingRule, Thresholds
+from gslb.model.autoscaling import ScalingRule, Thresholds
 from gslb.model.balancing import (
     ACTIVE,
     INACTIVE,
@@ -36,6 +36,7 @@ from gslb.model.balancing import (
 from gslb.model.breakers import BreakerPhase, BreakerRule, BreakerState, OutlierRule, SlowStart
 from gslb.model.builtin_limits import BuiltinLimit
 from gslb.model.forwarding import Forwarding, FrontDoorMode
+from gslb.model.hooks import Hook
 from gslb.model.identifiers import NodeId, OverrideTarget, ServerKey, service_key
 from gslb.model.limits import Adaptive, ConcurrencyLimit, Limits, Priority, RateLimit, Shedding
 from gslb.model.listeners import UNIX, KeyPair, Listener, ListenTls, ServerTls

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Annotated
 
-from annotated_types import Ge, Le, MaxLen, MinLen
-from pydantic import Strict
+from annotated_types import Ge, Le
 
+from gslb.model.hooks import Hook
 from gslb.model.keys import Hint, NullIs, doc
-from gslb.model.types import FilePath, HookUrl, PositiveShare, SecretText, ShortTime, Word
+from gslb.model.types import PositiveShare, ShortTime
 from gslb.model.units import Duration, DurationRange
 
 POOL_SERVERS_MAX = 10_000
@@ -33,39 +33,6 @@ class Thresholds:
     )
     requests: Annotated[float, Ge(0.01), Le(1_000_000), NullIs(0.0), doc("requests a second")] = 0.0
     latency_s: Annotated[ShortTime, NullIs(0.0), doc("mean response time")] = 0.0
-
-
-@dataclass(frozen=True, slots=True)
-class ScalingDriver:
-    """What starts and stops servers: `webhook` or `exec`. See docs/scaling.md."""
-
-    webhook: Annotated[
-        HookUrl, NullIs(""), doc("URL that gets a POST request with a JSON body")
-    ] = ""
-    token: Annotated[SecretText, doc("sent in the field `Authorization: Bearer`")] = field(
-        default="", repr=False
-    )
-    exec: Annotated[
-        tuple[Word, ...],
-        Strict(False),
-        MinLen(1),
-        MaxLen(64),
-        NullIs(()),
-        doc("a command with its arguments, run without a shell; the JSON is on its standard input"),
-    ] = ()
-    timeout_s: Annotated[ShortTime, doc("the driver has failed if it takes longer")] = 30.0
-    ca: Annotated[
-        FilePath,
-        NullIs(""),
-        doc("PEM file of the CAs for verifying the webhook; default: the system's"),
-    ] = ""
-    lists: Annotated[
-        bool,
-        doc(
-            "whether the driver supports the action `list`, which finds servers that started late",
-            name="list",
-        ),
-    ] = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +76,7 @@ class ScalingRule:
     down: Annotated[
         Thresholds, Hint(default="never"), doc("remove servers if the load is below all of these")
     ]
-    driver: Annotated[ScalingDriver, doc("what starts and stops servers: `webhook` or `exec`")]
+    driver: Annotated[Hook, doc("what starts and stops servers: `webhook` or `exec`")]
     window_s: Annotated[
         Duration, DurationRange("1s", "1h"), doc("the load is averaged over this time")
     ] = 60.0

@@ -23,7 +23,7 @@ class Cloud(Application):
 
     Attributes:
         servers: Its running servers by name, as it lists them.
-        calls: The action and the request ID of each call.
+        garbage: If set, it replaces the body of each response.
         may_start: A call to start a server waits for this event.
     """
 
@@ -32,37 +32,27 @@ class Cloud(Application):
         self._cluster = cluster
         self._numbers = itertools.count(1)
         self.servers = {}
-        self.calls = []
+        self.garbage = None
         self.may_start = asyncio.Event()
         self.may_start.set()
 
-    def request_ids(self, action):
-        return {request_id for called, request_id in self.calls if called == action}
-
     async def respond(self, request):
         call = await request.json()
-        self.calls.append((call["action"], call["id"]))
-        if call["action"] == "up":
-            await self.may_start.wait()
-            if not self._servers_of(call["id"]):
-                self._start_server(call["id"])
-        elif call["action"] == "terminate":
-            name = call["server"]["server_id"]
+        for name in call["drained"]:
             if self.servers.pop(name, None):
                 self._cluster.kill(name)
-        is_list = call["action"] == "list"
-        servers = list(self.servers.values()) if is_list else self._servers_of(call["id"])
-        return web.json_response({"servers": servers})
+        if call["desired"] is not None:
+            await self.may_start.wait()
+            while len(self.servers) < call["desired"]:
+                self._start_server()
+        return web.json_response(self.garbage or {"servers": list(self.servers.values())})
 
-    def _servers_of(self, request_id):
-        return [server for server in self.servers.values() if server["id"] == request_id]
-
-    def _start_server(self, request_id):
+    def _start_server(self):
         name = f"extra-{next(self._numbers)}"
         self._cluster.add(name, Server)
         self._cluster.start(name)
         location = {"host": address(name), "port": HTTP_PORT}
-        self.servers[name] = {"server_id": name, "id": request_id, **location}
+        self.servers[name] = {"server_id": name, **location}
 
 
 def prepare(new_cluster, nodes_per_region=1, **driver):
@@ -79,7 +69,7 @@ def prepare(new_cluster, nodes_per_region=1, **driver):
         "down": {"requests": 5},
         "cooldown": {"up": "2s", "down": "2s"},
         "drain": "1s",
-        "driver": {"webhook": f"http://{address('cloud')}/", "list": True, **driver},
+        "driver": {"webhook": f"http://{address('cloud')}/", **driver},
     }
     cluster.file("dublin.yaml").add("balancer/pools/web/scaling", scaling)
     return cluster, cloud
@@ -100,18 +90,50 @@ def wait_until_used(cluster, server, within_s, node="dublin"):
 
 def test_a_server_that_starts_after_the_timeout_of_the_driver_is_found(new_cluster):
     cluster, cloud = prepare(new_cluster, timeout="2s")
-    cloud.servers["theirs"] = {"server_id": "theirs", "host": "192.0.2.1", "port": 1, "id": ""}
     cloud.may_start.clear()
     start_without_edge(cluster)
-    cluster.until(lambda: "failed" in [event["result"] for event in events(cluster, "up")], 15, 1)
+    cluster.until(lambda: events(cluster, "failed"), 15, 1)
     cloud.may_start.set()
     wait_until_used(cluster, "extra-1", within_s=30)
-    [machine] = pool_state(cluster)["machines"]
-    assert cloud.request_ids("up") == {machine["request_id"]}
-    # A server that gslb hasn't asked for is reported, but never terminated.
-    cluster.until(lambda: "unknown_servers" in cluster.firing("dublin"), within_s=30, poll_s=2)
-    assert "theirs at 192.0.2.1" in cluster.output("alerts", on="dublin", exit_code=1)
-    assert not cloud.request_ids("terminate")
+    assert list(cloud.servers) == ["extra-1"]
+
+
+def test_an_invalid_response_leaves_the_pool_unchanged(new_cluster):
+    cluster, cloud = prepare(new_cluster)
+    start_without_edge(cluster)
+    wait_until_used(cluster, "extra-1", within_s=15)
+    for garbage, error in (({"ok": 1}, "no list"), ({"servers": [{"port": 0}]}, "invalid server")):
+        cloud.garbage = garbage
+        cluster.wait(11)
+        assert error in events(cluster, "failed")[0]["text"]
+    assert pool_state(cluster)["listed"] == ["extra-1"]
+    wait_until_used(cluster, "extra-1", within_s=1)
+
+
+def test_a_restarted_node_stops_the_server_that_it_was_draining(new_cluster):
+    cluster, cloud = prepare(new_cluster)
+    start_without_edge(cluster)
+    wait_until_used(cluster, "extra-1", within_s=15)
+    cluster.file("dublin.yaml").set("balancer/pools/web/scaling/min", 3)
+    cluster.deploy()
+    cluster.output("reload", on="dublin")
+    cluster.until(lambda: "MAINTENANCE" in str(cluster.api("/servers", on="dublin")), within_s=15)
+    cluster.kill("dublin-a")
+    assert cloud.servers
+    cluster.start("dublin-a")
+    cluster.until(lambda: not cloud.servers, within_s=15)
+    cluster.until(lambda: "extra-1" not in str(cluster.api("/servers", on="dublin")), within_s=5)
+
+
+def test_a_server_that_boots_slowly_is_not_replaced(new_cluster):
+    cluster, cloud = prepare(new_cluster)
+    start_without_edge(cluster)
+    cluster.until(lambda: cloud.servers, within_s=15)
+    cluster.kill("extra-1")
+    cluster.wait(10 * WINDOW_S)
+    assert list(cloud.servers) == ["extra-1"]
+    cluster.start("extra-1")
+    wait_until_used(cluster, "extra-1", within_s=15)
 
 
 def test_a_dead_server_is_replaced_even_at_max_unless_half_of_the_pool_is_down(new_cluster):
@@ -121,15 +143,14 @@ def test_a_dead_server_is_replaced_even_at_max_unless_half_of_the_pool_is_down(n
     wait_until_used(cluster, "extra-1", within_s=15)
     cluster.kill("extra-1")
     wait_until_used(cluster, "extra-2", within_s=30)
-    cluster.until(lambda: len(events(cluster, "terminate")) == 1, within_s=10, poll_s=1)
-    assert f"down for more than {WINDOW_S} s" in events(cluster, "up")[0]["reason"]
+    assert f"down for more than {WINDOW_S} s" in str(events(cluster, "up"))
     assert list(cloud.servers) == ["extra-2"]
 
     cluster.kill(*cluster.servers)
     cluster.until(lambda: "3 of 4 servers are down" in str(pool_state(cluster)["problems"]), 15, 1)
     cluster.wait(3 * WINDOW_S)
     assert "scaling_suspended" in cluster.firing("dublin")
-    assert len(events(cluster, "up")) == 2
+    assert len(events(cluster, "called")) == 2
     assert list(cloud.servers) == ["extra-2"]
 
 

@@ -179,8 +179,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "scaling": {
             "web": {
                 "load": [2.0, 30.0],
-                "orders": [[f"{region}/a/web/1", 2, unix_s, 1]],
-                "leaving": [["m1", f"{region}/a/web/1"]],
+                "draining": {"m1": True},
             }
         },
         "updates": dns_reports.pack([record]),

@@ -427,9 +427,6 @@ class RulesSection(Section):
         AlertRule(for_s=30.0),
         description="autoscaling is suspended, because a health check or a driver seems faulty",
     )
-    unknown_servers: AlertRule = Field(
-        AlertRule(), description="a scaling driver lists servers that gslb didn't start"
-    )
     process_replaced: AlertRule = Field(
         AlertRule(),
         description="a process crashed or hung, and was replaced in the last ten minutes",

@@ -21,7 +21,7 @@ from gslb.config.schema.alerts import EmailSection, ReceiverSection
 from gslb.control.alerts import formats
 from gslb.control.alerts.models import Notification, ReceiverCounters
 from gslb.control.hooks import HookFailed, call
-from gslb.model import ScalingDriver
+from gslb.model import Hook
 
 QUEUE_MAX = 100  # waiting notifications; beyond it the oldest is dropped
 PAUSES_S = (1.0, 5.0)  # pauses before the second and the third try
@@ -118,10 +118,14 @@ class AlertReceiver:
 
     async def _call(self, url: str, body: JsonObject | Sequence[JsonObject]) -> str:
         settings = self.settings
-        driver = ScalingDriver(
-            url, settings.token or "", settings.exec or (), settings.timeout, settings.ca or ""
+        hook = Hook(
+            webhook=url,
+            token=settings.token or "",
+            exec=settings.exec or (),
+            timeout_s=settings.timeout,
+            ca=settings.ca or "",
         )
-        await call(driver, body, self._folder, parse_response=False)
+        await call(hook, body, self._folder, parse_response=False)
         return ""
 
     async def _call_all(self, urls: Sequence[str], body: Sequence[JsonObject]) -> str:

@@ -20,7 +20,7 @@ class PoolViews:
     Each call of `measure` describes the pools' servers, and their load since the previous call.
 
     Args:
-        plans: Provides the configured pools and this node's own addresses.
+        plans: Provides the configured pools.
         publisher: Provides the current states of the servers.
         registry: Provides the registered servers and the traffic counters.
         forced: Returns the servers, as `pool/server id`, whose state is set by an override.
@@ -41,7 +41,7 @@ class PoolViews:
         self._measured_at = 0.0
 
     def measure(
-        self, balancer: Balancer, names: Iterable[str], now: float, unix_s: float
+        self, balancer: Balancer, names: Iterable[str], now: float
     ) -> Iterator[tuple[str, PoolView]]:
         """Measure pools, and yield the name and the view of each.
 
@@ -49,7 +49,6 @@ class PoolViews:
             balancer: The balancer of the current Plan.
             names: The pools to measure.
             now: The time on the monotonic clock.
-            unix_s: The same time in Unix seconds.
         """
         elapsed_s = now - self._measured_at
         self._measured_at = now
@@ -57,9 +56,9 @@ class PoolViews:
         self._previous_stats = {}
         active_counts = self._registry.active_servers()
         forced = set(self._forced_servers())
-        owners = {
-            (server.host, server.port): name
-            for name, pool in balancer.pools.items()
+        addresses = {
+            (server.host, server.port)
+            for pool in balancer.pools.values()
             for server in pool.servers
         }
         registered: dict[str, set[str]] = {}
@@ -79,14 +78,11 @@ class PoolViews:
                     self._previous_stats[key] = stats
                     samples.append((stats, previous_stats.get(key, stats)))
             view = PoolView(
-                pool=name,
                 servers=self._pool_servers(pool, declared, forced),
                 load=_compute_load(len(samples), active_counts.get(name, 0), samples, elapsed_s),
-                at=unix_s,
                 problem=problem,
                 registered=registered.get(name, set()),
-                owners=owners,
-                own=tuple(self._plans.own_addresses),
+                addresses=addresses,
                 discovered=len(declared.servers) if pool.discovery is not None else 0,
             )
             yield name, view

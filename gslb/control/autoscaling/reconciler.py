@@ -1,47 +1,32 @@
-"""Computes the actions that give a pool the servers that it needs.
+"""Decides which servers of a pool to register, drain and remove, and what to ask of the driver.
 
-Once a second, control passes in a `PoolView` and receives actions. They follow from comparing the
-journal with that view: a machine that is missing from the pool is registered, an unneeded machine
-is drained and then terminated, and a call that a crash interrupted is repeated.
+The driver knows which servers exist. A call has an absolute count, and the names of drained
+servers, so it is safe to repeat after a lost response or a restart, or from another node.
 
-Missing information (a locked registry, an incomplete DNS answer, a node that has just started)
-never counts as a lack of servers.
+Missing information (a locked registry, an incomplete DNS answer or list of the driver) never counts
+as a lack of servers.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Literal
 
-from gslb.balancer.own_address import is_own_address
 from gslb.common.json_documents import json_fields
-from gslb.common.text import counted
+from gslb.common.text import counted, some_names
 from gslb.control.autoscaling.decisions import Load, Scaler, ScalingDecision
-from gslb.control.autoscaling.machine_journal import RETRY_S, MachineJournal, backoff_s
-from gslb.control.autoscaling.models import (
-    Address,
-    Machine,
-    OfferedServer,
-    PoolServer,
-    SavedJournal,
-    ScalingPeers,
-    StartRequest,
-)
-from gslb.control.autoscaling.responses import (
-    PoolScaling,
-    RunningMachine,
-    UnknownMachine,
-)
+from gslb.control.autoscaling.models import Address, ListedServer, PeerPool, PoolServer, SavedPool
+from gslb.control.autoscaling.responses import DriverCall, PoolScaling
 from gslb.model import ScalingRule, State
 
 # After this time, no worker sends requests to a draining server, and all requests are counted.
 SETTLE_S = 2.0
-LIST_INTERVAL_S = 60.0  # the interval between `list` calls
+CALL_INTERVAL_S = 10.0
+RETRY_MAX_S = 300.0  # the interval doubles with each failure, up to this
+PROVISION_S = 600.0  # the time that a server may take to be listed, to boot, or to stop
 DNS_SHRINK_S = 600.0  # how long scaling is suspended after DNS returns fewer servers than before
-TERMINATIONS_MAX = 4  # concurrent `terminate` calls
-TRIES_MAX = 3  # a driver's problem is reported after this many failures in a row
+FAILURES_MAX = 3  # a driver's problem is reported after this many failures in a row
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,543 +36,310 @@ class PoolView:
     Attributes:
         servers: The pool's servers, by id.
         load: The load on these servers.
-        at: When the view was taken, in Unix seconds.
         problem: Why the view may be incomplete; "" if it is complete.
         registered: The ids of the pool's rows in the registry, including those that aren't in use.
-        pool: The name of the pool.
-        owners: Maps the address of each server of any pool to the name of its pool.
-        own: The addresses on which this node listens.
+        addresses: The addresses of the servers of all pools.
         discovered: The number of servers that were found through DNS.
-        peers: The other nodes of the region that scale this pool.
+        peers: The reports of the region's other nodes that scale this pool.
+        leader: The one of them that decides; "" if this node does.
     """
 
     servers: Mapping[str, PoolServer]
     load: Load
-    at: float
     problem: str = ""
     registered: Collection[str] = ()
-    pool: str = ""
-    owners: Mapping[Address, str] = field(default_factory=dict)
-    own: tuple[Address, ...] = ()
+    addresses: Collection[Address] = ()
     discovered: int = 0
-    peers: ScalingPeers = field(default_factory=ScalingPeers)
-
-
-@dataclass(frozen=True, slots=True)
-class ScalingAction:
-    """An action for control to perform.
-
-    Attributes:
-        verb: "register", "drain" and "remove" change a machine in the registry. "up", "list"
-            and "terminate" call the driver. "down" only reports that `machines` will be removed.
-        id: The id of the call to the driver.
-    """
-
-    verb: Literal["register", "drain", "remove", "up", "down", "terminate", "list"]
-    id: str = ""
-    machines: tuple[Machine, ...] = ()
-    request: StartRequest | None = None
-    decision: ScalingDecision | None = None
+    peers: Mapping[str, PeerPool] = field(default_factory=dict)
+    leader: str = ""
 
 
 class Reconciler:
-    """Works out which machines to start, register, drain and terminate for one pool.
+    """Scales one pool. In all methods, `now` is the time in seconds on a monotonic clock.
 
-    The reconciler does no I/O. `decide` returns actions, and the caller performs them and reports
-    the results back. In all methods, `now` is the time in seconds on a monotonic clock.
-
-    Args:
-        name: The prefix of the ids of all calls. It must be unique for the node and the pool.
-        rule: The pool's scaling rule.
-
-    Attributes:
-        suspended_reason: Why scaling is suspended; "" if it isn't.
-        check_problem: Why the health check seems to be faulty; "" if it doesn't.
+    Once a second, call `decide`. Then apply `to_register`, `to_drain` and `to_remove` to the
+    registry, and make the call that `begin_call` returns.
     """
 
-    def __init__(self, name: str, rule: ScalingRule) -> None:
+    def __init__(self, rule: ScalingRule, saved: SavedPool) -> None:
         self.rule = rule
-        self.scaler = Scaler(rule)
-        self.journal = MachineJournal(name, lists=rule.driver.lists)
-        self.suspended_reason = ""
-        self.check_problem = ""
-        self._view = PoolView({}, Load(0, 0), 0.0)
-
-        # This maps the id of each server that is down to the time when it was first seen down.
-        self._down_since: dict[str, float] = {}
-
+        self._scaler = Scaler(rule)
+        self._view = PoolView({}, Load(0, 0))
+        self._suspended_reason = ""
         # The largest number of servers that DNS has returned recently, and when it last did.
         self._dns_peak = (0, -math.inf)
 
-        # The state of the `list` calls, which ask the driver for all of its machines.
-        self._list_ended_at = -math.inf
-        self._list_began_at = 0.0
-        self._is_listing = False
-        self._list_failures = 0
-        self._list_problem = ""
+        # The servers, by id.
+        self._listed: dict[str, ListedServer] = {}  # in the driver's last response
+        self._owned = set(saved.servers)  # listed now or earlier, and not configured
+        self._draining = set(saved.draining)  # those of them that are to be stopped
+        self._unused_since: dict[str, float] = {}  # those of them that get no new requests
+        self._down_since: dict[str, float] = {}
+        self._booting_since: dict[str, float] = {}  # listed, but never seen up
+        self._last_boot_at = -math.inf  # when one of them was last seen up
+
+        # The calls.
+        self._wanted = 0  # the driver's servers without the draining ones; 0 if none is to start
+        self._ordered_at = -math.inf  # when the driver accepted that, until it lists a new server
+        self._last_call: DriverCall | None = None
+        self._is_calling = False
+        self._has_response = False
+        self._next_call_at = -math.inf
+        self._retry_s = CALL_INTERVAL_S
+        self._failures = 0
+        self._error = ""
 
     def configure(self, rule: ScalingRule) -> None:
-        """Apply a rule. The journal is kept, and so are the samples if the rule is unchanged."""
+        """Apply a rule. The samples are kept if it is unchanged."""
         if rule != self.rule:
             self.rule = rule
-            self.scaler = Scaler(rule)
-            self.journal.lists = rule.driver.lists
+            self._scaler = Scaler(rule)
+            self._wanted = 0
+            self._next_call_at = -math.inf
 
-    def restore(self, saved: SavedJournal, now: float) -> None:
-        """Load a saved journal."""
-        self.journal.restore(saved, now)
-        request = self.journal.open_request()
-        if request is not None:
-            # The driver may still be processing the call that control was waiting for.
-            request.retry_at = now + self.rule.driver.timeout_s
+    def saved(self) -> SavedPool:
+        return SavedPool(frozenset(self._owned), frozenset(self._draining))
 
-    # Deciding
+    def dismiss(self, server_id: str) -> None:
+        """Stop a server that was removed from the registry, if it is the driver's."""
+        if server_id in self._owned:
+            self._draining.add(server_id)
 
-    def decide(self, view: PoolView, now: float) -> list[ScalingAction]:
-        """Return the actions to perform now.
+    # Decisions
 
-        The caller reports the result of each call to the driver with `record_start`, `record_list`,
-        `record_list_failure` or `record_interruption`, or with the journal's `fail` or
-        `record_termination`.
-        """
+    def decide(self, view: PoolView, now: float) -> ScalingDecision | None:
+        """Take a new view of the pool, and return the decision that it leads to, if any."""
         self._observe(view, now)
+        self._suspended_reason = view.problem or self._dns_problem(now) or self._fault()
+        if not self._may_act():
+            # The next decision needs a whole window of valid samples.
+            self._scaler.forget()
+            self._wanted = 0
+            return None
 
-        incomplete = view.problem or self._check_dns_answer(view.discovered, now)
-        self.check_problem = "" if view.peers.is_follower else self._health_check_problem(now)
-        self.suspended_reason = incomplete or self.check_problem
-
-        # First carry out what the journal already calls for.
-        actions = [
-            *self._list_actions(now),
-            *self._register_actions(now),
-            *self._termination_actions(now),
-            *self._cleanup_actions(now),
-        ]
-
-        # Only the leader makes new decisions, and only from a complete view. Discard the samples,
-        # so that the next decision is based on a whole window of valid ones.
-        if incomplete or view.peers.is_follower:
-            self.scaler.forget()
-            return actions
-
-        self.scaler.add(replace(view.load, servers=len(self._needed_servers())), now)
-
-        # While a start request is in progress, the number of servers is about to change.
-        is_starting = any(request.calling for request in self.journal.start_requests.values())
-        if not self.suspended_reason and not is_starting:
-            actions += self._scale(now)
-        return actions
+        count = len(self._working_servers(now))
+        self._scaler.add(replace(view.load, servers=count), now)
+        if self._is_calling or self._awaited(now):
+            return None
+        return self._replace_dead(count, now) or self._scale(now)
 
     def _observe(self, view: PoolView, now: float) -> None:
-        """Update the journal from a new view of the pool."""
         self._view = view
-        self.journal.expire(now)
-        self._merge_peer_reports(now)
+        servers = view.servers.values()
 
-        down = {key for key, server in view.servers.items() if server.state is State.DOWN}
+        if self._has_response:
+            self._owned = self._owned.intersection(view.registered).union(self._listed)
+        # An operator who configures a server wants to keep it, whatever the driver calls it.
+        configured = {server.address for server in servers if server.is_configured}
+        self._owned -= {server.server_id for server in servers if server.is_configured}
+        self._owned -= {key for key, server in self._listed.items() if server.address in configured}
+
+        for peer in view.peers.values():
+            self._draining.update(peer.draining)
+        self._draining &= self._owned
+        unused = self._draining.difference(self.to_drain())
+        self._unused_since = {key: self._unused_since.get(key, now) for key in unused}
+
+        down = [server.server_id for server in servers if server.state is State.DOWN]
         self._down_since = {key: self._down_since.get(key, now) for key in down}
 
-        if not self.journal.lists:
-            self._adopt_self_registered()
-        self._forget_recovered_servers(down)
-        self._update_machines()
+        up = {server.address for server in servers if server.state is State.UP}
+        for key in list(self._booting_since):
+            is_drained_by_hand = key in view.servers and view.servers[key].draining
+            if key not in self._listed or key in self._draining or is_drained_by_hand:
+                del self._booting_since[key]
+            elif self._listed[key].address in up:
+                del self._booting_since[key]
+                self._last_boot_at = now
 
-    def _merge_peer_reports(self, now: float) -> None:
-        """Copy the start requests and the removals of the region's other nodes to the journal."""
-        peers = self._view.peers
-        self.journal.learn(peers.start_requests, now)
+    def _may_act(self) -> bool:
+        return self._has_response and not self._suspended_reason and not self._view.leader
 
-        for machine in self.journal.running():
-            is_removed_by_peer = (machine.server_id, machine.request_id) in peers.terminating
-            if is_removed_by_peer and not machine.terminating:
-                self.journal.mark_terminating(machine, now + self.rule.drain_s)
-
-    def _forget_recovered_servers(self, down: Collection[str]) -> None:
-        """Stop counting a server as replaced when it is in the pool, and no longer down."""
-        servers = self._view.servers
-        for request in self.journal.start_requests.values():
-            dead = [key for key in request.replaces if key in down or key not in servers]
-            if dead != request.replaces and not request.is_open:
-                request.replaces = dead
-                self.journal.changed = True
-
-    def _update_machines(self) -> None:
-        """Record which machines are healthy, and release those that an operator has taken over."""
-        journal = self.journal
-        for machine in list(journal.running()):
-            server = self._view.servers.get(machine.server_id)
-            if server is None:
-                continue
-
-            origin = journal.start_requests.get(machine.request_id)
-            if server.is_configured:
-                # An operator has added the machine to the configuration, and wants to keep it.
-                # Once it is out of the journal, it is never terminated.
-                del journal.machines[machine.server_id]
-                journal.changed = True
-            elif server.state is State.UP and origin is not None and not origin.passed:
-                origin.passed = True
-                journal.changed = True
-
-    def _adopt_self_registered(self) -> None:
-        """Attribute servers that registered themselves to requests, if the driver can't list."""
-        journal = self.journal
-        for request in journal.start_requests.values():
-            for server in self._view.servers.values():
-                if not request.missing:
-                    break
-
-                # The driver can't confirm which servers it has started, so assume that any server
-                # that has registered since the request belongs to it.
-                is_newer = server.created_at >= request.created_at
-                if is_newer and server.server_id not in journal.machines:
-                    journal.adopt(
-                        request, OfferedServer(server.server_id, server.host, server.port)
-                    )
-
-    def _check_dns_answer(self, discovered: int, now: float) -> str:
+    def _dns_problem(self, now: float) -> str:
         """Return a problem if DNS suddenly has fewer servers: its answer may be incomplete."""
+        discovered = self._view.discovered
         peak, peak_at = self._dns_peak
-
-        # A lower number is accepted as real once it has lasted for DNS_SHRINK_S.
         if discovered >= peak or now >= peak_at + DNS_SHRINK_S:
             self._dns_peak = discovered, now
             return ""
-
         return f"DNS returns {counted(discovered, 'server')}, fewer than the previous {peak}"
 
-    def _live_servers(self) -> list[PoolServer]:
-        """Return the servers that are neither draining nor being removed."""
-        machines = self.journal.machines
-        return [
-            server
-            for key, server in self._view.servers.items()
-            if not server.draining and not (key in machines and machines[key].terminating)
-        ]
-
-    def _needed_servers(self) -> list[PoolServer]:
-        """Return the live servers, excluding dead ones that have been replaced."""
-        replaced = self.journal.replaced()
-        return [server for server in self._live_servers() if server.server_id not in replaced]
-
-    def _health_check_problem(self, now: float) -> str:
-        """Return why the health check seems faulty rather than the servers; "" if it doesn't."""
+    def _fault(self) -> str:
+        """Return why the driver or the health check seems faulty; "" if neither does."""
         live = self._live_servers()
-
-        # When half of the servers fail at once, a faulty check is the likelier cause.
-        down = sum(1 for server in live if server.state is State.DOWN)
-        if down and 2 * down >= len(live):
-            return f"{down} of {len(live)} servers are down, so the health check may be faulty"
-
-        # New servers get a window and the cooldown to pass a check. If none does, further servers
-        # would probably fail in the same way.
-        last = self.journal.last_request()
-        if (
-            last is not None
-            and not last.passed
-            and now >= max(self.scaler.up_from, last.at + self.rule.window_s)
-        ):
-            return f"no server of the last start request has passed a health check: {last.id}"
-
+        # A driver that doesn't see its own servers would start them all again.
+        if omitted := (self._unlisted() & live) - self._down_since.keys():
+            return f"the driver doesn't list servers that are in use: {some_names(omitted)}"
+        booted = live - self._booting_since.keys()
+        down = len(booted & self._down_since.keys())
+        if down and 2 * down >= len(booted):
+            return f"{down} of {len(booted)} servers are down, so the health check may be faulty"
         return ""
 
-    # Actions from the journal
+    def _awaited(self, now: float) -> str:
+        """Return what the last start lacks. Further servers would probably fare no better."""
+        if now < self._ordered_at + PROVISION_S:
+            return "the driver lists none of the requested servers"
+        newest = [key for key, since in self._booting_since.items() if since > self._last_boot_at]
+        return f"no new server has passed a health check: {some_names(newest)}" if newest else ""
 
-    def _list_actions(self, now: float) -> Iterator[ScalingAction]:
-        """Request a list periodically, and more often while it is expected to change."""
-        # A follower learns only from the list that the leader has terminated a machine.
-        awaits_termination = self._view.peers.is_follower and any(self._terminating_machines())
-        if self._list_failures:
-            interval_s = backoff_s(self._list_failures)
-        elif self.journal.expects_changes or awaits_termination:
-            interval_s = RETRY_S
-        else:
-            interval_s = LIST_INTERVAL_S
+    def _unlisted(self) -> set[str]:
+        return self._owned - self._listed.keys() if self._has_response else set()
 
-        if self.journal.lists and not self._is_listing and now >= self._list_ended_at + interval_s:
-            self._is_listing = True
-            self._list_began_at = now
-            yield ScalingAction("list", self.journal.new_id(self._view.at))
+    def _live_servers(self) -> set[str]:
+        in_use = {key for key, server in self._view.servers.items() if not server.draining}
+        return in_use - self._draining
 
-    def _register_actions(self, now: float) -> Iterator[ScalingAction]:
-        """Register machines that are missing from the pool.
+    def _working_servers(self, now: float) -> set[str]:
+        """Return the live servers, except those that have been down for a whole window."""
+        working = self._live_servers()
+        for key, down_since in self._down_since.items():
+            is_booting = now < self._booting_since.get(key, -math.inf) + PROVISION_S
+            if now >= down_since + self.rule.window_s and not is_booting:
+                working.discard(key)
+        return working
 
-        Either control exited before it registered them, or the registry was locked.
-        """
-        view = self._view
+    def _replace_dead(self, count: int, now: float) -> ScalingDecision | None:
+        all_dead = self._live_servers() - self._working_servers(now)
+        dead = sorted(all_dead & self._owned)[: self.rule.step.up]
+        if not dead:
+            return None
+        self._draining.update(dead)
+        self._add_servers(len(dead))
+        self._scaler.begin("up", now)
+        reason = f"{some_names(dead)} down for more than {self.rule.window_s:g} s"
+        return ScalingDecision(count, count + len(dead), reason)
 
-        # In an incomplete view, a machine may only appear to be missing.
-        if view.problem:
-            return
-
-        for machine in self.journal.running():
-            is_present = machine.server_id in view.servers or machine.server_id in view.registered
-            if not machine.terminating and not is_present and now >= machine.retry_at:
-                machine.retry_at = now + RETRY_S
-                yield ScalingAction("register", machines=(machine,))
-
-    def _terminating_machines(self) -> Iterator[Machine]:
-        return (machine for machine in self.journal.running() if machine.terminating)
-
-    def _termination_actions(self, now: float) -> Iterator[ScalingAction]:
-        """Drain marked machines, and terminate them when they are idle or at their deadline."""
-        servers = self._view.servers
-        peers = self._view.peers
-        calls = sum(1 for machine in self.journal.running() if machine.calling)
-
-        for machine in self._terminating_machines():
-            # While scaling is suspended, only the removals that an operator asked for go ahead.
-            is_suspended = self.suspended_reason and not machine.dismissed
-            if machine.calling or now < machine.retry_at or is_suspended:
-                continue
-
-            # First stop sending new requests to the machine.
-            server = servers.get(machine.server_id)
-            if server is not None and not server.draining:
-                machine.retry_at = now + SETTLE_S
-                yield ScalingAction("drain", machines=(machine,))
-                continue
-
-            # Its count of active requests is reliable only once all workers know that it drains.
-            if machine.settled_at is None:
-                machine.settled_at = now + SETTLE_S
-
-            # With peers, a server never counts as idle: they may still have requests there.
-            is_idle = server is None or not (server.active or peers.count)
-            is_drained = now >= machine.settled_at and (is_idle or now >= machine.until)
-            if is_drained and calls < TERMINATIONS_MAX and not peers.is_follower:
-                calls += 1
-                machine.calling = True
-                yield ScalingAction("terminate", machine.termination_id, machines=(machine,))
-
-    def _cleanup_actions(self, now: float) -> Iterator[ScalingAction]:
-        """Remove terminated machines that are still in the pool."""
-        for machine in self.journal.machines.values():
-            if not machine.terminated or now < machine.retry_at:
-                continue
-
-            # Compare the address as well, because another server may have reused the id.
-            server = self._view.servers.get(machine.server_id)
-            if (
-                server is not None
-                and server.draining
-                and (server.host, server.port) == machine.address
-            ):
-                machine.retry_at = now + RETRY_S
-                yield ScalingAction("remove", machines=(machine,))
-
-    # Scaling up and down
-
-    def _scale(self, now: float) -> Iterator[ScalingAction]:
-        """Yield the actions that replace dead servers, or else those that the load requires."""
-        # Replace nothing until a server of the previous request has passed a health check.
-        last = self.journal.last_request()
-        if last is None or last.passed:
-            self._terminate_replaced(now)
-            dead = self._dead_servers(now)
-            decision = self._replacement_decision(dead) if dead else None
-            if decision is not None:
-                yield from self._request_servers(decision, dead, now)
-                return
-
-        decision = self.scaler.decide(now)
+    def _scale(self, now: float) -> ScalingDecision | None:
+        decision = self._scaler.decide(now)
         if decision is None:
-            return
-
+            return None
         if decision.action == "up":
-            yield from self._request_servers(decision, [], now)
-        elif chosen := self._choose_for_removal(decision.servers - decision.desired):
-            for machine in chosen:
-                self.journal.mark_terminating(machine, now + self.rule.drain_s)
-            yield ScalingAction(
-                "down", self.journal.new_id(self._view.at), tuple(chosen), decision=decision
-            )
+            self._add_servers(decision.desired - decision.servers)
+            return decision
 
-    def _dead_servers(self, now: float) -> list[str]:
-        """Return the servers that have been down for a whole window, and aren't replaced yet."""
-        needed = {server.server_id for server in self._needed_servers()}
-        return [
-            key
-            for key, down_since in self._down_since.items()
-            if key in needed and now >= down_since + self.rule.window_s
-        ]
-
-    def _replacement_decision(self, dead: Sequence[str]) -> ScalingDecision | None:
-        """Return a decision to replace these dead servers; None if the rule's limits forbid it."""
-        working = len(self._needed_servers()) - len(dead)
-        count = min(len(dead), self.rule.step.up, self.rule.max - working)
-        reason = f"{', '.join(dead[:count])} down for more than {self.rule.window_s:g} s"
-        return ScalingDecision(working, working + count, reason, (reason,)) if count > 0 else None
-
-    def _terminate_replaced(self, now: float) -> None:
-        """Mark dead machines for removal once their replacements are healthy."""
-        replaced = self.journal.replaced()
-        for machine in self.journal.running():
-            if (
-                machine.server_id in replaced
-                and machine.server_id in self._down_since
-                and not machine.terminating
-            ):
-                self.journal.mark_terminating(machine, now)
-
-    def _choose_for_removal(self, count: int) -> list[Machine]:
-        """Choose machines to remove: first those that are down, then the least busy and newest."""
-        servers = self._view.servers
-        candidates = [
-            machine
-            for machine in self.journal.running()
-            if not machine.terminating and machine.server_id in servers
-        ]
-
-        def rank(machine: Machine) -> tuple[bool, int, float]:
-            server = servers[machine.server_id]
+        def rank(key: str) -> tuple[bool, int, float]:
+            server = self._view.servers[key]
             return server.state is not State.DOWN, server.active, -server.created_at
 
-        return sorted(candidates, key=rank)[:count]
+        candidates = sorted(self._live_servers() & self._owned, key=rank)
+        self._draining.update(candidates[: decision.servers - decision.desired])
+        self._wanted = 0
+        return decision if candidates else None
 
-    def _request_servers(
-        self, decision: ScalingDecision, dead: Sequence[str], now: float
-    ) -> Iterator[ScalingAction]:
-        """Repeat the open start request or send a new one, within `remaining_capacity`."""
-        journal = self.journal
-        count = decision.desired - decision.servers
+    def _add_servers(self, count: int) -> None:
+        self._wanted = max(self._wanted, len(self._listed.keys() - self._draining) + count)
 
-        # Abandon an open request that has started nothing, and is larger than what is needed now.
-        request = journal.open_request()
-        if request is not None and request.count > count and not request.missing:
-            request.is_open = False
-            request = None
-            journal.changed = True
+    # The registry
 
-        capacity = self.remaining_capacity()
-        if request is None:
-            if min(count, capacity) <= 0:
-                return
-            request = journal.add_request(min(count, capacity), self._view.at, now)
-        else:
-            # Before a retry, a list must show what the previous attempt has started, if possible.
-            must_wait = now < request.retry_at or (journal.lists and not request.listed)
-            # Each attempt may start machines that are never reported. Those of earlier attempts
-            # already count against the capacity, so only the increase has to fit.
-            additional_machines = journal.missing_during(request) - request.missing
-            if must_wait or additional_machines > capacity:
-                return
+    def to_register(self) -> list[ListedServer]:
+        """Return the listed servers that are new, or have a new address."""
+        view = self._view
+        inactive = set(view.registered) - view.servers.keys()
+        needed = self._owned - self._draining - inactive
+        return [
+            server
+            for key, server in self._listed.items()
+            if key in needed and server.address not in view.addresses
+        ]
 
-        request.replaces = list(dead[: request.count])
-        journal.begin(request, now)
-        self.scaler.begin("up", now)
-        yield ScalingAction("up", request.id, request=request, decision=decision)
+    def to_drain(self) -> list[str]:
+        servers = self._view.servers
+        return [key for key in self._draining if key in servers and not servers[key].draining]
 
-    def remaining_capacity(self) -> int:
-        """Return how many more machines may be started.
+    def to_remove(self, now: float) -> list[str]:
+        """Return the servers that are gone. A wrong list never removes one that is in use."""
+        drained = self.draining(now)
+        return [key for key in self._unlisted() if drained.get(key) or key in self._down_since]
 
-        The limit is `max` plus `step.up`, counting all machines that the driver may have started.
-        """
-        return self.rule.max + self.rule.step.up - self.journal.total(self._view.servers)
+    def draining(self, now: float) -> dict[str, bool]:
+        """Return the servers that are to be stopped, and whether this node has drained each."""
+        drained = {}
+        for key in sorted(self._draining):
+            # The requests of a server that has left the pool are no longer counted.
+            server = self._view.servers.get(key)
+            is_idle = server is not None and not server.active
+            wait_s = SETTLE_S if is_idle else max(SETTLE_S, self.rule.drain_s)
+            drained[key] = now >= self._unused_since.get(key, math.inf) + wait_s
+        return drained
 
-    # Responses of the driver
+    # The driver
 
-    def _address_refusal(self, address: Address) -> str:
-        """Return why a machine can't have this address; "" if it can."""
-        if is_own_address(*address, self._view.own):
-            return "gslb itself listens at this address"
-        owner = self._view.owners.get(address, self._view.pool)
-        return f"it is a server of pool {owner}" if owner != self._view.pool else ""
+    def begin_call(self, region: str, pool: str, now: float) -> DriverCall | None:
+        """Return the call that is due. It must end with `record_response` or `record_failure`."""
+        drained = self._drained_everywhere(now) if self._may_act() else []
+        desired = self._desired(len(drained), now)
+        call = DriverCall(region=region, pool=pool, drained=drained, desired=desired)
+        is_urgent = (drained or desired) and call != self._last_call and not self._failures
+        if self._is_calling or (now < self._next_call_at and not is_urgent):
+            return None
+        self._is_calling = True
+        self._last_call = call
+        return call
 
-    def record_start(
-        self, request: StartRequest, offered: Sequence[OfferedServer]
-    ) -> tuple[list[Machine], list[str]]:
-        """Handle the driver's response to a start request.
+    def _drained_everywhere(self, now: float) -> list[str]:
+        by_node = [self.draining(now), *(peer.draining for peer in self._view.peers.values())]
+        return [key for key in self._listed if all(drained.get(key) for drained in by_node)]
 
-        Returns:
-            The machines that the request started, and a message for each rejected server.
-        """
-        return self.journal.record_response(
-            request, offered, self._view.servers, self._address_refusal
-        )
+    def _desired(self, stopping: int, now: float) -> int | None:
+        """Return how many servers the driver should have, or None if it needn't start any."""
+        if not self._wanted:
+            return None
+        listed = {server.address for server in self._listed.values()}
+        working = {self._view.servers[key].address for key in self._working_servers(now)}
+        limit = self.rule.max - len(working - listed)
+        still_draining = len(self._draining & self._listed.keys()) - stopping
+        desired = min(self._wanted + still_draining, limit)
+        return desired if desired > len(self._listed) - stopping else None
 
-    def record_list(self, servers: Sequence[OfferedServer], now: float) -> list[Machine]:
-        """Handle the driver's list of machines, and return those that were recovered."""
-        self._is_listing = False
-        self._list_ended_at = now
-        self._list_failures = 0
-        self._list_problem = ""
+    def record_response(
+        self, call: DriverCall, servers: Iterable[ListedServer], now: float
+    ) -> None:
+        listed = {server.server_id: server for server in servers}
+        if call.desired is not None:
+            self._wanted = 0
+            self._ordered_at = now
+        if new := listed.keys() - self._listed.keys():
+            self._ordered_at = -math.inf
+            self._booting_since |= dict.fromkeys(new, now)
+            # Another node, or this one before a restart, may have asked for them.
+            self._scaler.begin("up", now)
+        self._listed = listed
+        self._has_response = True
+        self._is_calling = False
+        self._failures = 0
+        self._retry_s = CALL_INTERVAL_S
+        self._next_call_at = now + CALL_INTERVAL_S
 
-        return self.journal.record_list(
-            servers,
-            self._view.servers,
-            self._address_refusal,
-            began=self._list_began_at,
-            now=now,
-            is_follower=self._view.peers.is_follower,
-        )
-
-    def record_list_failure(self, reason: str, now: float) -> None:
-        """Record that a `list` call failed. The journal stays unchanged."""
-        self._is_listing = False
-        self._list_ended_at = now
-        self._list_problem = reason
-        self._list_failures += 1
-
-    def record_interruption(self, action: ScalingAction, now: float) -> None:
-        """Record that control has stopped waiting for a call. Do nothing if it has completed."""
-        # The driver may have acted on a start request, even though its response never arrived.
-        if action.request is not None and action.request.calling:
-            self.journal.fail(action.request, now, ambiguous=True)
-
-        for machine in action.machines:
-            if machine.calling:
-                self.journal.record_termination(machine, "interrupted", now)
-
-        if action.verb == "list" and self._is_listing:
-            self.record_list_failure("interrupted", now)
+    def record_failure(self, error: str, now: float) -> None:
+        self._is_calling = False
+        self._failures += 1
+        self._error = error
+        self._next_call_at = now + self._retry_s
+        self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)
 
     # Status
 
-    def problems(self) -> list[str]:
+    def problems(self, now: float) -> list[str]:
         """Return a message for each problem that needs an operator."""
-        problems = [self.check_problem] if self.check_problem else []
-        if self._list_failures >= TRIES_MAX:
-            problems.append(f"the driver can't list its servers: {self._list_problem}")
-        problems += [
-            f"the driver failed to terminate {machine.server_id}: {machine.reason}"
-            for machine in self.journal.running()
-            if machine.tries >= TRIES_MAX
-        ]
-
-        # Machines that were never seen are a problem only once they prevent further starts.
-        missing = self.journal.missing()
-        if missing and self.remaining_capacity() <= 0:
-            problems.append(f"{missing} servers were requested but never seen: they may be running")
-        return problems
+        problems = [self._fault()]
+        started_at = max([self._ordered_at, *self._booting_since.values()])
+        if now >= started_at + max(self.rule.window_s, self.rule.cooldown.up_s):
+            problems.append(self._awaited(now))
+        if self._failures >= FAILURES_MAX:
+            problems.append(f"the driver keeps failing: {self._error}")
+        limit_s = self.rule.drain_s + PROVISION_S
+        if overdue := [key for key, since in self._unused_since.items() if now > since + limit_s]:
+            problems.append(f"drained servers are still running: {some_names(overdue)}")
+        return [problem for problem in problems if problem]
 
     def describe(self, now: float) -> PoolScaling:
         """Return the pool's entry in `/scaling`."""
-        journal = self.journal
-        request = journal.open_request()
-        machines = [
-            RunningMachine(
-                machine.server_id,
-                machine.host,
-                machine.port,
-                machine.request_id,
-                machine.terminating,
-            )
-            for machine in journal.running()
-        ]
-        unknown = [
-            UnknownMachine(server.server_id, server.host, server.port, server.request_id)
-            for server in journal.unknown
-        ]
-
         return PoolScaling(
-            **json_fields(self.scaler.describe(now)),
-            machines=machines,
-            missing=journal.missing(),
-            unknown=unknown,
-            terminating=[machine.server_id for machine in self._terminating_machines()],
-            retry_after_s=0.0 if request is None else round(max(0.0, request.retry_at - now), 1),
-            suspended_reason=self.suspended_reason,
-            leader=self._view.peers.leader,
-            problems=self.problems(),
+            **json_fields(self._scaler.describe(now)),
+            listed=list(self._listed),
+            draining=sorted(self._draining),
+            suspended_reason=self._suspended_reason or self._awaited(now),
+            leader=self._view.leader,
+            problems=self.problems(now),
         )

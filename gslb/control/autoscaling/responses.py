@@ -4,61 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Annotated, Literal
+from typing import Annotated
 
 from gslb.model.keys import doc
-
-EventResult = Literal["done", "failed"]
-
-
-@dataclass(frozen=True, slots=True)
-class DriverServer:
-    """A server that the driver has started."""
-
-    server_id: str
-    host: str
-    port: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DriverCall:
     """The JSON object that a driver receives. See docs/scaling.md."""
 
-    id: Annotated[str, doc("identifies the operation; it stays the same when a call is retried")]
-    at: Annotated[str, doc("the time, in ISO 8601")]
     region: str
-    node: str
     pool: str
-    action: Annotated[str, doc("up, terminate or list; in an event, also down")]
-    count: Annotated[int, doc("the number of servers to start or to remove")]
-    servers: Annotated[int | None, doc("with up and down: the current number of servers")]
-    desired: Annotated[int | None, doc("with up and down: the desired number of servers")]
-    reason: Annotated[str | None, doc("with up and down: the reason for the decision")]
-    trace: Annotated[Sequence[str], doc("with up and down: one line for each metric")]
-    server: Annotated[DriverServer | None, doc("with terminate: the server to stop")]
+    drained: Annotated[Sequence[str], doc("the ids of the servers to stop")]
+    desired: Annotated[int | None, doc("then start servers until so many exist; null: start none")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ScalingEvent(DriverCall):
-    """A completed call to the driver, or a decision to scale down."""
+class ScalingEvent:
+    """A decision to scale, or a call of the driver that has failed or asked for a change."""
 
-    result: EventResult
-    outcome: Annotated[str, doc("what happened to the servers, or the error")]
-
-
-@dataclass(frozen=True, slots=True)
-class RunningMachine(DriverServer):
-    """A server that the driver has started for gslb."""
-
-    request_id: Annotated[str, doc("the id of the `up` call that started it")]
-    terminating: bool
-
-
-@dataclass(frozen=True, slots=True)
-class UnknownMachine(DriverServer):
-    """A server that the driver lists, but that gslb didn't start."""
-
-    request_id: Annotated[str, doc("the id with which the driver lists it, if any")]
+    at: Annotated[str, doc("the time, in ISO 8601")]
+    pool: str
+    action: Annotated[str, doc("up, down, called or failed")]
+    text: str
+    trace: Annotated[Sequence[str], doc("with up and down: one line for each metric")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,13 +48,10 @@ class PoolLoad:
 class PoolScaling(PoolLoad):
     """The autoscaling state of one pool."""
 
-    machines: Sequence[RunningMachine]
-    missing: Annotated[int, doc("servers that were requested and may exist, but were never seen")]
-    unknown: Sequence[UnknownMachine]
-    terminating: Annotated[Sequence[str], doc("the ids of the servers that are being removed")]
-    retry_after_s: Annotated[float, doc("the time until a failed `up` call may be retried")]
+    listed: Annotated[Sequence[str], doc("the ids of the servers in the driver's last response")]
+    draining: Annotated[Sequence[str], doc("the ids of the servers that are being removed")]
     suspended_reason: Annotated[str, doc("why scaling is suspended; empty if it isn't")]
-    leader: Annotated[str, doc("the node that calls the driver; empty if it is this node")]
+    leader: Annotated[str, doc("the node that decides; empty if it is this node")]
     problems: Sequence[str]
 
 

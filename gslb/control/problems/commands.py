@@ -28,7 +28,6 @@ _REGION_COMMANDS = {
     "error_rate": "servers",
     "latency": "servers",
     "scaling_suspended": "scaling",
-    "unknown_servers": "scaling",
 }
 
 

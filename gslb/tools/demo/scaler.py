@@ -1,6 +1,6 @@
 """The demo's scaling driver, which starts and stops servers as local processes.
 
-Usage: `python -m gslb.tools.demo.scaler`, with an event on standard input.
+Usage: `python -m gslb.tools.demo.scaler`, with a call on standard input.
 
 It works only within `gslb demo`, which sets two environment variables: the folder for its files,
 and the process whose exit stops all servers. docs/scaling.md explains how to write your own driver.
@@ -15,7 +15,7 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
-from typing import Literal, NamedTuple, TypedDict
+from typing import NamedTuple, TypedDict
 
 from gslb.tools.demo.ports import accepts, free_port
 
@@ -25,83 +25,76 @@ START_MAX_S = 10.0
 
 
 class DemoServer(TypedDict):
-    """A server in the driver's response. `id` is that of the event that started it."""
+    """A server in the driver's response."""
 
     server_id: str
     host: str
     port: int
-    id: str
 
 
-class DriverEvent(TypedDict):
-    """The fields of an event that this driver reads."""
+class DemoCall(TypedDict):
+    """The fields of a call that this driver reads."""
 
-    action: Literal["up", "terminate", "list"]
-    id: str
     region: str
-    count: int
-    server: DemoServer | None
+    pool: str
+    drained: list[str]
+    desired: int | None
 
 
 class _PidFile(NamedTuple):
-    """The content of a server's file: its process, its region, and the event that started it."""
+    """The content of a server's file."""
 
     pid: str
     region: str
-    event_id: str
+    pool: str
 
 
 def pid_files(folder: Path) -> Path:
-    """Return the folder that has a file for each started server.
-
-    A file is named after the server's port. It contains the process ID, the region, and the ID of
-    the `up` event that started the server.
-    """
+    """Return the folder that has a file for each started server, named after its port."""
     return folder / "scaled"
 
 
 def _read_pid_file(file: Path) -> _PidFile:
-    first_line, _, event_id = file.read_text().partition("\n")
-    pid, _, region = first_line.partition(" ")
-    return _PidFile(pid, region, event_id)
+    pid, _, owner = file.read_text().partition(" ")
+    region, _, pool = owner.partition(" ")
+    return _PidFile(pid, region, pool)
 
 
-def servers(folder: Path, event_id: str = "") -> list[DemoServer]:
-    """List the started servers: all of them, or those that one event started."""
-    started = []
+def servers(folder: Path, region: str, pool: str) -> list[DemoServer]:
+    """List the started servers of a pool."""
+    started: list[DemoServer] = []
     for file in sorted(pid_files(folder).glob("*")):
-        started_by = _read_pid_file(file).event_id
-        if event_id in ("", started_by):
-            started.append(_server(int(file.name), started_by))
+        owner = _read_pid_file(file)
+        if (owner.region, owner.pool) == (region, pool):
+            port = int(file.name)
+            started.append({"server_id": f"extra-{port}", "host": "127.0.0.1", "port": port})
     return started
 
 
-def _server(port: int, event_id: str) -> DemoServer:
-    return {"server_id": f"extra-{port}", "host": "127.0.0.1", "port": port, "id": event_id}
+def scale(call: DemoCall, folder: Path) -> list[DemoServer]:
+    """Stop the drained servers, start the missing ones, and return all that exist."""
+    region, pool = call["region"], call["pool"]
+    for server in servers(folder, region, pool):
+        if server["server_id"] in call["drained"]:
+            terminate(server["port"], folder)
+    if call["desired"] is not None:
+        for _ in range(call["desired"] - len(servers(folder, region, pool))):
+            _start_server(folder, region, pool)
+    return servers(folder, region, pool)
 
 
-def start_servers(region: str, count: int, event_id: str, folder: Path) -> list[DemoServer]:
-    """Start `count` servers, and return them once they accept connections.
-
-    This is idempotent: repeating an event returns the same servers.
-    """
+def _start_server(folder: Path, region: str, pool: str) -> None:
+    """Start a server, and wait until it accepts connections."""
     pid_files(folder).mkdir(exist_ok=True)
-    existing = servers(folder, event_id)
-    return existing + [
-        _start_server(region, event_id, folder) for _ in range(count - len(existing))
-    ]
-
-
-def _start_server(region: str, event_id: str, folder: Path) -> DemoServer:
     port = free_port()
     command = [sys.executable, "-m", "gslb.tools.demo.backends", region, f"127.0.0.1:{port}"]
     with (folder / "scaled.log").open("ab") as log:
         process = subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
         )
-    (pid_files(folder) / str(port)).write_text(f"{process.pid} {region}\n{event_id}")
+    (pid_files(folder) / str(port)).write_text(f"{process.pid} {region} {pool}")
     if accepts(port, process, START_MAX_S):
-        return _server(port, event_id)
+        return
     terminate(port, folder)
     raise SystemExit(
         f"the server on port {port} did not start within {START_MAX_S:g} s: "
@@ -126,21 +119,13 @@ def kill_all(folder: Path, region: str = "") -> None:
 
 
 def main() -> None:
-    """Handle the event on standard input."""
+    """Handle the call on standard input."""
     folder_name = os.environ.get(FOLDER)
     if not folder_name:
         raise SystemExit(
             "this driver starts servers for `gslb demo` only; see docs/scaling.md for your own"
         )
-    event: DriverEvent = json.load(sys.stdin)
-    folder = Path(folder_name)
-    if event["action"] == "up":
-        started = start_servers(event["region"], event["count"], event["id"], folder)
-        print(json.dumps({"servers": started}))
-    elif event["action"] == "terminate" and event["server"] is not None:
-        terminate(event["server"]["port"], folder)
-    elif event["action"] == "list":
-        print(json.dumps({"servers": servers(folder)}))
+    print(json.dumps({"servers": scale(json.load(sys.stdin), Path(folder_name))}))
 
 
 if __name__ == "__main__":

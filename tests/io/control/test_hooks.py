@@ -1,4 +1,4 @@
-"""What makes servers come and go, called for real: commands and a webhook that do as they should, and that do not."""
+"""Calls of real commands and webhooks, and their failures."""
 
 import asyncio
 import json
@@ -12,7 +12,7 @@ import pytest
 from aiohttp import ClientSession, web
 
 from gslb.control.hooks import REPLY_MAX_BYTES, HookFailed, call
-from gslb.model import ScalingDriver
+from gslb.model import Hook
 from tests.support.certificates import Authority
 from tests.support.proxy_harness import until
 from tests.support.steady_loop import QUICK
@@ -21,7 +21,7 @@ EVENT = {"action": "up", "count": 2, "pool": "web"}
 
 
 def command(text, timeout_s=60.0):
-    return ScalingDriver(exec=(sys.executable, "-c", text), timeout_s=timeout_s)
+    return Hook(exec=(sys.executable, "-c", text), timeout_s=timeout_s)
 
 
 async def test_a_command_gets_the_event_and_answers(tmp_path):
@@ -37,9 +37,7 @@ async def test_a_command_may_say_nothing_and_need_not_read(tmp_path):
 
 async def test_a_command_is_looked_for_beside_the_interpreter_first(tmp_path):
     name = Path(sys.executable).name
-    driver = ScalingDriver(
-        exec=(name, "-c", "import sys, json; print(json.dumps({'it': sys.prefix}))")
-    )
+    driver = Hook(exec=(name, "-c", "import sys, json; print(json.dumps({'it': sys.prefix}))"))
     assert await call(driver, EVENT, tmp_path) == {"it": sys.prefix}
 
 
@@ -57,9 +55,9 @@ async def test_a_command_that_fails_says_why(tmp_path, text, reason):
         await call(command(text), EVENT, tmp_path)
 
 
-async def test_a_command_that_is_not_there(tmp_path):
+async def test_missing_command_fails_the_call(tmp_path):
     with pytest.raises(HookFailed, match="can't run /nowhere"):
-        await call(ScalingDriver(exec=("/nowhere",)), EVENT, tmp_path)
+        await call(Hook(exec=("/nowhere",)), EVENT, tmp_path)
 
 
 def alive(pid):
@@ -71,9 +69,7 @@ def alive(pid):
 
 
 async def test_a_command_that_takes_too_long_is_killed_with_its_children(tmp_path):
-    driver = ScalingDriver(
-        exec=("sh", "-c", "sleep 900 & echo $! >new; mv new pid; wait"), timeout_s=8.0
-    )
+    driver = Hook(exec=("sh", "-c", "sleep 900 & echo $! >new; mv new pid; wait"), timeout_s=8.0)
     calling = asyncio.create_task(call(driver, EVENT, tmp_path))
     await until((tmp_path / "pid").exists)
     asyncio.get_running_loop().speed = QUICK
@@ -110,9 +106,7 @@ async def hook():
 
 async def test_a_webhook_gets_the_event_and_the_token(hook, tmp_path):
     hook.status, hook.text = 202, json.dumps({"servers": []})
-    assert await call(ScalingDriver(webhook=hook.url, token="s3cret"), EVENT, tmp_path) == {
-        "servers": []
-    }
+    assert await call(Hook(webhook=hook.url, token="s3cret"), EVENT, tmp_path) == {"servers": []}
     path, fields, body = hook.told[0]
     assert (path, body, fields["Authorization"]) == ("/scale?a=b", EVENT, "Bearer s3cret")
 
@@ -131,7 +125,7 @@ async def test_a_webhook_gets_the_event_and_the_token(hook, tmp_path):
 async def test_a_webhook_that_fails_says_why(hook, tmp_path, status, text, fields, delay_s, reason):
     hook.status, hook.text, hook.headers, hook.delay_s = status, text, fields, delay_s
     with pytest.raises(HookFailed, match=reason):
-        await call(ScalingDriver(webhook=hook.url, timeout_s=1.0), EVENT, tmp_path)
+        await call(Hook(webhook=hook.url, timeout_s=1.0), EVENT, tmp_path)
     assert len(hook.told) == 1
 
 
@@ -148,7 +142,7 @@ async def test_a_webhook_with_a_certificate_of_a_private_authority(tmp_path):
         web.Server(take), "127.0.0.1", 0, ssl=context
     )
     async with server:
-        driver = ScalingDriver(webhook=f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}/")
+        driver = Hook(webhook=f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}/")
         assert await call(replace(driver, ca=str(authority.file)), EVENT, tmp_path) == {
             "got": EVENT
         }
@@ -158,23 +152,13 @@ async def test_a_webhook_with_a_certificate_of_a_private_authority(tmp_path):
             await call(replace(driver, ca="/nowhere.pem"), EVENT, tmp_path)
 
 
-@pytest.mark.parametrize(
-    ("status", "ambiguous"), [(500, False), (403, False), (502, True), (504, True)]
-)
-async def test_a_gateway_error_is_ambiguous(hook, tmp_path, status, ambiguous):
-    hook.status = status
-    with pytest.raises(HookFailed) as failed:
-        await call(ScalingDriver(webhook=hook.url), EVENT, tmp_path)
-    assert failed.value.ambiguous is ambiguous
-
-
-async def test_a_webhook_that_nobody_serves(tmp_path):
+async def test_refused_connection_fails_the_call(tmp_path):
     with pytest.raises(HookFailed, match="can't connect"):
-        await call(ScalingDriver(webhook="http://127.0.0.1:1/"), EVENT, tmp_path)
+        await call(Hook(webhook="http://127.0.0.1:1/"), EVENT, tmp_path)
 
 
 def test_the_token_is_not_shown():
-    assert "s3cret" not in repr(ScalingDriver(token="s3cret"))
+    assert "s3cret" not in repr(Hook(token="s3cret"))
 
 
 async def test_a_killed_command_leaves_no_pipe_open_even_if_a_descendant_survives(tmp_path):
@@ -202,4 +186,4 @@ async def test_an_error_without_a_message_is_named_by_its_type(tmp_path, monkeyp
 
     monkeypatch.setattr(ClientSession, "post", reset)
     with pytest.raises(HookFailed, match=r": ConnectionResetError$"):
-        await call(ScalingDriver(webhook="http://127.0.0.1:1/"), EVENT, tmp_path)
+        await call(Hook(webhook="http://127.0.0.1:1/"), EVENT, tmp_path)

@@ -4,7 +4,7 @@ import pytest
 
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.model import Pool, Server
-from gslb.model.autoscaling import ScalingDriver, ScalingRule, Thresholds
+from gslb.model.autoscaling import Hook, ScalingRule, Thresholds
 
 
 @pytest.mark.parametrize(
@@ -17,6 +17,6 @@ from gslb.model.autoscaling import ScalingDriver, ScalingRule, Thresholds
     ],
 )
 def test_reports_are_looked_for_where_they_decide_something(up, down, algorithm, expected):
-    rule = ScalingRule(1, 2, up, down, ScalingDriver())
+    rule = ScalingRule(1, 2, up, down, Hook())
     pool = Pool("web", (Server("a", "127.0.0.1", 1),), ALGORITHMS.get(algorithm)(), scaling=rule)
     assert pool.wants_reports is expected

@@ -12,7 +12,7 @@ import pytest
 from gslb.balancer.proxy.pool import LOADS_MAX_S
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.http.listeners.client_socket import RESET_ON_CLOSE
-from gslb.model import ScalingDriver, ScalingRule, Status, Thresholds, World
+from gslb.model import Hook, ScalingRule, Status, Thresholds, World
 from tests.support.counters import server_stats
 from tests.support.proxy_harness import (
     FAST,
@@ -222,7 +222,7 @@ async def test_reports_reach_control_for_a_pool_that_scales_by_cpu(start, backen
         await backend(reply=saying(b"TEXT cpu_utilization=0.25, mem_utilization=0.5")),
         await backend(),
     ]
-    rule = ScalingRule(1, 2, Thresholds(cpu=0.7), Thresholds(), ScalingDriver())
+    rule = ScalingRule(1, 2, Thresholds(cpu=0.7), Thresholds(), Hook())
     running = await start(plan_of(replace(pool_of(servers), scaling=rule)))
     assert await ask(running.port, 4) == {200: 4}
     await until(lambda: server_stats(running.counters, "web/web-1").cpu is not None)

@@ -38,7 +38,7 @@ def test_a_signal_waits_until_a_new_process_is_known():
 def test_servers_that_were_scaled_up_die_with_their_region(tmp_path):
     cluster = Sandbox(tmp_path).cluster()
     cluster.folder.mkdir()
-    event = json.dumps({"action": "up", "region": "us-east", "count": 1, "id": "1"}).encode()
+    event = json.dumps({"region": "us-east", "pool": "web", "drained": [], "desired": 1}).encode()
     patient = "from gslb.tools.demo import scaler; scaler.START_MAX_S = 120; scaler.main()"
 
     def has_ended():
@@ -56,7 +56,7 @@ def test_servers_that_were_scaled_up_die_with_their_region(tmp_path):
             check=True,
         )
         cluster.kill_region("eu-west")
-        [server] = scaler.servers(cluster.folder)
+        [server] = scaler.servers(cluster.folder, "us-east", "web")
         assert not has_ended()
         cluster.kill_region("us-east")
         until(has_ended, 30, "the server has ended")

@@ -7,14 +7,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.control.autoscaling.decisions import SAMPLES_MAX, Load, Scaler
-from gslb.model import ScalingDriver, ScalingRule, Thresholds
+from gslb.model import Hook, ScalingRule, Thresholds
 from gslb.model.autoscaling import Cooldown, ScalingStep
 
 
 def rule(up, down=None, **settings):
     settings = {"min": 1, "max": 10, "window_s": 10.0, "cooldown": Cooldown(20.0, 60.0), **settings}
     return ScalingRule(
-        up=up, down=down or Thresholds(), driver=ScalingDriver(webhook="http://x/"), **settings
+        up=up, down=down or Thresholds(), driver=Hook(webhook="http://x/"), **settings
     )
 
 

@@ -1,562 +1,243 @@
-"""Pools and their machines over long random histories: the driver is late, fails and lies, and control crashes.
+"""Reconcilers with a model of a driver, which asserts `max`, and that it stops no busy server."""
 
-`Cloud` is what really runs, and `Node` is control as control/autoscaling/component.py does it, but for the clock.
-"""
-
-import json
 import random
-from dataclasses import dataclass
+from dataclasses import replace
 
 import pytest
 
-from gslb.common.json_documents import from_json, to_json
 from gslb.control.autoscaling.decisions import Load
-from gslb.control.autoscaling.models import (
-    Machine,
-    OfferedServer,
-    PoolServer,
-    SavedJournal,
-    ScalingPeers,
-)
-from gslb.control.autoscaling.reconciler import PoolView, Reconciler
-from gslb.model import ScalingDriver, ScalingRule, State, Thresholds
+from gslb.control.autoscaling.models import ListedServer, PeerPool, PoolServer, SavedPool
+from gslb.control.autoscaling.reconciler import PROVISION_S, PoolView, Reconciler
+from gslb.model import Hook, ScalingRule, State, Thresholds
 from gslb.model.autoscaling import Cooldown, ScalingStep
 
-ADMIN = ("127.0.0.1", 9472)
-UNIX = 1_700_000_000.0
-DECLARED = 3
-
-
-def rule(*, lists=True, **settings):
-    settings = {
-        "min": 3,
-        "max": 6,
-        "window_s": 10.0,
-        "cooldown": Cooldown(20.0, 30.0),
-        "drain_s": 10.0,
-        "step": ScalingStep(up=2),
-        **settings,
-    }
-    return ScalingRule(
-        up=Thresholds(cpu=0.7),
-        down=Thresholds(cpu=0.3),
-        driver=ScalingDriver("http://x/", lists=lists),
-        **settings,
-    )
-
-
-@dataclass
-class Computer:
-    """A machine that somebody pays for."""
-
-    server_id: str
-    port: int
-    request: str
-    from_s: float
-    broken: bool = False
-
-
-class Cloud:
-    """What really runs. With `chaos` 0 the driver is perfect."""
-
-    def __init__(self, seed, naive=False):
-        """`naive`: it starts new servers for every call, and may call a server ended that still runs."""
-        self.random = random.Random(seed)
-        self.chaos = 0.3
-        self.naive = naive
-        self.computers = {}
-        self.foreign = {}
-        self.most = self.serial = 0
-        self.asked = []
-
-    def happens(self, share=1.0):
-        return self.random.random() < self.chaos * share
-
-    def up(self, request, count, now):
-        """Returns (answer or None, whether the failure is ambiguous). The same id never starts more than `count`."""
-        self.asked.append((request, count))
-        if self.happens(0.5):
-            return None, False  # no quota
-        late_s = self.random.uniform(1, 400) if self.happens() else 0.0
-        requested = [
-            computer
-            for computer in self.computers.values()
-            if computer.request == request and not self.naive
-        ]
-        for _ in range(count - len(requested)):
-            self.serial += 1
-            requested.append(
-                Computer(
-                    f"x{self.serial}",
-                    10_000 + self.serial,
-                    request,
-                    now + late_s,
-                    self.happens(0.2),
-                )
-            )
-            self.computers[requested[-1].server_id] = requested[-1]
-        if late_s or self.happens():
-            return None, True  # it times out, but goes on
-        names = [
-            OfferedServer(computer.server_id, "10.0.0.1", computer.port) for computer in requested
-        ]
-        if self.happens():  # lies
-            names += [
-                OfferedServer("admin", *ADMIN),
-                OfferedServer("web-1", "10.0.0.9", 1),
-                names[0],
-            ]
-            names += [OfferedServer(f"lie{n}", "10.9.9.9", n) for n in range(50)]
-        return names, False
-
-    def end(self, server_id, now):
-        if self.happens():
-            return "it fails"
-        assert server_id not in self.foreign, "a machine of somebody else was ended"
-        if not (self.naive and self.happens()):
-            self.computers.pop(server_id, None)
-        return ""
-
-    def listing(self, now):
-        if self.happens():
-            return None
-        if self.happens():
-            return []
-        running = [
-            computer
-            for computer in (*self.computers.values(), *self.foreign.values())
-            if computer.from_s <= now
-        ]
-        return [
-            OfferedServer(computer.server_id, "10.0.0.1", computer.port, computer.request)
-            for computer in running
-        ]
-
-
-class Crash(Exception):
-    """Control is killed here."""
+RULE = ScalingRule(
+    min=3,
+    max=7,
+    up=Thresholds(cpu=0.7),
+    down=Thresholds(cpu=0.2),
+    driver=Hook(),
+    window_s=5,
+    cooldown=Cooldown(10, 10),
+    step=ScalingStep(up=2),
+    drain_s=100,
+)
+CONFIGURED = ("web-1", "web-2", "web-3")
+HIGH, NORMAL, LOW = 2.0, 0.5, 0.01
 
 
 class Node:
-    """Control with its disk and its registry."""
+    def __init__(self):
+        self.core = Reconciler(RULE, SavedPool())
+        self.servers = {name: PoolServer(name, name, 80) for name in CONFIGURED}
+        self.busy_until = {}
+        self.request_s = 3
+        self.report = PeerPool()
 
-    def __init__(self, cloud, rules, name="node"):
-        self.cloud = cloud
-        self.rules = rules
-        self.name = name
-        self.reported = ((), frozenset())
-        self.others = []
-        self.leader = ""
-        self.registry = {}
-        self.disk = None
+
+class Region:
+    """`respond` turns the driver's servers into its response, or into None if that is lost."""
+
+    def __init__(self, nodes="a"):
+        self.nodes = {name: Node() for name in nodes}
+        self.now = 0
+        self.machines = {}  # when each has booted
+        self.started = 0
+        self.boot_s = 0
         self.dead = set()
-        self.crashes = True
-        self.now = 0.0
-        self.cpu = 0.5
-        self.locked = False
-        self.start()
+        self.calls = []
+        self.respond = list
+        self.view_changes = {}
 
-    def start(self):
-        self.core = Reconciler(f"{self.name}/web", self.rules)
-        if self.disk:
-            self.core.restore(from_json(SavedJournal, json.loads(self.disk)), self.now)
+    def run(self, seconds, cpu=NORMAL):
+        for _ in range(int(seconds)):
+            self.now += 1
+            for name, node in self.nodes.items():
+                node.core.decide(self._view(name, node, cpu), self.now)
+                call = node.core.begin_call("eu", "web", self.now)
+                self._update_registry(node)
+                node.report = PeerPool(draining=node.core.draining(self.now))
+                if call:
+                    self._call(node.core, call)
 
-    def step(self):
-        """A place where control may be killed."""
-        if self.crashes and self.cloud.happens(0.05):
-            raise Crash
-
-    def save(self):
-        self.step()
-        self.disk = json.dumps(to_json(self.core.journal.dump(self.now)))
-        self.step()
-
-    def view(self):
-        servers = {
-            f"web-{n}": PoolServer(
-                f"web-{n}", "10.0.0.2", n, State.DOWN if f"web-{n}" in self.dead else State.UP
-            )
-            for n in range(DECLARED)
-        }
-        for key, (host, port, created, draining) in self.registry.items():
-            real = self.cloud.computers.get(key) or self.cloud.foreign.get(key)
-            works = real is not None and real.from_s <= self.now and not real.broken
-            state = (
-                State.UNKNOWN
-                if self.now < created - UNIX + 4
-                else State.UP
-                if works
-                else State.DOWN
-            )
-            servers[key] = PoolServer(key, host, port, state, draining, 0, created)
-        active = sum(
-            server.state is not State.DOWN and not server.draining for server in servers.values()
-        )
+    def _view(self, name, node, cpu):
+        for key, server in node.servers.items():
+            has_booted = key in CONFIGURED or self.machines.get(key, 1e9) <= self.now
+            is_up = has_booted and key not in self.dead
+            if is_up and not server.draining:
+                node.busy_until[key] = self.now + node.request_s
+            active = int(node.busy_until.get(key, 0) > self.now)
+            state = State.UP if is_up else State.DOWN
+            node.servers[key] = replace(server, state=state, active=active)
         return PoolView(
-            servers,
-            Load(len(servers), active, cpu=self.cpu),
-            UNIX + self.now,
-            "the registry is locked" if self.locked else "",
-            frozenset(self.registry),
-            own=(ADMIN,),
-            peers=self.peers(),
+            dict(node.servers),
+            Load(len(node.servers), len(node.servers), cpu),
+            registered=node.servers.keys() - CONFIGURED,
+            addresses={server.address for server in node.servers.values()},
+            peers={key: peer.report for key, peer in self.nodes.items() if key != name},
+            leader="" if name == min(self.nodes) else min(self.nodes),
+            **self.view_changes,
         )
 
-    def peers(self):
-        """What the other nodes have reported."""
-        start_requests = tuple(request for peer in self.others for request in peer.reported[0])
-        terminating = frozenset(machine for peer in self.others for machine in peer.reported[1])
-        return ScalingPeers(self.leader, len(self.others), start_requests, terminating)
-
-    def tick(self, seconds=1.0):
-        self.now += seconds
-        journal = self.core.journal
-        self.reported = tuple(journal.shared_requests()), frozenset(journal.terminating())
-        try:
-            actions = self.core.decide(self.view(), self.now)
-            if self.core.journal.changed:
-                self.save()
-                self.core.journal.changed = False
-            for action in actions:
-                self.act(action)
-        except Crash:
-            self.start()
-
-    def act(self, action):
-        if action.verb == "up":
-            answer, ambiguous = self.cloud.up(action.request.id, action.request.count, self.now)
-            self.step()
-            if answer is None:
-                self.core.journal.fail(action.request, self.now, ambiguous=ambiguous)
-                return
-            started, _ = self.core.record_start(action.request, answer)
-            self.save()
-            for machine in started:
-                self.register(machine)
-        elif action.verb == "list":
-            listed = self.cloud.listing(self.now)
-            if listed is None:
-                self.core.record_list_failure("it fails", self.now)
-                return
-            for machine in self.core.record_list(listed, self.now):
-                self.save()
-                self.register(machine)
-        elif action.verb == "register":
-            self.register(action.machines[0])
-        elif action.verb == "remove":
-            del self.registry[action.machines[0].server_id]
-        elif action.verb == "drain":
-            host, port, created, _ = self.registry[action.machines[0].server_id]
-            self.registry[action.machines[0].server_id] = (host, port, created, True)
-        elif action.verb == "terminate":
-            (machine,) = action.machines
-            self.registry.pop(machine.server_id, None)
-            self.step()
-            reason = self.cloud.end(machine.server_id, self.now)
-            self.step()
-            self.core.journal.record_termination(machine, reason, self.now)
-
-    def register(self, machine):
-        self.step()
-        self.registry[machine.server_id] = (machine.host, machine.port, UNIX + self.now, False)
-
-
-def running(cloud, now):
-    return [computer for computer in cloud.computers.values() if computer.from_s <= now]
-
-
-@pytest.mark.parametrize("seed", [*range(7), 12])  # only 12 gets to the bound on machines
-def test_no_machine_is_lost_none_is_foreign_and_the_limit_holds(seed):
-    history(seed)
-
-
-@pytest.mark.parametrize("seed", range(2))
-def test_a_driver_that_cannot_list_works_within_the_same_limit(seed):
-    history(seed, calm_s=4500, lists=False)  # servers that nobody has seen count for an hour
-
-
-@pytest.mark.parametrize("seed", range(3))
-def test_what_a_naive_driver_starts_beyond_a_request_is_terminated(seed):
-    history(seed, naive=True)
-
-
-def history(seed, steps=1000, calm_s=2000, *, lists=True, naive=False):
-    """One history, with its invariants."""
-    cloud = Cloud(seed, naive)
-    cloud.foreign["theirs"] = Computer("theirs", 7, "somebody", 0.0)
-    rules = rule(
-        min=cloud.random.choice((3, 4)),
-        step=ScalingStep(cloud.random.choice((1, 2, 4))),
-        lists=lists,
-    )
-    node = Node(cloud, rules)
-    for _ in range(steps):
-        node.cpu = cloud.random.choice((0.1, 0.9)) if cloud.happens(0.05) else node.cpu
-        node.locked = cloud.happens() if cloud.happens(0.05) else node.locked
-        if cloud.happens(0.01):
-            node.dead = {"web-1"} if not node.dead else set()
-        if cloud.happens(0.01) and cloud.computers:
-            cloud.random.choice(list(cloud.computers.values())).broken = True
-        node.tick()
-        assert naive or DECLARED + len(running(cloud, node.now)) <= rules.max + rules.step.up
-        assert all(count <= rules.step.up for _, count in cloud.asked)
-        assert ADMIN not in {row[:2] for row in node.registry.values()}
-    # calm: all is found again, and the pool becomes what it should be
-    cloud.chaos = 0.0
-    node.cpu = 0.5
-    node.locked = False
-    node.dead = set()
-    for computer in cloud.computers.values():
-        computer.broken = False
-    for _ in range(calm_s // 5):
-        node.tick(5.0)
-    journal = node.core.journal
-    journaled = {machine.server_id for machine in journal.running()}
-    assert journaled == node.registry.keys()
-    if lists:
-        assert {computer.server_id for computer in running(cloud, node.now)} == journaled
-        assert {machine.server_id for machine in journal.unknown} == {"theirs"}
-    assert rules.min <= DECLARED + len(journaled) <= rules.max
-    assert not any(machine.terminating for machine in journal.running())
-    assert not node.core.suspended_reason
-
-
-@pytest.mark.parametrize("seed", range(2))
-def test_of_two_nodes_one_calls_the_driver_and_the_other_continues_if_it_dies(seed):
-    """Two nodes of a region; the first one is lost after half of the time."""
-    cloud = Cloud(seed)
-    rules = rule(min=4, step=ScalingStep(2))
-    first = Node(cloud, rules, "a")
-    second = Node(cloud, rules, "b")
-    first.others, second.others, second.leader = [second], [first], "a"
-    cloud.foreign["theirs"] = Computer("theirs", 7, "somebody", 0.0)
-    for now in range(4000):
-        if cloud.happens(0.05):
-            first.cpu = second.cpu = cloud.random.choice((0.1, 0.9))
-        if now == 500:
-            cloud.chaos = 0.0
-            first.cpu = 0.5
-        if now == 1500:
-            assert (
-                first.registry.keys()
-                == second.registry.keys()
-                == {computer.server_id for computer in running(cloud, now)}
+    def _update_registry(self, node):
+        for new in node.core.to_register():
+            node.servers[new.server_id] = PoolServer(
+                new.server_id, *new.address, created_at=self.now
             )
-            assert all(request.startswith("a/") for request, _ in cloud.asked)
-            cloud.chaos = 0.3
-        if now == 2000:
-            second.others = []
-            second.leader = ""
-        if now == 2500:
-            cloud.chaos = 0.0
-            second.cpu = 0.5
-            for computer in cloud.computers.values():
-                computer.broken = False
-        if cloud.chaos or now % 5 == 4:  # little happens in calm times
-            for node in (first, second) if now < 2000 else (second,):
-                node.tick(now + 1 - node.now)
-        assert DECLARED + len(running(cloud, second.now)) <= rules.max + rules.step.up
-    journaled = {machine.server_id for machine in second.core.journal.running()}
-    assert (
-        journaled
-        == second.registry.keys()
-        == {computer.server_id for computer in running(cloud, second.now)}
-    )
-    assert rules.min <= DECLARED + len(journaled) <= rules.max
+        for key in node.core.to_drain():
+            node.servers[key] = replace(node.servers[key], draining=True)
+        for key in node.core.to_remove(self.now):
+            del node.servers[key]
+            node.core.dismiss(key)
+
+    def _call(self, core, call):
+        self.calls.append(call)
+        for key in call.drained:
+            for node in self.nodes.values():
+                assert node.busy_until.get(key, 0) <= self.now or node.request_s > RULE.drain_s
+            self.machines.pop(key, None)
+        while len(self.machines) < (call.desired or 0):
+            self.started += 1
+            self.machines[f"m{self.started}"] = self.now + self.boot_s
+        assert len(self.machines) + len(set(CONFIGURED) - self.dead) <= RULE.max
+        names = self.respond(self.machines)
+        if names is None:
+            core.record_failure("timed out", self.now)
+        else:
+            core.record_response(call, [ListedServer(key, (key, 80)) for key in names], self.now)
+
+    def problems(self):
+        return self.nodes["a"].core.problems(self.now)
 
 
-# Single situations
+def at_max(nodes="a"):
+    region = Region(nodes)
+    region.run(40, HIGH)
+    region.run(10)
+    assert len(region.machines) == 4
+    return region
 
 
-def server(name, state=State.UP, created_at=0.0, **settings):
-    number = int(name.rpartition("-")[2])
-    return PoolServer(name, "10.0.0.1", number, state, created_at=created_at, **settings)
+@pytest.mark.parametrize("seed", range(10))
+def test_random_faults_stop_no_busy_server_exceed_no_limit_and_leave_no_orphan(seed):
+    chance = random.Random(seed)
+    region = Region("ab")
+    first = region.nodes["a"]
+    for _ in range(60):
+        node = chance.choice(list(region.nodes.values()))
+        node.request_s = chance.choice((1, 40))
+        region.boot_s = chance.choice((0, 30))
+        region.respond = chance.choice((list, list, list, lambda _: None, lambda _: []))
+        fault = chance.choice(("restart", "takeover", "death", "", ""))
+        if fault == "restart":
+            node.core = Reconciler(RULE, node.core.saved())
+        elif fault == "takeover" and not region.nodes.pop("a", None):
+            first.core = Reconciler(RULE, first.core.saved())
+            region.nodes["a"] = first
+        elif fault == "death" and region.machines:
+            del region.machines[chance.choice(list(region.machines))]
+        region.run(chance.randrange(1, 30), chance.choice((HIGH, LOW)))
+    region.respond = list
+    region.run(PROVISION_S + 200, LOW)
+    assert region.started
+    assert not region.machines
+    assert all(tuple(node.servers) == CONFIGURED for node in region.nodes.values())
 
 
-class Pool:
-    """A pool whose driver does what the test says."""
-
-    def __init__(self, rules, *servers):
-        self.core = Reconciler("node/web", rules)
-        self.servers = {server.server_id: server for server in servers}
-        self.now = 0.0
-        self.cpu = 0.5
-        self.words = {}
-
-    def run(self, seconds, *verbs):
-        """The first action of these kinds within the time; None if there is none."""
-        for _ in range(seconds):
-            self.now += 1.0
-            active = sum(
-                server.state is not State.DOWN and not server.draining
-                for server in self.servers.values()
-            )
-            load = Load(len(self.servers), active, cpu=self.cpu)
-            view = PoolView(
-                self.servers,
-                load,
-                UNIX + self.now,
-                registered=frozenset(self.servers),
-                **self.words,
-            )
-            for action in self.core.decide(view, self.now):
-                if action.verb in verbs:
-                    return action
-                if action.verb == "list":
-                    self.core.record_list([], self.now)
-        return None
-
-    def add(self, request, *names, state=State.UP):
-        """The driver has started servers, and they are in the pool."""
-        offered = [OfferedServer(name, "10.0.0.1", int(name.rpartition("-")[2])) for name in names]
-        accepted, refused = self.core.record_start(request, offered)
-        for offer in accepted:
-            self.servers[offer.server_id] = server(offer.server_id, state, UNIX + self.now)
-        return refused
+def test_call_with_a_lost_response_is_repeated_with_backoff_and_reported():
+    region = Region()
+    region.run(2)
+    region.respond = lambda _: None
+    region.run(100, HIGH)
+    assert [call.desired for call in region.calls] == [None, 2, 2, 2, 2]
+    assert region.problems() == ["the driver keeps failing: timed out"]
 
 
-def three(**settings):
-    return Pool(rule(**settings), *(server(f"web-{n}") for n in (1, 2, 3)))
+@pytest.mark.parametrize("cpu", [HIGH, LOW])
+def test_empty_list_suspends_scaling_and_removes_no_server(cpu):
+    region = at_max()
+    region.respond = lambda _: []
+    region.run(11)
+    region.calls.clear()
+    region.run(100, cpu)
+    assert not any(call.desired or call.drained for call in region.calls)
+    assert len(region.nodes["a"].servers) == RULE.max
+    assert "doesn't list servers that are in use: m1" in region.problems()[0]
 
 
-def test_a_dead_server_is_replaced_also_at_max():
-    pool = three(min=1, max=3)
-    pool.servers["web-2"] = server("web-2", State.DOWN)
-    request = pool.run(40, "up")
-    assert request.decision.reason == "web-2 down for more than 10 s"
-    assert (request.request.count, request.request.replaces) == (1, ["web-2"])
-    pool.add(request.request, "new-4")
-    assert pool.run(200, "up", "terminate", "down") is None  # once, and the one in the files stays
+def test_servers_that_are_never_listed_are_requested_again_only_after_the_time_limit():
+    region = Region()
+    region.respond = lambda _: []
+    region.run(PROVISION_S, HIGH)
+    assert region.problems() == ["the driver lists none of the requested servers"]
+    region.run(30, HIGH)
+    assert [call.desired for call in region.calls if call.desired] == [2, 2]
 
 
-def test_a_dead_machine_is_terminated_when_its_replacement_works():
-    pool = three(min=4, max=4)
-    pool.add(pool.run(40, "up").request, "new-4")
-    pool.run(60)
-    pool.servers["new-4"] = server("new-4", State.DOWN, UNIX + 30)
-    request = pool.run(40, "up").request
-    pool.add(request, "new-5", state=State.UNKNOWN)
-    assert pool.run(5, "drain") is None
-    pool.servers["new-5"] = server("new-5", State.UP, UNIX + 70)
-    assert [machine.server_id for machine in pool.run(5, "drain").machines] == ["new-4"]
+def test_next_decision_waits_for_servers_that_boot_slowly():
+    region = Region()
+    region.boot_s = 900
+    region.run(900, HIGH)
+    assert list(region.machines) == ["m1", "m2"]
+    assert region.problems()[0].startswith("no new server has passed a health check")
+    region.run(30, HIGH)
+    assert list(region.machines) == ["m1", "m2", "m3", "m4"]
 
 
-def test_if_half_of_the_pool_is_down_nothing_is_started_or_terminated():
-    pool = Pool(
-        rule(min=1),
-        *(server(f"web-{n}") for n in (1, 2)),
-        server("own-3", created_at=1),
-        server("own-4"),
-    )
-    own = pool.servers["own-3"]
-    pool.core.journal.machines[own.server_id] = Machine(
-        own.server_id, own.host, own.port, pool.core.journal.name
-    )
-    for name in ("web-1", "own-3"):
-        pool.servers[name] = server(name, State.DOWN, pool.servers[name].created_at)
-    for pool.cpu in (0.99, 0.01):
-        assert pool.run(500, "up", "terminate", "drain", "down") is None
-    assert "2 of 4 servers are down" in pool.core.problems()[0]
+def test_one_server_that_never_boots_is_replaced_after_the_time_limit():
+    region = Region()
+    region.dead = {"m1"}
+    region.run(PROVISION_S, HIGH)
+    assert list(region.machines) == ["m1", "m2", "m3", "m4"]
+    region.run(30)
+    assert list(region.machines) == ["m2", "m3", "m4", "m5"]
 
 
-def test_after_a_replacement_that_never_passed_a_check_no_other_is_bought():
-    pool = three(min=3)
-    pool.servers["web-2"] = server("web-2", State.DOWN)
-    request = pool.run(40, "up").request
-    pool.add(request, "new-4", state=State.UNKNOWN)
-    pool.cpu = 0.99
-    assert pool.run(1000, "up", "terminate", "drain") is None
-    assert request.id in pool.core.problems()[0]
-    machine = pool.core.journal.machines["new-4"]
-    pool.core.journal.mark_terminating(machine, pool.now, dismissed=True)  # an operator removes it
-    assert pool.run(5, "drain").machines == (machine,)
-    del pool.servers["new-4"]
-    assert pool.run(60, "up").request.id != request.id
+def test_dead_configured_server_does_not_count_towards_min():
+    region = Region()
+    region.dead = {"web-1"}
+    region.run(60)
+    assert list(region.machines) == ["m1"]
 
 
-@pytest.mark.parametrize("lists", [True, False])
-def test_more_servers_do_not_wait_for_an_end_that_fails(lists):
-    pool = three(min=4, max=4, lists=lists)
-    pool.add(pool.run(40, "up").request, "new-4")
-    pool.run(60)
-    pool.core.configure(rule(min=3, max=3, lists=lists))
-    machine = pool.run(60, "drain").machines[0]
-    pool.servers["new-4"] = server("new-4", State.UP, UNIX + 30, draining=True)
-    for _ in range(4):
-        end = pool.run(400, "terminate")
-        assert end.id == machine.termination_id
-        pool.core.journal.record_termination(machine, "no permission", pool.now)
-        pool.servers.pop("new-4", None)
-    assert "failed to terminate new-4: no permission" in pool.core.problems()[0]
-    pool.core.configure(rule(min=4, max=5, lists=lists))
-    pool.add(pool.run(60, "up").request, "new-5")
+def test_nothing_is_started_or_stopped_while_half_of_the_pool_is_down():
+    region = at_max()
+    region.dead = set(region.machines)
+    region.run(60, HIGH)
+    assert set(region.machines) == region.dead
+    assert region.problems() == ["4 of 7 servers are down, so the health check may be faulty"]
 
 
-def test_what_is_unknown_is_not_few():
-    pool = three(min=3)
-    pool.words = {"discovered": 3}
-    pool.run(60)
-    removed = pool.servers.pop("web-1")
-    pool.words = {"discovered": 2}
-    assert pool.run(500, "up") is None  # the name answers short
-    pool.servers["web-1"] = removed
-    pool.words = {"discovered": 3}
-    pool.run(60)
-    pool.servers = {}
-    pool.words = {"problem": "the registry is locked"}
-    assert pool.run(500, "up", "register") is None
-    pool.words = {"discovered": 3}
-    assert pool.run(9, "up") is None  # a new window
-    assert pool.run(9, "up") is not None
+@pytest.mark.parametrize("changes", [{"problem": "locked", "discovered": 3}, {"discovered": 1}])
+def test_incomplete_view_starts_nothing(changes):
+    region = Region()
+    region.view_changes = {"discovered": 3}
+    region.run(2)
+    region.view_changes = changes
+    region.run(60, HIGH)
+    assert not region.machines
 
 
-def test_whatever_a_driver_answers_only_what_was_asked_for_counts():
-    pool = three(min=4)
-    pool.servers["hand-9"] = server("hand-9", created_at=UNIX - 1)
-    pool.core.configure(rule(min=6, step=ScalingStep(2)))
-    pool.words = {"pool": "web", "owners": {("10.0.0.1", 77): "api"}, "own": (("10.0.0.1", 99),)}
-    request = pool.run(40, "up").request
-    assert request.count == 2
-    names = (
-        "web-1",
-        "hand-9",
-        "other-77",
-        "admin-99",
-        "new-4",
-        "new-4",
-        *(f"new-{n}" for n in range(5, 50)),
-    )
-    refused = pool.add(request, *names)
-    assert pool.core.journal.machines.keys() == {"new-4", "new-5"}
-    assert [text.partition(": ")[2] for text in refused[:6]] == [
-        "it was in the pool before",
-        "it was in the pool before",
-        "it is a server of pool api",
-        "gslb itself listens at this address",
-        "it is already known",
-        "only 2 were requested",
-    ]
+def test_request_at_another_node_delays_the_stop_until_the_drain_time_is_over():
+    region = at_max("ab")
+    region.nodes["b"].request_s = 1000
+    region.run(RULE.drain_s, LOW)
+    assert len(region.machines) == 4
+    region.run(60, LOW)
+    assert not region.machines
 
 
-def test_a_driver_without_list_gets_the_same_request_again_within_the_limit():
-    pool = three(min=4, max=4, step=ScalingStep(2), lists=False)
-    tried = []
-    while (action := pool.run(600, "up")) is not None:
-        tried.append(action.id)
-        pool.core.journal.fail(action.request, pool.now, ambiguous=True)
-    assert len(tried) == 3  # each may have started one: 3 + 3 are max + step.up
-    assert len(set(tried)) == 1
-    assert "3 servers were requested but never seen" in pool.core.problems()[0]
-    # it registers itself after all
-    pool.servers["self-8"] = server("self-8", created_at=UNIX + pool.now)
-    pool.run(5)
-    assert pool.core.journal.machines["self-8"].request_id == tried[0]
+def test_configured_server_is_never_stopped_although_the_driver_lists_it():
+    region = Region()
+    region.nodes["a"].core.configure(replace(RULE, min=1))
+    region.respond = lambda _: CONFIGURED
+    region.run(60, LOW)
+    assert not any(call.drained for call in region.calls)
 
 
-def test_a_clear_failure_is_tried_for_ever():
-    pool = three(min=4, lists=False)
-    for _ in range(20):
-        action = pool.run(700, "up")
-        pool.core.journal.fail(action.request, pool.now, ambiguous=False)
-    assert action.request.tries == 20
-    assert pool.core.journal.missing() == 0
+def test_server_that_the_driver_does_not_stop_is_reported():
+    region = Region()
+    region.respond = lambda _: ["m1"]
+    region.machines["m1"] = 0
+    region.run(RULE.drain_s + PROVISION_S + 30, LOW)
+    assert region.problems() == ["drained servers are still running: m1"]

@@ -41,7 +41,7 @@ def command(rule, component, *, on="edge-1", by="eu/a", stale=False):
         ("store_unreachable", "redis://192.0.2.1:6379", {}, ""),
         ("servers_down", "eu/web", {"on": "eu/b"}, "gslb servers --region eu"),
         ("servers_down", "eu/web", {"on": "us/a"}, "gslb history --subject eu"),
-        ("unknown_servers", "eu/web", {"on": "eu/a"}, "gslb scaling --region eu"),
+        ("scaling_suspended", "eu/web", {"on": "eu/a"}, "gslb scaling --region eu"),
         ("server_slow", "eu/web/a", {}, "gslb drain eu/web/a"),
         ("server_slow", "eu/web/[::1]:80", {}, "gslb drain 'eu/web/[::1]:80'"),
         ("server_slow", "eu/web/a", {"stale": True}, "gslb history --subject eu"),

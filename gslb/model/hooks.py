@@ -1,0 +1,38 @@
+"""The settings of a hook, which receives alerts or scales a pool. control/hooks.py calls it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Annotated
+
+from annotated_types import MaxLen, MinLen
+from pydantic import Strict
+
+from gslb.model.keys import NullIs, doc
+from gslb.model.types import FilePath, HookUrl, SecretText, ShortTime, Word
+
+
+@dataclass(frozen=True, slots=True)
+class Hook:
+    """A webhook or a command that receives a JSON object."""
+
+    webhook: Annotated[
+        HookUrl, NullIs(""), doc("URL that gets a POST request with a JSON body")
+    ] = ""
+    token: Annotated[SecretText, doc("sent in the field `Authorization: Bearer`")] = field(
+        default="", repr=False
+    )
+    exec: Annotated[
+        tuple[Word, ...],
+        Strict(False),
+        MinLen(1),
+        MaxLen(64),
+        NullIs(()),
+        doc("a command with its arguments, run without a shell; the JSON is on its standard input"),
+    ] = ()
+    timeout_s: Annotated[ShortTime, doc("the call has failed if it takes longer")] = 30.0
+    ca: Annotated[
+        FilePath,
+        NullIs(""),
+        doc("PEM file of the CAs for verifying the webhook; default: the system's"),
+    ] = ""
