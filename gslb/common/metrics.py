@@ -675,8 +675,8 @@ _ALL = (
     _control(
         "gslb_scaling_events_total",
         "counter",
-        "Servers to be added, removed and stopped by autoscaling.",
-        ("pool", "action", "result"),
+        "Decisions to scale `up` or `down`, and calls of the driver (`called`, `failed`).",
+        ("pool", "action"),
     ),
     _control(
         "gslb_registry_corrupt_files_total",
@@ -797,14 +797,6 @@ _ALL = (
     ),
     _control(
         "gslb_state_files_unsaved", "gauge", "Files of the state directory that can't be written."
-    ),
-    _control(
-        "gslb_events_dropped_total",
-        "counter",
-        "Events dropped from the history because the disk was full.",
-    ),
-    _control(
-        "gslb_traffic_sums_dropped_total", "counter", "Traffic totals dropped from the history."
     ),
     _control(
         "gslb_tls_certificate_expiry_seconds",

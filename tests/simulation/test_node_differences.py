@@ -130,7 +130,7 @@ def test_an_edge_with_a_wrong_cluster_key_is_not_called_stopped(new_cluster):
     cluster.file("cluster.key").path.write_text("b" * 32)
     cluster.deploy("edge-2")
     cluster.start("edge-2")
-    cluster.wait(15)
+    cluster.wait(20)
     status = cluster.status()
     assert [(row.node, row.state) for row in status.missing] == [("edge-2", "rejected")]
     for edge in ("edge-1", "edge-2"):

@@ -376,9 +376,6 @@ class RulesSection(Section):
         AlertRule(for_s=30.0),
         description="autoscaling is suspended, because a health check or a driver seems faulty",
     )
-    unknown_servers: AlertRule = Field(
-        AlertRule(), description="a scaling driver lists servers that gslb didn't start"
-    )
     process_failed: AlertRule = Field(
         AlertRule(for_s=10.0),
         description=(

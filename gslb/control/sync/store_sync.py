@@ -428,12 +428,14 @@ class StoreSync:
         """Return the nodes whose current reports are ignored because of their signatures."""
         if not self._signer.required:
             return set()
-        return {
+        unsigned = {
             node
             for endpoint in self._endpoints
             for node, read_at in endpoint.store.unsigned.items()
             if now - read_at < REPORT_TTL_S
         }
+        # A forgery in one Redis says nothing about a node whose reports arrive through another.
+        return unsigned - self.replays.recent_senders(now)
 
     def endpoints(self) -> list[StoreEndpointStatus]:
         """Return the health of each endpoint, for `/status` and the metrics."""
