@@ -20,7 +20,7 @@ balancer:
         - {id: web-3, host: 127.0.0.1, port: 9013}
       health: {type: http, path: /health, interval: 1s, timeout: 500ms, rise: 2, fall: 3}
       retries: {attempts: 2}           # including the first; a failed connect is retried on another server
-      scaling:                         # autoscaling; `gslb scaling` shows its decisions
+      scaling:                         # autoscaling; `gslb servers scaling` shows its decisions
         min: 3
         max: 6
         window: 10s

@@ -232,7 +232,7 @@ def check_cluster(machine: Machine, token: str) -> None:
         api(admin_ports[0], "/demo/eu-west/start", token)
         wait_for("Berlin gets eu-west after its start", lambda: all(berlin_gets_eu_west()))
     with step("an override that is sent to edge-1 reaches both edges"):
-        gslb = machine.command(".venv/bin/gslb", "force")
+        gslb = machine.command(".venv/bin/gslb", "override", "force")
         only_edge_1 = ["--node", f"http://127.0.0.1:{admin_ports[0]}"]
         subprocess.run(
             [*gslb, "down", "eu-west", *only_edge_1], check=True, stdout=subprocess.DEVNULL

@@ -72,4 +72,4 @@ tests:
         alertname: GslbNoDnsAnswers
         exp_alerts:
           - exp_labels: {severity: critical}
-            exp_annotations: {summary: "no edge answers DNS queries, or none arrive: run gslb delegation --verify"}
+            exp_annotations: {summary: "no edge answers DNS queries, or none arrive: run gslb zone delegation --verify"}

@@ -38,7 +38,7 @@ groups:
           and sum(rate(gslb_dns_queries_total{transport="udp"}[1d])) > 1
         for: 1m
         labels: {severity: critical}
-        annotations: {summary: "no edge answers DNS queries, or none arrive: run gslb delegation --verify"}
+        annotations: {summary: "no edge answers DNS queries, or none arrive: run gslb zone delegation --verify"}
       - alert: GslbEdgeWithoutDnsAnswers
         expr: >-
           sum by (instance) (rate(gslb_dns_answers_total[5m])) == 0

@@ -278,7 +278,7 @@ class AdminApi:
         # Asking for a token would be useless if the node has none configured.
         if not self._token and not access.operators:
             return _error(
-                403, f"{refused.text}; or create a token: gslb token NAME --scope operate"
+                403, f"{refused.text}; or create a token: gslb generate token NAME --scope operate"
             )
 
         message = "sign in, or send a token: Authorization: Bearer …"

@@ -39,7 +39,7 @@ TIMEOUT_S = 5.0
 RESPONSE_MAX_BYTES = 64 << 20
 UNAUTHORIZED_HELP = (
     "the node needs your token: set the environment variable GSLB_ADMIN_TOKEN to it; "
-    "`gslb token NAME` creates one"
+    "`gslb generate token NAME` creates one"
 )
 
 

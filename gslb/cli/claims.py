@@ -1,4 +1,4 @@
-"""``gslb claims``, for services with `from: kubernetes`."""
+"""``gslb zone claims``, for services with `from: kubernetes`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``gslb delegation``: prints and verifies the records that the parent zone needs."""
+"""``gslb zone delegation``: prints and verifies the records that the parent zone needs."""
 
 from __future__ import annotations
 
@@ -137,7 +137,7 @@ def _print_records(
     if not parent and (cname or output_format != "zone"):
         raise GslbError(
             f"{zone} is a registered domain: its name servers are set at the registrar, not in a "
-            f"zone; `gslb delegation {zone}` shows them"
+            f"zone; `gslb zone delegation {zone}` shows them"
         )
     if cname and not aliases:
         raise GslbError(f"no service is below {zone}, so there is no name for a CNAME")

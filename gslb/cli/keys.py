@@ -1,4 +1,4 @@
-"""Commands that generate secrets: ``gslb keys`` for nodes and ``gslb token`` for operators."""
+"""Commands that generate secrets: ``gslb generate keys`` for nodes and ``gslb generate token`` for operators."""
 
 from __future__ import annotations
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import gc
 import importlib
-import keyword
 import platform
 from typing import Any
 
@@ -27,9 +26,7 @@ COMMANDS_BY_TASK = {
         ("demo", "demo", "Run a sample cluster on this host."),
         ("init", "init", "Create the configuration and secrets of a new cluster."),
         ("install", "install", "Install this host's folder, and start its services."),
-        ("keys", "keys", "Generate signing keys."),
-        ("token", "keys", "Generate a token for the admin API."),
-        ("schema", "schema", "Print a JSON Schema of the configuration."),
+        ("generate", "generate", "Generate signing keys, a token or a JSON Schema."),
     ),
     "Run a node": (
         ("edge", "main", "Run an edge: the DNS server and the HTTP front door."),
@@ -54,16 +51,12 @@ COMMANDS_BY_TASK = {
     "Move traffic": (
         ("drain", "overrides", "Send no new clients to a region or a server."),
         ("undrain", "overrides", "Let health checks decide again."),
-        ("force", "overrides", "Treat a target as up or down."),
-        ("weight", "overrides", "Change the share of a region or a server."),
-        ("servers", "servers", "List and change a region's servers."),
-        ("scaling", "servers", "Show the autoscaling of pools."),
+        ("override", "overrides", "Force a region or server up or down, or change its weight."),
+        ("servers", "servers", "List and change a region's servers, and show their scaling."),
         ("drill", "drill", "Take a region out, and measure what clients see."),
     ),
     "Manage zones and certificates": (
-        ("import", "zone_import", "Import a zone."),
-        ("delegation", "delegation", "Print or verify the records in the parent zone."),
-        ("claims", "claims", "List the names that Kubernetes clusters claim."),
+        ("zone", "zone", "Import a zone, verify its delegation, or list claimed names."),
         ("dnssec", "dnssec", "Create, replace and remove DNSSEC keys."),
         ("certificates", "certificates", "Show, renew and revoke automatic certificates."),
     ),
@@ -85,9 +78,8 @@ class Commands(click.Group):
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
         if name not in MODULES:
             return None
-        function = f"{name}_" if keyword.iskeyword(name) else name
         module = importlib.import_module(f"gslb.cli.{MODULES[name]}")
-        command: click.Command = getattr(module, function)
+        command: click.Command = getattr(module, name)
         return command
 
     def resolve_command(
@@ -129,7 +121,7 @@ def cli() -> None:
 
     On a node's own host, commands work for root, the node's user and the group of its admin socket.
     Elsewhere, they need the file access.json that `gslb init` writes, or a token in the environment
-    variable GSLB_ADMIN_TOKEN; see gslb token --help.
+    variable GSLB_ADMIN_TOKEN; see gslb generate token --help.
     """
 
 

@@ -1,4 +1,4 @@
-"""``gslb drain``, ``undrain``, ``force`` and ``weight``, which set overrides."""
+"""``gslb drain``, ``undrain`` and ``override``, which set overrides."""
 
 from __future__ import annotations
 
@@ -115,7 +115,12 @@ def undrain(**options: Any) -> int:
     return _override("auto", **options)
 
 
-@click.command()
+@click.group()
+def override() -> None:
+    """Force a region or server up or down, or change its weight."""
+
+
+@override.command()
 @click.argument("state", type=click.Choice(["up", "down", "auto"]))
 @click.argument("target")
 @override_options
@@ -127,7 +132,7 @@ def force(state: str, **options: Any) -> int:
     return _override(state, **options)
 
 
-@click.command()
+@override.command()
 @click.argument("target")
 @click.argument("share", metavar="PERCENT|auto")
 @override_options
@@ -328,7 +333,7 @@ def _print_cost(cost: DrainCost) -> None:
     """Print which names can't move, and who will have to log in again."""
     if cost.stranded_names:
         click.echo(
-            f"no other region can serve {some_names(cost.stranded_names)}; see `gslb claims`"
+            f"no other region can serve {some_names(cost.stranded_names)}; see `gslb zone claims`"
         )
     losses = cost.lost_logins
     for loss in losses:
@@ -346,7 +351,7 @@ def _print_cost(cost: DrainCost) -> None:
 
 def _undo_command(action: str, target: str) -> str:
     quoted = shlex.quote(target)
-    return f"gslb weight {quoted} auto" if action == "weight" else f"gslb undrain {quoted}"
+    return f"gslb override weight {quoted} auto" if action == "weight" else f"gslb undrain {quoted}"
 
 
 def _partial_warning(

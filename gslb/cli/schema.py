@@ -1,4 +1,4 @@
-"""``gslb schema``: the JSON Schemas of the configuration files."""
+"""``gslb generate schema``: the JSON Schemas of the configuration files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``gslb servers`` and ``gslb scaling``, which use the admin API of a region's node."""
+"""``gslb servers`` and its subcommands, which use the admin API of a region's node."""
 
 from __future__ import annotations
 
@@ -93,16 +93,6 @@ server_options = together(
 )
 
 
-@click.command()
-@region_options
-def scaling(directory: Path, region: str | None, node: str | None, as_json: bool) -> int:
-    """Show the autoscaling of pools: load, decisions and reasons."""
-    urls = _urls(directory, node, region, as_json=as_json)
-    responses = request_all(urls, "/scaling", ScalingOverview, strict=True)
-    responses.show(_print_scaling, as_json=as_json)
-    return EXIT_OK if responses.received else EXIT_FAILURE
-
-
 @click.group(invoke_without_command=True)
 @region_options
 @click.pass_context
@@ -123,6 +113,16 @@ def servers(
         return None
     responses = request_all(_urls(directory, node, region, as_json=as_json), "/servers", ServerList)
     responses.show(_print_servers, as_json=as_json)
+    return EXIT_OK if responses.received else EXIT_FAILURE
+
+
+@servers.command()
+@region_options
+def scaling(directory: Path, region: str | None, node: str | None, as_json: bool) -> int:
+    """Show the autoscaling of pools: load, decisions and reasons."""
+    urls = _urls(directory, node, region, as_json=as_json)
+    responses = request_all(urls, "/scaling", ScalingOverview, strict=True)
+    responses.show(_print_scaling, as_json=as_json)
     return EXIT_OK if responses.received else EXIT_FAILURE
 
 

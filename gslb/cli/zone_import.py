@@ -1,4 +1,4 @@
-"""``gslb import``: creates a configuration from the zone of another provider."""
+"""``gslb zone import``: creates a configuration from the zone of another provider."""
 
 from __future__ import annotations
 

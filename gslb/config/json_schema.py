@@ -1,4 +1,4 @@
-"""Generates the JSON Schemas of the configuration files, for editors: ``gslb schema``.
+"""Generates the JSON Schemas of the configuration files, for editors: ``gslb generate schema``.
 
 A schema accepts everything that gslb accepts, and finds wrong keys, types, ranges and units. Rules
 that span several keys or files are left to ``gslb check``.

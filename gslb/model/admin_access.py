@@ -21,7 +21,9 @@ _FINGERPRINT = re.compile(r"sha256:[0-9a-f]{64}").fullmatch
 
 def _fingerprint(text: str) -> str:
     if not _FINGERPRINT(text):  # don't show the value: it may be the token itself
-        raise refusal("this is not the SHA-256 of a token", "generate both with `gslb token NAME`")
+        raise refusal(
+            "this is not the SHA-256 of a token", "generate both with `gslb generate token NAME`"
+        )
     return text
 
 
@@ -33,7 +35,7 @@ class Operator:
         str,
         AfterValidator(_fingerprint),
         Hint("`sha256:` and 64 digits"),
-        doc("the SHA-256 of the token; `gslb token NAME` generates both"),
+        doc("the SHA-256 of the token; `gslb generate token NAME` generates both"),
     ]
     scope: Annotated[Scope, doc("`operate` also permits changes, such as drain and reload")] = (
         "read"

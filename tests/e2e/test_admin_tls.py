@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 @pytest.fixture
 def edge(sandbox):
     """A running edge, and the token of its operator."""
-    token = json.loads(CliRunner().invoke(cli, ["token", "ada", "--json"]).output)
+    token = json.loads(CliRunner().invoke(cli, ["generate", "token", "ada", "--json"]).output)
     sandbox.file("gslb.yaml").add("admin", {"operators": {"ada": {"token": token["token"]}}})
     with running(sandbox.cluster(), "edge-1"):
         until(lambda: sandbox.status()["incarnation"], 20, "the edge")

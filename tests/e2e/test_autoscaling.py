@@ -75,11 +75,13 @@ def test_a_server_comes_with_the_load_and_goes_after_it(box):
         until(lambda: not alive(pid), 5, "the process")
         assert len(serving(box)) == 3
         assert box.metric('gslb_scaling_events_total{action="up",pool="web"}', "9472") == 1
-        printed = json.loads(box.gslb("scaling", "--json", "--node", admin(box)).stdout)["node"]
+        printed = json.loads(box.gslb("servers", "scaling", "--json", "--node", admin(box)).stdout)[
+            "node"
+        ]
         assert [event["action"] for event in printed["events"]] == [
             event["action"] for event in scaling(box)["events"]
         ]
-        shown = box.gslb("scaling", "--node", admin(box)).stdout
+        shown = box.gslb("servers", "scaling", "--node", admin(box)).stdout
         assert "3 of 3" in shown
         assert "stop extra-" in shown
 

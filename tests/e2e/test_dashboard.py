@@ -181,7 +181,9 @@ async def test_a_page_stays_open_while_its_node_restarts_and_until_its_token_is_
     sandbox, browser
 ):
     made = json.loads(
-        FORK_SERVER.run([sys.executable, "-m", "gslb", "token", "ada", "--json"], 30).stdout
+        FORK_SERVER.run(
+            [sys.executable, "-m", "gslb", "generate", "token", "ada", "--json"], 30
+        ).stdout
     )
     sandbox.file("gslb.yaml").add("admin", {"operators": {"ada": {"token": made["token"]}}})
     with running(sandbox.cluster(), "edge-1") as cluster:
@@ -420,7 +422,7 @@ async def test_text_of_others_is_text(demo, browser):
     async with opened(browser, address) as page:
         await page.shows(re.escape(evil))
         assert "stolen" not in await page.browser.look("document.title")
-        assert "gslb weight ap-south auto" in await page.show("overrides/auto/ap-south")
+        assert "gslb override weight ap-south auto" in await page.show("overrides/auto/ap-south")
         assert page.browser.errors == []
 
 

@@ -1,4 +1,4 @@
-"""`gslb delegation` before real servers: NSD has the parent zone, unbound resolves, two edges have ours.
+"""`gslb zone delegation` before real servers: NSD has the parent zone, unbound resolves, two edges have ours.
 
 Each problem that the command can find is made once: in the parent zone, or by a third server in the place of edge-2.
 """
@@ -76,7 +76,7 @@ class Delegated:
         """The command, in this process."""
         with inside(self.network.namespace("operator")):
             return CliRunner().invoke(
-                cli, ["delegation", *words, "--config", str(self.folder / config)]
+                cli, ["zone", "delegation", *words, "--config", str(self.folder / config)]
             )
 
     def parent(self, records: str) -> None:

@@ -187,6 +187,9 @@ def test_who_holds_connections_to_the_admin_address_stops_neither_failover_nor_t
         open_files = 'gslb_process_open_fds{index="0",role="control"}'
         # a turn after its accept
         until(lambda: small.metric(open_files, "9470") < 200, 5, "the surplus is closed")
-        assert small.gslb("weight", "us-east", "50%", "--node", small.admin).returncode == 0
+        assert (
+            small.gslb("override", "weight", "us-east", "50%", "--node", small.admin).returncode
+            == 0
+        )
         cluster.kill("eu-west-backends")
         until(lambda: small.region_of() != "eu-west", 10, "answers without the lost region")

@@ -79,12 +79,14 @@ def test_without_redis_an_override_reaches_both_edges_through_a_private_socket(d
     assert "Shared store: fakeredis" in demo.output
     assert stat.S_IMODE(demo.folder.stat().st_mode) == 0o700
     wait_until_healthy(demo)
-    done = demo.box.gslb("force", "down", "www.example.com@eu-west", "--node", demo.box.admin)
+    done = demo.box.gslb(
+        "override", "force", "down", "www.example.com@eu-west", "--node", demo.box.admin
+    )
     assert done.returncode == 0, done.stderr
     until(lambda: berlin_gets(demo) == [US_EAST] * 2, 30, "both edges follow")
     assert (
         demo.box.gslb(
-            "force", "auto", "www.example.com@eu-west", "--node", demo.box.admin
+            "override", "force", "auto", "www.example.com@eu-west", "--node", demo.box.admin
         ).returncode
         == 0
     )

@@ -1,4 +1,4 @@
-"""A domain moves here from another provider: `gslb import`, then `gslb plan --against` its old server.
+"""A domain moves here from another provider: `gslb zone import`, then `gslb plan --against` its old server.
 
 The old server is Knot, which answers by country as Route 53 does. NSD has the parent zone.
 """
@@ -164,12 +164,12 @@ def old(tmp_path: Path, monkeypatch) -> Iterator[OldProvider]:
 
 @pytest.fixture
 def config(tmp_path: Path) -> Path:
-    """The files that `gslb import` makes of the Route 53 export."""
+    """The files that `gslb zone import` makes of the Route 53 export."""
     checks = [health_check("192.0.2.80", "11111111-1111-1111-1111-111111111111")]
     checks += [health_check("198.51.100.80", "22222222-2222-2222-2222-222222222222")]
     (tmp_path / "checks.json").write_text(json.dumps({"HealthChecks": checks}))
     options = "--health-checks", tmp_path / "checks.json", "--nameserver", "ns1=192.0.2.53"
-    made = gslb("import", EXPORT, "--into", tmp_path / "regions", *options)
+    made = gslb("zone", "import", EXPORT, "--into", tmp_path / "regions", *options)
     assert made.exit_code == 0, made.stderr
     assert gslb("check", "--config", tmp_path / "regions").exit_code == 0
     return tmp_path / "regions"
@@ -224,6 +224,7 @@ def test_shares_of_clients_are_no_difference(old, tmp_path):
     )
     (tmp_path / "weights.json").write_text(json.dumps(said))
     made = gslb(
+        "zone",
         "import",
         tmp_path / "weights.json",
         "--into",
@@ -296,7 +297,7 @@ def test_a_zone_transfer_can_be_imported_and_answers_the_same(old, tmp_path):
         check=True,
     )
     (tmp_path / "axfr").write_text(transfer.stdout)
-    made = gslb("import", tmp_path / "axfr", "--into", tmp_path / "new")
+    made = gslb("zone", "import", tmp_path / "axfr", "--into", tmp_path / "new")
     assert made.exit_code == 0, made.stderr
     assert "placeholders" in made.stdout
     assert "nameservers: {ns2: " in (tmp_path / "new/gslb.yaml").read_text()  # ns1 is taken

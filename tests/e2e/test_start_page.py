@@ -157,7 +157,7 @@ class Reader:
                 self.systemctl(action, service)
             case _:
                 output = self.shows(host, command, shown)
-                if words[:2] == ["gslb", "delegation"] and "--verify" not in words:
+                if words[:3] == ["gslb", "zone", "delegation"] and "--verify" not in words:
                     self.enter(output)
 
     def shows(self, host: str, command: str, shown: list[str]) -> str:

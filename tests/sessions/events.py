@@ -99,7 +99,7 @@ def _(shop: ShopCluster, customers: Customers) -> Iterator[None]:
 def _(shop: ShopCluster, customers: Customers) -> Iterator[None]:
     for weight in ("10%", "auto"):
         for target in (f"{HERE}/*/web-1", HERE):
-            shop.gslb("weight", target, weight, node="9471")
+            shop.gslb("override", "weight", target, weight, node="9471")
         customers.click(3)
     yield
 

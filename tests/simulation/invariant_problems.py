@@ -23,7 +23,7 @@ MARGIN_S = 0.5  # the observer looks this long before the fault ends, or another
 # A report expires after 15 s. A name server is queried every 10 s, and must fail three times.
 DETECTION_S = 22.0
 PROBLEM_DELAY_S = 1.0  # from a failover until the status names the region
-READ_ONLY = frozenset({"history", "servers", "scaling"})
+READ_ONLY = frozenset({"history", "servers"})
 # These rules say that their component has failed.
 BLAMING_RULES = frozenset(
     {"region_down", "address_down", "servers_down", "node_unreachable", "host_overloaded"}

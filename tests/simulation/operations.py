@@ -72,9 +72,9 @@ class Operator:
         target = self._target(step.host)
         command = {
             Action.DRAIN: ["drain", target],
-            Action.FORCE_DOWN: ["force", "down", target],
-            Action.FORCE_UP: ["force", "up", target],
-            Action.WEIGHT: ["weight", target, f"{step.amount:g}%"],
+            Action.FORCE_DOWN: ["override", "force", "down", target],
+            Action.FORCE_UP: ["override", "force", "up", target],
+            Action.WEIGHT: ["override", "weight", target, f"{step.amount:g}%"],
         }[step.action]
         if step.variant == EXPIRES:
             command += ["--for", f"{step.for_s:g}s"]
@@ -84,7 +84,9 @@ class Operator:
         # After a failed command, too: the node may have applied it without responding in time.
         if step.variant != EXPIRES or not accepted:
             undo = (
-                ["weight", target, "auto"] if step.action is Action.WEIGHT else ["undrain", target]
+                ["override", "weight", target, "auto"]
+                if step.action is Action.WEIGHT
+                else ["undrain", target]
             )
             yield from self._insist(step.on, *undo)
         return accepted

@@ -61,7 +61,7 @@ def test_a_restarted_node_does_not_fire_an_alert_that_was_resolved_without_it(ne
 @pytest.mark.slow
 def test_a_dead_region_that_is_forced_up_is_not_resolved(new_cluster):
     cluster = kill_dublin(new_cluster)
-    forced = cluster.gslb("force", "up", "dublin", "--for", "10s", "--break-glass")
+    forced = cluster.gslb("override", "force", "up", "dublin", "--for", "10s", "--break-glass")
     assert forced.exit_code == 0, forced.output
     cluster.wait(15)
     assert cluster.notified("region_down") == [FIRING]

@@ -272,10 +272,10 @@ def test_a_name_without_a_ready_endpoint_anywhere_is_reported(new_cluster):
     assert cluster.problems() == set()
     virginia.claims = [claim(IN_BOTH), claim(IN_VIRGINIA, UNREADY), claim(NEW, namespace="other")]
     cluster.until(lambda: ("claims_unready", APPS) in cluster.problems(), 5)
-    assert {problem.command for problem in cluster.status().problems} == {"gslb claims"}
+    assert {problem.command for problem in cluster.status().problems} == {"gslb zone claims"}
 
     def listed(*arguments, **options):
-        return " ".join(cluster.output("claims", *arguments, **options).split())
+        return " ".join(cluster.output("zone", "claims", *arguments, **options).split())
 
     assert f"{IN_VIRGINIA} shop virginia: this name has no ready endpoint" in listed()
     assert "2 names, 1 refusal; --limit shows more" in listed("--limit", "1")
@@ -287,10 +287,10 @@ def test_the_list_of_claims_shows_covering_wildcards_and_stale_regions(new_clust
     cluster, _, virginia = prepare(new_cluster)
     virginia.claims = [claim(IN_BOTH), claim(f"*.{NEW}")]
     run(cluster)
-    assert cluster.output("claims", f"a.{NEW}").endswith("0 names, 1 refusal\n")
+    assert cluster.output("zone", "claims", f"a.{NEW}").endswith("0 names, 1 refusal\n")
     virginia.kill()
     cluster.wait(15)
-    assert "The claims of virginia may be outdated" in cluster.output("claims")
+    assert "The claims of virginia may be outdated" in cluster.output("zone", "claims")
 
 
 def test_a_restart_applies_a_configuration_that_keeps_all_claims(new_cluster):
@@ -370,7 +370,7 @@ def test_a_standby_without_endpoints_does_not_block_the_drain_of_a_region(new_cl
     assert "no other region" not in cluster.output("drain", "virginia", "--dry-run")
     assert f"can serve {IN_BOTH};" in cluster.output("drain", "dublin", "--dry-run")
     assert "no region left" in cluster.output("drain", f"{IN_BOTH}@dublin", exit_code=2)
-    assert "no region left" in cluster.output("force", "down", "dublin", exit_code=2)
+    assert "no region left" in cluster.output("override", "force", "down", "dublin", exit_code=2)
     cluster.output("drain", "dublin")
     assert (region_of(cluster), region_of(cluster, NEW)) == ("dublin", "virginia")
 
@@ -397,7 +397,7 @@ def test_a_drain_does_not_send_the_clients_of_a_name_back_to_a_drained_region(ne
     assert f"{IN_BOTH} would have no region" in cluster.output("drain", "virginia", exit_code=2)
 
     cluster.output("undrain", "dublin")
-    cluster.output("force", "down", f"{IN_BOTH}@dublin")
+    cluster.output("override", "force", "down", f"{IN_BOTH}@dublin")
     assert IN_BOTH in cluster.output("drain", "virginia")
     assert region_of(cluster) == "virginia"
 
@@ -417,16 +417,18 @@ def test_an_override_applies_to_one_claimed_name(new_cluster):
     assert "log in again" in cluster.output("drain", f"{IN_BOTH}@dublin", "--dry-run")
     cluster.output("drain", f"{IN_BOTH}@dublin")
     assert (region_of(cluster), region_of(cluster, NEW)) == ("virginia", "dublin")
-    assert "dublin: an override sets it to draining" in " ".join(cluster.output("claims").split())
+    assert "dublin: an override sets it to draining" in " ".join(
+        cluster.output("zone", "claims").split()
+    )
     assert "no region left" in cluster.output("drain", f"{IN_BOTH}@virginia", exit_code=2)
     cluster.output("undrain", f"{IN_BOTH}@dublin")
     assert region_of(cluster) == "dublin"
 
     dublin.claims = [claim(IN_BOTH, UNREADY)]
     moves_to(cluster, "virginia")
-    cluster.output("force", "up", f"{IN_BOTH}@dublin")
+    cluster.output("override", "force", "up", f"{IN_BOTH}@dublin")
     assert region_of(cluster) == "dublin"
-    cluster.output("weight", f"{IN_BOTH}@dublin", "0%")
+    cluster.output("override", "weight", f"{IN_BOTH}@dublin", "0%")
     assert (region_of(cluster), region_of(cluster, NEW)) == ("virginia", "dublin")
 
 
@@ -620,7 +622,7 @@ def test_a_change_of_a_pool_does_not_admit_all_claims_again(new_cluster, monkeyp
     before = cluster.api("/status", on="dublin-a")["plan_generation"]
     admitted = []
     monkeypatch.setattr(Admission, "admit", lambda *arguments: admitted.append(arguments))
-    cluster.output("weight", "dublin/web/dublin-web-1", "50%", on="dublin-a")
+    cluster.output("override", "weight", "dublin/web/dublin-web-1", "50%", on="dublin-a")
     cluster.until(lambda: cluster.api("/status", on="dublin-a")["plan_generation"] > before, 2)
     assert admitted == []
 

@@ -122,5 +122,5 @@ def test_with_two_primaries_the_answer_survives_a_restart_until_the_operator_dec
     assert_answer_stays(cluster, "dublin", 3)
     assert passing_regions(cluster) == ["dublin", "virginia"]
 
-    cluster.output("force", "down", f"{DATABASE}@dublin")
+    cluster.output("override", "force", "down", f"{DATABASE}@dublin")
     assert answer() == "virginia"

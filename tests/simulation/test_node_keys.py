@@ -207,7 +207,7 @@ def test_the_shared_key_alone_speaks_for_any_configured_node_but_for_no_other(ne
 
 @pytest.mark.slow
 def test_a_running_cluster_gets_node_keys_and_replaces_one_node_by_node(new_cluster):
-    """These are the steps that `gslb keys` prints."""
+    """These are the steps that `gslb generate keys` prints."""
     hosts = Hosts(new_cluster, uses_node_keys=False)
     old_pair = hosts.key_pairs["edge-1"]
     new_pair = generate_key_pair()

@@ -34,7 +34,7 @@ class Edge:
         self.tokens = {}
         operators = {}
         for operator, scope in (("ada", "operate"), ("bob", "read")):
-            output = self.cluster.output("token", operator, "--scope", scope)
+            output = self.cluster.output("generate", "token", operator, "--scope", scope)
             self.tokens[operator] = re.search(r"gslb_\S{43}", output)[0]
             operators |= parse(re.search(rf" +{operator}: .*\n", output)[0])
         self.file = self.cluster.file("gslb.yaml")

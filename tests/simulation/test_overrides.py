@@ -72,7 +72,7 @@ def test_a_drain_is_obeyed_and_shown_everywhere_until_it_is_removed(new_cluster)
 @pytest.mark.slow
 def test_an_override_for_one_service_moves_no_other(cluster):
     assert dns_region(cluster, NEW_YORK, API) == dns_region(cluster, NEW_YORK) == "virginia"
-    cluster.output("force", "down", f"{API}@vir*")
+    cluster.output("override", "force", "down", f"{API}@vir*")
     assert dns_region(cluster, NEW_YORK, API) == "dublin"
     assert dns_region(cluster, NEW_YORK) == "virginia"
     assert region_status(cluster, "virginia")["state"] == "up"
@@ -84,7 +84,7 @@ def test_an_override_for_one_service_moves_no_other(cluster):
 def test_a_region_that_is_forced_up_is_used_although_it_is_down(cluster):
     cluster.kill("dublin-web-1")
     cluster.until(lambda: region_status(cluster, "dublin")["state"] == "down", within_s=8)
-    cluster.output("force", "up", "dublin")
+    cluster.output("override", "force", "up", "dublin")
     assert dns_region(cluster) == "dublin"
     cluster.output("undrain", "dublin")
     assert region_status(cluster, "dublin")["state"] == "down"
@@ -107,7 +107,7 @@ def test_servers_are_selected_by_a_glob(region):
     refusal = region.output("drain", "dublin/*/dublin-web-[12]", on="dublin", exit_code=1)
     assert "dublin/web/dublin-web-1" in refusal
     region.output("drain", "dublin/web/dublin-web-?", on="dublin")
-    region.output("force", "up", "dublin/web/dublin-web-3", on="dublin")
+    region.output("override", "force", "up", "dublin/web/dublin-web-3", on="dublin")
     assert set(responding_servers(region)) == {"dublin-web-3"}
     states = [server["state"] for server in node_status(region, "dublin")["servers"].values()]
     assert states == ["draining", "draining", "up"]
@@ -153,7 +153,7 @@ def test_an_invalid_override_is_refused_with_the_reason(cluster):
         with pytest.raises(client.NodeRefused, match=message) as refusal:
             cluster.api("/overrides", method="POST", body=body)
         assert refusal.value.status == status
-    assert "100%" in cluster.output("weight", "dublin", "150%", exit_code=2)
+    assert "100%" in cluster.output("override", "weight", "dublin", "150%", exit_code=2)
     assert node_status(cluster)["overrides"] == []
 
 
@@ -181,18 +181,18 @@ def test_a_region_keeps_the_share_of_its_clients_that_its_weight_gives_it(cluste
         return {subnet for subnet in subnets if dns_region(cluster, subnet) == "dublin"}
 
     assert clients_of_dublin() == subnets
-    cluster.output("weight", "dublin", "50%", "--reason", "canary")
+    cluster.output("override", "weight", "dublin", "50%", "--reason", "canary")
     kept = clients_of_dublin()
     assert 15 <= len(kept) <= 45
     assert clients_of_dublin() == kept
     reason = region_status(cluster, "dublin")["reason"]
     assert "an override gives it 50% of its clients: canary" in reason
-    cluster.output("weight", "dublin", "auto")
+    cluster.output("override", "weight", "dublin", "auto")
     assert clients_of_dublin() == subnets
 
 
 @pytest.mark.slow
 def test_a_server_with_the_weight_zero_gets_no_request(region):
     assert "dublin-web-1" in responding_servers(region)
-    region.output("weight", "dublin/web/dublin-web-1", "0%", on="dublin")
+    region.output("override", "weight", "dublin/web/dublin-web-1", "0%", on="dublin")
     assert "dublin-web-1" not in responding_servers(region, count=30)

@@ -248,7 +248,7 @@ def test_commands_find_the_region_of_their_host_and_an_edge_refers_to_it(new_clu
         cluster.api("/servers")
     assert refusal.value.status == 404
     edge = admin_url(cluster.nodes["edge-1"])
-    assert "a region's node" in cluster.output("scaling", "--node", edge, exit_code=2)
+    assert "a region's node" in cluster.output("servers", "scaling", "--node", edge, exit_code=2)
 
 
 def test_a_drained_server_gets_no_new_requests(cluster):

@@ -169,7 +169,7 @@ def test_4_a_node_is_heard_after_a_second_start_with_a_full_disk(new_cluster):
 
 def test_4_a_damaged_state_file_is_not_used(new_cluster):
     cluster = started(new_cluster())
-    assert cluster.gslb("weight", "dublin", "100%").exit_code == 0
+    assert cluster.gslb("override", "weight", "dublin", "100%").exit_code == 0
     cluster.kill("redis")
     path = state_file(cluster, "edge-1", "overrides")
     path.write_bytes(path.read_bytes().replace(b"weight:100", b"weight:0"))

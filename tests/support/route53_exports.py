@@ -58,7 +58,7 @@ def health_check(endpoint, number=None, **config):
 
 
 def run_import(folder, records, checks=(), *options, zone=ZONE):
-    """Runs `gslb import` into folder/regions; returns click's result. `checks` None: without --health-checks."""
+    """Runs `gslb zone import` into folder/regions; returns click's result. `checks` None: without --health-checks."""
     soa = record(
         zone, "ns-1.awsdns-1.com. hostmaster.example.net. 1 7200 900 1209600 86400", kind="SOA"
     )
@@ -66,7 +66,14 @@ def run_import(folder, records, checks=(), *options, zone=ZONE):
     if checks is not None:
         (folder / "checks.json").write_text(json.dumps({"HealthChecks": list(checks)}))
         options = ("--health-checks", str(folder / "checks.json"), *options)
-    args = ["import", str(folder / "export.json"), "--into", str(folder / "regions"), *options]
+    args = [
+        "zone",
+        "import",
+        str(folder / "export.json"),
+        "--into",
+        str(folder / "regions"),
+        *options,
+    ]
     return CliRunner().invoke(cli, args, catch_exceptions=False)
 
 

@@ -1,4 +1,4 @@
-"""How Route 53 answers, according to its Developer Guide: the oracle for `gslb import`.
+"""How Route 53 answers, according to its Developer Guide: the oracle for `gslb zone import`.
 
 It reads the JSON of the aws command, evaluates the tree of records for each query, and imports nothing of gslb.
 Comments name the pages of the guide. Where these say nothing, the model assumes:

@@ -241,7 +241,11 @@ function showSignIn(message = "") {
       { onsubmit: submit },
       h("p.sentence.big", {}, "Your token: ", field, " ", button),
       message && h("p", { role: "alert" }, icon("ticket"), ` ${message}.`),
-      h("p.muted", {}, "`gslb token NAME` creates a token, and prints what to add to gslb.yaml."),
+      h(
+        "p.muted",
+        {},
+        "`gslb generate token NAME` creates a token, and prints what to add to gslb.yaml.",
+      ),
     ),
   );
   field.focus();

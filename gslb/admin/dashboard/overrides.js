@@ -52,11 +52,13 @@ function requestBody(form) {
 // The command that does the same as the form.
 function shellCommand({ action, target, percent, duration, reason }) {
   if (action === "auto") {
-    return hasWeightOverride(target) ? `gslb weight ${target} auto` : `gslb undrain ${target}`;
+    return hasWeightOverride(target)
+      ? `gslb override weight ${target} auto`
+      : `gslb undrain ${target}`;
   }
-  let command = `gslb force ${action} ${target}`;
+  let command = `gslb override force ${action} ${target}`;
   if (action === "drain") command = `gslb drain ${target}`;
-  if (action === "weight") command = `gslb weight ${target} ${percent}%`;
+  if (action === "weight") command = `gslb override weight ${target} ${percent}%`;
   if (duration) command += ` --for ${duration}`;
   if (reason) command += ` --reason '${reason.replaceAll("'", "'\\''")}'`;
   return command;

@@ -21,7 +21,7 @@ PUBLIC_FILE = "deploy.pub"
 PUBLIC_KEYS_MAX = 16
 FILE_BYTES_MAX = 16_384
 KEY_BYTES = 32
-GENERATE = "`gslb keys --deploy` generates a key"
+GENERATE = "`gslb generate keys --deploy` generates a key"
 _PRIVATE_PREFIX = "gslb-deploy-key-"  # tells it from other secrets, also in a secret scanner
 _PRIVATE_KEY = re.compile(rf"{_PRIVATE_PREFIX}([0-9a-f]{{64}})")
 _PUBLIC_KEY = re.compile(r"[A-Za-z0-9+/]{43}=")

@@ -285,7 +285,9 @@ class ZoneSection(Section):
 
 def _validate_private_key(text: str) -> str:
     if not re.fullmatch("[0-9a-f]{64}", text):
-        raise refusal("this is not the private key of a node", "generate one with `gslb keys`")
+        raise refusal(
+            "this is not the private key of a node", "generate one with `gslb generate keys`"
+        )
     return text
 
 
@@ -297,7 +299,9 @@ def _parse_public_keys(value: Any) -> tuple[str, ...]:
         )
     if not all(isinstance(key, str) and re.fullmatch("[A-Za-z0-9+/]{43}=", key) for key in keys):
         # Don't show the value: it may be a private key.
-        raise refusal("this is not the public key of a node", "generate one with `gslb keys`")
+        raise refusal(
+            "this is not the public key of a node", "generate one with `gslb generate keys`"
+        )
     return tuple(keys)
 
 
@@ -422,7 +426,7 @@ class ClusterFile(Section):
         {},
         description=(
             "the public keys of each edge and region, so that no host can impersonate another; "
-            "`gslb keys` generates them, see docs/state.md"
+            "`gslb generate keys` generates them, see docs/state.md"
         ),
     )
     reload: ReloadSection = Field(

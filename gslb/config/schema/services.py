@@ -182,7 +182,7 @@ class ServiceSection(Section):
         (),
         description=(
             "its public names, such as CNAMEs in other zones that point here; requests for them "
-            "belong to this service. `gslb delegation ZONE --verify` finds missing ones"
+            "belong to this service. `gslb zone delegation ZONE --verify` finds missing ones"
         ),
     )
     source: Literal["kubernetes"] | None = Field(

@@ -480,7 +480,7 @@ def _check_node_keys(
         document.add_at(
             ("secrets", "node"),
             "this is secrets.cluster, which all hosts have",
-            "see gslb keys --help",
+            "see gslb generate keys --help",
         )
 
     region_names = {source.region for source in regions}
@@ -491,7 +491,7 @@ def _check_node_keys(
     }
     watched = {name for service in cluster.services.values() for name in service.watched_regions}
     for name in sorted({*cluster.edges, *with_balancer, *watched} - {"", *cluster.node_keys}):
-        remedy = f"gslb keys {name} generates one; [] stands for none"
+        remedy = f"gslb generate keys {name} generates one; [] stands for none"
         document.add_at(path, f"{name} has no key: other nodes would ignore it", remedy)
 
     # A key can be reported as unused only if the names of all edges and regions are known.

@@ -88,7 +88,7 @@ def notes(config: Config) -> list[str]:
     if config.state.redis and config.secrets.cluster and not config.node_keys:
         result.append(
             "all nodes sign with the same key, so whoever takes over one host can sign for all of "
-            "them. `gslb keys` makes one for each"
+            "them. `gslb generate keys` makes one for each"
         )
 
     if (

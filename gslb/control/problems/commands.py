@@ -24,7 +24,7 @@ _REGION_COMMANDS = {
     "capacity_short": "servers",
     "error_rate": "servers",
     "latency": "servers",
-    "scaling_suspended": "scaling",
+    "scaling_suspended": "servers scaling",
 }
 
 
@@ -63,7 +63,7 @@ class CommandBuilder:
             if any(override.weight is None for override in overrides):
                 return ["undrain", target]
             if overrides:
-                return ["weight", target, "auto"]
+                return ["override", "weight", target, "auto"]
         return []
 
     def _is_known_server(self, problem: ClusterProblem) -> bool:
@@ -79,12 +79,12 @@ class CommandBuilder:
     def _inspection(self, problem: ClusterProblem) -> list[str]:
         """Return the arguments of a command that only shows more about the component."""
         if problem.rule in _CLAIM_RULES:
-            return ["claims"]
+            return ["zone", "claims"]
         config = self.config
         own_name = NodeId.parse(self.node).name
         name = OverrideTarget.parse(problem.component.partition(" ")[0]).region
         if problem.rule in _REGION_COMMANDS and name == own_name and name in config.balancers:
-            return [_REGION_COMMANDS[problem.rule], "--region", name]
+            return [*_REGION_COMMANDS[problem.rule].split(), "--region", name]
         if any(name in names for names in (config.regions, config.edges, config.services)):
             return ["history", "--subject", name]
         return []

@@ -177,7 +177,7 @@ def _claim_note(name: str, service: Service, inputs: ExplainInput) -> str:
         return f"{name} follows the claims of {regions}."
     return (
         f"No region claims {name}, so all regions count, even those without its pods. "
-        "`gslb claims` lists refused claims."
+        "`gslb zone claims` lists refused claims."
     )
 
 

@@ -177,7 +177,7 @@ class ReportSync(Component):
                 "all nodes sign with the same key: a compromised host can impersonate all of them"
             )
             if self._risk != previous:
-                remedy = "give each node a key of its own, see gslb keys --help"
+                remedy = "give each node a key of its own, see gslb generate keys --help"
                 log.info(self._risk, extra={"remedy": remedy})
 
     def _check_own_key(self, senders: Senders) -> None:
@@ -188,7 +188,7 @@ class ReportSync(Component):
                 f"the other nodes ignore {self._context.node}: node_keys doesn't list its key"
             )
             if not previous:
-                remedy = "list its public key, see gslb keys --help"
+                remedy = "list its public key, see gslb generate keys --help"
                 log.error(self.own_key_problem, extra={"remedy": remedy})
 
     def _senders(self) -> Senders:

@@ -210,7 +210,7 @@ def _parent_problems(expected: Delegation, answers: Answers) -> Iterator[Finding
         return
 
     if not answers.nameservers or answers.denies_zone:
-        remedy = f"add the output of `gslb delegation {zone}` to {expected.managed_at}"
+        remedy = f"add the output of `gslb zone delegation {zone}` to {expected.managed_at}"
         yield Finding("not_delegated", f"the parent zone has no NS records for {zone}", remedy)
         return
 

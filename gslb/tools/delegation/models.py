@@ -1,4 +1,4 @@
-"""The documents that `gslb delegation --json` prints."""
+"""The documents that `gslb zone delegation --json` prints."""
 
 from __future__ import annotations
 

@@ -64,7 +64,7 @@ def _cluster_file(
         "  node: {file: node.key}\t# different on each host",
         "admin:",
         "  tls: {certificates: [{certificate: admin.pem, key: admin.key}]}",
-        "  operators:\t# the token is in access.json; `gslb token` makes more",
+        "  operators:\t# the token is in access.json; `gslb generate token` makes more",
         f"    owner: {{token: {_text(token_hash)}, scope: operate}}",
         "node_keys:\t# public keys, so that no host can impersonate another",
         *(f"  {_text(name)}: {json.dumps(key)}" for name, key in public_keys.items()),

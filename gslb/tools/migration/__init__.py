@@ -1,1 +1,1 @@
-"""Migration of a domain from another DNS provider: the implementation of `gslb import`."""
+"""Migration of a domain from another DNS provider: the implementation of `gslb zone import`."""

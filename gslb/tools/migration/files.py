@@ -87,7 +87,7 @@ def config_files(
     zone_file = f"{zone.name.replace('/', '-')}.zone"
     files[zone_file] = master_file(zone.name, _with_own_soa(zone, next(iter(nameservers))))
     heading = [
-        f"{zone.name} was created by `gslb import` from {source}.",
+        f"{zone.name} was created by `gslb zone import` from {source}.",
         *(f"- {note}" for note in notes),
     ]
     zone_lines = [

@@ -80,7 +80,7 @@ def test_only_the_pinned_certificate_gets_the_token(edge):
         "status --config config",
         "status --node URL",
         "history",
-        "claims",
+        "zone claims",
         "rollback --config config",
         "alerts",
         "alerts unsilence",

@@ -59,7 +59,7 @@ class Scenario:
         self.last_wrong_answers_s = defaultdict[Failover, list[float]](list)
 
     def check_tutorial(self) -> str:
-        delegation = step_with("gslb delegation")
+        delegation = step_with("gslb zone delegation")
         self._deployment.wait_for(delegation.command, delegation.shown)
         self._wait_until_healthy()
         log(self._deployment.run("gslb status --round-trips", exit_codes=(0, 1)))

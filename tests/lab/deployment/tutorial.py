@@ -13,7 +13,7 @@ from tests.support.sandbox import ROOT
 PAGE = ROOT / "docs/tutorial.md"
 CONSOLE = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 # A reader repeats these until they show the result. All other commands must succeed at once.
-QUERY = re.compile(r"curl |dig |gslb delegation |gslb status")
+QUERY = re.compile(r"curl |dig |gslb zone delegation |gslb status")
 HOST_OPTIONS = re.compile(r"--edge .*:8000")
 RECORD = re.compile(r"^\S+ +3600 IN .*\n", re.MULTILINE)
 INSTALLATION = re.compile(r"scp -r .* gslb install .*")

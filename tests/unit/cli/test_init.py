@@ -56,7 +56,7 @@ def cluster(tmp_path_factory):
 def test_the_summary_has_the_records_the_ports_and_the_commands(cluster):
     directory, summary = cluster
     options = f"--config {directory}/config --json"
-    delegation = json.loads(gslb(f"delegation app.example.com {options}").stdout)
+    delegation = json.loads(gslb(f"zone delegation app.example.com {options}").stdout)
     assert (summary["parent"], summary["records"]) == ("example.com", delegation["records"])
     assert [(host["name"], host["public_ports"]) for host in summary["hosts"]] == [
         ("edge-1", ["53/udp", "53/tcp"]),

@@ -58,7 +58,7 @@ def test_keys_say_what_to_write_and_the_result_is_valid(run, tmp_path):
     main, key = tmp_path / "regions/gslb.yaml", tmp_path / "regions/node.key"
     main.parent.mkdir()
     write(main.parent, FILES)
-    first = run(cli, ["keys"]).output
+    first = run(cli, ["generate", "keys"]).output
     blocks = re.findall(r"^  (?:secrets|node_keys):\n(?:    .*\n)+", first, re.MULTILINE)
     private = dict(re.findall(r"^  (\S+): ([0-9a-f]{64})$", first, re.MULTILINE))
     assert private.keys() == {"edge-1", "edge-2", "west", "east"}
@@ -66,13 +66,13 @@ def test_keys_say_what_to_write_and_the_result_is_valid(run, tmp_path):
     text = textwrap.dedent("".join(blocks)).replace("  node: ", "  cluster: {env: KEY}\n  node: ")
     main.write_text(FILES["gslb.yaml"] + text)
     assert run(cli, ["check"], env={"KEY": "x" * 32}).exit_code == 0
-    again = run(cli, ["keys", "edge-1"], env={"KEY": "x" * 32}).output
+    again = run(cli, ["generate", "keys", "edge-1"], env={"KEY": "x" * 32}).output
     old = re.search(r"edge-1: \[(.*)\]", text)[1]
     assert f"    edge-1: [{old}, " in again and "3. Remove the keys" in again
     key.unlink()
-    pairs = json.loads(run(cli, ["keys", "edge-1", "--json"]).output)
+    pairs = json.loads(run(cli, ["generate", "keys", "edge-1", "--json"]).output)
     assert pairs.keys() == {"edge-1"} and pairs["edge-1"].keys() == {"private", "public"}
-    assert "did you mean 'edge-1'" in run(cli, ["keys", "edgy-1"]).output
+    assert "did you mean 'edge-1'" in run(cli, ["generate", "keys", "edgy-1"]).output
 
 
 def test_the_environment_names_the_folder(run, tmp_path):
@@ -104,10 +104,10 @@ def test_the_environment_names_the_folder_also_for_commands_of_a_group(run):
     ],
 )
 def test_delegation_explains_registered_domains_and_invalid_arguments(words, said, run, tmp_path):
-    assert "--config or GSLB_CONFIG" in run(cli, ["delegation", *words]).output
+    assert "--config or GSLB_CONFIG" in run(cli, ["zone", "delegation", *words]).output
     (tmp_path / "regions").mkdir()
     write(tmp_path / "regions", FILES)
-    done = run(cli, ["delegation", *words])
+    done = run(cli, ["zone", "delegation", *words])
     assert said in done.output
     assert done.exit_code == (0 if words == ["example.com"] else 2)
 
@@ -204,7 +204,7 @@ LOST = {**REDIS, "up": False}
 
 
 @pytest.mark.parametrize(
-    "order", [["drain", "west"], ["undrain", "west"], ["weight", "west", "50%"]]
+    "order", [["drain", "west"], ["undrain", "west"], ["override", "weight", "west", "50%"]]
 )
 @pytest.mark.parametrize(
     ("store", "warning"),

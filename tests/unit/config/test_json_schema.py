@@ -124,7 +124,9 @@ def test_all_configurations_of_the_repository_are_accepted():
 
 @pytest.mark.parametrize("kind", FILES)
 def test_the_command_prints_a_valid_schema(kind):
-    Draft7Validator.check_schema(json.loads(CliRunner().invoke(cli, ["schema", kind]).output))
+    Draft7Validator.check_schema(
+        json.loads(CliRunner().invoke(cli, ["generate", "schema", kind]).output)
+    )
 
 
 def unchecked_values(schema, path: str) -> Iterator[str]:

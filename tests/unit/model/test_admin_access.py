@@ -22,7 +22,7 @@ def test_the_configuration_names_operators_by_the_fingerprint_of_their_token(tmp
 def test_a_token_itself_is_refused_and_not_repeated(tmp_path):
     text = f"{CLUSTER}admin:\n  operators:\n    ada: {{token: gslb_secret}}\n"
     [problem] = problems(tmp_path, {"gslb.yaml": text})
-    assert problem.line == text.count("\n") and "gslb token NAME" in problem.remedy
+    assert problem.line == text.count("\n") and "gslb generate token NAME" in problem.remedy
     assert "gslb_secret" not in str(problem)
 
 

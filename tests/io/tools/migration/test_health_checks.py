@@ -1,4 +1,4 @@
-"""The health checks that `gslb import` writes give the same results as those of Route 53.
+"""The health checks that `gslb zone import` writes give the same results as those of Route 53.
 
 An edge's monitors send them to real servers.
 """

@@ -10,11 +10,11 @@ from gslb.errors import ConfigError, GslbError
 
 def test_the_command_writes_a_private_pair_and_never_overwrites_it(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    assert CliRunner().invoke(cli, ["keys", "--deploy"]).exit_code == 0
+    assert CliRunner().invoke(cli, ["generate", "keys", "--deploy"]).exit_code == 0
     key = DeployKey.read(tmp_path / "deploy.key")
     assert read_public_keys(tmp_path) == (key.public,)
     assert (tmp_path / "deploy.key").stat().st_mode & 0o777 == 0o600
-    again = CliRunner().invoke(cli, ["keys", "--deploy"])
+    again = CliRunner().invoke(cli, ["generate", "keys", "--deploy"])
     assert (again.exit_code, "exists already" in again.output) == (2, True)
     assert DeployKey.read(tmp_path / "deploy.key") == key
 

@@ -49,7 +49,7 @@ def test_one_key_or_several_or_none(tmp_path):
             files(**{name: key for name, key in KEYS.items() if name != "east"}),
             {},
             "east has no key",
-            "gslb keys east",
+            "gslb generate keys east",
         ),
         (
             files("secrets: {cluster: {env: SHARED}}", **KEYS),
@@ -63,14 +63,24 @@ def test_one_key_or_several_or_none(tmp_path):
             "secrets.cluster is missing",
             "still needed to sign",
         ),
-        (with_keys(west="ab" * 32), {}, "this is not the public key of a node", "gslb keys"),
+        (
+            with_keys(west="ab" * 32),
+            {},
+            "this is not the public key of a node",
+            "gslb generate keys",
+        ),
         (with_keys(west="7"), {}, "these are not public keys", "write one"),
-        (with_keys(), {"OWN": "hunter2"}, "this is not the private key of a node", "gslb keys"),
+        (
+            with_keys(),
+            {"OWN": "hunter2"},
+            "this is not the private key of a node",
+            "gslb generate keys",
+        ),
         (
             with_keys(),
             {"SHARED": "ab" * 32},
             "this is secrets.cluster, which all hosts have",
-            "gslb keys",
+            "gslb generate keys",
         ),
     ],
 )
@@ -86,5 +96,7 @@ def test_a_shared_key_alone_is_noted_where_nodes_share_something(tmp_path):
     for own, text in texts.items():
         for old, new in redis.items():
             config = loaded(tmp_path, {G: text[G].replace(old, new)}, **ENVIRONMENT)
-            assert sum("gslb keys" in note for note in notes(config)) == (not own)
-        assert not any("gslb keys" in note for note in notes(loaded(tmp_path, text, **ENVIRONMENT)))
+            assert sum("gslb generate keys" in note for note in notes(config)) == (not own)
+        assert not any(
+            "gslb generate keys" in note for note in notes(loaded(tmp_path, text, **ENVIRONMENT))
+        )

@@ -41,7 +41,7 @@ def command(rule, component, *, on="edge-1", by="eu/a", stale=False):
         ("store_unreachable", "redis://192.0.2.1:6379", {}, ""),
         ("servers_down", "eu/web", {"on": "eu/b"}, "gslb servers --region eu"),
         ("servers_down", "eu/web", {"on": "us/a"}, "gslb history --subject eu"),
-        ("scaling_suspended", "eu/web", {"on": "eu/a"}, "gslb scaling --region eu"),
+        ("scaling_suspended", "eu/web", {"on": "eu/a"}, "gslb servers scaling --region eu"),
         ("server_slow", "eu/web/a", {}, "gslb drain eu/web/a"),
         ("server_slow", "eu/web/[::1]:80", {}, "gslb drain 'eu/web/[::1]:80'"),
         ("server_slow", "eu/web/a", {"stale": True}, "gslb history --subject eu"),
@@ -52,14 +52,17 @@ def command(rule, component, *, on="edge-1", by="eu/a", stale=False):
         ("forced_up", "u*", {"by": "edge-1"}, ""),
         ("override_stale", "u*", {"by": "edge-1"}, "gslb undrain 'u*'"),
         ("override_stale", "u* failback", {"by": "edge-1"}, "gslb undrain 'u*'"),
-        ("override_stale", "eu", {}, "gslb weight eu auto"),
+        ("override_stale", "eu", {}, "gslb override weight eu auto"),
     ],
 )
 def test_the_command_for_a_problem(rule, component, options, expected):
     assert command(rule, component, **options) == expected
     if expected:
         _, name, *arguments = shlex.split(expected)
-        cli.get_command(None, name).make_context(name, arguments)  # raises if it is invalid
+        parser = cli.get_command(None, name)
+        if arguments and arguments[0] in getattr(parser, "commands", ()):
+            parser = parser.commands[arguments.pop(0)]
+        parser.make_context(name, arguments)  # raises if it is invalid
 
 
 PARTS = st.sampled_from(["eu", "us", "web", "a", "u*", "*", "/", "@", " ", "--node", "$(x)"])
@@ -69,10 +72,10 @@ PARTS = st.sampled_from(["eu", "us", "web", "a", "u*", "*", "/", "@", " ", "--no
 def test_a_region_can_have_only_its_own_targets_changed(rule, component):
     assert " ".join(shlex.split(command(rule, component))[1:]) in {
         "",
-        "claims",
+        "zone claims",
         "history --subject eu",
         "history --subject us",
         "drain eu/web/a",
         "undrain eu/web/a",
-        "weight eu auto",
+        "override weight eu auto",
     }

@@ -1,4 +1,4 @@
-"""Zone exports in the forms that providers write, through `gslb import`."""
+"""Zone exports in the forms that providers write, through `gslb zone import`."""
 
 import dns.zone
 import pytest
@@ -29,7 +29,7 @@ STANDARD = "$ORIGIN example.com.\n@ 3600 IN SOA ns.example.net. host (\n 1 ; ser
 def run(folder, text, *options):
     (folder / "export").write_bytes(text.encode())
     return CliRunner().invoke(
-        cli, ["import", str(folder / "export"), "--into", str(folder / "regions"), *options]
+        cli, ["zone", "import", str(folder / "export"), "--into", str(folder / "regions"), *options]
     )
 
 
