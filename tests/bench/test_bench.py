@@ -130,7 +130,7 @@ def test_the_load_has_cores_of_its_own_while_half_of_them_are_left(count, layout
 
 
 @pytest.mark.needs("taskset")
-def test_a_run_is_cpu_time_over_answers(tmp_path, monkeypatch):
+def test_wrk_sample_reports_cpu_time_per_request_rate_and_utilization(tmp_path, monkeypatch):
     program(tmp_path, "wrk", WRK.format(requests=5000, trouble=""))
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     spent = iter([10.0, 10.1])
@@ -166,7 +166,7 @@ def test_cpu_time_and_memory_are_read_from_this_kernel():
         (table.Row("a", "µs", bar=2.0, error="nothing was answered"), "not measured"),
     ],
 )
-def test_a_bar_is_held_or_missed(row, verdict):
+def test_row_verdict_says_whether_the_performance_target_is_met(row, verdict):
     assert row.verdict == verdict
     assert verdict in table.as_text([row])
     assert f'"verdict": "{verdict}"' in table.as_json([row])
@@ -207,5 +207,5 @@ def state(pid):
     return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
 
 
-def test_a_free_port_is_free_for_both():
+def test_free_port_returns_an_unprivileged_port():
     assert 1024 < free_port() < 65536

@@ -48,7 +48,7 @@ def test_when_clients_are_served_again():
     assert str(cell) == "31/never (1.3)"
 
 
-def test_the_table_and_its_figures():
+def test_results_render_as_markdown_and_round_trip_through_json():
     *_, line = as_markdown([ROW], ["go"]).splitlines()
     assert [cell.strip() for cell in line.split("|")[1:-1]] == [
         "gslb",

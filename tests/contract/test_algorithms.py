@@ -191,7 +191,7 @@ def test_started_and_ended_in_any_order_break_nothing(name, weights, moves):
         assert picker.pick(index, 0.0, ()) is not None
 
 
-def test_the_memory_of_a_server_survives_its_absence(name):
+def test_active_request_count_survives_server_going_down_and_up(name):
     """Requests that began before a server left still count when it is back: ended balances started."""
     all_servers = servers([1, 1])
     state = PoolState(Pool("web", all_servers, chosen(name)))
@@ -223,7 +223,7 @@ def as_written(default, hint) -> str:
     return format_duration(default) if duration else str(default) or "none"
 
 
-def test_learns_by_what_it_says_it_learns_by(name):
+def test_pool_has_observe_and_report_hooks_only_if_algorithm_declares_them(name):
     """The pool has an `observe` or a `report` if, and only if, the algorithm says so, also after a change."""
     algorithm = chosen(name)
     other = ALGORITHMS.get("round_robin")()

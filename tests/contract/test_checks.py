@@ -37,7 +37,7 @@ def test_defaults_are_enough_and_equal_options_are_equal(name):
     assert first.name == name
 
 
-def test_what_is_asked_is_of_a_known_kind(name):
+def test_check_request_has_a_supported_type(name):
     check = make_check(name)
     request = check.request()
     assert request is None or isinstance(request, ProbeRequest | Exchange | Handshake | Command)

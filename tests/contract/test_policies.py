@@ -145,7 +145,7 @@ def test_is_a_documented_frozen_dataclass_that_needs_no_option(cls: type[Any]) -
 
 
 @given(st.data(), networks, networks, units, units)
-def test_keeps_some_notes_each_and_goes_by_the_view_and_the_unit_alone(
+def test_policy_keeps_a_candidate_and_depends_only_on_view_and_hash_unit(
     cls: type[Any],
     data: st.DataObject,
     network: ClientNetwork,
@@ -179,7 +179,7 @@ def test_keeps_some_notes_each_and_goes_by_the_view_and_the_unit_alone(
 
 
 @given(st.data(), networks, units)
-def test_is_deterministic_and_travels(
+def test_policy_is_deterministic_and_picklable(
     cls: type[Any], data: st.DataObject, network: ClientNetwork, unit: int
 ) -> None:
     policy, all_regions, candidates = data.draw(situations(cls))

@@ -135,7 +135,7 @@ class Promises(RuleBasedStateMachine):
         self.runner.close()
 
 
-def test_the_greatest_of_a_node_wins(make):
+def test_store_keeps_the_newest_report_of_each_node(make):
     machine = type("Made", (Promises,), {"make": staticmethod(make)})
     checks = [HealthCheck.too_slow, HealthCheck.function_scoped_fixture]
     run_state_machine_as_test(
@@ -149,7 +149,7 @@ def test_the_greatest_of_a_node_wins(make):
 # One by one
 
 
-async def test_a_report_ends_by_itself_and_only_its_own_life_counts(store):
+async def test_each_report_expires_by_its_own_ttl(store):
     await store.publish(report(node="short"), 0.15)
     await store.publish(report(node="long"), 60)
     await store.publish(report("region", node="short"), 0.15)
@@ -190,7 +190,7 @@ async def test_publishing_again_prolongs_the_life(store):
     ],
     ids=lambda value: repr(value)[:60],
 )
-async def test_what_nobody_could_read_is_refused(store, bad):
+async def test_publishing_an_invalid_report_raises_state_error(store, bad):
     with pytest.raises(StateError):
         await store.publish(bad, 60)
     assert await reports_in(store, "view") == ()

@@ -48,7 +48,9 @@ def start_name_servers(stack, box, folder, resolver_port, edge_ports):
     stack.enter_context(started(folder, *resolver))
 
 
-def test_a_crash_a_lost_redis_and_80_days(tmp_path, monkeypatch):
+def test_certificates_are_issued_and_renewed_despite_crash_redis_loss_and_clock_jump(
+    tmp_path, monkeypatch
+):
     offset = tmp_path / "offset"
     offset.write_text("+0")
     for variable, value in clock_environment(offset).items():

@@ -211,7 +211,7 @@ async def test_a_page_stays_open_while_its_node_restarts_and_until_its_token_is_
             await page.shows("Your token: ")
 
 
-async def test_a_newcomer_loses_a_region_by_a_click_and_takes_it_back(demo, browser):
+async def test_region_can_be_forced_down_and_restored_from_the_dashboard(demo, browser):
     sandbox, address = demo
     async with opened(browser, address) as page:
         await page.shows("Signed in as")
@@ -366,7 +366,7 @@ async def test_a_choice_outlasts_refreshes_and_any_address_can_be_looked_up(demo
         )
 
 
-async def test_every_view_fits_and_hides_nothing_from_anybody(demo, browser):
+async def test_every_view_fits_the_viewport_and_passes_accessibility_checks(demo, browser):
     """On a phone and on a desk, in the dark and by day. axe-core looks at each view."""
     axe = axe_core()
     async with opened(browser, demo[1]) as page:
@@ -411,7 +411,7 @@ async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(de
         assert page.browser.errors == []
 
 
-async def test_text_of_others_is_text(demo, browser):
+async def test_html_in_override_reason_is_escaped(demo, browser):
     sandbox, address = demo
     evil = "<img src=x onerror=document.title='stolen'>"
     connection = sandbox.own_socket()

@@ -250,7 +250,7 @@ def test_a_name_server_does_not_know_the_zone(with_faulty):
     assert with_faulty.found(config="faulty") == {"lame"}
 
 
-def test_a_resolver_has_the_place_of_a_name_server(with_faulty):
+def test_recursive_resolver_as_name_server_is_reported_as_lame(with_faulty):
     stubs = {"example.com": ADDRESSES["parent"]}
     with_faulty.start("faulty", *unbound(with_faulty.folder / "open", ADDRESSES["faulty"], stubs))
     assert with_faulty.found(config="faulty") == {"lame"}

@@ -126,7 +126,9 @@ def test_without_health_checks_it_fails(box):
         (["demo", "--once"], signal.SIGHUP, 129),
     ],
 )
-def test_one_that_is_interrupted_ends_everything(box, tmp_path, command, number, code):
+def test_interrupted_drill_or_demo_leaves_no_processes_or_temp_files(
+    box, tmp_path, command, number, code
+):
     words = [sys.executable, "-m", "gslb", *command, "--config", str(box.config)]
     process = started(words, tmp_path)
     try:
@@ -221,7 +223,7 @@ def test_a_real_cluster_is_drilled_with_an_override_that_is_removed_afterwards(
         (("--kind", "kill", "--node", "http://127.0.0.1:1"), "no real fault is injected"),
     ],
 )
-def test_what_can_not_be_meant_is_refused(box, words, message):
+def test_invalid_drill_arguments_exit_with_code_2(box, words, message):
     done = box.gslb("drill", "eu-west", *words)
     assert done.returncode == 2
     assert message in done.stderr

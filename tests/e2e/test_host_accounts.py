@@ -94,7 +94,7 @@ def test_a_member_of_the_group_commands_the_node_in_its_own_name(edge):
 
 
 @pytest.mark.needs("nginx")
-def test_a_proxy_on_the_host_opens_nothing_to_the_world(edge, tmp_path):
+def test_admin_changes_through_a_local_reverse_proxy_get_403(edge, tmp_path):
     box, _, _ = edge
     port = free_port()
     plain = f"server {{ listen 127.0.0.1:{port}; location / {{ proxy_pass {box.admin}; }} }}"

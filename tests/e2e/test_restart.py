@@ -154,7 +154,7 @@ def test_restarts_under_load_lose_no_request_and_no_download_and_leave_no_descri
     until(lambda: box.status("9471")["old_workers"] == [], 5, "the status")
 
 
-def test_what_is_under_way_goes_on_and_its_connection_says_that_it_is_the_last(region):
+def test_request_in_flight_during_restart_is_answered_with_connection_close(region):
     """Other addresses and another number of workers come with the same restart. TERM stops the old worker, too."""
     box, pid, port = region
     before, more = workers(box, "9471"), box.ports["8102"]

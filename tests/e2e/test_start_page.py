@@ -204,7 +204,7 @@ def reader(tmp_path) -> Iterator[Reader]:
             pebble.__exit__()
 
 
-def test_the_page(reader):
+def test_steps_of_the_start_page_work_as_documented(reader):
     page = (ROOT / "docs/start.md").read_text()
     for old, new in SOONER.items():
         page = page.replace(old, new, 1)

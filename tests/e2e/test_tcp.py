@@ -105,7 +105,7 @@ def test_connections_outlive_a_reload_and_a_lost_server_is_left_alone(cache):
         assert set(left) == {b"+PONG\r\n", b""}
 
 
-def test_what_can_not_be_is_told(sandbox):
+def test_check_reports_invalid_tcp_listeners(sandbox):
     web, door = (f"127.0.0.1:{sandbox.ports[sample]}" for sample in ("8101", "8080"))
     sandbox.file("eu-west.yaml").set("balancer/listen", [{"address": web, "tcp": "wev"}])
     sandbox.file("gslb.yaml").set("edge/frontdoor/listen", [{"address": door, "tcp": "web"}])

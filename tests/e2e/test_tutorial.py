@@ -62,7 +62,7 @@ async def browse(deployment: Deployment, *urls: str) -> list[tuple[str, str, str
     return pages
 
 
-def test_the_page(deployment, monkeypatch):
+def test_tutorial_steps_work_as_documented(deployment, monkeypatch):
     page = PAGE.read_text()
     assert "```yaml" not in page
     setup, _, rest = page.partition("## 5.")

@@ -112,7 +112,7 @@ GUARDS = [
         "gslb/health/probing/runner.py",
         "started + interval_s - self._clock())",
         "started + interval_s * (0.5 if group.last_duration_s is None else 1) - self._clock())",
-        "tests/io/health/probing/test_runner.py -k test_7",
+        "tests/io/health/probing/test_runner.py -k at_the_same_rate",
         simulated="test_7_a_server_that_fails",
     ),
     Guard(
@@ -164,7 +164,7 @@ GUARDS = [
         "gslb/store/store.py",
         "if signer.required and not signed:",
         "if False:",
-        "tests/io/store/test_redis.py -k who_can_write",
+        "tests/io/store/test_redis.py -k forged_moved_and_replayed",
         simulated="test_13_a_report_with_another_key",
     ),
     Guard(

@@ -316,7 +316,7 @@ async def test_requests_that_wait_for_a_reload_are_limited(own, monkeypatch):
     assert [status for status, _ in await asyncio.gather(*waiting)] == [200, 200]
 
 
-async def test_whoever_asks_for_answers_often_does_not_keep_a_reload_waiting(api):
+async def test_concurrent_answers_requests_share_one_computation(api):
     api.node.gate = asyncio.Event()
     requests = [asyncio.create_task(said(api, "/v1/answers")) for _ in range(20)]
     while not api.node.samples:
@@ -383,7 +383,7 @@ async def test_junk_is_survived(api, junk):
     ],
     ids=lambda value: str(value)[:20],
 )
-async def test_a_strange_token_signs_nobody_in(serve, body, status):
+async def test_malformed_token_or_session_cookie_is_rejected(serve, body, status):
     api = await serve("sesame")
     actual_status, document, headers = await api.ask("/v1/session", method="POST", data=body)
     assert (actual_status, "Set-Cookie" in headers) == (status, False)
@@ -465,7 +465,9 @@ REWRITES = {
     max_examples=100,
     suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
 )
-async def test_however_a_path_is_written_nobody_may_more(guarded, path, changes, method, query):
+async def test_path_obfuscation_does_not_bypass_authorization(
+    guarded, path, changes, method, query
+):
     for at, rewrite in changes:
         path = path[:at] + REWRITES[rewrite](path[at : at + 1] or "x") + path[at + 1 :]
     url = URL(f"http://127.0.0.1:{guarded.port}{path}{query}", encoded=True)
@@ -609,7 +611,7 @@ async def test_with_a_token_reading_from_afar_needs_it(serve, monkeypatch):
         "",
     ],
 )
-async def test_a_name_that_was_bound_to_this_host_is_refused(api, host):
+async def test_dns_rebinding_host_header_is_refused(api, host):
     assert (await said(api, "/v1/status", headers={"Host": host}))[0] in {400, 403}
     assert (await said(api, "/v1/reload", method="POST", headers={"Host": host}))[0] in {400, 403}
     assert api.node.reloads == 0
@@ -651,14 +653,14 @@ async def test_another_sites_page_is_refused(api, headers):
         ("x", False),
     ],
 )
-def test_who_is_on_this_host(remote, here):
+def test_is_loopback_accepts_only_loopback_addresses(remote, here):
     assert admin.is_loopback(remote or "") is here
 
 
 # What a client without a token can hold
 
 
-async def test_pages_without_a_token_leave_room_for_those_of_operators(monkeypatch):
+async def test_anonymous_dashboard_stream_limit_does_not_block_operators(monkeypatch):
     monkeypatch.setattr(page_feed, "STREAMS_MAX", 1)
     monkeypatch.setattr(admin_server, "SHUTDOWN_S", 0.01)
 

@@ -184,7 +184,7 @@ async def test_a_request_that_is_served_is_not_closed_for_a_new_one(served):
         open_writer.close()
 
 
-async def test_requests_that_are_served_keep_nobody_out(served):
+async def test_slow_requests_at_the_connection_limit_do_not_block_a_new_client(served):
     address, gate = served
     slow = WHOLE.replace(b"/", b"/slow", 1)
     connections = [await connected(address, slow) for _ in range(admin.CONNECTIONS_MAX)]

@@ -75,7 +75,7 @@ def test_its_own_user_and_nobody_else_may_connect(listen):
     assert as_account(1234, 1234, connect) == (0, "False\n")
 
 
-def test_what_is_not_the_nodes_socket_gets_no_commands(tmp_path):
+def test_connect_rejects_invalid_stale_or_foreign_socket_info(tmp_path):
     path = str(tmp_path / NAME)
     with open_unix(path, unix_socket.MODE):
         info = socket_info(path)

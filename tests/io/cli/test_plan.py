@@ -93,7 +93,7 @@ def test_a_mistyped_address(tmp_path, region):
     )
 
 
-def test_what_clients_lose_already(tmp_path):
+def test_plan_fails_for_unrouted_service_or_invalid_config(tmp_path):
     for name in ("old", "new"):
         (tmp_path / name).mkdir()
         write(tmp_path / name, FILES)

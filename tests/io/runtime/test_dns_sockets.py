@@ -54,7 +54,9 @@ def receivers(sockets, sources):
         pytest.param("::1", "fd00:{:x}:{:x}::1", marks=pytest.mark.needs("ipv6")),
     ],
 )
-def test_a_full_list_is_told_from_other_networks_for_all_workers(open_pairs, host, pattern):
+def test_full_known_network_list_routes_known_and_other_sources_to_separate_sockets(
+    open_pairs, host, pattern
+):
     numbers = random.Random(1).sample(range(65_536), NETWORKS_MAX + 1000)
     sources = [pattern.format(*divmod(number, 256)) for number in numbers]
     sockets = open_pairs(3, host=host)

@@ -91,7 +91,7 @@ def test_what_nobody_takes_is_closed(context):
     assert inherited.lock is None
 
 
-def test_what_was_meant_for_another_process_is_not_believed(context):
+def test_handover_from_an_unexpected_pid_is_ignored(context):
     packed = json.loads(pack(context, (), dry_run=True)) | {"from": 1}
     inherited = unpack({VARIABLE: json.dumps(packed)})
     assert not inherited.sockets
@@ -101,7 +101,7 @@ def test_what_was_meant_for_another_process_is_not_believed(context):
 @pytest.mark.parametrize(
     "text", ["{", "[]", "{}", '{"from": %d}', '{"from": %d, "old_workers": 3, "dry_run": true}']
 )
-def test_nonsense_is_reported(text):
+def test_malformed_handover_variable_raises_node_error(text):
     with pytest.raises(NodeError, match=VARIABLE):
         unpack({VARIABLE: text.replace("%d", str(os.getpid()))})
 
@@ -157,7 +157,7 @@ def predecessor():
 @pytest.mark.parametrize("share", [True, False], ids=["shared", "alone"])
 @pytest.mark.parametrize("kind", [STREAM, DATAGRAM])
 @pytest.mark.parametrize(("old", "new"), ADDRESSES)
-def test_the_predecessor_is_no_other_program(predecessor, old, new, kind, share):
+def test_inherited_socket_causes_no_address_conflict_on_rebind(predecessor, old, new, kind, share):
     _, port, inherited = predecessor(old, kind, dry_run=False, share=share)
     groups = open_group([(new, port)], kind, 2, inherited)
     assert [sock.getsockname()[:2] for group in groups for sock in group] == [(new, port)] * 2
@@ -245,7 +245,7 @@ def test_old_workers_serve_until_they_are_replaced(elder):
     assert ended(old_workers, now=1000.0, relieved=True)
 
 
-def test_an_elder_has_the_same_time_after_another_restart_and_is_killed_after_it(elder):
+def test_old_worker_keeps_its_kill_deadline_across_another_restart(elder):
     pid = elder(STAYS)
     table = OldWorkerTable()
     OldWorkers([pid], table, workers=1, serve_s=60.0).check(1.0, relieved=True)
@@ -257,7 +257,7 @@ def test_an_elder_has_the_same_time_after_another_restart_and_is_killed_after_it
     assert table.rows() == []
 
 
-def test_an_elder_that_hangs_is_killed_long_before_its_time(elder):
+def test_old_worker_without_heartbeat_is_killed_before_its_deadline(elder):
     table = OldWorkerTable()
     pids = [elder(STAYS), elder(STAYS)]
     old_workers = OldWorkers(pids, table, workers=1, serve_s=3600.0)
@@ -281,7 +281,7 @@ def test_frequent_restarts_leave_a_limited_number_of_old_workers(elder):
     assert [round(table.row(pid)[ENDS_MS] / 1000) for pid in pids] == [11, *[3601] * 5]
 
 
-def test_an_elder_without_a_row_is_killed(elder, monkeypatch):
+def test_old_worker_is_killed_when_the_table_is_full(elder, monkeypatch):
     monkeypatch.setattr(old_worker_table, "ROWS", 1)
     table = OldWorkerTable()
     pids = [elder(STAYS), elder(STAYS)]
@@ -304,7 +304,7 @@ def test_stopping_ends_them_all(elder):
     assert old_workers.pids == []
 
 
-def test_one_that_is_gone_already_is_no_error():
+def test_already_exited_old_worker_is_dropped_without_error():
     with subprocess.Popen([sys.executable, "-c", ""]) as process:
         process.wait()
     old_workers = OldWorkers([process.pid], OldWorkerTable(), workers=1, serve_s=60.0)

@@ -83,7 +83,7 @@ async def test_nothing_goes_out_before_the_first_status(spread):
     await seen(lambda: len(received) == 2)
 
 
-async def test_a_gap_is_paid_with_a_full_copy(spread):
+async def test_want_full_request_is_answered_with_the_full_status(spread):
     spread.renew(NewPlan(plan(), b""))
     spread.publish(Status(1))
     worker, received = await joined(spread)

@@ -73,7 +73,7 @@ def report(sequence=1, node="edge-1", incarnation=1):
 
 
 @pytest.mark.needs("redis-server")
-async def test_every_key_has_the_prefix_and_a_life(store, raw):
+async def test_every_key_has_the_cluster_prefix_and_a_ttl(store, raw):
     await store.publish(report(), 30)
     await store.publish(report(node="edge-2"), 5)
     await store.publish(Report("region", "eu/a", 1, 1, {"region": "eu", "state": "up"}), 30)
@@ -172,7 +172,7 @@ async def test_a_strangers_huge_value_is_not_fetched(store, raw):
 
 
 @pytest.mark.needs("redis-server")
-async def test_a_key_without_an_end_gets_one(store, raw):
+async def test_publish_sets_a_ttl_on_an_index_key_without_one(store, raw):
     plant(raw, "bad", "x")
     await store.publish(report(), 30)
     assert 0 < raw.pttl("gslb:test:view") <= 30_000
@@ -394,7 +394,7 @@ async def test_one_store_alive_is_enough_and_a_frozen_one_slows_nobody(server):
 
 
 @pytest.mark.needs("redis-server")
-async def test_a_node_that_lost_its_directory_becomes_the_newer_one(server, store):
+async def test_node_with_lost_state_raises_its_incarnation_above_the_stored_one(server, store):
     await store.publish(report(node="edge-1", incarnation=7, sequence=900), 30)
     async with Node("edge-1", server.url, incarnation=1) as first:
         await until(lambda: first.heard.get("edge-1", (0, 0)) > (8, 0), "being heard again")
@@ -402,7 +402,7 @@ async def test_a_node_that_lost_its_directory_becomes_the_newer_one(server, stor
 
 
 @pytest.mark.needs("redis-server")
-async def test_a_forged_greatest_incarnation_is_taken_away(server, store):
+async def test_forged_maximum_incarnation_does_not_block_the_real_node(server, store):
     await store.publish(report(node="edge-1", incarnation=NUMBER_MAX, sequence=NUMBER_MAX), 30)
     async with Node("edge-1", server.url, incarnation=3) as first:
         await until(lambda: first.heard.get("edge-1", (0, 0)) != (0, 0), "reading")
@@ -442,7 +442,7 @@ async def test_closing_is_bounded_while_redis_is_frozen(server):
 
 
 @pytest.mark.needs("redis-server")
-async def test_a_wrong_clock_silences_nobody_and_is_known(server):
+async def test_clock_skew_is_measured_and_does_not_block_reports(server):
     async with (
         Node("edge-1", server.url) as first,
         Node("edge-2", server.url) as second,
@@ -480,7 +480,7 @@ def forged(node, incarnation, payload):
 
 
 @pytest.mark.needs("redis-server")
-async def test_who_can_write_to_redis_can_at_most_take_redis_away(server, raw):
+async def test_forged_moved_and_replayed_reports_in_redis_are_ignored(server, raw):
     """Forged, moved and replayed reports count for nothing, raise no incarnation, and silence nobody."""
     lie = {"regions": {"eu": "down"}}
     async with Node("edge-1", server.url) as first:

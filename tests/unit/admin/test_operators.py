@@ -150,7 +150,7 @@ def test_this_host_reads_without_a_token_and_its_socket_changes():
     assert refused("POST", "/reload", headers=local, is_local=True, socket=True) == ""
 
 
-def test_a_name_that_leads_here_and_a_proxy_are_not_this_host():
+def test_dns_rebinding_and_proxied_requests_do_not_count_as_local():
     assert "use an IP address" in refused("GET", "/status", is_local=True)
     assert refused("GET", "/status", ADA, is_local=True) == ""
     forwarded = {"Host": "127.0.0.1", "X-Forwarded-For": "192.0.2.1"}

@@ -8,7 +8,7 @@ from gslb.control.history.models import EventsQuery
 from gslb.errors import ChangeRefused
 
 
-def test_texts_become_what_the_fields_are():
+def test_query_parameters_are_converted_to_field_types():
     query = read_query(EventsQuery, URL("?from=2h&limit=30&grouped=yes").query)
     assert (query.begin, query.end, query.limit, query.grouped) == ("2h", "", 30, "yes")
 
@@ -28,7 +28,7 @@ def test_texts_become_what_the_fields_are():
         (EventsQuery, "limit=9999", "limit= should be less than or equal to 5000"),
     ],
 )
-def test_what_would_be_misunderstood_is_refused(model, query, message):
+def test_unknown_or_invalid_query_parameter_gets_400(model, query, message):
     with pytest.raises(ChangeRefused) as refused:
         read_query(model, URL(f"?{query}").query)
     assert (refused.value.status, str(refused.value)) == (400, message)

@@ -27,7 +27,7 @@ def test_only_a_closed_breaker_lets_requests_through(phase):
     ("state", "used"),
     [(State.UP, True), (State.UNKNOWN, True), (State.DRAINING, False), (State.DOWN, False)],
 )
-def test_health_comes_first(state, used):
+def test_down_draining_and_zero_weight_servers_are_not_in_use(state, used):
     assert is_in_use(SERVERS[0], {"a": state}, {}) is used
     assert is_in_use(replace(SERVERS[0], weight=0), {"a": state}, {}) is False
 
@@ -57,7 +57,7 @@ def test_new_servers_of_the_own_zone_do_not_count_as_missing():
     assert ids(eligible(pool, dict.fromkeys("bc", State.UNKNOWN), {})) == "a"
 
 
-def test_what_a_worker_took_out_itself_is_out():
+def test_server_tripped_by_this_worker_is_not_eligible():
     eligibility = eligible(
         POOL, {"b": State.DOWN}, {"c": BreakerState(BreakerPhase.OPEN, 1)}, {"d"}
     )
@@ -77,7 +77,7 @@ def test_panic_takes_all_in_but_who_drains():
     assert (ids(eligibility), eligibility.panic) == ("acd", True)
 
 
-def test_panic_may_mean_that_nobody_is_asked():
+def test_panic_mode_fail_leaves_no_server_eligible():
     pool = replace(POOL, panic_threshold=0.5, panic="fail")
     assert ids(eligible(pool, dict.fromkeys("abc", State.DOWN), {})) == ""
 
@@ -110,7 +110,7 @@ def test_a_pool_without_servers_never_panics():
     assert not eligible(replace(POOL, servers=(), panic_threshold=1.0), {}, {}).panic
 
 
-def test_of_a_status_only_this_pools_part():
+def test_of_pool_selects_entries_by_pool_prefix():
     assert of_pool("web", {"web/a": 1, "web/a/b": 2, "web2/a": 3, "api/web/a": 4}) == {
         "a": 1,
         "a/b": 2,

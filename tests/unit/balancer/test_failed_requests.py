@@ -34,7 +34,7 @@ def test_the_first_segments_of_a_path_are_known_but_no_ids(target, path):
     assert origin_of(message(target)) == (path, "192.0.2.1")
 
 
-def test_a_message_that_is_gone_says_nothing():
+def test_empty_or_truncated_request_has_no_origin():
     assert origin_of(b"") == origin_of(b"GET /") == ("", "")
 
 

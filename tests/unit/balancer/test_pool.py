@@ -54,7 +54,7 @@ def test_full_servers_are_passed_over_and_come_back():
     assert {pool.pick(None, 0.0).id for _ in range(2)} == {"a", "b"}
 
 
-def test_a_server_that_alone_can_serve_a_request_is_there_only_while_it_takes_some():
+def test_pinned_server_is_unavailable_while_full_unreachable_or_tripped():
     limited = replace(A, max_connections=1)
     pool = PoolState(make(limited, B))
     assert pool.only("a") == limited

@@ -26,7 +26,7 @@ REQUEST = Request(
         ("query:none", None),
     ],
 )
-def test_a_key_is_what_it_names(text, value):
+def test_request_key_extracts_the_named_request_attribute(text, value):
     assert parse_key(text).of(REQUEST) == value
 
 

@@ -91,7 +91,7 @@ def test_an_empty_budget_is_refilled_by_requests_successes_and_time():
         ("status", {"status"}, False, False),
     ],
 )
-def test_after_what_another_try_may_be_made(kind, on, repeatable, again):
+def test_may_retry_depends_on_failure_kind_and_repeatability(kind, on, repeatable, again):
     assert exchange(on=frozenset(on)).may_retry(kind, repeatable, 0.0) is again
 
 

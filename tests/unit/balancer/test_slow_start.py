@@ -13,7 +13,7 @@ A = Server("a", "127.0.0.1", 1, 4)
 B = Server("b", "127.0.0.1", 2, 2)
 
 
-def test_nobody_ramps_nothing_changes():
+def test_servers_are_unchanged_when_none_is_in_slow_start():
     ramps = SlowStarts()
     assert not ramps
     assert ramps.divide((A, B)) == ((A, B), (A, B))

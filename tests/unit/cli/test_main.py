@@ -53,7 +53,7 @@ def test_shell_completion_finds_commands_and_options(line, word, run, monkeypatc
     assert run(cli, prog_name="gslb", env=shell).output == f"plain,{word}\n"
 
 
-def test_keys_say_what_to_write_and_the_result_is_valid(run, tmp_path):
+def test_keys_command_prints_valid_config_for_setup_and_rotation(run, tmp_path):
     """Once for a cluster without own keys, then for one edge that gets another key."""
     main, key = tmp_path / "regions/gslb.yaml", tmp_path / "regions/node.key"
     main.parent.mkdir()

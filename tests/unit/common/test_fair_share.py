@@ -53,7 +53,7 @@ def test_a_client_that_trickles_is_stalled(step_bytes):
     assert stalled_seconds(step_bytes, 1)[-117:] == list(range(3, 120))
 
 
-def test_what_was_moved_excuses_only_a_limited_pause():
+def test_stall_credit_for_transferred_bytes_is_capped():
     assert Progress(0, 0.0).stalls_at == GRACE_S
     assert Progress(10**9, 0.0).stalls_at == CREDIT_MAX_S
     assert Progress(10**9, 0.0, is_proxied=True).stalls_at == PROXY_CREDIT_MAX_S

@@ -53,7 +53,7 @@ def test_an_entry_written_after_another_was_received_is_newer_though_its_clock_i
     ),
     st.randoms(),
 )
-def test_all_come_to_the_same_in_any_order(writes, random):
+def test_replicas_converge_in_any_merge_order(writes, random):
     nodes = {name: table(name) for name in "abc"}
     rows = [
         row
@@ -70,7 +70,7 @@ def test_all_come_to_the_same_in_any_order(writes, random):
     assert entries[0].keys() == {row["key"] for row in rows}
 
 
-def test_what_is_no_news_is_said_to_be_none():
+def test_merging_known_rows_reports_no_change():
     lww_map = table()
     rows = say(table("b"), "x", "there")
     assert (lww_map.merge(rows, NOW), lww_map.merge(rows, NOW)) == (True, False)

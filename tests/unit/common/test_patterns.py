@@ -71,7 +71,7 @@ def test_globs_as_a_slow_matcher_reads_them(glob, path):
         ("(((a{1,50}){1,50}){1,50})", "RE2 rejects"),
     ],
 )
-def test_what_is_no_pattern(text, message):
+def test_invalid_or_unsupported_regex_is_rejected(text, message):
     with pytest.raises(ValueError, match=re.escape(message)):
         compile_pattern(text)
     with pytest.raises(ValueError, match=re.escape(message)):

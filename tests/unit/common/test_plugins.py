@@ -57,7 +57,7 @@ def test_an_unknown_name_is_reported_with_the_known_ones(package):
         registry(package).get("zebar")
 
 
-def test_what_is_known_is_a_copy(package):
+def test_known_returns_a_copy_of_the_registry(package):
     registry(package).known().clear()
     assert list(registry(package).known()) == ["ant", "zebra"]
 

@@ -89,7 +89,7 @@ def another_region(name):
 # What is accepted
 
 
-def test_the_design_has_nothing_wrong(tmp_path):
+def test_design_example_config_loads(tmp_path):
     (tmp_path / "data").mkdir()
     (tmp_path / "data/gslb-geo.mmdb").touch()
     (tmp_path / "regions").mkdir()
@@ -102,7 +102,7 @@ def test_the_design_has_nothing_wrong(tmp_path):
     assert (web.breaker.failures, web.breaker.open_for_s, web.sticky.ttl_s) == (5, 30.0, 3600.0)
 
 
-def test_the_words_become_values(tmp_path):
+def test_config_is_parsed_into_typed_values(tmp_path):
     config = loaded(tmp_path)
     assert config.cluster == "test"
     assert config.state.directory == str(tmp_path / "state")
@@ -139,7 +139,7 @@ def test_paths_that_no_system_takes_are_reported(tmp_path, path, setting):
     assert {problem.line for problem in errors} == {CLUSTER.count("\n") + 1}
 
 
-def test_norway_is_no_truth_and_names_know_no_case(tmp_path):
+def test_country_no_is_not_a_boolean_and_domain_names_are_normalized(tmp_path):
     text = changed(
         "gslb.yaml", "steering: [nearest]", "steering: [{geo: {countries: {NO: [west]}}}, nearest]"
     )
@@ -464,7 +464,7 @@ def test_a_broken_folder_is_one_clear_problem(tmp_path, files, file, line, messa
     assert problem.remedy
 
 
-def test_a_folder_or_file_that_is_none(tmp_path):
+def test_unreadable_config_directory_or_file_is_reported(tmp_path):
     for directory in (tmp_path / "nowhere", write(tmp_path, {"f": "x"}) / "f"):
         with pytest.raises(ConfigError, match="can't read the directory"):
             load(directory, environment={})

@@ -1000,7 +1000,7 @@ def test_a_mistake_in_one_file_hides_none_in_another(tmp_path, shared, region):
         ), found
 
 
-def test_there_are_many_of_them_and_they_differ():
+def test_mistake_cases_are_unique_and_more_than_100():
     assert len({(file, old, new) for file, old, new, *_ in MISTAKES}) == len(MISTAKES) > 100
 
 

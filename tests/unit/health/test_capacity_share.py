@@ -32,7 +32,7 @@ def test_a_region_that_is_whole_has_all_its_clients():
     ("healthy", "share"),
     [(1.0, 1.0), (0.72, 1.0), (0.667, 1.0), (0.5, 0.75), (0.333, 0.5), (0.1, 0.25), (0.0, 0.25)],
 )
-def test_what_is_not_healthy_is_not_used_at_once(healthy, share):
+def test_share_drops_immediately_with_healthy_capacity(healthy, share):
     controller = ShareController()
     assert controller.update(CapacitySample(healthy, 0.5, 100, 0), 1.0) == share
     assert ("healthy" in controller.reason) == (share < 1.0)
@@ -66,7 +66,7 @@ def test_real_failures_lower_it_and_a_quarter_always_stays():
     assert "fail" in controller.reason
 
 
-def test_failures_in_turns_are_seen():
+def test_intermittent_failures_lower_the_share_to_the_minimum():
     """Slow drip: every other second everything fails."""
     controller = ShareController()
     shares = [
@@ -76,11 +76,11 @@ def test_failures_in_turns_are_seen():
     assert shares[-1] == SHARE_MIN
 
 
-def test_a_few_requests_say_nothing():
+def test_too_few_failed_requests_do_not_lower_the_share():
     assert set(run(ShareController(), CapacitySample(1.0, 0.0, 5, 5), 60)) == {1.0}
 
 
-def test_it_comes_back_without_any_requests():
+def test_share_recovers_without_traffic():
     controller = ShareController()
     run(controller, CapacitySample(1.0, 0.0, 100, 100), 60)
     assert run(controller, CapacitySample(1.0, 0.0, 0, 0), 150, 60)[-1] == 1.0
@@ -98,7 +98,7 @@ def test_it_comes_back_without_any_requests():
         max_size=60,
     )
 )
-def test_whatever_comes_it_is_a_quarter_or_more_in_quarters_and_has_its_reason(observations):
+def test_share_is_a_positive_multiple_of_a_quarter_with_a_reason_if_reduced(observations):
     controller = ShareController()
     for second, seen in enumerate(observations):
         share = controller.update(
@@ -113,7 +113,7 @@ FAILING = CapacitySample(1.0, 0.5, 100, 100)
 
 
 @given(st.lists(st.sampled_from([WHOLE, OVERLOADED, FAILING]), min_size=60, max_size=60))
-def test_nothing_swings(observations):
+def test_share_increases_are_rate_limited(observations):
     """In a minute at most one step down each STEP_S and one up each RECOVERY_S, of either kind."""
     controller = ShareController()
     shares = [controller.update(seen, float(second)) for second, seen in enumerate(observations)]

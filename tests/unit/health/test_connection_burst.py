@@ -28,7 +28,7 @@ def test_a_server_that_answers_during_a_burst_is_excused_for_a_limited_time():
 @pytest.mark.parametrize(
     "fault", [{"responses": 0}, {"connects": BURST_CONNECTIONS - 1}, {"timed_out": False}]
 )
-def test_a_server_that_hangs_or_is_slow_or_fails_its_check_is_not(fault):
+def test_check_failure_is_not_excused_without_burst_responses_and_timeout(fault):
     assert excused(**fault) == 0
 
 

@@ -35,7 +35,7 @@ def after(*lines):
         ((b"1001%\n",), 1.0, None),
     ],
 )
-def test_words(lines, share, state):
+def test_agent_reply_keywords_set_share_and_state(lines, share, state):
     reply = after(*lines)
     assert (reply.share, reply.state) == (share, state)
 
@@ -57,7 +57,7 @@ def test_whatever_an_agent_says_it_stays_within_its_limits(lines):
     assert len(reply.text) < 1000
 
 
-def test_how_it_is_asked():
+def test_agent_query_sends_its_string_and_expects_one_line():
     query = AgentQuery(b"state\n")
     assert query.request().send == b"state\n"
     assert query.is_complete(b"75%\n")

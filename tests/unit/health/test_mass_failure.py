@@ -189,7 +189,7 @@ def test_capacities_count_only_if_every_region_has_one():
         assert down_of(statuses) == down
 
 
-def test_what_was_down_before_is_not_new():
+def test_regions_down_at_startup_are_not_held_up():
     all_failing = dict.fromkeys(NAMES, BEGAN)
     statuses = MassFailureGuard().hold(
         statuses_with_down(*NAMES), CAPACITIES, probes(11.0, **all_failing), 11.0
@@ -201,7 +201,7 @@ def test_what_was_down_before_is_not_new():
     st.lists(st.sets(st.sampled_from(NAMES)), min_size=1, max_size=40),
     st.floats(1.0, 60.0),
 )
-def test_nothing_is_held_for_longer_than_it_may_and_nothing_is_taken_down_that_is_up(turns, hold_s):
+def test_guard_holds_at_most_hold_time_and_never_marks_a_healthy_region_down(turns, hold_s):
     guard = up_before(hold_s=hold_s)
     since = {}
     for number, down in enumerate(turns, 1):

@@ -95,7 +95,7 @@ def test_too_many_wildcards_of_another_node_are_refused_and_the_rest_is_taken():
     assert overrides.refused == 1
 
 
-def test_a_server_s_own_word_goes_before_its_pool_s():
+def test_server_override_takes_precedence_over_pool_override():
     overrides = with_override("eu/web")
     # said later, though its clock says earlier
     overrides.set("eu/web/a", "up", reason="", author="", now_ms=NOW - 50)
@@ -113,7 +113,7 @@ def test_the_newest_of_several_that_match_counts():
     assert overrides.of_region("eu-west", NOW).action == "up"
 
 
-def test_an_end_is_an_end():
+def test_override_ends_exactly_at_its_expiry():
     overrides = with_override(expires_ms=NOW + 1000)
     assert overrides.of_region("eu", NOW + 999)
     assert overrides.of_region("eu", NOW + 1000) is None
@@ -189,7 +189,7 @@ def test_after_a_restart_the_first_other_node_says_how_much_time_is_left():
     assert not second.merge(first.rows(), NOW + 60_000, NOW + 3_600_000)  # only the first one
 
 
-def test_what_a_node_with_a_late_clock_takes_back_is_remembered():
+def test_tombstone_from_a_node_with_a_slow_clock_is_not_purged_early():
     """Else a node that has not heard of it would bring it back."""
     late = with_override(action="auto", now=NOW - 30 * 86_400_000, node="b")
     local = Overrides("a")
@@ -198,7 +198,7 @@ def test_what_a_node_with_a_late_clock_takes_back_is_remembered():
     assert local.purge(NOW + TOMBSTONE_MS + 1)
 
 
-def test_hearing_the_same_again_is_no_news():
+def test_merging_known_overrides_reports_no_change():
     first = with_override()
     second = Overrides("b")
     assert second.merge(first.rows(), NOW)
@@ -286,7 +286,7 @@ def test_rules(rule, out, expected):
     assert (expected in violation) if expected else violation == ""
 
 
-def test_a_word_can_be_replaced():
+def test_override_with_action_auto_is_inactive():
     row = with_override().active(NOW)[0]
     assert replace(row, action="auto").is_active(NOW) is False
 
@@ -383,8 +383,6 @@ def test_a_row_with_an_invalid_time_for_sessions_is_refused():
     other.merge([row, {**row, "target": "us", "sessions_until_ms": "soon"}], NOW)
     assert other.of_region("eu", NOW).session_share(NOW) == 1.0
     assert other.refused == 1
-
-
 
 
 def test_a_failback_of_a_wildcard_is_not_one_of_the_names_below_it():

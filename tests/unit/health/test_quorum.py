@@ -59,7 +59,7 @@ def test_every_combination_against_the_oracle():
         assert status.forced is (case["override"] is not None)
 
 
-def test_2_a_blind_node_keeps_the_last_good():
+def test_isolated_node_keeps_the_last_good_state():
     """All my probes fail, nobody else is there: whatever was last known stays, for every region."""
     for last_good in LAST:
         status = decide_status(
@@ -69,7 +69,7 @@ def test_2_a_blind_node_keeps_the_last_good():
         assert "isolated" in status.reason
 
 
-def test_3_silence_is_not_down():
+def test_missing_views_do_not_mark_a_region_down():
     """Without any fresh view nothing that was up goes down."""
     for views in ({}, {"me": UNKNOWN}):
         for isolated in (False, True):
@@ -97,7 +97,7 @@ def test_5_one_vantage_point_never_takes_a_region_down():
                 assert decide_status(**case).state is not DOWN, case
 
 
-def test_5_its_own_word_counts_at_once():
+def test_self_reported_drain_or_no_servers_overrules_observers():
     views = {"me": UP, "edge-2": UP, "edge-3": UP}
     for self_report, state in (
         (SelfReportState.NO_SERVERS, DOWN),
@@ -111,7 +111,7 @@ def test_5_its_own_word_counts_at_once():
         )
 
 
-def test_6_two_witnesses_that_see_all_down_are_believed():
+def test_two_observers_mark_a_region_down_despite_isolation():
     """So that `when_all_down` is reached: isolation is for a node without another witness."""
     status = decide_status(
         override=None, self_report=None, views={"me": DOWN, "b": DOWN}, isolated=True, last_good=UP

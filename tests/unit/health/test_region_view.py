@@ -86,7 +86,7 @@ def test_a_wrong_response_shows_that_this_node_is_not_blind():
 
 
 @pytest.mark.parametrize("when", ["before", "within"])
-def test_what_an_operator_says_is_not_what_was_known_to_be_good(when):
+def test_override_does_not_change_the_last_good_state(when):
     """Forced down and given back while the node is blind: it is as health last knew it, not as it was forced."""
     regions = healthy()
     forced = {"eu": (State.DOWN, "new disks")}
@@ -110,7 +110,7 @@ def test_last_good_remembers_who_was_down_before_blindness():
     assert states(regions, 12) == {"eu": "down", "us": "up", "ap": "up"}
 
 
-def test_a_peer_that_sees_something_up_ends_the_doubt():
+def test_peer_that_sees_a_region_up_prevents_isolation():
     """All my probes fail, a fresh peer sees us and ap up: I am not blind alone, and eu is down by quorum."""
     regions = healthy()
     for tick in range(3, 10):
@@ -142,7 +142,7 @@ def test_one_node_of_a_region_that_can_serve_is_enough():
     assert states(regions, 3.0)["eu"] == "up"
 
 
-def test_a_probes_body_carries_the_regions_own_word():
+def test_self_report_in_probe_body_sets_the_region_state():
     regions = healthy()
     regions.record_probe("us", True, "200", json.dumps({"state": "draining"}).encode(), 3.0)
     assert states(regions, 3.0)["us"] == "draining"
@@ -152,7 +152,7 @@ def test_a_probes_body_carries_the_regions_own_word():
     "body",
     [b"", b"{", b"[]", b"7", b'{"state": "fine"}', b'{"state": 7}', b"\xff", b"null", b"[" * 4000],
 )
-def test_a_body_that_is_not_ours_says_nothing(body):
+def test_malformed_self_report_body_is_ignored(body):
     assert parse_self_report(body) is None
 
 
@@ -266,7 +266,7 @@ def test_an_observer_that_sees_nothing_up_has_no_vote_while_another_sees_somethi
         ({"us": "up", "ap": "up", "eu": "down"}, False),
     ],
 )
-def test_one_that_knows_little_does_not_call_most_others_blind(reported, accuses):
+def test_observer_with_partial_view_does_not_make_the_majority_suspect(reported, accuses):
     regions = healthy()
     for tick in range(3, 8):
         probe(regions, tick, eu=False, us=False, ap=False)
@@ -322,7 +322,7 @@ def test_a_regions_own_node_counts_its_siblings_views_with_its_own_and_not_its_o
     assert "eu" not in regions.self_reports
 
 
-def test_there_is_room_for_a_new_observer_and_the_longest_silent_makes_it():
+def test_longest_silent_observer_is_evicted_at_the_peer_limit():
     regions = healthy()
     for number in range(PEERS_MAX + 5):
         regions.record_view(
@@ -361,7 +361,7 @@ def test_a_region_that_can_have_half_of_its_clients_says_so_and_is_believed_whil
     assert shares(regions, 3 + FRESH_S + 0.1)["eu"] == 1.0
 
 
-def test_several_nodes_shares_are_averaged_and_a_probes_word_is_only_one_of_theirs():
+def test_reported_node_shares_are_averaged_and_replace_the_probed_share():
     regions = healthy()
     regions.record_probe("eu", True, "200", json.dumps({"state": "up", "share": 0.25}).encode(), 3)
     assert shares(regions, 3)["eu"] == 0.25
@@ -375,7 +375,7 @@ def test_several_nodes_shares_are_averaged_and_a_probes_word_is_only_one_of_thei
 
 
 @pytest.mark.parametrize("share", [0, -1, 2, float("nan"), "0.5", None, True, [], 1e999])
-def test_a_share_that_can_be_none_is_all_of_them(share):
+def test_invalid_reported_share_defaults_to_full_share(share):
     regions = healthy()
     regions.record_self_report(
         "eu/a", region_report({"region": "eu", "state": "up", "share": share}), 3
@@ -420,7 +420,7 @@ def test_the_last_of_three_regions_confirms_that_the_others_are_down():
     assert two_of_three_fail(regions) == ["eu", "us"]
 
 
-def test_silence_confirms_nothing():
+def test_missing_reports_do_not_confirm_a_mass_failure():
     """A store that is lost silences all regions: that must not switch the guard off."""
     regions = healthy()
     for name in NAMES:
@@ -455,7 +455,7 @@ def test_a_region_that_says_itself_that_it_has_no_servers_is_not_held():
 # After blindness, and after flaps
 
 
-def test_what_a_blind_node_saw_go_down_is_forgotten_when_it_sees_again():
+def test_probe_failures_during_isolation_are_discarded_when_it_ends():
     """Never 2, to its end: the first probe that gets through must not make the others' failures count."""
     regions = healthy()
     for tick in range(3, 12):
@@ -471,7 +471,7 @@ def test_what_a_blind_node_saw_go_down_is_forgotten_when_it_sees_again():
     )
 
 
-def test_one_that_was_blind_gives_others_no_view_until_it_is_sure():
+def test_own_view_stays_unknown_after_isolation_until_enough_probes_pass():
     """By a probe that gets through now and then it would call most others blind."""
     regions = healthy()
     regions.configure(NAMES, ProbeOptions())  # rise 10
@@ -542,7 +542,7 @@ def test_an_observer_that_was_cut_off_from_a_region_and_then_loses_its_peers_doe
     assert (without_peers.state, "other evidence" in without_peers.reason) == (State.UP, True)
 
 
-def test_observers_that_differ_say_what_they_have_met_and_forced_regions_what_health_says():
+def test_split_views_keep_failure_reasons_and_forced_regions_keep_health_state():
     regions = healthy()
     regions.record_view(
         "edge-2",

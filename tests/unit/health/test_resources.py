@@ -5,7 +5,7 @@ from gslb.health.resources import Shortage, Supply, describe, find_shortages
 GIB = 1 << 30
 
 
-def test_a_share_is_too_little_but_not_of_a_huge_disk():
+def test_low_free_percentage_is_a_shortage_except_on_a_huge_disk():
     shortages = find_shortages(
         [
             Supply("disk", "/var/log", 0.05 * GIB, GIB),

@@ -30,9 +30,9 @@ def test_every_combination(checks, maintenance, agent, forced):
     assert (state is UNKNOWN) == (forced is None and not dead and not leaving and checks is UNKNOWN)
 
 
-def test_an_operator_is_above_all():
+def test_forced_state_overrides_check_maintenance_and_agent():
     assert server_state(DOWN, maintenance=True, agent=DOWN, forced=UP) is UP
 
 
-def test_of_nothing_said_it_is_up():
+def test_server_state_defaults_to_up():
     assert server_state() is UP

@@ -17,14 +17,14 @@ def targets(*addresses, fall=3):
     return checked
 
 
-def test_one_address_is_the_region():
+def test_probe_of_a_single_address_is_the_region_result():
     only = targets(A)
     assert only.record_probe(A, True, "status 200", 1.0, 0.1).ok
     result = only.record_probe(A, False, "refused", 2.0, 0.5)
     assert (result.ok, result.reason, result.took_s) == (False, "refused", 0.5)
 
 
-def test_a_round_is_one_result_and_one_answer_is_enough():
+def test_probe_round_succeeds_if_any_address_passes():
     both = targets(A, B)
     assert both.record_probe(A, False, "refused", 1.0, 0.1) is None
     # again before the other one: still the same round
@@ -36,7 +36,7 @@ def test_a_round_is_one_result_and_one_answer_is_enough():
     assert round(result.took_s, 3) == 1.1  # since the first probe of the round was sent
 
 
-def test_a_dead_address_delays_nothing_and_saves_nobody():
+def test_down_address_is_ignored_in_the_round_result():
     both = targets(A, B)
     for step in range(3):
         both.record_probe(A, False, "refused", step, 0.1)

@@ -35,7 +35,7 @@ def feed(tracker: Tracker, results: str) -> list[State | None]:
         (DOWN, "+-++", UP),
     ],
 )
-def test_table(initial, results, state):
+def test_state_follows_rise_and_fall_thresholds(initial, results, state):
     tracker = Tracker(rise=2, fall=3, ok=5, initial=initial)
     feed(tracker, results)
     assert tracker.state is state
@@ -104,7 +104,7 @@ def test_against_gdnsd(rise, fall, ok, results):
 
 
 @given(st.text("+-", max_size=60), st.integers(1, 5), st.integers(1, 5))
-def test_no_change_comes_sooner_than_said(results, rise, fall):
+def test_changes_in_is_a_lower_bound_on_the_next_state_change(results, rise, fall):
     tracker = Tracker(rise, fall)
     for i in range(len(results)):
         soonest = tracker.changes_in(1.0)
@@ -141,7 +141,7 @@ def clean(tracker: Tracker, now: float) -> int:
     raise AssertionError("it never came back")
 
 
-def test_a_target_that_was_only_dead_comes_back_as_soon_as_ever():
+def test_long_outage_does_not_increase_the_rise_count():
     tracker = Tracker(rise=10, fall=3, initial=UP)
     feed(tracker, "-" * 500)
     assert clean(tracker, 500.0) == 10
@@ -175,7 +175,7 @@ def test_one_that_goes_down_again_and_again_needs_longer_and_is_forgiven_in_time
         ("-+-+-+-", 19),
     ],
 )
-def test_what_is_in_doubt_needs_more_successes(results, needed):
+def test_mixed_probe_results_increase_the_rise_count(results, needed):
     tracker = Tracker(rise=10, fall=3, initial=UP)
     feed(tracker, results)
     assert clean(tracker, float(len(results))) == needed

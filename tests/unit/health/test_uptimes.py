@@ -25,7 +25,7 @@ def last(*periods, uptimes=None):
     return seen(*periods, uptimes=uptimes).good_before_fall(NAMES)
 
 
-def test_regions_that_were_up_for_a_minute_in_the_ten_minutes_before_the_fall():
+def test_last_good_regions_were_up_a_minute_within_ten_minutes_of_the_outage():
     assert last((61, "eu us ap"), (30, "us ap"), (30, "ap"), (5, "")) == NAMES
     assert last((61, "eu us"), (WINDOW_S - 1, "us")) == ("eu", "us")
     assert last((61, "eu us"), (WINDOW_S + 2, "us")) == ("us",)
@@ -34,12 +34,12 @@ def test_regions_that_were_up_for_a_minute_in_the_ten_minutes_before_the_fall():
     assert last() == ()
 
 
-def test_the_fall_stays_where_it_was_while_regions_return_for_seconds():
+def test_brief_recoveries_do_not_change_the_last_good_regions():
     assert last((61, "eu us"), (1, ""), *[(50, "ap"), (10, "")] * 20) == ("eu", "us")
     assert last((61, "eu us"), (3600, ""), (61, "ap")) == ("ap",)
 
 
-def test_each_service_has_its_own_fall():
+def test_last_good_regions_are_computed_per_service():
     uptimes = seen((61, "eu us"), (WINDOW_S + 60, "ap"))
     assert uptimes.good_before_fall(NAMES) == ("ap",)
     assert uptimes.good_before_fall(("eu", "us")) == ("eu", "us")

@@ -203,7 +203,7 @@ ODD = [
     ("data", "blame"), [(data, "server") for data in BAD] + [(data, "client") for data in BAD + ODD]
 )
 @pytest.mark.parametrize("before", [b"", b"3\r\nabc\r\n"])
-def test_what_is_not_by_the_book_is_refused(data, before, blame):
+def test_malformed_chunk_is_400_from_client_and_502_from_server(data, before, blame):
     whole = before + data
     for cuts in ([], [at for at in range(len(whole)) if not 40 < at < len(whole) - 40]):
         body = ChunkedBody(blame)
@@ -220,7 +220,7 @@ def test_what_is_not_by_the_book_is_refused(data, before, blame):
 
 @pytest.mark.parametrize("data", ODD)
 @pytest.mark.parametrize("before", [b"", b"3\r\nabc\r\n"])
-def test_what_other_balancers_deliver_goes_out_clean(data, before):
+def test_tolerated_nonstandard_server_chunks_are_normalized(data, before):
     framed = before + data
     positions = [at for at in range(len(framed)) if not 40 < at < len(framed) - 40]
     for cuts in ([], *([cut] for cut in positions), positions):

@@ -49,11 +49,11 @@ def accepted(field, codings=("zstd", "gzip")):
         (b",,gzip,,", "gzip"),
     ],
 )
-def test_the_clients_wish_rfc_9110_12_5_3(field, coding):
+def test_accept_encoding_negotiation_follows_rfc_9110(field, coding):
     assert accepted(field) == coding
 
 
-def test_equals_go_by_the_order_of_the_rule():
+def test_equal_q_values_use_the_configured_encoding_order():
     assert accepted(b"zstd, gzip", ("gzip", "zstd")) == "gzip"
 
 
@@ -94,7 +94,7 @@ def test_only_whole_representations(status, expected):
     assert Compression(RULE).applies(head, parse_response(head), 5000) is expected
 
 
-def test_the_head_says_what_was_done():
+def test_compressed_response_has_content_encoding_vary_and_weak_etag():
     head = b'HTTP/1.1 200 OK\r\nETag: "x"\r\nAccept-Ranges: bytes\r\nVary: Cookie\r\n\r\n'
     coded = coded_head(head, "gzip")
     assert coded == (
@@ -118,7 +118,7 @@ def decoder(name):
     parts=st.lists(st.lists(st.binary(max_size=300), max_size=3), max_size=6),
     level=st.integers(1, 9),
 )
-def test_what_is_fed_comes_out_at_once(name, parts, level):
+def test_compressor_flushes_after_every_feed(name, parts, level):
     coder = Compression(CompressionRule(level=level)).coder(name)
     decode = decoder(name)
     whole = b""

@@ -37,7 +37,7 @@ def forwarded(data: bytes, peer: Peer = PEER) -> list[bytes]:
     return out.split(b"\r\n")[:-2]
 
 
-def test_the_suffix_of_a_plain_request_says_what_the_long_way_says():
+def test_fast_path_adds_the_same_forwarding_headers_as_the_slow_path():
     data = b"GET / HTTP/1.1\r\nHost: a.example:80\r\nA: b\r\n\r\n"
     for peer in (PEER, TRUSTED, Peer(b"::1", False, b"https", via=True)):
         suffix = plain_suffix(peer, b"a.example:80", b"id-")
@@ -100,7 +100,7 @@ CLAIMS = (
 )
 
 
-def test_claims_are_replaced_or_extended():
+def test_forwarded_headers_are_replaced_if_untrusted_and_extended_if_trusted():
     lines = forwarded(CLAIMS)
     assert b"X-Forwarded-For: 192.0.2.9" in lines
     assert b"X-Forwarded-Proto: http" in lines
@@ -181,7 +181,7 @@ def test_a_request_id_is_believed_from_a_trusted_proxy_if_it_is_one(value, belie
         (b"GET http://a/ HTTP/1.1\r\nHost: a\r\n\r\n", False),
     ],
 )
-def test_what_may_be_forwarded_as_it_came(data, plain):
+def test_is_plain_detects_requests_that_need_no_header_rewriting(data, plain):
     assert is_plain(parse_request(data)) is plain
 
 
@@ -194,7 +194,7 @@ def answered(data: bytes, length: int | None, close: bool = False) -> list[bytes
     return out.split(b"\r\n")[:-2]
 
 
-def test_a_response_loses_its_hop_and_gains_a_date():
+def test_response_drops_hop_by_hop_headers_and_gets_a_date():
     data = (
         b"HTTP/1.0 200 Fine\r\nConnection: keep-alive, a\r\nA: 1\r\nKeep-Alive: 5\r\n"
         b"B: 2\r\nContent-Length: 2\r\n\r\n"

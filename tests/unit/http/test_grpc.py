@@ -24,7 +24,7 @@ def test_a_call_is_known_by_its_type(content_type, is_call):
     assert grpc.is_call(b"POST / HTTP/1.1\r\nContent-Type: %b\r\n\r\n" % content_type) == is_call
 
 
-def test_a_body_makes_no_call():
+def test_grpc_content_type_in_the_body_is_not_a_grpc_call():
     assert not grpc.is_call(
         b"POST / HTTP/1.1\r\nHost: a\r\n\r\nx\r\ncontent-type: application/grpc\r\n"
     )

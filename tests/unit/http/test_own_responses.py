@@ -34,7 +34,7 @@ def test_405_lists_what_is_allowed():
     )
 
 
-def test_the_word_is_not_to_be_stored():
+def test_self_report_response_has_cache_control_no_store():
     reply = self_report_response(b"{}\n", b"now", close=True, to_head=False)
     head = parse_response(reply)
     assert (head.status, head.length, head.close, head.dated) == (200, 3, True, True)

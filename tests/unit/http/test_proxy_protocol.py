@@ -54,7 +54,7 @@ def test_what_is_written_is_read_back_and_not_a_byte_more(pair, ports, version, 
 
 
 @given(st.binary(max_size=400))
-def test_no_bytes_do_anything_but_wait_name_or_refuse(data):
+def test_random_bytes_are_incomplete_parsed_or_rejected_with_http_error(data):
     addresses = None
     left = b""
     with contextlib.suppress(HttpError):  # and nothing else may come out

@@ -20,14 +20,14 @@ def shown(request):
     return value, head.method, head.host, head.target
 
 
-def test_a_mark_says_who_the_client_is_and_the_rest_stays_as_it_was():
+def test_hop_header_carries_the_client_and_leaves_the_request_unchanged():
     marked = sign(REQUEST + b"body", "eu-west", CLIENT, SECRET, NOW)
     assert verify(*shown(marked), SECRET, NOW + 2) == CLIENT
     line = next(line for line in marked.split(b"\r\n") if line.startswith(b"X-Gslb-Hop"))
     assert marked.replace(line + b"\r\n", b"") == REQUEST + b"body"
 
 
-def test_a_mark_may_say_that_the_session_stays():
+def test_hop_header_signs_the_keeps_session_flag():
     stays = CLIENT._replace(keeps_session=True)
     value, *arguments = shown(sign(REQUEST, "eu-west", stays, SECRET, NOW))
     assert verify(value, *arguments, SECRET, NOW) == stays
@@ -48,12 +48,12 @@ def test_a_request_that_named_the_region_names_the_service_from_then_on():
 
 
 @pytest.mark.parametrize("late", [AGE_MAX_S + 1, -AGE_MAX_S - 1])
-def test_an_old_mark_and_one_of_the_future_say_nothing(late):
+def test_expired_or_future_hop_header_is_rejected(late):
     assert verify(*shown(sign(REQUEST, "eu-west", CLIENT, SECRET, NOW)), SECRET, NOW + late) is None
 
 
 @pytest.mark.parametrize("index", range(1, 5))
-def test_a_mark_is_for_one_request_of_one_cluster(index):
+def test_hop_signature_covers_method_host_target_and_secret(index):
     arguments = [*shown(sign(REQUEST, "eu-west", CLIENT, SECRET, NOW)), SECRET]
     arguments[index] = arguments[index] + b"x"
     assert verify(*arguments, NOW) is None
@@ -66,7 +66,7 @@ def test_a_secret_that_is_being_replaced_still_counts():
 
 
 @given(st.integers(0, 200), st.integers(1, 255))
-def test_a_mark_with_a_changed_byte_says_nothing(at, mask):
+def test_tampered_hop_header_is_rejected(at, mask):
     value, *arguments = shown(sign(REQUEST, "eu-west", CLIENT, SECRET, NOW))
     at %= len(value)
     changed = value[:at] + bytes([value[at] ^ mask]) + value[at + 1 :]
@@ -74,5 +74,5 @@ def test_a_mark_with_a_changed_byte_says_nothing(at, mask):
 
 
 @given(st.binary(max_size=200))
-def test_whatever_else_stands_there_says_nothing(value):
+def test_random_hop_header_is_rejected(value):
     assert verify(value, b"GET", b"www.example.com", b"/", SECRET, NOW) is None

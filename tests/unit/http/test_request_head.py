@@ -78,7 +78,7 @@ SPECIAL = (
 
 @pytest.mark.parametrize("line", SPECIAL)
 @pytest.mark.parametrize("case", [bytes, bytes.lower, bytes.upper])
-def test_what_needs_care_is_not_plain(line, case):
+def test_special_headers_do_not_match_the_fast_path(line, case):
     assert PLAIN_REQUEST(head(case(line))) is None
     assert PLAIN_REQUEST(head(b"A: b", case(line), b"C: d")) is None
 
@@ -99,7 +99,7 @@ def test_too_many_fields_are_not_plain():
 # The long way
 
 
-def test_what_a_head_says():
+def test_parse_request_extracts_request_line_framing_and_connection_options():
     request = parse_request(
         b"PUT http://B.example:81/x?y HTTP/1.1\r\nHost: a\r\nConnection: Close, X-Hop,, te\r\nTE: gzip, Trailers\r\n"
         b"Transfer-Encoding:  Chunked \r\nExpect: 100-Continue\r\nX-Hop: 1\r\n\r\nbody"
@@ -238,7 +238,7 @@ REQUEST_LINES = [
 
 
 @given(RANDOMS)
-def test_what_is_plain_is_what_the_long_way_calls_plain(rng):
+def test_fast_path_regex_agrees_with_the_full_request_parser(rng):
     """The expression may take less than `parse_request` does, never more, and reads the same out of it."""
     for _ in range(200):
         line = rng.choice(REQUEST_LINES)

@@ -58,7 +58,7 @@ def test_an_ordinary_head_is_plain():
         [b"Date: x", b"Content-Length: 1", b"A : b"],
     ],
 )
-def test_what_needs_care_is_not_plain(lines):
+def test_missing_or_special_headers_do_not_match_the_fast_path(lines):
     assert PLAIN_RESPONSE(head(*lines)) is None
 
 
@@ -70,7 +70,7 @@ def test_odd_status_lines_are_not_plain(line):
     assert PLAIN_RESPONSE(head(b"Date: x", b"Content-Length: 0", line=line)) is None
 
 
-def test_what_a_head_says():
+def test_parse_response_extracts_status_framing_and_connection_options():
     response = parse_response(
         head(b"Connection: X-Hop", b"content-length: 7", line=b"HTTP/1.0 404 Not Found")
     )
@@ -191,7 +191,7 @@ STATUS_LINES = [
 
 
 @given(RANDOMS)
-def test_what_is_plain_is_what_the_long_way_calls_plain(rng):
+def test_fast_path_regex_agrees_with_the_full_response_parser(rng):
     for _ in range(200):
         line = rng.choice(STATUS_LINES)
         lines = rng.choices(LINES, k=rng.randint(0, 5))
@@ -214,7 +214,7 @@ def test_what_is_plain_is_what_the_long_way_calls_plain(rng):
 
 
 @given(RANDOMS)
-def test_what_is_parsed_is_clean_and_means_the_same_again(rng):
+def test_parsed_head_is_normalized_and_reparses_identically(rng):
     for _ in range(30):
         line = rng.choice(STATUS_LINES)
         lines = rng.choices(LINES, k=rng.randint(0, 5))

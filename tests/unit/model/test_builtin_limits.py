@@ -34,7 +34,7 @@ def exists(file: type, key: str) -> bool:
 
 
 @pytest.mark.parametrize("limit", BuiltinLimit)
-def test_its_keys_exist(limit):
+def test_builtin_limit_names_existing_config_keys(limit):
     assert limit.region_key or limit.edge_key
     assert limit.region_key in ("", OPEN_FILES, LOCAL_PORT_RANGE) or exists(
         RegionFile, limit.region_key

@@ -19,7 +19,7 @@ REGION = Region(
 
 
 @pytest.mark.parametrize("noun", NOUNS, ids=lambda noun: noun.__name__)
-def test_a_noun_is_frozen_and_has_slots(noun):
+def test_model_dataclasses_are_frozen_and_have_slots(noun):
     assert noun.__dataclass_params__.frozen
     assert "__slots__" in vars(noun)
 

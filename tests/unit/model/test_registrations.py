@@ -6,7 +6,7 @@ def test_ids_are_unique_within_a_pool():
     assert [row.key for row in rows] == [("web", "a"), ("api", "a"), ("web", "a")]
 
 
-def test_what_is_not_said_is_none():
+def test_unset_registration_fields_default_to_none():
     row = Registration("web", "a")
     columns = (
         row.host,

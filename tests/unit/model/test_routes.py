@@ -28,5 +28,5 @@ def test_which_pools_answer_for_it(route, pools):
         (Route("p", conditions=(Condition("query", "q", "present"),)), False, True),
     ],
 )
-def test_what_it_asks_for(route, any_path, conditional):
+def test_route_reports_whether_it_matches_any_path_or_has_conditions(route, any_path, conditional):
     assert (route.takes_any, route.conditional) == (any_path, conditional)

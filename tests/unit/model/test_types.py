@@ -49,7 +49,7 @@ def test_a_value_has_one_form(kind, text, value):
         (Domain, "x"),
     ],
 )
-def test_what_is_none_is_refused(kind, text):
+def test_invalid_values_fail_type_validation(kind, text):
     with pytest.raises(ValidationError):
         TypeAdapter(kind).validate_python(text)
 

@@ -7,7 +7,7 @@ UP = RegionStatus(State.UP)
 DOWN = RegionStatus(State.DOWN, "an operator", forced=True)
 
 
-def test_what_was_said_of_a_service_in_a_region_goes_before_the_region():
+def test_service_status_takes_precedence_over_region_status():
     status = Status(regions={"eu": UP}, services={"www.a.example@eu": DOWN})
     assert status.of("www.a.example", "eu") is DOWN
     assert status.of("api.a.example", "eu") is UP

@@ -20,7 +20,7 @@ def test_split(text, host, port):
 
 
 @pytest.mark.parametrize("text", ["localhost:53", "127.0.0.1", "::1", "127.0.0.1:dns", ""])
-def test_split_says_what_is_right(text):
+def test_invalid_listen_address_error_shows_the_expected_format(text):
     with pytest.raises(NodeError, match=r"write 127\.0\.0\.1:53"):
         split(text)
 

@@ -123,7 +123,7 @@ def when_all_down(choice: WhenAllDown, fallback: tuple[str, ...] = ()) -> Servic
     return replace(SERVICE, when_all_down=choice, fallback=fallback)
 
 
-def test_all_down_all_steers_as_if_nothing_were() -> None:
+def test_when_all_down_all_steers_as_if_all_regions_were_up() -> None:
     decision = decide(location=TOKYO, cluster_status=DOWN)
     assert (decision.outcome, names(decision)) == ("all_down", ["ap"])
 
@@ -335,7 +335,7 @@ def test_answers_in_turn_go_through_the_rest_of_the_chain() -> None:
     assert decision.regions == decision.alternatives[0]
 
 
-def test_turns_put_unknown_behind_up() -> None:
+def test_rotation_never_puts_an_unknown_region_before_up_ones() -> None:
     chain = (Weighted(weights={"eu": 1, "us": 1, "ap": 1}, by="answer"),)
     decision = decide(
         replace(SERVICE, chain=chain), cluster_status=status(us=State.UP, ap=State.UP)
@@ -351,7 +351,7 @@ def test_turns_are_at_most_64() -> None:
     assert len(decide(replace(SERVICE, chain=chain)).alternatives) == 64
 
 
-def test_hashed_says_that_the_unit_decided() -> None:
+def test_hashed_flag_is_set_only_if_the_client_hash_decides() -> None:
     service = replace(SERVICE, chain=(Weighted(),))
     assert decide(service).hashed
     assert {decide(service, unit=unit).regions[0].name for unit in range(100)} == {"eu", "us", "ap"}
@@ -539,7 +539,7 @@ def test_equal_views_units_and_status_make_equal_decisions(
 
 
 @given(services, locations, families, statuses, st.integers(0, 1 << 49), st.integers(0, 1 << 49))
-def test_the_unit_decides_nothing_unless_hashed(
+def test_unhashed_decision_is_independent_of_the_client_hash(
     service: Service,
     location: Location | None,
     family: int,
@@ -555,7 +555,7 @@ def test_the_unit_decides_nothing_unless_hashed(
     assert first.hashed or first == second
 
 
-def test_words_steer_nothing_states_do() -> None:
+def test_steering_key_tracks_region_state_but_ignores_reason_text() -> None:
     first = RegionStatus(State.UP, "2 of 2")
     for other, same in (
         (RegionStatus(State.UP, "3 of 3"), True),
@@ -596,14 +596,14 @@ def test_a_region_with_a_share_keeps_that_share_of_its_clients_and_the_same_ones
     assert others == {"eu", "us"}, "the next one for a client in Berlin"
 
 
-def test_a_share_is_decided_by_the_unit_and_says_so() -> None:
+def test_partial_share_uses_the_client_hash_and_appears_in_the_trace() -> None:
     assert decide(cluster_status=sharing(0.5)).hashed
     assert not decide(cluster_status=sharing(1.0)).hashed
     notes = [note for note in decide(cluster_status=sharing(0.5)).trace if note.stage == "share"]
     assert [(note.region, "50%" in note.reason) for note in notes] == [("eu", True)]
 
 
-def test_who_has_nowhere_else_to_go_stays() -> None:
+def test_reduced_share_keeps_clients_if_no_other_region_can_take_them() -> None:
     only = status(eu=RegionStatus(State.UP, "told", share=0.25), us=State.DOWN, ap=State.DOWN)
     assert all(names(decide(unit=unit, cluster_status=only)) == ["eu"] for unit in range(50))
     everywhere = Status(
@@ -612,11 +612,11 @@ def test_who_has_nowhere_else_to_go_stays() -> None:
     assert all(decide(unit=unit, cluster_status=everywhere).regions for unit in range(200))
 
 
-def test_a_share_steers() -> None:
+def test_share_change_alters_the_steering_key() -> None:
     assert engine.steering_key(sharing(0.5)) != engine.steering_key(sharing(0.75))
 
 
-def test_places_have_chains_of_their_own() -> None:
+def test_by_location_selects_the_most_specific_policy_chain() -> None:
     chains = {
         "subdivision DE-BY": (Failover(("ap",)),),
         "country DE": (Failover(("us",)), Limit(2)),
@@ -754,7 +754,7 @@ def test_the_own_name_of_a_region_has_only_its_families() -> None:
     assert names(decide(home_service)) == ["us"]
 
 
-def test_addresses_of_one_service_stay_beside_what_happens_to_the_regions():
+def test_service_addresses_override_region_addresses_but_not_a_lost_family():
     """The region has lost IPv6, and one of its addresses is left out: the service has others there."""
     own_region = replace(EU, ipv4=("192.0.2.9",), ipv6=("2001:db8::9",), of_service=True)
     service = replace(SERVICE, regions=(own_region, US), chain=(Failover(),))
@@ -771,7 +771,7 @@ def test_addresses_of_one_service_stay_beside_what_happens_to_the_regions():
     assert [member.name for member in decisions[6].regions] == ["us"]
 
 
-def test_together_no_client_gets_ipv6_whatever_is_up():
+def test_ipv4_only_service_never_answers_with_ipv6():
     service = replace(SERVICE, ipv4_only=("ap",))
     for cluster_status in (UP, status(eu=State.DOWN, us=State.DOWN, ap=State.DOWN)):
         decision = engine.decide(

@@ -149,7 +149,7 @@ def test_without_any_place_there_is_an_error(tmp_path, monkeypatch):
 # Incarnation
 
 
-def test_it_rises_at_every_start_and_on_demand(tmp_path):
+def test_incarnation_increases_at_every_start_and_on_demand(tmp_path):
     last = 0
     for at_least in (0, 0, 5, 2**40, 3):
         state_directory = StateDirectory(tmp_path, "edge-1")
@@ -180,7 +180,7 @@ def test_a_senseless_incarnation_is_not_believed(directory, value):
     assert directory.raise_incarnation() == first + 1
 
 
-def test_it_rises_even_if_nothing_can_be_written(directory, monkeypatch, caplog):
+def test_incarnation_increases_even_on_a_full_disk(directory, monkeypatch, caplog):
     def full(fd):
         raise OSError(28, "No space left on device")
 
@@ -215,7 +215,7 @@ def test_what_could_not_be_saved_is_reported_once_and_tried_again(directory, mon
 # Last known good
 
 
-def test_it_comes_back_as_it_was(directory, tmp_path):
+def test_saved_state_is_loaded_after_reopening(directory, tmp_path):
     assert directory.load("last-good") == {}
     directory.save("last-good", {"old": 1})
     directory.save("last-good", STATE)
@@ -267,7 +267,7 @@ def test_a_value_that_its_user_cannot_use_counts_as_broken(directory, caplog):
     assert directory.load("last-good") == {}
 
 
-def test_what_others_could_have_put_there_is_not_read(directory, caplog):
+def test_world_writable_or_non_regular_state_file_is_not_loaded(directory, caplog):
     file = directory.path / "last-good"
     directory.save("last-good", STATE)
     file.chmod(0o660)  # as Kubernetes does

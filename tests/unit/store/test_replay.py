@@ -114,7 +114,7 @@ def test_reports_cannot_be_delayed_more_and_more():
     assert 0 < max(late_s) <= CHALLENGE_MAX_S + LAG_MAX_S
 
 
-def test_a_sender_that_starts_again_or_slept_answers_once_more():
+def test_sender_is_accepted_again_after_restart_or_suspend():
     first = Node("a")
     second = Node("b")
     now = meet(first, second, 0.0)
@@ -139,7 +139,7 @@ def test_a_sender_that_starts_again_or_slept_answers_once_more():
         {"at_s": 1, "clock_s": 1, "challenge": "x", "answers": ["x"] * 5000},
     ],
 )
-def test_a_field_that_is_wrong_shows_nothing(field):
+def test_report_with_malformed_freshness_field_is_rejected(field):
     assert Node("a").accepts(Report("view", "b", 1, 1, {FRESHNESS.name: field}), 0.0) is False
 
 

@@ -98,7 +98,7 @@ def test_a_node_signs_for_its_own_name_alone():
 
 
 @given(st.data())
-def test_who_has_the_shared_key_changes_no_byte_of_another_node(data):
+def test_shared_key_cannot_forge_a_report_signed_with_a_node_key(data):
     """He can sign the changed report with the shared key, but not with that of its sender."""
     reader = node("edge-2", "edge-1")
     shared = Signer("c", ["shared"])

@@ -232,7 +232,7 @@ async def test_failures_are_counted_if(case, start, backend):
     assert counted == {"web": 2, "route:any": 2}
 
 
-async def test_the_time_that_a_client_takes_is_not_its_servers(start, backend, monkeypatch):
+async def test_slow_client_is_not_measured_as_server_latency(start, backend, monkeypatch):
     """It would keep requests from this server (`peak_ewma`), and lower an adaptive limit."""
     size = 20_000_000
     measured = []

@@ -255,6 +255,6 @@ async def test_other_tunnels_stay_until_the_end(start, backend):
     writer.close()
 
 
-def test_units_are_even():
+def test_session_unit_hash_is_evenly_distributed():
     units = [session_unit(bytes([number])) for number in range(200)]
     assert 80 < sum(unit < 0.5 for unit in units) < 120

@@ -53,7 +53,7 @@ def counted(proxy):
     return {code: count for code, count in codes.items() if count}, timed, tries, failures
 
 
-async def test_a_check_counts_nowhere_whatever_becomes_of_it(start, backend):
+async def test_service_health_check_is_excluded_from_request_counters(start, backend):
     server = await backend()
     proxy = await start(plan_of(pool_of([server], attempts=1)))
     nothing = {}, 0, 0, 0
@@ -100,7 +100,7 @@ async def test_a_client_that_imitates_a_check_is_counted(start, backend, token):
     assert counted(proxy)[0] == {"2xx": 1}
 
 
-async def test_another_check_of_http_is_a_client(start, backend):
+async def test_third_party_health_check_is_counted_as_a_client_request(start, backend):
     """Such as that of a balancer which has this region as its server: only the mark is ours."""
     proxy = await start(plan_of(pool_of([await backend()])))
     assert await send_check(proxy.port, HttpCheck()) == 200

@@ -51,7 +51,9 @@ async def exchange(port, data):
 
 
 @pytest.mark.parametrize("is_probe", [True, False])
-async def test_a_request_of_a_node_is_served_but_none_behind_it(listen, backend, is_probe):
+async def test_request_pipelined_after_a_probe_or_forwarded_request_is_not_served(
+    listen, backend, is_probe
+):
     server = await backend()
     answer = await exchange(
         await listen(server), (PROBE if is_probe else forwarded(b"https")) + PAGE

@@ -91,7 +91,7 @@ async def test_a_server_that_reads_or_answers_too_slowly_is_to_blame(start, back
         assert server_stats(running.counters, "web/web-1").lost == 1
 
 
-async def test_the_time_for_a_try_is_not_the_time_for_a_body(start, backend):
+async def test_per_try_timeout_excludes_request_body_upload_time(start, backend):
     server = await backend(waits_for_the_body)
     running = await start(
         plan_of(replace(pool_of([server], retries=Retries(2, per_try_s=0.3)), buffer=False))

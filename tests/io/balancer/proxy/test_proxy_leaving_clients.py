@@ -123,7 +123,7 @@ async def test_it_leaves_the_queue(sent, count, start, backend, connect):
     assert len(server.heads) == 1
 
 
-async def test_it_waits_for_no_slot_of_its_own_share(start, backend, connect):
+async def test_queued_upload_is_released_when_its_client_disconnects(start, backend, connect):
     pool = replace(
         pool_of([await backend()], max_connections=2), buffer=False, queue=Queue(timeout_s=600.0)
     )

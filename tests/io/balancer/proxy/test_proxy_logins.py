@@ -103,7 +103,7 @@ async def test_a_logged_in_client_keeps_its_server_and_its_connection(start, bac
     assert [(await one_response(ann.reader))[2] for _ in range(5)] == [b"ann"] * 5
 
 
-async def test_a_challenge_alone_is_enough(start, backend, client):
+async def test_auth_challenge_pins_the_upstream_connection_to_its_client(start, backend, client):
     """The user may log in by the next message, without a name that we know."""
     server = await backend(authenticate_connections)
     running = await start(plan_of(pool_of([server])))
@@ -183,7 +183,7 @@ async def test_idle_private_connections_are_limited(start, backend, client):
 
 @pytest.mark.needs("curl")
 @pytest.mark.parametrize("draining", [True, False])
-async def test_it_holds_for_requests_that_go_through_another_region(
+async def test_ntlm_connection_stays_private_across_region_failover(
     draining, start, backend, client
 ):
     there = await backend(authenticate_connections)

@@ -37,7 +37,9 @@ def first(answer: bytes, *, closes: bool = True):
 
 @pytest.mark.parametrize("name", ODD)
 @pytest.mark.parametrize("split", [False, True], ids=["at once", "in pieces"])
-async def test_the_client_gets_it_and_then_the_next_response(name, split, start, backend):
+async def test_nonstandard_response_is_normalized_and_client_connection_stays_usable(
+    name, split, start, backend
+):
     answer, status, body = ODD[name]
 
     async def in_pieces(backend, reader, writer):

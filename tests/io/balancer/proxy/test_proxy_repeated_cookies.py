@@ -95,7 +95,7 @@ async def test_a_session_whose_server_is_lost(by_checks, start, backend, browse)
     assert sorted(heard(backends)) == [0, 0, 4, 5 if by_checks else 10]
 
 
-async def test_another_plan_may_have_other_rules(start, backend, browse):
+async def test_reload_that_disables_stickiness_applies_to_open_connections(start, backend, browse):
     backends = [await backend() for _ in range(2)]
     served = plan(backends)
     running = await start(served)
@@ -159,7 +159,7 @@ async def test_a_known_session_is_served_as_on_a_new_connection(
         new.close()
 
 
-def test_until_when_a_session_stays_as_it_is():
+def test_settled_until_is_the_earlier_of_cookie_renewal_and_failback():
     session = Session(b"i" * 9, "eu-west", b"t", issued=1000, moved=900)
     assert settled_until(session, Sticky(ttl_s=600, failback_s=50)) == 1300
     assert settled_until(replace(session, home="eu-west"), Sticky(ttl_s=600, failback_s=50)) == 950

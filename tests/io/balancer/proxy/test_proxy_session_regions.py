@@ -181,7 +181,7 @@ async def test_the_cookie_that_its_region_renews_reaches_the_client(cluster):
     assert both.heard("us-east") == [0, 0]
 
 
-async def test_a_learned_session_lives_where_it_lives(cluster):
+async def test_learned_session_is_forwarded_to_its_region(cluster):
     both = await cluster(by="learned:SID")
     for server in both.servers["eu-west"]:
         server.reply = b"HTTP/1.1 200 OK\r\nSet-Cookie: SID=7\r\nContent-Length: 0\r\n\r\n"
@@ -426,7 +426,7 @@ async def test_while_its_region_cannot_be_reached_requests_are_served_here(clust
     assert both.heard("eu-west") == [0, 2]
 
 
-async def test_after_that_a_connection_has_its_session_where_it_was(cluster):
+async def test_open_connection_returns_to_session_region_once_it_is_reachable_again(cluster):
     both = await cluster()
     _, cookies = await ask(both.ports["eu-west"])
     pool = both.nodes["us-east"].proxy.failover.pools["@sessions"]

@@ -56,7 +56,7 @@ async def test_a_websocket_passes_text_and_large_binary_both_ways(start, websock
     await until(lambda: running.count("gslb_http_tunnels") == 0 and running.proxy.active == 0)
 
 
-async def test_what_the_server_receives_and_what_comes_at_once(start, backend):
+async def test_upgrade_offers_only_allowed_protocols_and_relays_early_data(start, backend):
     server = await backend(chat)
     running = await start(plan_of(pool_of([server]), **CHAT))
     reader, writer = await opened(running.port, b"h2c, Chat", b"early\n")

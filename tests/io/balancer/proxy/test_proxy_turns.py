@@ -157,7 +157,7 @@ CASES |= {f"server: {name}": case for name, case in SERVERS.items()}
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_others_are_served_meanwhile(case):
+def test_flooding_peer_does_not_stall_the_event_loop(case):
     request_head, response_head, unit = CASES[case]
     begun = threading.Event()
 

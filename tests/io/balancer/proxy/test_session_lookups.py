@@ -415,7 +415,7 @@ async def test_a_new_worker_looks_up_whether_the_sessions_that_it_gets_have_move
 
 @pytest.mark.needs("redis-server")
 @pytest.mark.parametrize("records_point_to", ["each other", "a region that is no more"])
-async def test_records_that_lead_nowhere_end_where_the_request_came(
+async def test_circular_or_dangling_session_records_cause_no_forwarding_loop(
     records_point_to, node, backend
 ):
     """At most after one hop: two regions that each think that a session is the other's make no loop."""
@@ -468,7 +468,7 @@ async def alone(start, servers, monkeypatch):
     return running, wanted
 
 
-async def test_after_late_answers_nobody_waits_until_a_test_is_answered_in_time(alone):
+async def test_lookups_are_skipped_after_timeouts_until_a_trial_lookup_succeeds(alone):
     running, wanted = alone
     lookups = running.proxy.lookups
     for user in ("ann", "bob", "bea"):

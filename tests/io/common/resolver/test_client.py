@@ -50,7 +50,7 @@ async def test_the_next_resolver_is_asked(names, hasty):
         )
 
 
-async def test_nobody_answers(names, hasty):
+async def test_lookup_raises_no_reply_when_all_resolvers_fail(names, hasty):
     names.rcode = dns.rcode.SERVFAIL
     with DnsServer() as silent:
         silent.silent = True
@@ -79,7 +79,7 @@ async def test_targets_and_their_addresses(names):
     ]
 
 
-async def test_that_there_is_no_such_service(names):
+async def test_srv_record_with_root_target_yields_no_servers(names):
     rule = Discovery("_http._tcp.example.com", "SRV", resolvers=tuple(at(names)))
     names.records[rule.name, "SRV"] = 60, ["0 0 0 ."]
     assert (await resolve(rule))[0] == ()

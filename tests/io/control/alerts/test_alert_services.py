@@ -96,7 +96,7 @@ async def test_a_refusal_of_slack_is_shown_without_the_secret_url(notify):
     assert "XXXXXX" not in receiver.error
 
 
-async def test_what_is_no_http_shows_no_secret_url(notify):
+async def test_error_for_non_http_response_hides_the_slack_url(notify):
     async def take(_, writer):
         writer.write(b"SSH-2.0-x\r\n\r\n")
         writer.close()

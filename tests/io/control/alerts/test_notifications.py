@@ -127,7 +127,7 @@ async def test_what_fails_three_times_is_reported_and_the_next_goes_on(hook, not
     assert hook.seen[-1][1]["subject"] == "next"
 
 
-async def test_nobody_there_is_reported(notify):
+async def test_webhook_connection_failure_is_reported(notify):
     receiver = await notify(ReceiverSection(webhook="http://127.0.0.1:1/"))
     assert receiver.failed == 1
     assert "can't connect" in receiver.error

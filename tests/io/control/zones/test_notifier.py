@@ -32,7 +32,9 @@ KEYRING = {dns.name.from_text("k"): dns.tsig.Key("k", b"x" * 32, "hmac-sha256")}
         (["[::]:53", "192.0.2.53:53", "127.0.0.2:53"], "127.0.0.2"),
     ],
 )
-async def test_a_notice_comes_again_until_it_is_answered(monkeypatch, caplog, key, listen, source):
+async def test_notify_is_retried_until_the_secondary_answers(
+    monkeypatch, caplog, key, listen, source
+):
     clock = SimpleNamespace(now=0.0)  # so a notice is repeated only if the test has not answered it
     monkeypatch.setattr(notifier, "time", SimpleNamespace(monotonic=lambda: clock.now))
     monkeypatch.setattr(notifier, "POLL_S", 0.01)

@@ -206,7 +206,7 @@ async def dig(edge: Edge, *args: str) -> str:
 @pytest.mark.needs("dig")
 @pytest.mark.usefixtures("udp_loop")
 @on_both_loops
-async def test_dig_is_content():
+async def test_dig_gets_valid_responses_over_udp_and_tcp():
     async with Edge() as edge:
         out = await dig(edge, "WWW.example.com", "A", "+subnet=203.0.113.0/24", "+qr")
         assert "192.0.2.10" in out
@@ -438,7 +438,7 @@ async def test_idle_connections_end_and_busy_ones_stay(monkeypatch):
 
 
 @on_both_loops
-async def test_one_resolver_may_use_all_the_room():
+async def test_one_client_may_use_all_tcp_connection_slots():
     async with Edge(descriptors=400) as edge:
         clients = [await edge.open() for _ in range(400)]
         await until(lambda: edge.counters.read("gslb_dns_tcp_connections") == 400)

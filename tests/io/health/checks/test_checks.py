@@ -91,7 +91,7 @@ def test_escapes(text, meant):
 
 
 @pytest.mark.parametrize("text", [r"\q", r"\x1", "\\", r"\xzz", "x" * 2000])
-def test_what_means_nothing_is_reported(text):
+def test_tcp_check_rejects_bad_escapes_and_overlong_text(text):
     for word in ("send", "expect"):
         with pytest.raises(ValueError, match=word):
             TcpCheck(**{word: text})
@@ -133,7 +133,7 @@ async def test_a_resolver_that_fails_or_is_silent(names):
 
 
 @pytest.mark.parametrize("options", [{"query": "a b"}, {"query": ""}, {"record": "MX"}])
-def test_questions_that_can_not_be_asked(options):
+def test_dns_check_rejects_invalid_options(options):
     with pytest.raises(ValueError, match=next(iter(options))):
         DnsCheck(**options)
 
@@ -203,7 +203,7 @@ async def test_a_server_without_tls_fails(redis):
 @pytest.mark.parametrize(
     "options", [{"server_name": "a b"}, {"min_days": -1}, {"min_days": 10_000}]
 )
-def test_options_that_can_not_be_meant(options):
+def test_tls_check_rejects_invalid_options(options):
     with pytest.raises(ValueError, match=next(iter(options))):
         TlsCheck(**options)
 

@@ -191,7 +191,7 @@ async def test_a_huge_body_is_cut(size, ok):
     assert (await first_result(reply, HttpCheck(body="ready")))[1] is ok
 
 
-async def test_what_is_sent():
+async def test_http_probe_sends_configured_path_and_host():
     async with backend() as server:
         check = HttpCheck(path="/h%20x?a=1", host="www.example.com")
         async with running({"a": target(server.url, check)}) as (_, results):
@@ -281,7 +281,7 @@ async def test_probes_under_way_are_limited():
         assert server.most_open <= 4  # one may be closing as the next opens
 
 
-async def test_7_the_traffic_is_the_same_at_no_and_at_all_failures():
+async def test_failing_and_healthy_targets_are_probed_at_the_same_rate():
     """Frozen and refusing targets are probed as often as good ones: the interval counts from start to start."""
     async with backend() as gone:
         refusing = gone.url

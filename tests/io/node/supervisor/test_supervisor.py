@@ -222,7 +222,7 @@ def worker(*_):
 
 
 @pytest.mark.parametrize(("soon", "deaths"), [("supervisor.EARLY_DEATH_S = 0.0", 4), ("", 1)])
-def test_what_waits_is_served_but_not_after_a_worker_that_died_soon(soon, deaths):
+def test_socket_backlog_is_kept_for_the_next_worker_except_after_an_early_crash(soon, deaths):
     """Its queue may be full of what ends workers. One that has served is replaced without a delay."""
     with supervisor(DEADLY + soon, "control", "worker") as process:
         lines = [process.stdout.readline() for _ in range(deaths + 2)]

@@ -107,7 +107,7 @@ class Worker:
         return self._count(UPDATE_RESULTS, "gslb_dns_updates_total", "result")
 
 
-def test_strangers_reach_control_with_nothing(caplog):
+def test_unauthenticated_updates_are_not_relayed_and_their_logging_is_throttled(caplog):
     """And their flood has few lines in the log, which don't hide those with a valid signature."""
     worker = Worker()
     wrong_keyring = {dns.name.from_text("k"): dns.tsig.Key("k", b"wrong")}
@@ -208,7 +208,7 @@ def test_without_control_clients_get_servfail():
     assert isinstance(worker.sent[0], DnsUpdate)
 
 
-def test_what_control_gets():
+def test_signed_update_is_relayed_parsed_and_oversized_one_is_refused():
     worker = Worker()
     wire = signed("a value")
     worker.forward(wire)

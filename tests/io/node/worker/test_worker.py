@@ -97,7 +97,7 @@ async def pair(monkeypatch):
     await asyncio.sleep(0.01)
 
 
-async def test_worlds_in_order_and_never_an_older_plan(pair):
+async def test_worker_applies_statuses_in_order_and_ignores_an_older_plan(pair):
     control, messages = await pair.link()
     assert isinstance(messages[0], Hello)
     control.send(plan(2))
@@ -115,7 +115,7 @@ async def test_worlds_in_order_and_never_an_older_plan(pair):
     assert pair.header[PLAN_GENERATION] == 2
 
 
-async def test_a_gap_is_asked_for_and_changes_nothing(pair):
+async def test_status_sequence_gap_requests_full_status_and_is_not_applied(pair):
     control, messages = await pair.link()
     control.send(plan(1))
     control.send(FullStatus(1, Status(1)))
@@ -140,7 +140,7 @@ async def test_a_plan_that_cannot_be_served_leaves_the_old_one(pair):
     ]
 
 
-async def test_a_new_link_replaces_the_old_one_and_asks_for_none(pair):
+async def test_replacing_the_control_link_does_not_request_another_link(pair):
     await pair.link()
     control, _ = await pair.link()
     control.send(plan(1))
@@ -162,7 +162,7 @@ async def test_a_lost_link_is_asked_for_once_and_the_worker_serves_on(pair):
     await seen(lambda: pair.plane.worlds[-1].status.generation == 5)
 
 
-async def test_an_overflow_asks_for_everything_anew(pair):
+async def test_message_queue_overflow_triggers_one_resync(pair):
     _, messages = await pair.link()
     for number in range(worker_module.MESSAGES_MAX + 5):
         pair.worker._receive(StatusChange(number, number))
@@ -191,7 +191,7 @@ async def test_a_message_that_fails_does_not_end_the_worker_and_is_reported_to_c
     ]
 
 
-async def test_drain_closes_the_plane(pair):
+async def test_stop_drains_and_closes_the_data_plane(pair):
     pair.worker.stop(1.0)
     async with asyncio.timeout(60):
         await pair.worker.stopped()

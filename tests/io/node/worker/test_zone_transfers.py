@@ -170,7 +170,7 @@ async def test_a_secondary_gets_all_names_and_steered_ones_in_their_static_view(
     assert zone.get_soa().serial == 8
 
 
-async def test_one_that_has_the_version_gets_the_soa_alone():
+async def test_ixfr_with_current_serial_or_over_udp_returns_only_the_soa():
     async with Edge() as edge:
 
         def ask(**options):
@@ -200,7 +200,7 @@ async def test_one_that_has_the_version_gets_the_soa_alone():
         ),
     ],
 )
-async def test_nobody_else_gets_it(options, rcode):
+async def test_axfr_is_refused_without_valid_key_over_udp_or_for_unknown_zone(options, rcode):
     async with Edge() as edge:
         try:
             answer = await asyncio.to_thread(lambda: edge.ask("AXFR", **options))
@@ -375,7 +375,7 @@ async def test_a_secondary_that_asks_without_end_waits_or_is_refused(caplog, mon
 
 
 @pytest.mark.needs("dig")
-async def test_one_that_does_not_read_is_closed_and_the_next_has_its_turn(monkeypatch):
+async def test_stalled_transfer_client_does_not_block_the_next_transfer(monkeypatch):
     monkeypatch.setattr(server_module, "IDLE_TIMEOUT_S", 1.0)
     monkeypatch.setattr(server_module, "SWEEP_INTERVAL_S", 0.1)
     monkeypatch.setattr(server_module, "WRITE_BYTES_MAX", 1 << 16)

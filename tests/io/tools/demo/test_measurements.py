@@ -67,7 +67,7 @@ def test_a_region_that_never_left_dns_is_back_only_when_it_can_serve(demo):
     assert demo.after(1) == (None, 3)
 
 
-def test_the_card_stops_waiting_when_the_measurement_ends(demo):
+def test_failover_timer_is_cleared_when_the_measurement_times_out(demo):
     demo.click("kill")
     assert demo.after(buttons.MEASURE_MAX_S - 1) == (buttons.MEASURE_MAX_S - 1, None)
     assert demo.after(1) == (None, None)

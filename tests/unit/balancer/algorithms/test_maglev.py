@@ -30,7 +30,7 @@ def slow(permutations: list[tuple[int, int]], owners: list[int], size: int) -> l
     st.lists(st.tuples(st.integers(0, 250), st.integers(1, 250)), min_size=1, max_size=12),
     st.data(),
 )
-def test_the_quick_end_of_filling_is_the_loop_of_the_paper(permutations, data):
+def test_optimized_table_fill_matches_the_reference_algorithm(permutations, data):
     size = data.draw(st.sampled_from([251, 7, 509]))
     permutations = [(first % size, step % (size - 1) + 1) for first, step in permutations]
     weights = data.draw(

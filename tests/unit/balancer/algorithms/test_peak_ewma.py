@@ -85,7 +85,7 @@ def test_an_identical_server_does_not_starve_after_one_slow_reply():
     assert pool.run(60, 25)["s0"] > 400
 
 
-def test_a_trickle_does_not_keep_a_slow_reply_alive():
+def test_latency_peak_decays_even_if_the_server_gets_few_requests():
     """Of two servers now and then the same one is drawn twice: just often enough never to be asked anew."""
     pool = Pool(servers(1, 1), even)
     pool.run(5, 200)
@@ -130,7 +130,7 @@ def test_a_server_that_hangs_does_not_look_better_and_better():
     assert shares["s0"] <= 2 + 200 / 20 + 3
 
 
-def test_silence_while_requests_wait_is_no_good_news():
+def test_hung_server_with_pending_requests_is_avoided():
     hangs_from = 110.0
 
     def takes(server_id, now, count):

@@ -62,7 +62,7 @@ def test_idle_servers_get_requests_by_weight(algorithm):
     assert seen["s0"] + seen["s1"] == pytest.approx(3000, rel=0.15)
 
 
-def test_what_is_running_survives_an_absence():
+def test_active_counts_survive_removing_and_readding_a_server():
     pool = servers(1, 1)
     picker = PowerOfTwo().build(pool)
     for _ in range(5):
@@ -75,7 +75,7 @@ def test_what_is_running_survives_an_absence():
     assert picker._active == {}
 
 
-def test_looks_are_bounded_and_skip_is_passed_over():
+def test_pick_never_returns_a_skipped_server():
     picker = PowerOfTwo().build(servers(*[1] * 50))
     assert picker.pick(None, 1.0, {f"s{i}" for i in range(50)}) is None
     skip = {f"s{i}" for i in range(25)}

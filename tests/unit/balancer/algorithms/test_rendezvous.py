@@ -49,7 +49,7 @@ def test_the_tree_reaches_every_server():
     assert len({picker.pick(b"%d" % i, 0.0, ()).id for i in range(10_000)}) == 200
 
 
-def test_beyond_the_exact_ones_a_change_moves_little():
+def test_adding_a_server_to_a_large_pool_remaps_few_keys():
     before = Rendezvous().build(servers(1_000))
     after = Rendezvous().build(servers(1_001))
     keys = [b"%d" % i for i in range(5_000)]
@@ -57,7 +57,7 @@ def test_beyond_the_exact_ones_a_change_moves_little():
     assert 0 < moved <= 0.02 * len(keys)
 
 
-def test_ids_with_the_same_bits_share_a_fork():
+def test_servers_with_colliding_hashes_are_all_reachable():
     leaves = [Leaf(5, 0, 1), Leaf(5, 1, 1), Leaf(5, 2, 2)]
     root, weight = tree_of(leaves)
     assert weight == 4

@@ -36,7 +36,7 @@ SMALL = LoadReport(cpu=0.75, rate=100.0)
 # Weights from reports
 
 
-def test_a_server_gets_what_it_could_do():
+def test_traffic_share_follows_reported_capacity():
     picker = AT_ONCE.build(servers(1, 1))
     report_loads(picker, 1.0, s0=BIG, s1=SMALL)
     assert shares(picker, 1.0) == near(s0=0.75, s1=0.25)
@@ -164,7 +164,7 @@ def test_blackout_and_expiry():
     assert shares(picker, 202.5) == by_load
 
 
-def test_a_gap_that_nobody_picked_in_is_a_gap():
+def test_blackout_restarts_after_reports_expire_even_without_picks():
     picker = Resource(blackout=10.0, expiry=180.0).build(servers(1, 1))
     for now in (0.0, 10.0, 500.0):
         report_loads(picker, now, s0=BIG, s1=SMALL)
@@ -215,7 +215,7 @@ def test_servers_of_unequal_size_come_to_be_equally_busy(says_its_rate):
     assert last["s0"] / can["s0"] == pytest.approx(last["s1"] / can["s1"], rel=0.1)
 
 
-def test_a_skipped_turn_is_spent_and_looks_are_bounded():
+def test_skipped_servers_are_never_picked_and_others_share_evenly():
     picker = AT_ONCE.build(servers(1, 1, 1))
     assert shares(picker, 1.0, skip={"s0"}) == near(s1=0.5, s2=0.5)
     assert AT_ONCE.build(servers(*[1] * 40)).pick(None, 1.0, {f"s{i}" for i in range(40)}) is None

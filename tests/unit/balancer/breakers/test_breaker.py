@@ -37,7 +37,7 @@ def test_a_workers_own_count_opens_it_too():
     )
 
 
-def test_it_rests_then_takes_probes_one_lease_each():
+def test_open_breaker_turns_half_open_after_timeout_and_limits_probe_leases():
     breaker = opened()
     breaker.tick(29.9)
     assert (breaker.phase, breaker.free, breaker.lease(1, 29.9)) == (BreakerPhase.OPEN, 0, None)
@@ -71,7 +71,7 @@ def test_a_bad_probe_opens_it_for_twice_as_long_up_to_a_limit():
     assert max(rests) == RULE.open_for_s * OPEN_GROWTH_MAX
 
 
-def test_one_that_stayed_closed_as_long_as_it_rested_starts_over():
+def test_open_time_backoff_resets_after_staying_closed_as_long():
     breaker, now = half_open(BreakerRule(failures=1, open_for_s=10.0))
     breaker.result(breaker.lease(1, now), ok=True, now=now)
     breaker.count(0, 1, 1, now + 5.0)
@@ -82,7 +82,7 @@ def test_one_that_stayed_closed_as_long_as_it_rested_starts_over():
     assert breaker.reason.endswith("after 10s")
 
 
-def test_a_lease_that_came_to_nothing_makes_room():
+def test_probe_lease_without_a_result_frees_its_slot():
     breaker, now = half_open()
     breaker.result(breaker.lease(1, now), ok=None, now=now)
     assert (breaker.phase, breaker.free) == (BreakerPhase.HALF_OPEN, 2)
@@ -106,7 +106,7 @@ def test_the_result_of_an_expired_lease_still_counts():
     assert breaker.phase is BreakerPhase.OPEN
 
 
-def test_what_began_before_a_change_counts_for_nothing():
+def test_results_of_stale_or_unknown_leases_are_ignored():
     breaker, now = half_open()
     first = breaker.lease(1, now)
     second = breaker.lease(2, now)

@@ -51,7 +51,7 @@ def test_a_share_of_errors_needs_enough_requests():
     assert window.add(0, 1, 1, 2.0) == f"11 of 20 requests failed within {ERROR_RATE_WINDOW_S:.0f}s"
 
 
-def test_a_share_below_the_rate_is_none():
+def test_error_rate_below_the_threshold_does_not_trip():
     assert trigger(failures=0, error_rate=0.5).add(60, 40, 40, 0.0) == ""
 
 
@@ -61,7 +61,7 @@ def test_successes_never_trip_it():
     assert window.add(1, 0, 0, 0.0) == ""
 
 
-def test_cleared_it_knows_nothing():
+def test_clear_resets_the_failure_count():
     window = trigger(failures=2, window_s=10.0)
     window.add(0, 1, 1, 0.0)
     window.clear()

@@ -26,7 +26,7 @@ def test_results_are_reported_once():
     assert tally.take() == []
 
 
-def test_runs_continue_after_a_report():
+def test_consecutive_failure_counts_persist_across_reports():
     tally = OutcomeTally("web", None)
     tally.failed(A, GATEWAY, 0.0)
     tally.take()
@@ -36,7 +36,7 @@ def test_runs_continue_after_a_report():
     assert tally.take()[0].runs == (0, 0)
 
 
-def test_its_own_count_suffices_once():
+def test_worker_trips_once_at_the_failure_threshold():
     tally = OutcomeTally("web", RULE)
     results = [tally.failed(A, CONNECT, 0.0) for _ in range(5)]
     assert results == ["", "", "3 failures in a row", "", ""]

@@ -35,7 +35,7 @@ def test_gateway_failures_have_a_row_of_their_own():
     assert failed(outliers, "s0", 1, gateway=True) == "3 gateway failures in a row"
 
 
-def test_a_success_ends_both_rows():
+def test_success_resets_consecutive_5xx_and_gateway_failures():
     outliers = detector()
     failed(outliers, "s0", 4, gateway=True)
     assert outliers.observe("s0", 1, 0, (0, 0), 0, 0.0) == ""
@@ -57,7 +57,7 @@ def test_an_ejection_lasts_longer_each_time_up_to_a_limit(durations_s):
         now += lasts
 
 
-def test_good_intervals_forgive():
+def test_healthy_intervals_reset_the_ejection_backoff():
     outliers = detector(replace(RULE, base_ejection_s=30.0, interval_s=10.0))
     outliers.eject("s0", "reason", IDS, 0.0)
     outliers.tick(30.0, IDS)
@@ -72,7 +72,7 @@ def test_good_intervals_forgive():
     ("servers", "share", "allowed"),
     [(10, 0.3, 3), (10, 0.1, 1), (3, 0.1, 1), (1, 1.0, 0), (10, 0.0, 0)],
 )
-def test_so_many_are_out_at_a_time(servers, share, allowed):
+def test_max_ejected_limits_concurrent_ejections(servers, share, allowed):
     outliers = detector(replace(RULE, max_ejected=share), IDS[:servers])
     assert outliers.allowed == allowed
     assert (
@@ -96,13 +96,13 @@ def interval(
     outliers.tick(10.0, IDS)
 
 
-def test_the_one_below_the_others_goes():
+def test_success_rate_outlier_is_ejected():
     outliers = detector()
     interval(outliers, dict.fromkeys(IDS[1:], 0.99) | {"s0": 0.5})
     assert outliers.reason == {"s0": "success rate 50.0%, the pool's 94.1%"}
 
 
-def test_few_servers_or_few_requests_say_nothing():
+def test_no_success_rate_ejection_with_too_few_servers_or_requests():
     outliers = detector(ids=IDS[: HOSTS_MIN - 1])
     interval(outliers, dict.fromkeys(IDS[1 : HOSTS_MIN - 1], 1.0) | {"s0": 0.0})
     assert outliers.reason == {}

@@ -41,14 +41,14 @@ def test_two_workers_failures_add_up():
     assert breakers.opened == {"a": 1}
 
 
-def test_what_is_of_another_epoch_or_server_is_no_evidence():
+def test_outcomes_of_another_epoch_or_unknown_server_are_ignored():
     breakers = guards()
     breakers.add(Outcome("web", "a", 5, 0, {CONNECT: 9}, (9, 9)), {}, 0.0)
     breakers.add(Outcome("web", "zz", 0, 0, {CONNECT: 9}, (9, 9)), {}, 0.0)
     assert phases(breakers) == {}
 
 
-def test_the_whole_way_round():
+def test_breaker_goes_from_open_through_half_open_to_closed():
     breakers = guards()
     failures(breakers)
     breakers.tick({}, 9.9)
@@ -84,7 +84,7 @@ def test_a_lost_workers_leases_go_to_another():
     assert {grant.owner for grant in breakers.lease([2], 10.0)} == {2}
 
 
-def test_nobody_to_lease_to():
+def test_no_probe_is_leased_without_workers():
     breakers = guards()
     failures(breakers)
     breakers.tick({}, 10.0)
@@ -103,7 +103,7 @@ def test_an_outlier_is_ejected_and_comes_back():
     assert breakers.states["a"].reason == "its ejection has ended"
 
 
-def test_the_last_that_health_left_is_not_ejected():
+def test_last_healthy_server_is_not_ejected():
     breakers = guards(replace(POOL, breaker=None, outliers=OUTLIERS))
     failures(breakers, states={"b": State.DOWN, "c": State.DRAINING})
     assert phases(breakers) == {}

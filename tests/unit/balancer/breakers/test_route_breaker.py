@@ -53,7 +53,7 @@ class World:
         return passage is not None
 
 
-def test_it_shuts_by_its_own_count_and_opens_by_controls():
+def test_worker_rejects_after_local_failures_and_control_opens_the_breaker():
     world = World()
     assert [world.ask(GATEWAY, 1.0) for _ in range(5)] == [True] * 3 + [False] * 2
     assert world.woken == 3
@@ -110,7 +110,7 @@ def test_a_lease_that_nobody_uses_goes_back():
     assert world.breaker.admit(late) is not None
 
 
-def test_what_began_before_a_change_counts_for_nothing():
+def test_failures_from_an_earlier_epoch_are_ignored():
     world = World()
     old = [world.breaker.admit(1.0) for _ in range(3)]
     world.breaker.update({f"{world.name}/{ALL}": BreakerState(BreakerPhase.CLOSED, 7)}, 1.0)

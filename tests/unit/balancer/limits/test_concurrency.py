@@ -29,7 +29,7 @@ def test_a_fixed_limit_holds_for_all_workers():
     assert (first.running, second.running) == (1, 2)
 
 
-def test_less_important_requests_fill_a_part():
+def test_lower_priority_requests_may_use_only_part_of_the_limit():
     [limiter] = limiters(1, 10)
     assert [limiter.enter(0.7) for _ in range(8)] == [0] * 7 + [1]
     assert [limiter.enter(0.9) for _ in range(3)] == [0, 0, 1]
@@ -90,7 +90,7 @@ def test_it_does_not_grow_unused():
     assert run(gradient, 0.01, 2, 50) == 10.0
 
 
-def test_few_samples_say_nothing():
+def test_adaptive_limit_grows_with_few_samples_per_tick():
     gradient = GradientLimit(Adaptive(10, 200), 1, 0.0)
     for tick in range(50):
         gradient.ended(0.01, 200)
@@ -99,7 +99,7 @@ def test_few_samples_say_nothing():
     assert gradient.limit > 10.0  # they were kept for a later tick, not lost
 
 
-def test_what_was_fast_long_ago_is_forgotten():
+def test_baseline_latency_expires_after_the_window():
     gradient = GradientLimit(Adaptive(10, 200), 1, 0.0)
     run(gradient, 0.01, 200, 20)
     run(gradient, 0.05, 200, 400, start=100.0)
@@ -122,7 +122,7 @@ def test_one_worker_can_use_the_whole_range_of_an_adaptive_limit():
     assert [other.enter(1.0) for _ in range(200)].count(0) == 80
 
 
-def test_a_gate_goes_by_what_its_gradient_found():
+def test_limiter_enforces_the_adaptive_limit_and_feeds_it_latency():
     cells = [0] * 3
     limiter = ConcurrencyLimiter("g", 0, GradientLimit(Adaptive(2, 2), 1, 0.0), cells, 0)
     assert [limiter.enter(1.0) for _ in range(3)] == [0, 0, 2]

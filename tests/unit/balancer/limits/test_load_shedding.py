@@ -17,7 +17,9 @@ from gslb.model import Shedding
         (BATCH, b"", True, BATCH),
     ],
 )
-def test_a_header_lowers_and_raises_only_from_who_is_trusted(route, header_value, trusted, rank):
+def test_priority_header_can_raise_priority_only_from_trusted_peers(
+    route, header_value, trusted, rank
+):
     assert priority_of(route, header_value, trusted) == rank
 
 
@@ -58,5 +60,5 @@ def test_without_shedding_nothing_is_shed():
     assert overload.shares == (1.0, 1.0, 1.0)
 
 
-def test_shares_of_places():
+def test_concurrency_share_per_priority_follows_the_config():
     assert LoadShedder(Shedding(0.9, 0.5)).shares == (1.0, 0.9, 0.5)

@@ -45,7 +45,7 @@ def request(
         ("cookie:sid", request(fields=b"Cookie: sid=s\r\n"), b"s"),
     ],
 )
-def test_whose_request_it_is(text, incoming, expected):
+def test_limit_key_is_extracted_from_the_request(text, incoming, expected):
     assert LimitKey(text, 64).of(incoming, b"r1") == expected
 
 

@@ -27,7 +27,7 @@ def test_a_refusal_takes_nothing():
 
 
 @given(st.integers(1, 50), st.integers(1, 50), st.lists(st.floats(0, 3), max_size=80))
-def test_in_any_time_at_most_burst_and_rate_and_never_less_for_who_waits(rate, burst, pauses):
+def test_admissions_stay_within_burst_plus_rate_and_advised_wait_suffices(rate, burst, pauses):
     bucket = TokenBucket(float(rate), float(burst))
     state = 0.0
     now = 1_000.0

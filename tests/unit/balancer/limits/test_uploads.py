@@ -29,7 +29,7 @@ def test_of_a_body_that_is_too_large_only_the_start_is_buffered():
     assert upload.must_stream(1.0)
 
 
-def test_a_stream_goes_on_in_time():
+def test_buffered_upload_switches_to_streaming_at_its_deadline():
     upload = upload_of(BufferMemory(), streams_at=1.0)
     assert [upload.must_stream(now) for now in (0.9, 1.0)] == [False, True]
 
@@ -50,7 +50,7 @@ def test_bodies_are_streamed_while_memory_is_scarce():
     assert memory.upload_bytes == 100
 
 
-def test_what_waits_for_slow_peers_counts_too():
+def test_bytes_in_transit_count_towards_the_buffer_memory_limit():
     memory = BufferMemory()
     memory.transit_bytes = memory.limit_bytes
     assert memory.is_exhausted

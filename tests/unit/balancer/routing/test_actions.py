@@ -21,7 +21,7 @@ def test_a_route_that_only_names_a_pool_has_none():
         (Route("p", mirror=Mirror("q")), {"mirror"}),
     ],
 )
-def test_what_a_route_does(route, parts):
+def test_route_compiles_to_only_its_configured_actions(route, parts):
     actions = compile_actions(route)
     assert isinstance(actions, RouteActions)
     by_name = {

@@ -36,7 +36,7 @@ def location(redirect: Redirect, path: str = "/old/*", **request_fields) -> byte
         ("/there?from={path}", None, b"/there?from=/old/a"),
     ],
 )
-def test_places(to, prefix, expected):
+def test_redirect_location_template_is_expanded(to, prefix, expected):
     assert location(Redirect(to, 301, prefix)) == expected
 
 
@@ -51,7 +51,7 @@ def test_an_empty_query_leaves_no_mark():
     st.text("/\\.@:ab%2f", max_size=12).map("/".__add__),
     st.sampled_from(["{path}?{query}", "{path}"]),
 )
-def test_a_place_without_a_host_never_leads_to_another_host(path, to):
+def test_relative_redirect_is_never_an_open_redirect(path, to):
     for prefix in (None, "/", "/new"):
         redirected_to = location(Redirect(to, 302, prefix), "/*", target=path.encode())
         assert redirected_to[:1] == b"/"
@@ -71,7 +71,7 @@ def test_a_place_without_a_host_never_leads_to_another_host(path, to):
         ("https://a/ b", "invalid in a URL"),
     ],
 )
-def test_places_that_are_none(to, message):
+def test_invalid_redirect_location_is_rejected(to, message):
     with pytest.raises(ValueError, match=message):
         RedirectLocation(to)
 
@@ -87,7 +87,7 @@ def test_a_redirect_is_whole(status, phrase):
     )
 
 
-def test_an_answer():
+def test_fixed_response_has_status_headers_and_body_except_for_head():
     answer = FixedResponse(Respond(418, b"short and stout", "text/plain", (("X-A", "1"),)), "")
     head = b"HTTP/1.1 418 I'm a Teapot\r\nContent-Length: 15\r\nContent-Type: text/plain\r\nX-A: 1\r\nDate: x\r\n\r\n"
     assert answer.reply(request(), b"http", END) == head + b"short and stout"
@@ -109,7 +109,7 @@ def test_asterisk_has_no_path():
     )
 
 
-def test_which_places_name_the_host():
+def test_redirect_location_detects_host_variable_and_relative_form():
     assert RedirectLocation("https://{host}/").names_host
     assert not RedirectLocation("https://a/").names_host
     assert not RedirectLocation("/x").absolute

@@ -76,7 +76,7 @@ def test_a_rewrite_takes_all_spellings_that_its_route_takes(rewrite, target, sen
     assert TargetRewrite(rewrite, "/api/*").of(target) == sent
 
 
-def test_so_does_a_redirect():
+def test_redirect_replaces_the_prefix_of_an_unnormalized_path():
     response = FixedResponse(Redirect("{path}", prefix="/new/"), "/api/*")
     assert b"Location: /new/x\r\n" in response.reply(
         Request(b"GET", "h", b"//api/x", b"", b""), b"http", b"\r\n"

@@ -98,7 +98,7 @@ def test_a_header_that_is_set_replaces_all_that_cgi_reads_as_the_same(name):
     assert head == b"GET / HTTP/1.1\r\nX-User: nobody\r\n\r\n"
 
 
-def test_a_target_that_is_none_is_our_fault():
+def test_rewrite_to_an_invalid_target_raises_500():
     with pytest.raises(HttpError) as caught:
         TargetRewrite(Rewrite(regex="/old/(.*)", substitute=r"/\1\1\1"), "").of(
             b"/old/" + b"%41" * 2_000
@@ -123,7 +123,7 @@ def test_whatever_comes_out_is_a_target_or_an_error(text):
 
 
 @pytest.mark.parametrize("text", [r"/\2", r"/\0", "/\\", r"/\x"])
-def test_substitutes_that_are_none(text):
+def test_invalid_backreference_in_substitute_is_rejected(text):
     with pytest.raises(ValueError, match=r"group|backslash"):
         parse_substitute(text, 1)
 
@@ -135,7 +135,7 @@ def test_substitutes():
 # A request
 
 
-def test_all_of_it_at_once():
+def test_target_host_and_header_rewrites_apply_together():
     target = TargetRewrite(Rewrite(prefix="/new"), "/old")
     rewrite = RequestRewrite(
         target, "app.internal:8080", HeaderEdits(HeadEdits(set=(("X-A", "9"),)))

@@ -25,7 +25,7 @@ from gslb.model import Condition, Route
         ("", "/", "web"),
     ],
 )
-def test_finds(host, path, pool):
+def test_find_selects_the_pool_by_host_and_path(host, path, pool):
     routes = (
         Route("api", ("www.example.com", "127.0.0.1:8101"), "/api/*"),
         Route("exact", ("www.example.com",), "/exact"),
@@ -183,9 +183,7 @@ def takes(route: Route, incoming: Request) -> bool:
     st.sampled_from([b"", b"X-A: 1\r\n"]),
     st.sampled_from([b"GET", b"POST"]),
 )
-def test_it_chooses_what_going_through_them_in_order_would(
-    routes, host, path, query, fields, method
-):
+def test_router_agrees_with_a_linear_scan_of_the_routes(routes, host, path, query, fields, method):
     incoming = request(host, path + query, fields, method)
     expected = next((index for index, route in enumerate(routes) if takes(route, incoming)), None)
     assert router(*routes).choose(incoming) == expected

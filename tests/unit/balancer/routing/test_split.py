@@ -39,7 +39,7 @@ def test_whole_rounds_follow_the_weights(weights):
     assert counts == {f"p{i}": 2 * weight for i, weight in enumerate(weights)}
 
 
-def test_the_others_follow_for_when_it_has_no_server():
+def test_split_order_includes_all_pools_as_fallbacks():
     order = list(TrafficSplitter(Split((("a", 1), ("b", 1), ("c", 1)))).order(request()))
     assert sorted(order) == ["a", "b", "c"]
 
@@ -69,7 +69,7 @@ def test_without_the_key_a_request_takes_its_turn():
 @pytest.mark.parametrize(
     ("percent", "expected"), [(100.0, 1_000), (25.0, 250), (0.1, 1), (33.3, 333)]
 )
-def test_a_portion_is_even(percent, expected):
+def test_percent_sampler_picks_its_share_at_even_intervals(percent, expected):
     portion = PercentSampler(percent)
     picked = [portion.next() for _ in range(1_000)]
     assert sum(picked) == pytest.approx(expected, abs=1)

@@ -26,7 +26,7 @@ class ByLength(KeyedPicker):
         return at + 1
 
 
-def test_a_key_leads_to_its_place_and_on_from_what_is_not_usable():
+def test_key_maps_to_its_server_or_the_next_usable_one():
     picker = ByLength(SERVERS)
     picker.configure(SERVERS)
     picker.update(SERVERS)
@@ -58,7 +58,7 @@ def test_an_empty_key_is_none_and_numbers_are_keys():
     assert picker.pick(1234, 0.0, ()).id == picker.pick(b"1234", 0.0, ()).id
 
 
-def test_a_server_has_room_below_its_share_of_what_runs():
+def test_bounded_load_caps_the_share_of_a_hot_key():
     picker = ByLength(SERVERS, 1.5)
     picked = []
     for _ in range(12):

@@ -36,7 +36,7 @@ def workers(index=INDEX, servers=SERVERS, algorithm=None):
     return pools
 
 
-def test_a_place_taken_in_one_worker_is_taken_in_all():
+def test_max_connections_slots_are_shared_by_all_workers():
     first, second, *_ = pools = workers(servers=SERVERS[:1])
     for pool in (first, second, first):
         server = pool.pick(None, 0.0)
@@ -87,7 +87,7 @@ def test_never_more_than_max_connections_run_while_workers_take_turns(moves):
 
 
 @given(st.integers(0, CONNECTIONS_MAX - 1))
-def test_those_that_look_at_one_moment_overshoot_by_the_other_workers_at_most(before):
+def test_racing_workers_exceed_max_connections_by_at_most_workers_minus_one(before):
     pools = workers(servers=SERVERS[:1])
     for _ in range(before):
         pools[0].started(pools[0].pick(None, 0.0))

@@ -133,7 +133,7 @@ def test_at_least_as_near_to_the_weights_as_nginx(weights, clients):
     assert abs(our_share - expected) <= abs(nginx - expected) + 0.02
 
 
-def test_skips_down_the_loads():
+def test_skipping_servers_picks_the_next_least_loaded():
     picker = LeastLoadedPicker(servers(4, 3, 2, 1))
     for server in servers(4, 3, 2, 1):
         picker.started(server)

@@ -127,7 +127,7 @@ def test_a_wrong_value_is_ignored_and_counted(value, report):
         b"JSON " + b"9" * 4050,
     ],
 )
-def test_what_is_no_report(value):
+def test_malformed_load_report_is_rejected_and_counted(value):
     assert parse_report(value) == (None, 1)
 
 

@@ -48,7 +48,7 @@ def test_any_weights_in_the_order_of_nginx(weights, factor):
     )
 
 
-def test_weight_100_beside_a_hundred_ones_does_not_run():
+def test_heavy_server_is_picked_at_most_twice_in_a_row():
     order = picks(SmoothRoundRobinPicker(servers(100, *[1] * 100)), 200)
     runs = "".join("a" if server_id == "s0" else " " for server_id in order).split()
     assert max(map(len, runs)) <= 2
@@ -110,7 +110,7 @@ def test_an_update_storm_starves_nobody():
     assert all(order.count(server_id) > 20 for server_id in ("s1", "s2", "extra"))
 
 
-def test_none_left_and_back_again():
+def test_picker_recovers_after_an_empty_server_list():
     picker = SmoothRoundRobinPicker(servers(1, 1))
     picker.update(())
     assert picker.pick(None, 0.0, ()) is None

@@ -42,7 +42,7 @@ def test_pairs_of_draws_are_as_even_as_single_ones():
     assert sum((drawn[i, j] - 1000) ** 2 / 1000 for i in range(4) for j in range(4)) < 37.7
 
 
-def test_the_start_is_the_ids_and_the_time_of_the_first_draw():
+def test_seed_depends_on_server_ids_and_time_of_first_draw():
     def row(now, servers=POOL):
         weighted = sampler((1, 1, 1, 1), now, servers)
         return [weighted.sample() for _ in range(40)]
@@ -52,7 +52,7 @@ def test_the_start_is_the_ids_and_the_time_of_the_first_draw():
     assert row(1.0) != row(1.0, POOL[:3])
 
 
-def test_other_weights_go_on_with_the_same_row():
+def test_new_weights_apply_to_subsequent_draws():
     weighted = sampler((1,) * 4)
     weighted.sample()
     weighted.set_weights((1, 9))

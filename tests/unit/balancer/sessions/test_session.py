@@ -104,7 +104,7 @@ def test_rendezvous_goes_by_weight():
     assert rendezvous(b"x", ()) is None
 
 
-def test_where_it_began_is_kept_over_moves_and_forgotten_at_home():
+def test_original_region_is_kept_across_moves_and_cleared_on_return():
     once = moved(NEW, "us-east", B, 1_000_100)
     assert (once.home, once.home_tag, once.moves, once.moved) == ("eu-west", A, 1, 1_000_100)
     twice = moved(once, "ap-south", B, 1_000_200)
@@ -204,11 +204,11 @@ def test_all_front_doors_agree_on_the_new_region_of_a_session():
     assert placed(NEW, eu_west=State.DOWN, **{placement.replace("-", "_"): State.DRAINING}) == other
 
 
-def test_a_region_that_is_no_more_is_lost():
+def test_session_of_a_removed_region_moves_to_an_existing_one():
     assert placed(replace(NEW, region="gone")) in {"eu-west", "us-east", "ap"}
 
 
-def test_with_all_down_there_is_no_home():
+def test_session_gets_no_region_when_all_are_down():
     assert placed(NEW, eu_west=State.DOWN, us_east=State.DOWN, ap=State.DOWN) is None
 
 

@@ -173,7 +173,7 @@ def test_another_regions_session_moves_here_and_may_return():
 
 
 @pytest.mark.parametrize("by", ["cookie", "learned:SID"])
-def test_another_regions_session_is_away_and_as_a_guest_it_moves_or_stays(by):
+def test_foreign_session_is_forwarded_unless_request_says_stay_or_move(by):
     rule = Sticky(by=by)
     cookies = [
         (CookieStickiness if by == "cookie" else LearnedCookie)(rule, SECRET, name)
@@ -194,7 +194,7 @@ def test_another_regions_session_is_away_and_as_a_guest_it_moves_or_stays(by):
 
 
 @pytest.mark.parametrize(("failback_s", "away"), [(0.0, True), (600.0, False)])
-def test_a_session_that_may_return_to_another_region_is_away(failback_s, away):
+def test_moved_session_is_forwarded_once_failback_is_due(failback_s, away):
     local = sticking("eu-west")
     remote = sticking("us-east", failback_s=failback_s)
     moved = remote.find(with_cookie(local, begun(local)), state_of(), NOW).session
@@ -543,7 +543,7 @@ def test_sessions_are_looked_up_again_after_their_region_has_lost_its_clients():
     assert table_only.session_here(incoming, state_of(), NOW + 10) == key
 
 
-def test_news_and_the_table_are_bounded(monkeypatch):
+def test_stick_table_and_unsent_entries_are_bounded(monkeypatch):
     monkeypatch.setattr(module, "ENTRIES_MAX", 3)
     monkeypatch.setattr(module, "UNSENT_MAX", 2)
     stickiness = StickTable(Sticky(by="learned:SID"))

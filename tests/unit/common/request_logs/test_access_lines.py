@@ -104,7 +104,7 @@ def test_a_wrong_template_is_refused_in_words(template):
         AccessLines(template, b"")
 
 
-def test_a_batch_may_pass_a_second():
+def test_timestamps_are_correct_when_a_batch_crosses_a_second_boundary():
     records = [with_target(b"/%d" % i, AT + i / 2) for i in range(4)]
     lines = formatted(AccessLines("{time} {target}", b""), *records)
     assert [line[17:26] for line in lines] == [

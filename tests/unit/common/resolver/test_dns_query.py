@@ -78,7 +78,7 @@ def test_a_ring_of_aliases_ends():
     assert CHAIN_MAX < 20
 
 
-def test_targets_with_what_came_along():
+def test_srv_reply_yields_targets_and_glue():
     row = (
         NAME + ".",
         60,
@@ -101,7 +101,7 @@ def test_targets_with_what_came_along():
 
 
 @pytest.mark.parametrize("rcode", [dns.rcode.NOERROR, dns.rcode.NXDOMAIN])
-def test_that_there_is_nothing_is_an_answer_with_a_ttl(rcode):
+def test_negative_reply_takes_its_ttl_from_the_soa(rcode):
     soa = ("example.com.", 600, "IN", "SOA", "ns. host. 1 2 3 4 45")
     parsed = parse_reply(reply(rcode=rcode, authority=[soa]), NAME, "A", 7)
     assert (parsed.addresses, parsed.ttl_s) == ((), 45)
@@ -120,7 +120,7 @@ def test_that_there_is_nothing_is_an_answer_with_a_ttl(rcode):
         (reply((NAME + ".", 60, "IN", "A", "192.0.2.1"))[:-3], "malformed"),
     ],
 )
-def test_what_is_no_answer_says_why(wire, reason):
+def test_error_or_mismatched_reply_raises_unusable_reply_with_reason(wire, reason):
     with pytest.raises(UnusableReply, match=reason):
         parse_reply(wire, NAME, "A", 7)
 

@@ -158,7 +158,7 @@ def test_the_front_door_sees_cookies_of_its_domain(tmp_path, by, domain, seen):
     assert compile_plan(config, generation=1, region="west", geo=None).session_cookies == {}
 
 
-def test_without_a_domain_it_sees_none(tmp_path):
+def test_sticky_cookie_without_domain_is_not_in_the_edge_plan(tmp_path):
     text = changed("west.yaml", "      retries:", "      sticky: {}\n      retries:")
     config = loaded(tmp_path, {"west.yaml": text})
     assert compile_plan(config, generation=1, region=None, geo=None).session_cookies == {}

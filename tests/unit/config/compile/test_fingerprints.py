@@ -33,7 +33,7 @@ def fingerprints_of(sandbox, **secrets):
         ("eu-west.yaml", "balancer/pools/web/servers/web-1/weight", 3, {"region eu-west"}),
     ],
 )
-def test_what_a_change_changes(sandbox, file, path, value, changed):
+def test_config_edit_changes_only_the_affected_fingerprints(sandbox, file, path, value, changed):
     before = fingerprints_of(sandbox)
     sandbox.file(file).set(path, value)
     after = fingerprints_of(sandbox)

@@ -64,7 +64,7 @@ def test_the_geo_source_is_the_callers(tmp_path):
     assert geo_source(loaded(tmp_path, {"gslb.yaml": without})) is None
 
 
-def test_nobody_elses_names(tmp_path):
+def test_unknown_region_or_edge_raises_unknown_name(tmp_path):
     for call in (
         lambda: plan(tmp_path, region="wets"),
         lambda: plan(tmp_path, edge="edge-9"),
@@ -205,7 +205,7 @@ def test_without_edges_any_name_will_do(tmp_path):
     assert edge_settings(config, "whatever").workers == 2
 
 
-def test_auto_is_what_the_caller_counts(tmp_path):
+def test_auto_workers_follows_cpu_count_within_bounds(tmp_path):
     config = loaded(tmp_path)
     assert region_settings(config, "west", cpu_count=6).workers == 6
     assert region_settings(config, "west", cpu_count=0).workers == 1

@@ -25,7 +25,7 @@ def compiled(*services, mode="proxy", **options):
     )
 
 
-def test_each_service_is_there_without_this_region():
+def test_failover_regions_of_a_service_exclude_the_local_region():
     failover = compiled(service("www", US, EU, AP))
     assert failover.services["www"].regions == (US, AP), "in the declared order"
     assert failover.own == {"eu.example.test": "www"}
@@ -66,7 +66,7 @@ def test_the_mode_is_kept(mode):
     assert compiled(service("a", EU, US), mode=mode).mode == mode
 
 
-def test_who_refuses_needs_nothing():
+def test_refuse_mode_compiles_no_failover_pools():
     assert compiled(service("a", EU, US), mode="refuse").pools == {}
 
 

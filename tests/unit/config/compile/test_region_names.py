@@ -62,7 +62,7 @@ def test_families_that_the_region_lacks_are_never_answered_by_another_one(tmp_pa
         "{name: west, type: NS, data: ns.example.net.}",
     ],
 )
-def test_a_record_wins(tmp_path, record):
+def test_explicit_dns_record_disables_steering_of_the_region_name(tmp_path, record):
     compiled = plan(tmp_path, gslb=("    records:\n", f"    records:\n      - {record}\n"))
     assert "west.example.com" not in compiled.services
     assert direct_addresses(compiled.regions["west"], compiled.services) == ()

@@ -42,7 +42,7 @@ def test_own_addresses_take_the_place_of_the_regions(tmp_path):
 
 
 @pytest.mark.parametrize("east", [EAST, OTHER])
-def test_they_stay_whatever_the_addresses_of_the_region_are_now(tmp_path, east):
+def test_service_addresses_are_unaffected_by_resolved_region_addresses(tmp_path, east):
     (region,) = plan(tmp_path, api=OWN, **{"east.yaml": east}).services["api.example.com"].regions
     status = Status(addresses={"east": RegionAddresses(("203.0.113.7",), ttl_s=3, lost=6)})
     assert status.with_addresses(region).ipv4 == ("198.51.100.20",)

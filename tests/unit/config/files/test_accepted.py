@@ -9,7 +9,7 @@ from gslb.store.directory import StateDirectory
 ONE, TWO = (PackedTexts.of({"gslb.yaml": text}) for text in (b"1", b"2"))
 
 
-def test_only_another_version_has_one_before_it():
+def test_previous_version_is_set_only_when_the_version_changes():
     accepted = Accepted().using(ONE)
     assert accepted.using(ONE) == accepted
     assert accepted.using(TWO) == Accepted(current=TWO, previous=ONE)

@@ -42,7 +42,7 @@ def test_a_version_changes_with_a_text_and_not_with_the_folder(tmp_path):
     assert first.pack() == second.pack()
 
 
-def test_what_was_not_part_of_it_is_a_mistake_with_a_name(tmp_path):
+def test_stored_texts_without_gslb_yaml_raise_config_error(tmp_path):
     with pytest.raises(ConfigError, match=r"there is no gslb\.yaml here"):
         load(tmp_path, environment={}, texts=ConfigTexts(tmp_path, {"eu-west.yaml": b""}))
 

@@ -49,7 +49,7 @@ def test_limits_are_what_the_file_says(tmp_path, settings, expected):
     assert compile_plan(config, generation=1, region="west", geo=None).balancer.limits == expected
 
 
-def test_shedding_and_who_names_limits(tmp_path):
+def test_shedding_and_route_and_pool_limits_are_compiled(tmp_path):
     files = with_limits(
         "{a: {rate: 1/s}}",
         "  shedding: {normal: 80%, batch: 50%, header: X-Priority}\n",

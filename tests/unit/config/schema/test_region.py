@@ -17,7 +17,7 @@ check: {type: http, path: /healthz, host: www.example.com, interval: 5s, fall: 2
 """
 
 
-def test_it_is_steered_like_any_other(tmp_path):
+def test_region_without_balancer_compiles_with_its_addresses_and_check(tmp_path):
     config = loaded(tmp_path, {"east.yaml": EAST})
     region = compile_plan(config, generation=1, region=None, geo=None).regions["east"]
     assert (region.ipv4, region.ipv6) == (("198.51.100.10",), ("2001:db8::1",))

@@ -52,7 +52,7 @@ def test_a_misspelt_host(tmp_path):
     ],
     ids=["wildcard", "all", "no routes", "by the front door", "TCP"],
 )
-def test_what_works_is_no_mistake(tmp_path, hosts, files):
+def test_valid_route_hosts_report_no_problem(tmp_path, hosts, files):
     assert messages_of(tmp_path, *hosts, **files) == []
 
 

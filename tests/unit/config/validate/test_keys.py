@@ -195,7 +195,7 @@ def test_a_certificate_covers_the_names_of_regions_that_this_one_stands_in_for(t
     assert messages_of(tmp_path, files, KeyChecks("west")) == [], "a node starts nevertheless"
 
 
-def test_only_those_are_read_who_are_asked_for(tmp_path):
+def test_key_files_are_checked_only_for_the_selected_node(tmp_path):
     files = with_tls("{certificate: missing.pem, key: missing.key}")
     assert messages_of(tmp_path, files) == []  # other hosts' files are not here
     assert messages_of(tmp_path, files, KeyChecks("east")) == []
@@ -225,7 +225,7 @@ def test_edges_read_their_own(tmp_path):
     assert paths("west") == []
 
 
-def test_a_node_that_starts_takes_what_has_expired(tmp_path, authority):
+def test_expired_certificate_is_accepted_at_node_start(tmp_path, authority):
     issued = authority.issue("*.example.com", days=-2)
     assert messages_of(tmp_path, with_tls(issued.listen), KeyChecks("west")) == []
 

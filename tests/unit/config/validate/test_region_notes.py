@@ -119,7 +119,7 @@ def own(address, check="    check: {type: http, path: /}\n"):
         (own("2001:db8::7"), "clients get 2001:db8::7, but no listener takes IPv6"),
     ],
 )
-def test_what_clients_would_lose(tmp_path, files, note):
+def test_region_settings_that_would_harm_clients_get_a_note(tmp_path, files, note):
     notes = notes_of(tmp_path, **files)
     assert notes and all(note in message for message in notes), notes
 

@@ -50,7 +50,7 @@ def test_two_pools_behind_one_url(tmp_path, routes):
     )
 
 
-def test_one_remedy_for_all_regions_which_works(tmp_path):
+def test_suggested_urls_fix_the_shared_url_error_in_all_regions(tmp_path):
     pools = "".join(
         f"    {name}: {{servers: [{{host: 127.0.0.1, port: 81}}]}}\n" for name in ("shop", "blog")
     )
@@ -85,11 +85,11 @@ def test_one_remedy_for_all_regions_which_works(tmp_path):
     ],
     ids=["any", "path", "paths", "same pool", "wildcard"],
 )
-def test_what_works_is_no_mistake(tmp_path, routes):
+def test_unambiguous_routes_behind_one_url_are_accepted(tmp_path, routes):
     assert messages_of(tmp_path, *routes) == []
 
 
-def test_urls_of_their_own_no_front_door_and_nodes(tmp_path):
+def test_shared_url_is_no_error_with_own_urls_without_front_door_or_at_start(tmp_path):
     own = CLUSTER.replace(
         "    regions: [east]\n",
         "    regions: [east]\n    urls: {east: 'http://api.east.example.net'}\n",

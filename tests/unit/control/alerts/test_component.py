@@ -217,7 +217,7 @@ async def test_an_alertmanager_is_reminded_before_it_forgets_but_not_of_what_is_
         await until(lambda: manager.alerts().keys() == {("region_down", "eu")})
 
 
-async def test_others_soon_hear_what_else_is_known_of_a_new_problem(make, monkeypatch):
+async def test_reported_problem_text_is_refreshed_less_often_as_the_problem_ages(make, monkeypatch):
     node, now = make(), 0.0
     node.context.unix_s = lambda: 1000.0 + now
     monkeypatch.setattr(

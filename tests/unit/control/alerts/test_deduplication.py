@@ -70,7 +70,7 @@ def test_the_first_edge_sends_at_once_and_alone():
     assert cluster.run(ALL) == ["edge-1"], "the same alert fires again"
 
 
-def test_one_that_can_not_send_has_the_next_one_send():
+def test_next_node_sends_the_alert_if_earlier_nodes_cannot():
     assert Cluster(mute=["edge-1"]).run(ALL) == ["edge-2"]
     assert Cluster(mute=["edge-1", "edge-2"]).run(ALL) == ["eu/a"]
 
@@ -115,7 +115,7 @@ def test_a_restart_forgets_nothing():
     st.sets(st.sampled_from(NAMES)),
     st.sets(st.sampled_from(NAMES)),
 )
-def test_somebody_sends_if_anybody_can_and_sees_it(seen, mute, cut):
+def test_alert_is_sent_if_any_observing_node_can_send(seen, mute, cut):
     sent = Cluster(mute, cut).run(seen)
     assert bool(sent) == bool(set(seen) - mute)
     assert len(sent) == len(set(sent))
@@ -123,7 +123,7 @@ def test_somebody_sends_if_anybody_can_and_sees_it(seen, mute, cut):
         assert len(sent) == 1
 
 
-def test_a_receiver_hears_what_it_does_not_know():
+def test_receiver_gets_only_new_escalated_repeated_or_resolved_alerts():
     node = deduplicator("edge-1")
     ticket = replace(LOST, level="ticket")
 
@@ -195,7 +195,7 @@ def test_an_alert_that_a_region_has_sent_is_not_sent_again(name):
         [["ops f00d", "page", True]],
     ],
 )
-def test_what_is_no_report_is_none(rows):
+def test_malformed_peer_report_does_not_suppress_an_alert(rows):
     node = deduplicator("edge-2")
     node.receive_report("edge-1", NOTIFICATIONS.parse(rows), -FRESH_S - 1, 0.0)
     assert node.due("ops", [LOST], 1e6, 0.0, 0.0) == [LOST]

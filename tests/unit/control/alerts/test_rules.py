@@ -52,11 +52,11 @@ def test_it_fires_after_its_time_and_is_resolved_after_its_time():
     assert run(Alerts("c"), [1] * 10 + [0] * 20) == [(5, "firing"), (20, "resolved")]
 
 
-def test_what_is_gone_before_its_time_tells_nobody():
+def test_problem_that_ends_while_pending_sends_no_alert():
     assert run(Alerts("c"), [1, 1, 1, 1, 0] * 10) == []
 
 
-def test_what_comes_and_goes_fires_once():
+def test_flapping_problem_fires_once():
     assert run(Alerts("c"), [1] * 6 + [0, 1, 1, 0, 0] * 10) == [(5, "firing")]
 
 
@@ -99,7 +99,7 @@ def test_a_symptom_that_outlives_its_problem_is_sent():
     ]
 
 
-def test_what_only_silent_nodes_have_seen_begins_nothing_and_ends_nothing():
+def test_stale_problem_neither_fires_nor_resolves_an_alert():
     alerts = Alerts("c")
     assert run(alerts, [1] * 6) == [(5, "firing")]
     silent = replace(LOST, stale=True)
@@ -107,7 +107,7 @@ def test_what_only_silent_nodes_have_seen_begins_nothing_and_ends_nothing():
     assert all(Alerts("c").update([silent], RULES, float(second)) == [] for second in range(99))
 
 
-def test_an_event_says_all_there_is():
+def test_firing_event_has_all_fields_and_a_per_cluster_fingerprint():
     alerts = Alerts("cluster")
     seen = replace(LOST, since_unix_s=990.0, command="gslb status")
     alerts.update([seen], RULES, 0.0, 1000.0)
@@ -172,7 +172,7 @@ def test_subjects_are_apart_and_the_list_shows_what_fires_first():
     assert len(rows[0].text) == TEXT_MAX
 
 
-def test_there_are_never_too_many_and_those_that_fire_keep_their_places():
+def test_alert_limit_keeps_firing_alerts_and_room_for_pages():
     alerts = Alerts("c")
     lost = problem("region_down", "eu", "down", "page")
     [fired] = alerts.update([problem("other", "first", "")], RULES, 0.0)
@@ -210,7 +210,7 @@ def test_a_restart_neither_tells_twice_nor_forgets():
         [[]],
     ],
 )
-def test_what_can_not_be_read_is_left_out(rows):
+def test_restore_skips_malformed_rows(rows):
     alerts = Alerts("c")
     alerts.restore(rows, 0.0)
     assert alerts.describe(0.0) == []

@@ -29,7 +29,7 @@ def test_a_silence_holds_until_its_end():
 
 
 @pytest.mark.timeout(60)
-def test_a_pattern_is_judged_before_it_is_kept():
+def test_silence_pattern_with_too_many_wildcards_is_rejected():
     """Nodes send silences to each other, and read them at each start: one that is slow to match must not get so far."""
     one = Silences("a")
     with pytest.raises(ValueError, match="more than 10 wildcards"):
@@ -39,7 +39,7 @@ def test_a_pattern_is_judged_before_it_is_kept():
     assert not one.covers("a" * 60, NOW)
 
 
-def test_it_holds_on_a_node_that_hears_of_it_and_ends_there():
+def test_silence_replicates_and_can_be_ended_on_another_node():
     here, there = said("a"), Silences("b")
     assert there.merge(here.rows(), NOW)
     assert there.covers("region_down", NOW)
@@ -49,7 +49,7 @@ def test_it_holds_on_a_node_that_hears_of_it_and_ends_there():
     assert not there.merge(said("a").rows(), NOW), "an older word changes nothing"
 
 
-def test_there_is_room_again_a_day_after_an_end():
+def test_silence_limit_frees_up_after_tombstones_expire():
     one = Silences("a")
     for number in range(SILENCES_MAX):
         one.set(f"rule{number}", NOW + HOUR, reason="", author="", now_ms=NOW)
@@ -82,6 +82,6 @@ def test_there_is_room_again_a_day_after_an_end():
         {"stamp": None},
     ],
 )
-def test_what_is_no_silence_is_none(change):
+def test_merge_rejects_an_invalid_silence(change):
     assert Silences("a").merge([ROW], NOW)
     assert not Silences("a").merge([ROW | change], NOW)

@@ -33,7 +33,9 @@ def texts(version):
         ("4", "", "", True, BundleStep.NOTHING),
     ],
 )
-def test_the_step_towards_version_5(current, previous, replaces, is_given_up, step):
+def test_next_step_depends_on_accepted_and_newest_bundle_versions(
+    current, previous, replaces, is_given_up, step
+):
     newest = Manifest(cluster="test", version="5", replaces=replaces)
     accepted = Accepted(texts(current), texts(previous))
     assert next_step(newest, accepted, is_given_up=is_given_up) is step

@@ -15,7 +15,7 @@ from gslb.control.claims.problems import watcher_down
         ({"eu/a": ""}, True, ["the current ones can't be read from Redis"]),
     ],
 )
-def test_the_cause(watchers, is_outdated, causes):
+def test_watcher_down_problem_names_its_cause(watchers, is_outdated, causes):
     counts = {"names": 1, "unready": 0, "refused_count": 0, "is_missing": False}
     claims = RegionClaims(
         watchers=watchers, is_outdated=is_outdated, refused=(), full_namespaces=(), **counts

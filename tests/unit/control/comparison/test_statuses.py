@@ -41,13 +41,13 @@ def test_an_override_for_a_service_leaves_the_region_to_the_others():
     assert after.services == {"www@eu-west": replace(UP, state=State.DRAINING, forced=True)}
 
 
-def test_finding_out_moves_nobody():
+def test_region_leaving_unknown_state_is_not_counted_as_a_change():
     before = Status(regions={"eu-west": UNKNOWN, "us-east": UP})
     after = Status(regions={"eu-west": DOWN, "us-east": DOWN})
     assert with_known_regions(before, after).regions == {"eu-west": DOWN, "us-east": UP}
 
 
-def test_reasons_move_nobody_either():
+def test_changed_status_reason_does_not_change_destinations():
     other = replace(
         STATUS, regions=STATUS.regions | {"eu-west": replace(UP, reason="3 of 3 see it up")}
     )

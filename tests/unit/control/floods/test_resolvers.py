@@ -29,7 +29,7 @@ def test_a_network_is_known_after_queries_in_three_different_seconds():
     assert not table.is_verified(RESOLVER)
 
 
-def test_during_a_flood_only_a_proof_counts():
+def test_only_verified_resolvers_become_known_during_a_flood():
     table = ResolverTable()
     table.add(SourceReport(is_flooded=True, verified={RESOLVER}), START)
     ask(table, {OTHER})

@@ -27,7 +27,7 @@ def made(config):
     return replace(plan, counters=counters.slots), counters, monitor
 
 
-def test_what_a_draining_region_sends_on_is_no_failure_not_even_after_the_drain(region):
+def test_requests_forwarded_during_a_drain_do_not_lower_the_share(region):
     plan, counters, monitor = region
 
     def shares(draining, seconds, failed_over):

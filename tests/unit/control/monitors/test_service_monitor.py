@@ -135,7 +135,7 @@ def test_the_views_of_others_come_with_their_reports(monitor):
     }
 
 
-def test_an_order_for_a_region_doesnt_say_that_its_dead_services_are_up_again(monitor, caplog):
+def test_region_override_does_not_log_dead_services_as_recovered(monitor, caplog):
     caplog.set_level("INFO", logger="gslb.control")
 
     def said(west):

@@ -105,7 +105,7 @@ def test_only_nodes_outside_the_majority_are_named(values, silent):
 
 
 @given(ANYTHING, st.sampled_from(["\x1b[31m", "a\nb", "", "x" * 65, "é"]))
-def test_a_node_that_says_anything_harms_nobody(said, hostile):
+def test_malformed_node_summary_is_sanitized_and_blames_no_other_node(said, hostile):
     kept = comparable_entries(SUMMARY.parse(said), {"west"})
     assert all(name in {"region west", "cookie"} for name in kept)
     assert SUMMARY.parse({"version": hostile, "cookie": "a"}) == {"cookie": "a"}

@@ -25,9 +25,7 @@ class Edge:
         self.sync = SimpleNamespace(
             lost=self.lost, is_shared=True, hurry=lambda: None, rejected_nodes=lambda _: set()
         )
-        plans = SimpleNamespace(
-            config=load(box.config, environment={})
-        )
+        plans = SimpleNamespace(config=load(box.config, environment={}))
         self.presence = NodePresence(SimpleNamespace(node="edge-1"), plans, self.sync)
         monkeypatch.setattr(node_presence.time, "monotonic", lambda: self.now)
         self.receive("edge-2")

@@ -28,7 +28,7 @@ def node():
         (STATUS_NUMBER, 39, "worker 2 uses an outdated health state, for 4 s"),
     ],
 )
-def test_what_a_worker_lacks_is_reported_after_a_moment(node, cell, value, text):
+def test_unresponsive_or_outdated_worker_is_reported_after_a_delay(node, cell, value, text):
     monitor, (_, _, worker) = node
     worker[cell] = value
     monitor.check(10.0)

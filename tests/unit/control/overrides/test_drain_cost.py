@@ -102,5 +102,5 @@ def test_sessions_that_have_to_leave():
     ]
 
 
-def test_a_region_without_sticky_sessions_has_its_log_ins_elsewhere():
+def test_draining_a_region_without_sticky_sessions_has_no_cost():
     assert cost("eu", "eu", "fra", rules={"eu": SessionRule()}, move_sessions=True) == []

@@ -42,7 +42,7 @@ def forgotten(made, after_h):
         ("www.example.com@us-east", "drain", "is drained"),
     ],
 )
-def test_an_order_without_an_end_is_a_problem_after_a_day(target, action, says):
+def test_override_without_expiry_is_reported_as_forgotten_after_a_day(target, action, says):
     made = orders((target, action, "ada", "canary", 0))
     assert forgotten(made, 23) == []
     [problem] = forgotten(made, 24)
@@ -51,7 +51,7 @@ def test_an_order_without_an_end_is_a_problem_after_a_day(target, action, says):
     assert "since 2026-12-23 17:02 UTC" in forgotten(made, 48)[0].text
 
 
-def test_what_ends_by_itself_or_changes_nothing_is_not_forgotten():
+def test_expiring_failback_and_no_op_overrides_are_not_reported_as_forgotten():
     made = orders(
         ("us-east", "drain", "ada", "", 90 * HOUR),
         ("eu-west", "drain", FAILBACK, "", 0),
@@ -69,7 +69,7 @@ def test_two_orders_of_one_target_are_one_problem():
     ]
 
 
-def test_an_order_that_keeps_up_what_fails_says_what_the_check_says():
+def test_forced_up_problem_includes_the_health_check_failure():
     [one] = orders(("eu-west/web/web-1", "up", "ada", "", 0)).active(0)
     [problem] = forced_up([(one, "web-1 in eu-west", "no connection")])
     assert (problem.component, problem.text) == (

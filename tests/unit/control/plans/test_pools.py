@@ -39,7 +39,7 @@ def merged(*rows: Registration) -> dict[str, tuple[Server, ...]]:
     return {name: pool.servers for name, pool in merge(POOLS, rows).items()}
 
 
-def test_without_rows_the_pools_are_the_very_same():
+def test_merge_reuses_pools_without_registrations():
     merged_pools = merge(POOLS, ())
     assert all(merged_pools[name] is POOLS[name] for name in POOLS)
     assert merge(POOLS, [Registration("web", "a", weight=1)])["api"] is POOLS["api"]
@@ -86,7 +86,7 @@ def test_a_row_changes_only_its_settings_of_a_declared_server():
         ),
     ],
 )
-def test_a_rows_own_check(columns, of_pool, expected):
+def test_registration_overrides_the_health_check_of_its_pool(columns, of_pool, expected):
     row = Registration("web", "a", **columns)
     assert own_check(row, of_pool) == expected
     servers = merge({"web": replace(POOLS["web"], health=of_pool)}, [row])["web"].servers
@@ -102,7 +102,7 @@ def test_a_rows_own_check(columns, of_pool, expected):
         ("https://[::1]", ("https://[::1]", "/")),
     ],
 )
-def test_where_a_check_asks(text, expected):
+def test_check_url_is_split_into_origin_and_path(text, expected):
     assert split_check_url(text) == expected
 
 

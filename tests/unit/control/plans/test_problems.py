@@ -12,6 +12,8 @@ FENCE = (Fence(countries={"DE": ("eu",)}),)
 @pytest.mark.parametrize(
     ("chain", "geo_missing", "level"), [(FENCE, True, "page"), (FENCE, False, ""), ((), True, "")]
 )
-def test_the_level(chain, geo_missing, level):
+def test_unusable_geo_database_pages_only_if_missing_and_a_fence_needs_it(
+    chain, geo_missing, level
+):
     services = [Service("app", (), chain)]
     assert geo_database_unusable("truncated", services, geo_missing=geo_missing).level == level

@@ -50,7 +50,7 @@ def test_a_problem_that_many_see_is_one():
     )
 
 
-def test_what_a_silent_node_said_counts_while_nobody_else_could_know():
+def test_problem_of_a_silent_node_stays_stale_unless_a_peer_can_observe_it():
     errors = replace(REDIS, rule="error_rate", component="eu web")
     disk = replace(REDIS, rule="resource_shortage", component="eu/a disk /var")
     known = merged("edge1", edge1=[], late_eu_a=[errors, disk])
@@ -112,7 +112,7 @@ JSON = st.recursive(VALUES, lambda one: st.lists(one, max_size=8))
     JSON
     | st.lists(st.tuples(*[st.sampled_from(["page", "", "\n", 5, None, [], 1e999])] * 7).map(list))
 )
-def test_what_can_not_be_read_is_left_out(said):
+def test_malformed_problem_rows_are_dropped(said):
     for one in read_rows(said, 1e9):
         assert one.component and one.level == "page" and one.since_unix_s <= 1e9
 

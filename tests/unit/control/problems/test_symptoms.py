@@ -41,7 +41,7 @@ def explains(root, symptom, regions):
         (("resource_shortage", "eu/b disk /var/lib/gslb"), ("state_unsaved", "eu/a disk"), False),
     ],
 )
-def test_what_explains_what(problem, symptom, explained):
+def test_explains_matches_root_causes_to_their_symptoms(problem, symptom, explained):
     assert explains(problem, symptom, REGIONS) == explained
 
 
@@ -60,7 +60,7 @@ PROBLEMS = made(
 )
 
 
-def test_people_see_the_problem_with_the_effect_first_and_the_level_of_the_worst_symptom():
+def test_root_cause_absorbs_its_symptoms_and_takes_their_worst_level():
     found = without_symptoms(link_symptoms(PROBLEMS, REGIONS, lambda *_: True))
     assert [(one.rule, one.level, one.text) for one in found] == [
         ("region_down", "page", "region eu is down; 3 of 3 servers are down: refused"),
@@ -69,7 +69,7 @@ def test_people_see_the_problem_with_the_effect_first_and_the_level_of_the_worst
     assert found[0].symptoms == (("error_rate", "eu web"), ("servers_down", "eu/web"))
 
 
-def test_a_symptom_joins_no_problem_of_which_others_hear():
+def test_symptom_is_not_linked_to_a_cause_that_may_not_inhibit_it():
     found = link_symptoms(PROBLEMS, REGIONS, lambda _, symptom: symptom != "error_rate")
     assert found["error_rate", "eu web"].symptom_of is None
     assert found["servers_down", "eu/web"].symptom_of == EU

@@ -23,7 +23,7 @@ def step(node, configurations, now_ms, canary=CANARY, edges=EDGES):
     return evaluate_canary(canary, node, edges, configurations, now_ms).step
 
 
-def test_the_first_edge_uses_them_at_once_and_the_others_after_its_canary():
+def test_first_edge_applies_config_at_once_and_others_after_the_canary_period():
     assert step("b", {"a": OLD, "c": OLD}, 1_000) is CanaryStep.APPLY
     tried = {"b": NodeConfiguration(NEW, 2_000), "a": OLD}
     for node in ("a", "c"):
@@ -63,7 +63,7 @@ def test_a_configuration_that_the_first_edge_never_gets_is_refused_in_the_end():
     assert step("a", {"b": OLD}, 1_000 + BEGIN_MAX_MS) is CanaryStep.REFUSE
 
 
-def test_without_the_store_the_clock_decides():
+def test_without_store_other_edges_apply_after_the_canary_period():
     assert step("b", None, 1_000) is CanaryStep.APPLY
     assert step("a", None, MINUTE) is CanaryStep.WAIT
     assert step("a", None, 1_000 + MINUTE) is CanaryStep.APPLY

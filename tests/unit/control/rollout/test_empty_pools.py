@@ -41,5 +41,7 @@ def plan(*pools, paths=None):
         (plan("web", paths=["/a"]), plan("web", paths=["/b"]), (), ("web",), ("web",)),
     ],
 )
-def test_what_had_a_server_before_and_has_none_now_is_lost(old, new, dead, failing, expected):
+def test_pool_is_lost_only_if_it_had_a_usable_server_before_the_change(
+    old, new, dead, failing, expected
+):
     assert lost_pools(old, new, dead, failing) == expected

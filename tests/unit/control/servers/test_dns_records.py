@@ -4,7 +4,7 @@ from gslb.common.resolver.dns_query import DnsTarget
 from gslb.control.servers.dns_records import SERVERS_MAX, servers_at_addresses, servers_at_targets
 
 
-def test_an_address_is_a_server_in_an_order_that_stays():
+def test_addresses_become_sorted_unique_and_bounded_servers():
     servers = servers_at_addresses(["192.0.2.2", "2001:db8::1", "192.0.2.1", "192.0.2.2"], 80)
     assert [server.id for server in servers] == ["192.0.2.1:80", "192.0.2.2:80", "[2001:db8::1]:80"]
     assert servers == servers_at_addresses(["2001:db8::1", "192.0.2.1", "192.0.2.2"], 80)

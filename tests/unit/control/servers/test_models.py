@@ -12,7 +12,7 @@ from gslb.model import Registration
 NEW = {"pool": "web", "host": "127.0.0.1", "port": 9004}
 
 
-def test_what_is_said_is_what_was_given():
+def test_server_change_contains_only_the_given_fields():
     change = read(ServerChange, b'{"weight": 3, "status": null}')
     assert change.changes() == {"weight": 3, "status": None}
     assert read(ServerChange, b"").changes() == {}

@@ -81,7 +81,7 @@ def test_what_fits_nothing_is_kept_and_shown_as_an_orphan(row, origin, note):
     assert server in list(list_servers(POOLS, {row.key: row}))
 
 
-def test_what_differs_stands_beside_what_is_declared():
+def test_server_shows_declared_and_effective_settings_and_their_differences():
     row = Registration("web", "a", weight=5, status=ACTIVE)
     server = find_server(POOLS, {row.key: row}, row.key)
     assert (server.declared.weight, server.effective.weight, server.differs) == (

@@ -28,7 +28,7 @@ def packed(value):
     return base64.b64encode(zlib.compress(json.dumps(value).encode())).decode()
 
 
-def test_rows_travel():
+def test_server_table_round_trips_through_pack_and_unpack():
     table = table_of([ROW, ROW._replace(server="web-2", check_age_s=None)])
     assert unpack(pack(table)) == table._replace(rows=tuple(table.rows))
 
@@ -87,7 +87,7 @@ def test_what_is_no_table_is_ignored(said):
 @pytest.mark.parametrize(
     "row", [7, [*ROW[:-1]], [*ROW[:-1], "fast"], [*ROW[:-1], -1], [*ROW[:-1], True]]
 )
-def test_a_row_that_is_none_is_left_out(row):
+def test_unpack_drops_malformed_rows(row):
     assert unpack(packed([2, [row, ROW], {"web": 2, "api": "x"}])) == (2, (ROW,), {"web": 2})
 
 

@@ -27,7 +27,7 @@ WHERE = "redis://192.0.2.1:6379"
         ),
     ],
 )
-def test_a_store_that_refuses_is_not_away(state, text):
+def test_store_problem_distinguishes_refusal_from_unreachability(state, text):
     fields = {"endpoint": WHERE, "kind": "single", "up": True, "failures": 3, **state}
     assert store_trouble(StoreEndpointStatus(**fields)) == text
 

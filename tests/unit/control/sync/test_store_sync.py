@@ -234,7 +234,7 @@ async def test_a_payload_that_cannot_be_stored_is_told_and_survived():
         assert running.sync.endpoints()[0].failures == 3
 
 
-async def test_a_greater_incarnation_is_asked_of_the_directory():
+async def test_newer_stored_report_of_own_node_raises_the_incarnation():
     asked = []
     first, second = Doubtful("one"), Doubtful("two")
     for store in first, second:

@@ -82,7 +82,7 @@ def test_a_service_is_resolved_first_if_it_may_lose_its_addresses(old, new, is_u
     assert list(unproven_services(with_service(old), with_service(new))) == ["www.a"] * is_unproven
 
 
-def test_so_is_a_new_alias_to_a_service_with_host_names():
+def test_new_alias_to_a_service_with_host_names_must_be_resolved_first():
     assert list(
         unproven_services(with_service("lb.net"), with_service("lb.net", "a ALIAS www.a."))
     ) == ["a"]

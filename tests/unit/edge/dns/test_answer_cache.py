@@ -27,7 +27,7 @@ def test_an_answers_tail_is_its_records(reply):
     assert first.tail[:2] == b"\xc0\x0c"
 
 
-def test_turns_go_round_by_key(reply):
+def test_cached_answers_rotate_round_robin_per_key(reply):
     steered = SteeredName(reply, NAME)
     turns = [answer(reply, bytes([n] * 4)) for n in range(3)]
     steered.store_answers("a", turns)
@@ -37,7 +37,7 @@ def test_turns_go_round_by_key(reply):
     assert steered.answer("b") is None
 
 
-def test_forgetting_keeps_where_clients_are(reply):
+def test_clear_answers_keeps_cached_client_classes(reply):
     steered = SteeredName(reply, NAME)
     steered.keys["4.4.4.4"] = 1
     steered.blocks[b"\4\4"] = (1, b"\x08")
@@ -50,7 +50,7 @@ def test_forgetting_keeps_where_clients_are(reply):
     assert steered.blocks == {b"\4\4": (1, b"\x08")}
 
 
-def test_no_answer_is_longer_than_the_longest(reply, small):
+def test_longest_is_an_upper_bound_on_answer_size(reply, small):
     steered = SteeredName(reply, NAME)
     configured = [address for region in small.plan.regions.values() for address in region.ipv4]
     assert len(answer(reply, *(bytes(4) for _ in configured)).tail) <= steered.longest

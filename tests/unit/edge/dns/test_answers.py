@@ -217,7 +217,7 @@ def test_heads_count_the_opt_and_copy_rd():
     )
 
 
-def test_the_short_way_to_a_negative_is_the_long_way():
+def test_negative_answer_encodes_one_soa_with_compressed_owner():
     zones = Zones([zone_of("example.com")], [])
     name = encode_name("nx.example.com.")
     reply = resolve(zones, name, A, 1)

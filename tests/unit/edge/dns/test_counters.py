@@ -6,7 +6,7 @@ from gslb.edge.dns.counters import QueryCounters
 from tests.support.counters import local_counters
 
 
-def test_a_batch_is_noerror_but_for_what_was_counted_otherwise(small):
+def test_batch_counts_remaining_queries_as_noerror(small):
     counters = local_counters(small.plan)
     tally = QueryCounters(counters)
     for rcode in (0, 3, 3, 5):

@@ -339,7 +339,7 @@ def test_malformed_is_formerr(small, wire):
 
 
 @pytest.mark.parametrize("wire", [b"", b"\0" * 11, raw(flags=0x8000), raw(flags=0xFFFF)])
-def test_no_answer_to_answers_and_scraps(small, wire):
+def test_responses_and_too_short_packets_are_dropped(small, wire):
     assert small.responder.respond(wire, "127.0.0.1", "udp", 1.0) is None
 
 
@@ -562,7 +562,7 @@ def test_static_data_and_every_negative_have_scope_0(small, tools):
             )
 
 
-def test_a_chain_that_looks_at_no_place_has_scope_0(tools):
+def test_location_independent_steering_has_ecs_scope_0(tools):
     edge = tools.make(Service("www.example.com", (tools.EU, tools.US), (Failover(),)))
     for net in (DE, US, "4.1.2.3/32", "2a00::/56"):
         assert (
@@ -614,7 +614,7 @@ def test_answers_taken_in_turn_have_the_scope_of_their_set(tools):
         assert {tools.ecs(answer).scopelen for answer in answers if kwargs} <= {0}
 
 
-def test_a_16_of_two_classes_is_not_taken_for_one(tools):
+def test_slash_16_split_between_locations_is_answered_with_scope_17(tools):
     halves = [tools.PLACES["EU"], tools.PLACES["US"]]
     # up to 4.255.128.0
     networks = [(4, block << 15, 17, halves[block & 1]) for block in range(5 << 9)]
@@ -734,7 +734,7 @@ def test_a_new_status_reaches_all_names_also_beyond_the_limit(small, tools, monk
     ]
 
 
-def test_what_is_remembered_is_bounded(small, tools, monkeypatch):
+def test_client_and_query_shape_caches_are_bounded(small, tools, monkeypatch):
     monkeypatch.setattr(steered_answers, "CLIENTS_MAX", 50)
     monkeypatch.setattr(query_cache, "SHAPES_MAX", 20)
     respond = small.responder.respond

@@ -51,7 +51,7 @@ def case(tools):
     return Case(tools)
 
 
-def test_one_decision_a_class_whoever_asks(case, monkeypatch):
+def test_clients_of_one_class_share_a_cached_decision(case, monkeypatch):
     first, _ = case.of("4.0.0.0")  # eighths: bytes that are 0 modulo 4 are in Europe
     monkeypatch.setattr(steered_answers, "decide", lambda *_: pytest.fail("decided again"))
     assert case.of("8.8.8.0")[0] is first
@@ -62,7 +62,7 @@ def test_another_class_is_another_answer(case):
     assert case.of("4.0.0.0")[0].tail != case.of("5.0.0.0")[0].tail
 
 
-def test_a_new_generation_forgets_answers_and_keeps_places(case):
+def test_new_status_generation_drops_answers_but_keeps_client_classes(case):
     before = case.decider.by_source(case.steered, "4.4.4.4", NOW)
     down = dataclasses.replace(
         case.made.world.status, generation=2, regions={"eu-west": RegionStatus(State.DOWN)}
@@ -162,7 +162,7 @@ def test_the_first_answer_that_expires_counts(tools):
     assert case.decider.valid_until == NOW + 7
 
 
-def test_a_name_that_is_not_steered_is_nobodys(case):
+def test_find_returns_none_for_an_unsteered_name(case):
     zones = Zones(case.made.plan.zones.values(), case.made.plan.services.values())
     name = b"\4mail\7example\3com\0"
     assert case.decider.find(resolve(zones, name, 1, 1, b""), name, dnssec=False) is None

@@ -76,7 +76,7 @@ def test_an_opt_record_is_found_behind_others():
 @pytest.mark.parametrize(
     ("at", "number", "rcode"), [(2, 0x28, 4), (5, 2, 1), (5, 0, 1), (7, 1, 1), (11, 33, 1)]
 )
-def test_what_is_no_query_says_what_to_answer(at, number, rcode):
+def test_invalid_query_header_raises_wire_error_with_rcode(at, number, rcode):
     wire = bytearray(dns.message.make_query("example.com", "A").to_wire())
     wire[at] = number
     with pytest.raises(WireError) as caught:

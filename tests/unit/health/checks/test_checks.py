@@ -80,7 +80,7 @@ def test_options_that_cannot_be_meant(options):
 
 
 # tests/io/health/checks/test_checks.py
-def test_tcp_is_evaluated_by_what_it_says():
+def test_tcp_check_matches_the_reply_against_expect():
     check = TcpCheck(send=r"PING\r\n", expect=r"+PONG\r\n")
     assert check.request().send == b"PING\r\n"
     assert not check.is_complete(b"+PONG")

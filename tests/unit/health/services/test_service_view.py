@@ -102,7 +102,7 @@ def test_the_views_of_others_are_enough_and_end_with_their_reports():
     assert down(health) == {}
 
 
-def test_what_one_observer_sees_down_the_others_look_at_once():
+def test_failure_newly_reported_by_a_peer_triggers_one_local_recheck():
     health = observer(pairs=(EU,))
     second = observer("edge-2")
     probe(second, EU, False, False, False)
@@ -121,7 +121,7 @@ def test_a_node_that_is_cut_off_changes_nothing():
     assert down(health)
 
 
-def test_the_state_of_the_region_goes_before():
+def test_down_or_forced_region_takes_precedence_over_service_checks():
     health = observer()
     probe(health, EU, False, False, False)
     for state, forced in ((State.DOWN, False), (State.UP, True), (State.DRAINING, True)):

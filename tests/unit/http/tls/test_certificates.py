@@ -84,7 +84,7 @@ def test_a_passphrase_for_a_key_that_has_none_does_no_harm(authority):
         (lambda c, k, o: (c, o), "key", "is not the key of its certificate"),
     ],
 )
-def test_what_can_not_serve_is_refused(authority, spoil, part, message):
+def test_unusable_certificate_or_key_is_rejected_with_remedy(authority, spoil, part, message):
     certificate, key = read(authority.issue("a.example.com"))
     other = authority.issue("a.example.com").key.read_bytes()
     with pytest.raises(TlsError, match=message) as refused:

@@ -31,13 +31,13 @@ def number(text: str) -> int:
         ("2001:0:5ef5:79fd:0:59d:aefd:fcfb", "81.2.3.4", 128),
     ],
 )
-def test_the_client_inside(address: str, client: str, shift: int) -> None:
+def test_unwrap_extracts_the_embedded_ipv4_address(address: str, client: str, shift: int) -> None:
     assert is_embedded(number(address))
     assert unwrap(number(address)) == (number(client), shift)
 
 
 @pytest.mark.parametrize("address", ["::", "::1", "::81.2.3.4", "2001::", "2001:0:5ef5:79fd::"])
-def test_nobody_inside(address: str) -> None:
+def test_unwrap_returns_none_without_a_usable_ipv4_address(address: str) -> None:
     assert is_embedded(number(address)) and unwrap(number(address)) is None
 
 

@@ -149,7 +149,7 @@ def test_a_scope_covers_no_ipv4_in_ipv6_although_the_network_of_the_database_doe
     assert Locator(Database(path), {"near": SERVICES["near"]}).locate(number("2003::"), 6)[1] == 16
 
 
-def test_a_chain_that_looks_at_no_place_has_one_class_and_scope_nought(path: Path) -> None:
+def test_location_independent_chain_has_one_class_and_scope_0(path: Path) -> None:
     locator = Locator(Database(path), SERVICES)
     locator.install({chain_key(SERVICES["fixed"]): table(path, "fixed")})
     for text in ADDRESSES:

@@ -16,7 +16,7 @@ def test_walks_in_order_with_gaps() -> None:
     assert list(walked) == [(0, 1, 20), (1 << 31, 2, 2), (3 << 30, 2, 30)]
 
 
-def test_a_root_may_stand_for_everything() -> None:
+def test_single_record_can_cover_the_whole_ipv4_space() -> None:
     full_tree = Tree(packed((30, 20)), 1, 24, 6)  # of IPv6: ::/96 is all in the left record
     assert list(full_tree.walk(4)) == [(0, 0, 30)]
     assert full_tree.find(5, 4) == (30, 0)

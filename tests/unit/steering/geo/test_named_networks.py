@@ -233,7 +233,7 @@ def test_networks_around_a_client_come_with_the_most_specific_first() -> None:
     assert NamedNetworks([], {}).table is None
 
 
-def test_what_is_known_of_a_network() -> None:
+def test_locate_returns_the_most_specific_correction_and_enclosing_networks() -> None:
     locator = Locator(None, {}, {"10.0.0.0/8": GERMANY, "10.1.0.0/16": FRANCE})
     location = locator.locate(int(ipaddress.ip_address("10.1.2.3")), 4)
     assert location == (ClientNetwork(FRANCE, ("10.1.0.0/16", "10.0.0.0/8")), 16)

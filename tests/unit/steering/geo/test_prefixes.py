@@ -171,7 +171,7 @@ def test_one_class_has_scope_nought(
 
 
 @given(spaces())
-def test_regrouping_is_building(networks: list[Network]) -> None:
+def test_regrouped_table_equals_a_freshly_built_one(networks: list[Network]) -> None:
     by_location = build(networks, lambda location: location)
     first = by_location.regroup(pair)
     second = build(networks, pair)
@@ -185,7 +185,7 @@ def test_regrouping_is_building(networks: list[Network]) -> None:
     assert first.views == second.views
 
 
-def test_views_are_asked_once_a_place() -> None:
+def test_build_classifies_each_location_once() -> None:
     classified = []
     networks = [(4, n << 24, 8, LOCATIONS[n % 7]) for n in range(256)] + [(6, 0, 0, None)]
     build(networks, classified.append)

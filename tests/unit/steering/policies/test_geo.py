@@ -85,7 +85,7 @@ def test_a_subdivision_without_its_country_matches_nothing() -> None:
     assert names(run(Location(0, 0, "", "", "CA"))) == ["us-east", "eu"]
 
 
-def test_views_are_as_few_as_the_rules() -> None:
+def test_locations_matching_the_same_rules_share_a_view() -> None:
     peru, texas, new_york, nowhere = (
         POLICY.classify(ClientNetwork(location), REGIONS)
         for location in (PERU, TEXAS, Location(40, -74, "US", "NA", "NY"), None)

@@ -53,7 +53,7 @@ def test_weight_nought_is_never_chosen_unless_alone() -> None:
 
 
 @pytest.mark.parametrize("by", ["client", "answer"])
-def test_nothing_is_hashed_or_turned_where_nothing_is_shared(by: str) -> None:
+def test_no_hashing_or_rotation_with_at_most_one_nonzero_weight(by: str) -> None:
     for weights, expected in (({"a": 0, "b": 0, "c": 0}, "abc"), ({"a": 0, "b": 0}, "cab")):
         result = run(Weighted(weights=weights, by=by))
         assert text(result.candidates) == expected

@@ -80,7 +80,7 @@ def test_the_parent_zone(change, expected):
         ),
     ],
 )
-def test_our_servers(udp, tcp, expected):
+def test_faulty_name_server_responses_yield_the_matching_findings(udp, tcp, expected):
     assert kinds(udp=udp, tcp=tcp) == expected
 
 

@@ -195,7 +195,7 @@ def test_host_names_need_one_address_in_common():
 OUR_TYPES = {"example.com": {"SOA", "NS", "MX"}, "ns1.example.com": {"A"}, "www.example.com": {"A"}}
 
 
-def test_what_differs_by_nature_is_not_asked():
+def test_apex_soa_ns_rrsig_and_name_server_hosts_are_not_compared():
     theirs = {
         "example.com": {"SOA", "NS", "RRSIG"},
         "old.example.com": {"TXT"},

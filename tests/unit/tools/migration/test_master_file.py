@@ -101,7 +101,7 @@ def test_an_alias_stands_beside_several_records_of_a_type(tmp_path):
         )
 
 
-def test_signatures_stay_behind(tmp_path):
+def test_dnssec_records_are_dropped_with_a_note(tmp_path):
     key = f"@ DNSKEY 257 3 13 {'A' * 64}\n@ CDS 1 13 2 {'0' * 64}\n"
     zone_file, notes = read(tmp_path, f"$ORIGIN example.com.\n{SOA}{key}")
     assert [record.type for record in zone_file.records] == ["SOA"]

@@ -282,7 +282,7 @@ def test_a_check_of_an_address_in_the_edges_own_network_has_a_note(tmp_path, add
     assert (result.exit_code, f"its check connects to {address}" in result.stdout) == (0, is_local)
 
 
-def test_so_has_a_check_of_a_name_with_such_an_address(tmp_path):
+def test_check_of_a_name_with_a_private_address_gets_a_note(tmp_path):
     records = [
         record(WWW, "10.0.0.1", check=EU, Weight=1),
         record(WWW, TWO, Weight=1),

@@ -28,7 +28,7 @@ def problems(**views):
     return [(one.rule, one.component, one.level, one.text) for one in found]
 
 
-def test_what_most_see_is_a_problem_at_the_node_behind_it():
+def test_name_server_unreachable_for_most_observers_pages_for_its_edge():
     lost = seen((NS2, "UDP", "TCP"))
     text = 'edge-2 doesn\'t answer DNS at 10.0.0.2: "no answer within 2 s"'
     # edge-2 reaches itself: there is no firewall between
@@ -37,7 +37,7 @@ def test_what_most_see_is_a_problem_at_the_node_behind_it():
     assert problems(edge_1=seen(), edge_2=seen()) == []
 
 
-def test_without_any_left_all_of_them_page():
+def test_each_name_server_pages_when_all_are_unreachable():
     found = problems(eu=seen((NS1, "UDP", "TCP"), (NS2, "UDP", "TCP")))
     assert {(one[1], one[2]) for one in found} == {
         ("edge-1", "page"),

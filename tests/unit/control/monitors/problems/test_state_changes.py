@@ -28,7 +28,7 @@ def test_failures_and_recoveries_count():
     assert count((UNKNOWN, False), (UP, False), (UNKNOWN, False), (DOWN, False)) == 0
 
 
-def test_an_operators_orders_and_drains_do_not():
+def test_overrides_and_drains_are_not_counted_as_state_changes():
     assert (
         count((DOWN, True), (UP, False), (DRAINING, True), (UP, False), (UP, True), (UP, False))
         == 0

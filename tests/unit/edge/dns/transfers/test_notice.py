@@ -43,5 +43,5 @@ def test_a_notice_is_signed():
         (b"\0\7\xa4", None),
     ],
 )
-def test_only_an_answer_to_it_ends_it(answer, rcode):
+def test_only_a_matching_notify_response_yields_an_rcode(answer, rcode):
     assert result(answer, b"\0\7\x24\0") == rcode

@@ -122,7 +122,7 @@ def test_the_serial_of_the_file_counts_if_it_is_higher():
     assert Edge(file_serial=4_100_000_000).seen == [NOW_S], "it is newer: RFC 1982"
 
 
-def test_lies_have_little_effect():
+def test_forged_or_malformed_serial_reports_have_bounded_effect():
     honest = Edge("one")
     liar = Edge("liar")
     for number in range(40):
@@ -185,7 +185,7 @@ class Primary:
         return self.table.number(self.zones, updates, NOW_S)[0][ZONE.origin].serial
 
 
-def test_it_rises_with_what_secondaries_get():
+def test_serial_increases_when_the_transfer_content_changes():
     primary = Primary("one")
     assert [primary.serial(digest) - NOW_S for digest in (1, 1, 2, 1)] == [0, 0, 1, 2]
 
@@ -234,7 +234,7 @@ FILE_SERIALS = st.sampled_from([0, 1, 2_027_010_203, NOW_S + 2**31 - 9])
 )
 @example(steps=[None, (True, 2**30), None], file_serial=1, has_secondaries=True)
 @example(steps=[(True, -(2**30)), (True, 0), (True, 2**30)], file_serial=0, has_secondaries=False)
-def test_no_lies_make_a_serial_older_than_any_before_it(steps, file_serial, has_secondaries):
+def test_forged_reports_never_make_the_serial_go_backwards(steps, file_serial, has_secondaries):
     zone = replace(ZONE, file_serial=file_serial, secondaries=(Secondary(None),) * has_secondaries)
     table = ZoneSerials()
     served = []

@@ -70,11 +70,11 @@ def test_an_answer_has_at_most_eight_addresses():
     assert ends(view(regions)) == list(range(1, 9))
 
 
-def test_a_region_name_is_its_region():
+def test_region_name_has_only_the_addresses_of_its_region():
     assert ends(view(home="us")) == [2]
 
 
-def test_what_is_known_by_a_host_name_alone():
+def test_host_name_region_becomes_a_cname_or_its_resolved_addresses():
     cdn = Region("cdn", Location(0.0, 0.0), (), (), "", names=("edge.cdn.example",))
     text = RRset(OWNER, TXT, 60, (b"\1x",))
     assert view((cdn,))[CNAME].rdatas == (b"\4edge\3cdn\7example\0",)

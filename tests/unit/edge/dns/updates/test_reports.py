@@ -48,7 +48,7 @@ def test_the_newest_records_fit():
     assert next(iter(other.entries.values())) == list(records.entries.values())[-1]
 
 
-def test_anything_invalid_is_nothing():
+def test_malformed_or_oversized_report_unpacks_to_no_rows():
     bomb = base64.b64encode(zlib.compress(b"[" + b"0," * 9_000_000 + b"0]")).decode()
     for text in (
         None,
