@@ -1,5 +1,5 @@
 # Each target installs what it needs: Python packages in .venv, and Debian packages if the user is root or sudo needs
-# no password. `make` without a target lists them all.
+# no password. `make` without a target lists them. Long runs are in tests/lab/Makefile.
 SHELL := /bin/bash
 PYTHON ?=  # the interpreter of .venv; .ci/venv chooses one
 BIN := .venv/bin
@@ -11,12 +11,12 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo check test test-all lint format reference lint-ci docs guards image screenshots bench compare-failures sessions clients drill-report simulate soak attack combinations differential failover-load deployment apps testssl acme-faults kubernetes fuzz fuzz-codec fuzz-udp lock newest clean fresh oldest
+.PHONY: help .venv demo lint reference format lint-ci docs test test-all bench simulate lock clean
 
 help:  ## list the targets
-	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 18
+	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 12
 
-.venv: .venv/.tools  ## install gslb, the test tools and the linters in .venv
+.venv: .venv/.tools
 
 # The installation compiles the optional C module, if there is a compiler.
 SPEEDUPS := deploy/hatch_build.py gslb/edge/dns/_speedups.c
@@ -49,21 +49,8 @@ SPEEDUPS := deploy/hatch_build.py gslb/edge/dns/_speedups.c
 	micromamba create --quiet --yes --prefix $(CURDIR)/$(@D) --channel conda-forge --file $<
 	@touch $@
 
-.cache/kubernetes/.installed: .ci/kubernetes.txt
-	@command -v micromamba >/dev/null || { echo "Kubernetes comes from conda-forge: install micromamba first" >&2; exit 1; }
-	rm -rf $(@D)
-	micromamba create --quiet --yes --prefix $(CURDIR)/$(@D) --channel conda-forge --file $<
-	@touch $@
-
 demo: .venv/.runtime  ## run two edges and three regions on loopback, with a dashboard that can kill a region (Ctrl-C stops them)
 	@exec $(BIN)/gslb demo
-
-fresh:  ## run `make demo` and `make test` as an ordinary user on a new, minimal Debian; FRESH=--help lists the options
-	.ci/apt mmdebstrap:mmdebstrap
-	python3 -m tests.fresh $(if $(strip $(PYTHON)),--python $(PYTHON)) $(FRESH)
-
-check: .venv/.runtime  ## check the configuration in regions/
-	@$(BIN)/gslb check
 
 lint: .venv/.tools .cache/biome/.installed  ## run ruff, mypy --strict, the import contracts, and Biome for JavaScript and CSS
 	$(BIN)/ruff format --check .
@@ -72,9 +59,9 @@ lint: .venv/.tools .cache/biome/.installed  ## run ruff, mypy --strict, the impo
 	$(BIN)/lint-imports
 	$(BIOME) check --error-on-warnings
 
-reference: .venv/.runtime  ## regenerate docs/configuration.md and docs/metrics.md from the code
-	@$(BIN)/python -m gslb.config.reference > docs/configuration.md
-	@$(BIN)/python -m gslb.common.telemetry > docs/metrics.md
+reference: .venv/.runtime  ## regenerate docs/reference/configuration.md and docs/reference/metrics.md from the code
+	@$(BIN)/python -m gslb.config.reference > docs/reference/configuration.md
+	@$(BIN)/python -m gslb.common.telemetry > docs/reference/metrics.md
 
 format: .venv/.tools .cache/biome/.installed  ## format the Python code, the JavaScript and the CSS
 	$(BIN)/ruff format .
@@ -106,103 +93,12 @@ test-all: .venv/.tools  ## run all tests, also those that need other programs, r
 		|| micromamba create -qy -p $(CURDIR)/.cache/helm -c conda-forge $$(grep helm .ci/kubernetes.txt) || true
 	$(BIN)/pytest $(REPEATABLE) $(IN_PARALLEL) $(call workers,3) $(PYTEST)
 
-guards: .venv/.tools  ## remove each guard from a copy of the code: a test must fail
-	.ci/apt redis-server:redis-server
-	$(BIN)/pytest --numprocesses 3 --require-programs -m guards tests/repo/test_guards.py $(PYTEST)
-
-image: .venv/.tools  ## build the image without Docker, in a separate Debian root, and test it
-	.ci/apt buildah:buildah mmdebstrap:mmdebstrap
-	$(BIN)/pytest -m image tests/repo/test_image.py
-
-screenshots: .venv/.tools  ## take screenshots of the dashboard in light, dark and phone width, and an animation of a failover; TO=folder
-	.ci/apt redis-server:redis-server chromium:chromium img2webp:webp
-	$(BIN)/python -m tests.support.screenshots $(or $(TO),screenshots)
-
 bench: .venv/.tools  ## compare CPU time with gdnsd, Knot, nginx and HAProxy; BENCH="--only dns" runs a part
 	.ci/apt gdnsd:gdnsd nginx:nginx haproxy:haproxy dnsperf:dnsperf wrk:wrk taskset:util-linux \
 		h2load:nghttp2-client openssl:openssl knotd:knot /usr/share/doc/knot-module-geoip:knot-module-geoip
-	$(BIN)/python tests/bench/run.py $(BENCH)
-
-compare-failures: .venv/.tools  ## count client errors when servers fail behind gslb, nginx and HAProxy; PAIRWISE=1 tries more gslb settings
-	.ci/apt nginx:nginx haproxy:haproxy taskset:util-linux
-	$(BIN)/python -m tests.failures --runs $(or $(RUNS),5) $(if $(PAIRWISE),--pairwise) $(FAILURES)
-
-sessions: .venv/.tools  ## count the sessions that users of a shop lose in each event; SESSIONS="--only reload" runs some, SESSIONS=--docs updates the table in docs/sessions.md
-	.ci/apt redis-server:redis-server chromium:chromium
-	$(BIN)/pytest -m browser tests/sessions
-	$(BIN)/python -m tests.sessions $(SESSIONS)
-
-clients: .venv/.tools  ## measure when clients of a failed region are served again, with gslb and other products; CLIENTS=--help lists the options
-	.ci/apt ip:iproute2 nft:nftables nginx:nginx unbound:unbound curl:curl go:golang-go java:default-jdk-headless \
-		chromium:chromium dig:bind9-dnsutils nsd:nsd knotd:knot gdnsd:gdnsd pdns_server:pdns-server \
-		/usr/share/doc/pdns-backend-bind:pdns-backend-bind /usr/share/doc/pdns-backend-geoip:pdns-backend-geoip
-	@# Debian has no CoreDNS. Without it and without micromamba, the table lacks this product.
-	-command -v coredns .cache/coredns/bin/coredns || micromamba create -qy -p .cache/coredns -c conda-forge coredns
-	PATH="$$PATH:$(CURDIR)/.cache/coredns/bin" $(BIN)/python -m tests.clients $(CLIENTS)
-
-drill-report: .venv/.runtime  ## run each drill RUNS times and print percentiles; KINDS="kill,slow" runs some
-	.ci/apt redis-server:redis-server
-	$(BIN)/gslb drill eu-west --runs $(or $(RUNS),50) --kinds $(or $(KINDS),all) --for 10s
-
-attack: .venv/.tools  ## attack a cluster from every position during a region failure; ATTACK=--short tries one of each class
-	.ci/apt redis-server:redis-server
-	$(BIN)/python -m tests.attack $(ATTACK)
-
-combinations: .venv/.tools  ## start every pair of documented settings with real nodes; COMBINATIONS="--seed 1" uses other combinations
-	.ci/apt haproxy:haproxy curl:curl
-	$(BIN)/python -m tests.combinations $(COMBINATIONS)
-
-differential: .venv/.tools  ## send generated legitimate load through nginx and gslb for MINUTES; DIFFERENTIAL=--ci takes a minute, --help lists the options
-	.ci/apt nginx:nginx ip:iproute2
-	$(BIN)/python -m tests.differential --minutes $(MINUTES) $(if $(SEED),--seed $(SEED)) $(DIFFERENTIAL)
-
-failover-load: .venv/.tools  ## kill a region with 5,000 busy TLS clients, which all reconnect at once; FAILOVER=--help lists the options
-	.ci/apt ip:iproute2
-	$(BIN)/python -m tests.differential.failover $(FAILOVER)
-
-deployment: .venv/.tools  ## run the tutorial's cluster on three continents through loss and power-offs; DEPLOYMENT=--up leaves it running, --help lists the options
-	.ci/apt ip:iproute2 nft:nftables systemd-analyze:systemd redis-server:redis-server nsd:nsd unbound:unbound \
-		pebble:pebble dig:bind9-dnsutils curl:curl
-	exec $(BIN)/python -m tests.lab.deployment $(DEPLOYMENT)
-
-apps: .venv/.tools  ## run git, S3, Django, etcd, a browser and databases behind gslb; APPS="--only git" runs some
-	.ci/apt ip:iproute2 curl:curl git:git lighttpd:lighttpd etcd:etcd-server etcdctl:etcd-client chromium:chromium \
-		/usr/lib/python3/dist-packages/gunicorn:python3-gunicorn /usr/lib/python3/dist-packages/django:python3-django \
-		/usr/lib/python3/dist-packages/boto3:python3-boto3 redis-server:redis-server \
-		/usr/sbin/mariadbd:mariadb-server-core mariadb:mariadb-client-core \
-		/usr/share/doc/postgresql:postgresql patroni:patroni /usr/lib/python3/dist-packages/etcd:python3-etcd
-	@# Debian has no SeaweedFS. Without it and without micromamba, S3 fails.
-	-command -v weed .cache/seaweedfs/bin/weed || micromamba create -qy -p .cache/seaweedfs -c conda-forge seaweedfs
-	PATH="$$PATH:$(CURDIR)/.cache/seaweedfs/bin" $(BIN)/python -m tests.apps $(APPS)
-
-testssl: .venv/.tools  ## scan a TLS listener and nginx with testssl.sh: it must find nothing more in gslb; TESTSSL="--protocols" runs some sections
-	.ci/apt testssl:testssl.sh nginx:nginx
-	$(BIN)/python -m tests.testssl $(TESTSSL)
-
-acme-faults: .venv/.tools  ## order certificates from Pebble while an edge is killed, Redis is lost and the clock jumps
-	.ci/apt pebble:pebble redis-server:redis-server unbound:unbound knotd:knot nsd:nsd
-	$(BIN)/pytest -s --require-programs tests/e2e/acme_faults.py
-
-kubernetes: .venv/.tools .cache/kubernetes/.installed  ## test the watcher and the Helm chart with two real Kubernetes API servers; PYTEST="-k 'not size'" is shorter
-	.ci/apt ip:iproute2 redis-server:redis-server
-	PATH="$(CURDIR)/.cache/kubernetes/bin:$$PATH" $(BIN)/pytest -s -p no:randomly --require-programs tests/kubernetes/proof.py $(PYTEST)
-
-fuzz: .venv/.tools  ## search for inputs that are slow to process, for MINUTES
-	$(BIN)/python -m tests.attack.fuzz --minutes $(MINUTES)
-
-fuzz-codec: .venv/.tools  ## fuzz the codec of HTTP/2 under AddressSanitizer, for MINUTES; FUZZ=--planted tests the fuzzer
-	.ci/apt clang:clang llvm-cov:llvm cmake:cmake /usr/share/doc/libclang-rt-dev:libclang-rt-dev
-	$(BIN)/python -m tests.codec --minutes $(MINUTES) $(FUZZ)
-
-fuzz-udp: .venv/.tools  ## fuzz the compiled UDP loop under AddressSanitizer, and compare it with the Python loop, for MINUTES
-	.ci/apt gcc:gcc /usr/share/doc/python3-dev:python3-dev
-	$(BIN)/python -m tests.attack.fuzz_udp --minutes $(MINUTES) $(if $(SEED),--seed $(SEED)) $(FUZZ)
+	$(BIN)/python tests/lab/bench/run.py $(BENCH)
 
 MINUTES ?= 30
-soak: .venv/.tools  ## run a cluster under load for MINUTES, with a random fault every 20 s; SEED=7 repeats one
-	.ci/apt redis-server:redis-server ip:iproute2
-	$(BIN)/python -m tests.chaos.soak --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
-
 simulate: .venv/.tools  ## run whole clusters on a virtual clock through random faults for MINUTES; SEED=7 replays one, SIMULATE=--help lists the options
 	$(BIN)/python -m tests.simulation $(if $(SEED),--seed $(SEED),--minutes $(MINUTES)) $(SIMULATE)
 
@@ -216,19 +112,6 @@ lock:  ## lock the newest release of each package, with its hashes, in requireme
 	$(LOCK) pyproject.toml --extra build --extra demo --constraint requirements-dev.txt --output-file requirements-demo.txt
 	$(LOCK) pyproject.toml --extra build --constraint requirements-dev.txt --output-file requirements.txt
 	$(LOCK) --group tools --python-version 3.11 --output-file .ci/requirements-tools.txt
-
-newest:  ## run lint and the tests with the newest release of each package, in .cache/newest
-	PYTHON="$(PYTHON)" .ci/venv .cache/newest
-	.cache/newest/bin/python -m pip --quiet install --upgrade --upgrade-strategy eager --editable '.[build,test,lint]'
-	$(MAKE) --assume-old=.venv/.tools BIN=.cache/newest/bin lint test-all
-
-# Needs Python 3.11: old releases have no wheels for newer ones. pip fails if a lower bound can't be installed exactly.
-oldest:  ## run the tests with the lowest release of each package that pyproject.toml allows, in .cache/oldest
-	PYTHON="$(PYTHON)" .ci/venv .cache/oldest
-	sed -nE 's/^[^#"]*"([a-z0-9.-]+)(\[[a-z]+\])?>=([0-9.]+).*/\1==\3/p' pyproject.toml > .cache/oldest/bounds.txt
-	.cache/oldest/bin/python -m pip --quiet install --only-binary :all: --constraint .cache/oldest/bounds.txt \
-		--editable '.[build,test]'
-	$(MAKE) --assume-old=.venv/.tools BIN=.cache/oldest/bin test-all
 
 clean:  ## remove .venv and all generated files
 	rm -rf .venv .gslb build dist *.egg-info .coverage .cache gslb/edge/dns/*.so

@@ -42,68 +42,68 @@ not_in_nav: /repository/
 nav:
   - Home: README.md
   - Tutorials:
-      - HTTPS in two regions: tutorial.md
-      - Run the demo: demo.md
-      - Start with your load balancers: start.md
+      - HTTPS in two regions: tutorials/tutorial.md
+      - Run the demo: tutorials/demo.md
+      - Start with your load balancers: tutorials/start.md
   - How-to guides:
       - Set up:
-          - Set up a cluster: init.md
-          - Deploy and upgrade: deploy.md
-          - Connect Kubernetes clusters: kubernetes.md
-          - Install with Helm: helm.md
-          - Run the Kubernetes watcher: watcher.md
-          - Apply a change: apply.md
-          - Migrate a domain: migration.md
-          - Come from nginx, HAProxy or Traefik: coming-from.md
-          - Run behind a load balancer: behind-a-balancer.md
-          - Secure the admin API: admin.md
-          - Follow a database primary: leader.md
+          - Set up a cluster: howto/init.md
+          - Deploy and upgrade: howto/deploy.md
+          - Connect Kubernetes clusters: howto/kubernetes.md
+          - Install with Helm: howto/helm.md
+          - Run the Kubernetes watcher: howto/watcher.md
+          - Apply a change: howto/apply.md
+          - Migrate a domain: howto/migration.md
+          - Come from nginx, HAProxy or Traefik: howto/coming-from.md
+          - Run behind a load balancer: howto/behind-a-balancer.md
+          - Secure the admin API: howto/admin.md
+          - Follow a database primary: howto/leader.md
       - Operate:
-          - Use the dashboard: dashboard.md
-          - Check the status: status.md
-          - Set overrides: overrides.md
-          - Send alerts: alerts.md
-          - Review the history: history.md
-          - Run failover drills: drills.md
+          - Use the dashboard: howto/dashboard.md
+          - Check the status: howto/status.md
+          - Set overrides: howto/overrides.md
+          - Send alerts: howto/alerts.md
+          - Review the history: howto/history.md
+          - Run failover drills: howto/drills.md
       - Manage servers:
-          - Add and remove servers: registry.md
-          - Discover servers: discovery.md
-          - Scale automatically: scaling.md
+          - Add and remove servers: howto/registry.md
+          - Discover servers: howto/discovery.md
+          - Scale automatically: howto/scaling.md
       - Contribute: repository/CONTRIBUTING.md
-      - Simulate a cluster: simulation.md
+      - Simulate a cluster: howto/simulation.md
   - Reference:
-      - Configuration: configuration.md
-      - Admin API: api.md
-      - Metrics: metrics.md
-      - Logs: logs.md
-      - Problems: problems.md
+      - Configuration: reference/configuration.md
+      - Admin API: reference/api.md
+      - Metrics: reference/metrics.md
+      - Logs: reference/logs.md
+      - Problems: reference/problems.md
       - Changelog: repository/CHANGELOG.md
       - Edges:
-          - DNS: dns.md
-          - DNS floods: floods.md
-          - Steering policies: steering.md
-          - Front door: frontdoor.md
+          - DNS: reference/dns.md
+          - DNS floods: reference/floods.md
+          - Steering policies: reference/steering.md
+          - Front door: reference/frontdoor.md
           - GeoIP database: repository/data/README.md
       - Regions:
-          - HTTP proxy: proxy.md
-          - Routing: routing.md
-          - Load balancing algorithms: algorithms.md
-          - Sticky sessions: sticky.md
-          - Circuit breakers: breaker.md
-          - Limits: limits.md
-          - Listeners and TLS: tls.md
-          - Automatic certificates: certificates.md
-          - DNSSEC: dnssec.md
-          - HTTP/2 and gRPC: http2.md
-          - TCP: tcp.md
+          - HTTP proxy: reference/proxy.md
+          - Routing: reference/routing.md
+          - Load balancing algorithms: reference/algorithms.md
+          - Sticky sessions: reference/sticky.md
+          - Circuit breakers: reference/breaker.md
+          - Limits: reference/limits.md
+          - Listeners and TLS: reference/tls.md
+          - Automatic certificates: reference/certificates.md
+          - DNSSEC: reference/dnssec.md
+          - HTTP/2 and gRPC: reference/http2.md
+          - TCP: reference/tcp.md
   - Concepts:
-      - Overview: overview.md
-      - Glossary: glossary.md
-      - Health checks: health.md
-      - Draining and region failover: draining.md
-      - Sessions: sessions.md
-      - Shared state: state.md
-      - Failover times: failover-times.md
-      - Performance: performance.md
+      - Overview: concepts/overview.md
+      - Glossary: concepts/glossary.md
+      - Health checks: concepts/health.md
+      - Draining and region failover: concepts/draining.md
+      - Sessions: concepts/sessions.md
+      - Shared state: concepts/state.md
+      - Failover times: concepts/failover-times.md
+      - Performance: concepts/performance.md
       - Security: repository/SECURITY.md
       - Architecture: repository/gslb/ARCHITECTURE.md

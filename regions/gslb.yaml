@@ -1,5 +1,5 @@
 # Settings for all nodes of the cluster. Each region has its own file in this directory.
-# All keys, with their defaults: docs/configuration.md. After a change: gslb check, then gslb reload.
+# All keys, with their defaults: docs/reference/configuration.md. After a change: gslb check, then gslb reload.
 
 cluster: example                 # the prefix of all keys in Redis
 

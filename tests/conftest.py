@@ -1,8 +1,8 @@
 """Settings for all tests.
 
 Hypothesis has no time limits, as slow runs only show a busy machine. It tries 30 examples per property instead of 100:
-that takes half a minute less. `make guards` must find each fault in one run, and tries 80. The targets of make always
-try the same examples, so that no commit fails by chance; pytest alone tries new ones in each run.
+that takes half a minute less. `make -C tests/lab guards` must find each fault in one run, and tries 80. The targets of
+make always try the same examples, so that no commit fails by chance; pytest alone tries new ones in each run.
 """
 
 import contextlib
@@ -36,7 +36,7 @@ pytest.register_assert_rewrite(
     "tests.support.registry_region", "tests.support.request_totals", "tests.support.sticky_sessions"
 )
 
-LONGEST = ("tests/chaos/", "tests/size/")
+LONGEST = ("tests/e2e/faults/", "tests/e2e/size/")
 worker_pids: list[int] = []
 
 
@@ -86,8 +86,8 @@ def shared_cache(request, tmp_path_factory):
 def patient_redis(monkeypatch):
     """For tests in which no Redis hangs: on a busy machine, an exchange can take longer than gslb waits for it."""
     for module in (
-        "control.limits.redis",
-        "control.sessions.records",
+        "control.balancing.limits.redis",
+        "control.balancing.sessions.records",
     ):
         monkeypatch.setattr(f"gslb.{module}.TIMEOUT_S", 10.0)
 

@@ -34,7 +34,7 @@ jobs:
           echo "VERSION=$version" >> "$GITHUB_ENV"
       - name: Build the wheels, with and without the C module
         run: |
-          make check
+          make .venv
           .venv/bin/python -m pip wheel --no-deps --no-build-isolation --wheel-dir dist .
           ls dist/*-abi3-linux_x86_64.whl
           CC=false .venv/bin/python -m pip wheel --no-deps --no-build-isolation --wheel-dir dist .

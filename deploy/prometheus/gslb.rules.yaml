@@ -1,8 +1,8 @@
-# Alerting rules for the metrics of all nodes (docs/metrics.md). promtool check rules deploy/prometheus/gslb.rules.yaml
+# Alerting rules for the metrics of all nodes (docs/reference/metrics.md). promtool check rules deploy/prometheus/gslb.rules.yaml
 groups:
   - name: gslb
     rules:
-      # The alerts of gslb (docs/problems.md). Remove these two if gslb sends them to Alertmanager itself.
+      # The alerts of gslb (docs/reference/problems.md). Remove these two if gslb sends them to Alertmanager itself.
       - alert: GslbPage
         expr: max by (rule, subject) (gslb_alert_firing{level="page"}) == 1
         labels: {severity: critical}

@@ -1,5 +1,5 @@
 # How Prometheus scrapes gslb: every node's admin address. promtool check config prometheus.yaml
-# gslb.yaml needs `admin: {metrics: open}`, or this file a token for gslb: docs/admin.md
+# gslb.yaml needs `admin: {metrics: open}`, or this file a token for gslb: docs/howto/admin.md
 global:
   scrape_interval: 5s          # a region fails over within seconds
   evaluation_interval: 5s

@@ -57,7 +57,7 @@ class Access:
         except OSError as error:
             raise GslbError(f"can't read {path}: {error.strerror}") from None
         except ValueError:  # don't show the error: it may quote the token
-            raise GslbError(f"{path} is not an access file: see docs/apply.md") from None
+            raise GslbError(f"{path} is not an access file: see docs/howto/apply.md") from None
         if not access.nodes or not all(url.startswith("https://") for url in access.nodes):
             raise GslbError(f"{path}: `nodes` must list URLs that begin with https://")
         return access

@@ -119,7 +119,7 @@ class NodeView(Protocol):
         """
 
     async def answers(self) -> AnswersResponse:
-        """Return the answers for a sample of clients (control/comparison/answers.py)."""
+        """Return the answers for a sample of clients (control/plans/comparison/answers.py)."""
 
     async def reload(self, *, accept: bool, skip_canary: bool, author: str) -> ReloadResult:
         """Reload the configuration.
@@ -307,7 +307,7 @@ class AdminApi:
         """Store a token in an HttpOnly cookie."""
         scheme, _, host = request.headers.get(hdrs.ORIGIN, "").partition("://")
         if scheme == "http" and not is_loopback(host_name(host)):
-            raise ChangeRefused("signing in requires HTTPS: see docs/admin.md", 403)
+            raise ChangeRefused("signing in requires HTTPS: see docs/howto/admin.md", 403)
         user = await self._verify_token(request, body)
         return Reply(user, headers=_cookie_header(body.token, SESSION_COOKIE_MAX_AGE_S))
 

@@ -1,7 +1,7 @@
 """Validates the query strings and bodies of admin API requests.
 
 The OpenAPI document is generated from these models. Most request bodies are defined in
-control/servers/models.py and control/overrides/models.py.
+control/balancing/servers/models.py and control/overrides/models.py.
 """
 
 from __future__ import annotations

@@ -5,9 +5,9 @@ control's status and the region's self-report all use this module, so they agree
 
 A server that has not passed a check yet (UNKNOWN) waits as long as another server of its pool is
 usable. Only new servers are UNKNOWN: those that the node started with count as up until a check
-fails (see control/monitors/server_monitor.py).
+fails (see control/health/server_monitor.py).
 
-In panic mode (docs/breaker.md#panic), all servers get requests. That is better than overloading the
+In panic mode (docs/reference/breaker.md#panic), all servers get requests. That is better than overloading the
 few that are left, and if most servers look unhealthy, the checks themselves may be wrong.
 """
 

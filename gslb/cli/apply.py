@@ -28,9 +28,9 @@ from gslb.config.files.source import KeyChecks
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load
 from gslb.config.schema.config import Config
-from gslb.control.bundles.decisions import next_serial, version_in_use
-from gslb.control.bundles.models import BundleOverview, BundlePreview
-from gslb.control.bundles.progress import (
+from gslb.control.rollout.bundles.decisions import next_serial, version_in_use
+from gslb.control.rollout.bundles.models import BundleOverview, BundlePreview
+from gslb.control.rollout.bundles.progress import (
     NodeProgress,
     cluster_progress,
     heard_within,
@@ -387,7 +387,7 @@ def apply(directory: Path, key_file: Path | None, as_json: bool, **options: Any)
     Shows the plan, asks for confirmation, signs the configuration with the deploy key, and follows
     its canary rollout. Nodes that are unreachable catch up when they return. Secrets, certificates
     and GeoIP databases stay on the hosts. The files deploy.key and access.json are expected beside
-    DIR; see docs/apply.md.
+    DIR; see docs/howto/apply.md.
 
     Exits with 0 if all reachable nodes use the configuration. Exits with 1 if one of them doesn't,
     a node disappears during the rollout, or another apply has won. Exits with 2 after an error that

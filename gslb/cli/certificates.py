@@ -21,7 +21,11 @@ from gslb.cli.answers import (
 )
 from gslb.cli.options import node_options
 from gslb.cli.terminal import escape
-from gslb.control.acme.models import AutomaticCertificate, PendingOrder, RenewalResponse
+from gslb.control.certificates.acme.models import (
+    AutomaticCertificate,
+    PendingOrder,
+    RenewalResponse,
+)
 from gslb.errors import GslbError
 from gslb.model.units import rough_duration
 

@@ -14,7 +14,7 @@ from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, node_urls, show
 from gslb.cli.options import node_options
 from gslb.cli.terminal import escape
 from gslb.common.text import counted, quoted, some_names
-from gslb.control.claims.models import ClaimedNames, ClaimingRegion
+from gslb.control.dns.claims.models import ClaimedNames, ClaimingRegion
 
 
 @click.command()

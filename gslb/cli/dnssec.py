@@ -16,8 +16,8 @@ from gslb.cli.options import FILE, json_option, node_option, own_config_option, 
 from gslb.common.text import one_line
 from gslb.config.files.key_directory import COPY_AGAIN, KeyDirectory
 from gslb.config.load import load
-from gslb.control.dnssec.models import KeyCondition, KeysStatus, ZoneKeyStatus
-from gslb.control.dnssec.progress import MARGIN_S
+from gslb.control.dns.dnssec.models import KeyCondition, KeysStatus, ZoneKeyStatus
+from gslb.control.dns.dnssec.progress import MARGIN_S
 from gslb.errors import GslbError, UnknownName
 from gslb.model.public_keys import ALGORITHM, DNSKEY_TTL_S, SHA_256, KeyRing, Stage
 from gslb.model.units import iso_time, rough_duration
@@ -45,7 +45,7 @@ UNSIGN_STEPS = {
 }
 NEXT_STEPS: Mapping[Stage, str] = {
     "signed": "make sure that the parent zone has only the DS record of `gslb dnssec ds {zone}`",
-    "moving": "move the zone as in docs/dnssec.md, then `gslb dnssec rollover {zone} --step finish`",
+    "moving": "move the zone as in docs/reference/dnssec.md, then `gslb dnssec rollover {zone} --step finish`",
     "published": "`gslb dnssec rollover {zone} --step switch`",
     "switched": "replace the parent zone's DS record with that of `gslb dnssec ds {zone}`, "
     "then `gslb dnssec rollover {zone} --step finish`",
@@ -117,7 +117,7 @@ def dnssec() -> None:
     """Create, replace and remove the DNSSEC keys of a zone.
 
     The commands change the directory dnssec/ beside gslb.yaml, which you then copy to all edges.
-    Always run them on the same host. Repeating a command is harmless. See docs/dnssec.md.
+    Always run them on the same host. Repeating a command is harmless. See docs/reference/dnssec.md.
     """
 
 

@@ -18,16 +18,16 @@ from gslb.admin import client
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, node_urls, show
 from gslb.cli.options import node_options
 from gslb.cli.status_screen import cut, describe_event
-from gslb.control.history.entries import grouped
-from gslb.control.history.models import (
+from gslb.control.status.history.entries import grouped
+from gslb.control.status.history.models import (
     READ_MAX,
     EventResponse,
     HistoryResponse,
     PastOverride,
     PastProblem,
 )
-from gslb.control.history.period import period
-from gslb.control.history.summary import Interval
+from gslb.control.status.history.period import period
+from gslb.control.status.history.summary import Interval
 from gslb.control.status.impact import percent
 from gslb.errors import GslbError
 

@@ -336,13 +336,13 @@ def _layout_notes(layout: ClusterLayout) -> Iterator[str]:
     if not parent_zone(domain):
         yield (
             f"the edges will answer for all of {domain}. If it has other records, such as those "
-            "for mail, add them before you change its name servers: see docs/migration.md"
+            "for mail, add them before you change its name servers: see docs/howto/migration.md"
         )
     for name, region in layout.regions.items():
         if not region.servers:
             yield (
                 f"{name} is down until its load balancer serves HTTPS with a certificate for "
-                f"{domain} and *.{domain}: see docs/init.md"
+                f"{domain} and *.{domain}: see docs/howto/init.md"
             )
 
 
@@ -373,7 +373,7 @@ def _format_summary(summary: InitSummary) -> Iterator[str]:
         rules = (f"{', '.join(ports)} for {who}" for who, ports in audiences.items() if ports)
         yield f"  {host.name:{width}}  {'; '.join(rules)}"
 
-    yield "\n3. Install gslb on each host, and redis-server on the edges (docs/tutorial.md). Then:\n"
+    yield "\n3. Install gslb on each host, and redis-server on the edges (docs/tutorials/tutorial.md). Then:\n"
     if summary.directory != ".":
         yield f"  cd {shlex.quote(summary.directory)}"
     for host in summary.hosts:

@@ -43,7 +43,7 @@ def keys(names: tuple[str, ...], deploy: bool, directory: Path, as_json: bool) -
     host with its NAME.
 
     The nodes of a region may share a key or have one each; in that case, list all of them. Two
-    nodes on one host share its key: list it for both. docs/state.md explains what an attacker on
+    nodes on one host share its key: list it for both. docs/concepts/state.md explains what an attacker on
     one host can do with and without these keys.
     """
     if deploy:
@@ -79,7 +79,7 @@ def _write_deploy_key(*, as_json: bool) -> None:
     click.echo(
         f"1. Keep {PRIVATE_FILE} secret, and never copy it to a node. It can run programs on all.\n"
         f"2. Copy {PUBLIC_FILE} beside gslb.yaml on all hosts, and run `gslb reload` on each.\n"
-        "3. From then on, change the configuration with `gslb apply`: see docs/apply.md."
+        "3. From then on, change the configuration with `gslb apply`: see docs/howto/apply.md."
     )
 
 

@@ -20,20 +20,20 @@ from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject
 from gslb.common.text import counted, quoted, some_names
 from gslb.control.alerts.models import AlertsStatus
+from gslb.control.balancing.servers.responses import DiscoveryStatus, RegistryEntry, RegistryStatus
 from gslb.control.certificates.models import CertificatesStatus
-from gslb.control.claims.models import ClaimsStatus
-from gslb.control.monitors.responses import (
+from gslb.control.cluster.nodes.models import NodeMonitorStatus, NodeStatus, WorkerStatus
+from gslb.control.cluster.sync.models import StoreEndpointStatus, StoreStatus
+from gslb.control.dns.claims.models import ClaimsStatus
+from gslb.control.health.responses import (
     BreakersSection,
     CapacityShareSection,
     LeadersSection,
     RegionHealthSection,
     ServerHealthSection,
 )
-from gslb.control.nodes.models import NodeMonitorStatus, NodeStatus, WorkerStatus
 from gslb.control.overrides.models import DrainStatus, OverridesStatus
 from gslb.control.rollout.models import RolloutStatus
-from gslb.control.servers.responses import DiscoveryStatus, RegistryEntry, RegistryStatus
-from gslb.control.sync.models import StoreEndpointStatus, StoreStatus
 from gslb.health.overrides import ActiveOverride
 
 _Rows = Iterator[tuple[str, str, str]]  # a component, its state as markup, and the reason

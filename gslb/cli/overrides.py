@@ -31,14 +31,14 @@ from gslb.cli.terminal import escape, new_console
 from gslb.common.json_documents import json_fields
 from gslb.common.text import some_names
 from gslb.config.schema.config import Config
-from gslb.control.nodes.models import NodeStatus
+from gslb.control.cluster.nodes.models import NodeStatus
+from gslb.control.cluster.sync.models import StoreStatus
 from gslb.control.overrides.models import (
     DrainCost,
     DrainReport,
     DrainStatus,
     OverrideList,
 )
-from gslb.control.sync.models import StoreStatus
 from gslb.errors import GslbError
 from gslb.health.overrides import PERCENT_MAX, weight_action
 from gslb.model import NodeId, OverrideTarget
@@ -344,7 +344,7 @@ def _print_cost(cost: DrainCost) -> None:
         click.echo(f"{loss.region}: {users} will have to log in again: {loss.reason}")
     if losses:
         click.echo(
-            "Logins that all regions can read are not affected; see docs/sessions.md for the "
+            "Logins that all regions can read are not affected; see docs/concepts/sessions.md for the "
             "others."
         )
 

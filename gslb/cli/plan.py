@@ -33,8 +33,8 @@ from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
 from gslb.config.schema.config import Config
 from gslb.config.validate.notes import notes
-from gslb.control.comparison.answers import SampleAnswers, answers
-from gslb.control.comparison.comparison import (
+from gslb.control.plans.comparison.answers import SampleAnswers, answers
+from gslb.control.plans.comparison.comparison import (
     NEW_NAMESERVERS,
     NO_ALIAS,
     REGION_REMOVED,
@@ -64,7 +64,7 @@ _NO_ROUTE = os.strerror(errno.ENETUNREACH)
 
 DS_RECORD = (
     "{} has a DS record in its parent zone, but {}: with new NS records, most resolvers would "
-    'answer SERVFAIL. See "Move a signed domain" in docs/dnssec.md'
+    'answer SERVFAIL. See "Move a signed domain" in docs/reference/dnssec.md'
 )
 WIDTH = 80  # of the table
 COUNTRIES_SHOWN = 3
@@ -115,7 +115,7 @@ def plan(
 
     If --against is a name server, compares its answers with those of the new configuration, for
     every name and for clients in many countries. Exits with 2 while the parent zone has a DS
-    record with which resolvers would reject the edges' answers: see docs/dnssec.md.
+    record with which resolvers would reject the edges' answers: see docs/reference/dnssec.md.
     """
     environment = None if without_secrets else dict(os.environ)
     new = _load(directory, environment)

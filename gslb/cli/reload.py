@@ -31,9 +31,9 @@ from gslb.common.json_documents import JsonObject, json_fields
 from gslb.config.files.deploy_keys import PUBLIC_FILE, has_public_keys
 from gslb.config.files.zone_cache import NoZones
 from gslb.config.load import load
-from gslb.control.nodes.models import NodeStatus
+from gslb.control.cluster.nodes.models import NodeStatus
+from gslb.control.cluster.sync.models import StoreStatus
 from gslb.control.rollout.models import ConfigurationState, RolloutStatus
-from gslb.control.sync.models import StoreStatus
 from gslb.errors import ConfigError, GslbError
 
 RESTART_MAX_S = 180.0  # an overloaded node allows its dry run more time

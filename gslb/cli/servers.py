@@ -24,11 +24,11 @@ from gslb.cli.answers import (
 )
 from gslb.cli.options import config_option, json_option, node_option, together
 from gslb.cli.terminal import escape
-from gslb.control.autoscaling.responses import (
+from gslb.control.balancing.autoscaling.responses import (
     PoolScaling,
     ScalingOverview,
 )
-from gslb.control.servers.responses import (
+from gslb.control.balancing.servers.responses import (
     RemovedServer,
     ServerDetails,
     ServerList,

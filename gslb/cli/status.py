@@ -29,7 +29,7 @@ from gslb.cli.node_status import print_node_statuses
 from gslb.cli.options import exit_on_signals, node_options
 from gslb.cli.status_screen import LINES_MAX, WARNING, StatusScreen, change_key
 from gslb.cli.terminal import escape
-from gslb.control.nodes.models import NodeStatus
+from gslb.control.cluster.nodes.models import NodeStatus
 from gslb.control.status.cluster_responses import ClusterNodesResponse, ClusterResponse
 
 FOLLOW_S = 2.0  # the refresh interval of --follow

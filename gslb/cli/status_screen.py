@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 from datetime import datetime, tzinfo
 
 from gslb.common.text import quoted, some_names
-from gslb.control.history.entries import SHARED_KINDS
-from gslb.control.history.models import EventResponse
 from gslb.control.status.cluster_responses import ClusterResponse
+from gslb.control.status.history.entries import SHARED_KINDS
+from gslb.control.status.history.models import EventResponse
 from gslb.health.overrides import WEIGHT
 from gslb.model.units import rough_duration
 

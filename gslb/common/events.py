@@ -2,7 +2,7 @@
 
 Code that changes a state or carries out an operator's request calls `emit`. Each event is logged,
 and the node keeps the most recent ones. The control process also receives the supervisor's events,
-and shares all of them with the other nodes (control/history/component.py). Nobody has to find
+and shares all of them with the other nodes (control/status/history/component.py). Nobody has to find
 changes by comparing states or by parsing logs.
 """
 

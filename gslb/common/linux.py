@@ -36,7 +36,7 @@ def require_linux() -> None:
     if not is_linux():
         raise NodeError(
             "a node requires Linux; on this system, run it in the container image "
-            "(docs/deploy.md#docker)"
+            "(docs/howto/deploy.md#docker)"
         )
 
 

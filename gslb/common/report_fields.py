@@ -16,7 +16,7 @@ has been validated. A feature declares each of its fields once:
     )
 
 Its component writes JSON under `QUEUES.name`, and reads typed values with `report.get(QUEUES)`.
-control/sync/validation.py validates all declared fields when a report arrives.
+control/cluster/sync/validation.py validates all declared fields when a report arrives.
 
 Build models from the types below, because a bare `int`, `float` or `str` has no limits. Unknown
 keys of an object and additional columns of a row are ignored, so a later version can add some.

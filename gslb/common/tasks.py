@@ -1,7 +1,7 @@
 """Supervises background tasks: a task that fails is logged, restarted and shown in the status.
 
 An exception would end an asyncio task silently, and with it probes, alerts or discovery. Therefore
-all tasks are started through this module; tests/repo/test_tidy.py lists the few exceptions.
+all tasks are started through this module; tests/integration/repo/test_tidy.py lists the few exceptions.
 """
 
 from __future__ import annotations

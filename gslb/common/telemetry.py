@@ -329,7 +329,7 @@ def _metric_family(metric: Metric, series: Iterable[tuple[Labels, list[float]]])
 
 
 def reference() -> str:
-    """Generate docs/metrics.md from the definitions."""
+    """Generate docs/reference/metrics.md from the definitions."""
     exported = [metric for metric in METRICS.values() if metric.exported]
     histograms = " and ".join(
         f"`{metric.name}`" for metric in exported if metric.kind == "histogram"

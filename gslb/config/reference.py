@@ -1,4 +1,4 @@
-"""Generates docs/configuration.md from the schema: ``python -m gslb.config.reference``.
+"""Generates docs/reference/configuration.md from the schema: ``python -m gslb.config.reference``.
 
 The output is deterministic, and a test compares it with the page in the repository.
 """
@@ -40,11 +40,11 @@ INTRODUCTION = """\
 
 The configuration is a directory of YAML files: `regions/`, or the one given with `--config` or the
 environment variable `GSLB_CONFIG`. `gslb.yaml` applies to all nodes, and each other `*.yaml` file
-defines one region. See the [sample](../regions/gslb.yaml).
+defines one region. See the [sample](../../regions/gslb.yaml).
 
 `gslb check` reports every error with its file, its line and how to fix it. `gslb reload` applies a
 new configuration to the running nodes; if it is invalid, nothing changes. With the
-[JSON Schema](init.md#editors), your editor completes and checks the keys.
+[JSON Schema](../howto/init.md#editors), your editor completes and checks the keys.
 
 - **YAML** is version 1.2: `NO` is text, and `010` is ten. Duplicate keys, tags and merge keys
   (`<<`) are errors.
@@ -53,7 +53,7 @@ new configuration to the running nodes; if it is invalid, nothing changes. With 
 - **Sizes** have a unit: `512KiB`, `1MiB`, `2GiB`.
 - **Percentages** have a percent sign: `20%`. The range is 0% to 100% unless stated.
 - **Paths** are relative to the configuration directory. `$CREDENTIALS_DIRECTORY/NAME` is a
-  [systemd credential](deploy.md#systemd).
+  [systemd credential](../howto/deploy.md#systemd).
 - **Secrets** are not written in these files. Give their source: `{file: path}` or `{env: NAME}`.
 - **A dot** in a key stands for a nested mapping: `log.level` means `log: {level: info}`.
 """
@@ -151,7 +151,7 @@ def _render_section(model: type[Any], headings: dict[type[Any], str]) -> Iterato
             0,
             (
                 "`type`",
-                "[check](health.md#checks)",
+                "[check](../concepts/health.md#checks)",
                 "*required*",
                 "write its options at the same level as these keys",
             ),

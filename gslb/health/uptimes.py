@@ -1,6 +1,6 @@
 """Tracks which regions were up last, for `when_all_down: last_good`.
 
-docs/steering.md has the rule. A region is **good** from the moment it has been up for GOOD_S
+docs/reference/steering.md has the rule. A region is **good** from the moment it has been up for GOOD_S
 without interruption until it is no longer up. The **fall** of a service is the last moment at which
 one of its regions was good.
 

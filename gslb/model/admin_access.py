@@ -47,7 +47,7 @@ class AdminAccess:
     """Who may use the admin API of nodes.
 
     A reload applies these settings: a removed operator loses access with the next request. See
-    docs/admin.md.
+    docs/howto/admin.md.
     """
 
     operators: Annotated[

@@ -1,4 +1,4 @@
-"""The response of `GET /answers`. control/comparison/answers.py computes and decodes it."""
+"""The response of `GET /answers`. control/plans/comparison/answers.py computes and decodes it."""
 
 from __future__ import annotations
 

@@ -26,7 +26,9 @@ class Thresholds:
     cpu: Annotated[
         PositiveShare,
         NullIs(0.0),
-        doc("used CPU, as servers report it (`endpoint-load-metrics`, see docs/algorithms.md)"),
+        doc(
+            "used CPU, as servers report it (`endpoint-load-metrics`, see docs/reference/algorithms.md)"
+        ),
     ] = 0.0
     connections: Annotated[float, Ge(0.01), Le(1_000_000), NullIs(0.0), doc("running requests")] = (
         0.0

@@ -188,7 +188,7 @@ class Sticky:
     by: Annotated[
         str,
         Hint("key"),
-        doc("what identifies a session: see docs/sticky.md"),
+        doc("what identifies a session: see docs/reference/sticky.md"),
     ] = "cookie"
     name: Annotated[
         CookieName, NullIs(""), doc("the name of our cookie; default: `gslb-` and the pool's name")
@@ -255,7 +255,7 @@ class Queue:
 
 @dataclass(frozen=True, slots=True)
 class Discovery:
-    """Servers from DNS or Kubernetes. They stay if a lookup fails: see docs/discovery.md."""
+    """Servers from DNS or Kubernetes. They stay if a lookup fails: see docs/howto/discovery.md."""
 
     name: Annotated[
         HostName, NullIs(""), doc("the full DNS name; for SRV like `_http._tcp.app.example.com`")
@@ -293,7 +293,7 @@ class Discovery:
 
 @dataclass(frozen=True, slots=True)
 class Agent:
-    """A program beside each server that sets its weight and state: see docs/algorithms.md."""
+    """A program beside each server that sets its weight and state: see docs/reference/algorithms.md."""
 
     port: Annotated[int, Ge(1), Le(PORT_MAX), doc("the agent's port, on each server's host")]
     interval_s: Annotated[ShortTime, doc("time between two connections to the agent")] = 2.0
@@ -472,7 +472,7 @@ class Timeouts:
 
 @dataclass(frozen=True, slots=True)
 class Buffers:
-    """Memory for requests and responses: see docs/proxy.md."""
+    """Memory for requests and responses: see docs/reference/proxy.md."""
 
     head_bytes: Annotated[
         Size,

@@ -1,6 +1,6 @@
 """The limits that apply without being configured, and the keys that raise them.
 
-docs/limits.md#built-in-limits describes them. common/limit_log.py reports when one is reached.
+docs/reference/limits.md#built-in-limits describes them. common/limit_log.py reports when one is reached.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ For example::
     interval_s: Annotated[ShortTime, doc("time between two checks")] = 2.0
 
 In YAML, this key is ``interval``, since its value has a unit. Pydantic validates the files against
-these definitions, and config/reference.py generates docs/configuration.md from them.
+these definitions, and config/reference.py generates docs/reference/configuration.md from them.
 """
 
 from __future__ import annotations

@@ -157,7 +157,7 @@ class ListenTls:
         doc(
             "chosen by the server name that the client sends (SNI): an exact name, then a "
             "wildcard, else the first. A name may have an RSA and an ECDSA certificate. `auto` "
-            "obtains them from a CA: see docs/certificates.md",
+            "obtains them from a CA: see docs/reference/certificates.md",
             name="certificates",
         ),
     ]
@@ -172,7 +172,7 @@ class ListenTls:
         NullIs(""),
         doc(
             "PEM file of the certificate authorities that issue the certificates of clients "
-            "(mTLS): see docs/tls.md"
+            "(mTLS): see docs/reference/tls.md"
         ),
     ] = ""
     client_certificate: Annotated[
@@ -211,7 +211,7 @@ class Listener:
     proxy_networks: Annotated[
         ProxyNetworks,
         doc(
-            "whether connections begin with a PROXY protocol header: see docs/tls.md",
+            "whether connections begin with a PROXY protocol header: see docs/reference/tls.md",
             name="proxy_protocol",
         ),
     ] = ()
@@ -232,7 +232,10 @@ class Listener:
         ),
     ] = ""
     http2: Annotated[
-        bool, doc("whether clients may speak HTTP/2, too; without `tls` h2c: see docs/http2.md")
+        bool,
+        doc(
+            "whether clients may speak HTTP/2, too; without `tls` h2c: see docs/reference/http2.md"
+        ),
     ] = False
     name: Annotated[
         Name,
@@ -287,7 +290,9 @@ class ServerTls:
     ] = ""
     sni_from_host: Annotated[
         bool,
-        doc("use each request's host instead of `server_name`, as Apache needs: see docs/tls.md"),
+        doc(
+            "use each request's host instead of `server_name`, as Apache needs: see docs/reference/tls.md"
+        ),
     ] = False
     ca: Annotated[
         FilePath,

@@ -15,7 +15,7 @@ class Problem:
     It says nothing about its impact on clients: control/status/ derives that from measurements.
 
     Attributes:
-        rule: Its alert rule, which has a section of the same name in docs/problems.md.
+        rule: Its alert rule, which has a section of the same name in docs/reference/problems.md.
         component: A region, a pool, a server, a service or a node. Problems with the same rule and
             component are merged, so it names the reporting node only if that node is affected.
             Faults of one rule that can occur together add a word, as in `edge-1 clock`.

@@ -1,4 +1,4 @@
-"""The public DNSSEC keys of a zone, and the stage of their rollover: see docs/dnssec.md."""
+"""The public DNSSEC keys of a zone, and the stage of their rollover: see docs/reference/dnssec.md."""
 
 from __future__ import annotations
 

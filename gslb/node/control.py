@@ -18,7 +18,7 @@ from collections.abc import Sequence
 
 from gslb.common.events import STOPPING, Event
 from gslb.common.tasks import Contained, keep_running, run_once, watch
-from gslb.control.monitors.prober_process import RemoteProber
+from gslb.control.health.prober_process import RemoteProber
 from gslb.errors import ConfigError
 from gslb.node.admin_addresses import AdminAddresses
 from gslb.node.components import Components

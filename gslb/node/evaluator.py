@@ -15,7 +15,7 @@ from dataclasses import replace
 
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, to_json
-from gslb.control.monitors.models import SavedRegions, SavedServers, SavedServices
+from gslb.control.health.models import SavedRegions, SavedServers, SavedServices
 from gslb.model import RegionStatus, State, Status
 from gslb.model.steering import Claims
 from gslb.node.components import Components

@@ -20,8 +20,7 @@ from gslb.common.text import counted
 from gslb.config.compile.plan import compile_plan, edge_settings, geo_source, region_settings
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.config.load import load
-from gslb.control.dnssec.rings import keep_signed
-from gslb.control.rollout.start_config import StartConfig, Starter
+from gslb.control.rollout.start_config import StartConfig, Starter, keep_signed
 from gslb.errors import NodeError
 from gslb.model import Listener
 from gslb.node.supervisor.supervisor import Supervisor
@@ -146,7 +145,7 @@ def _run_worker(context: NodeContext, index: int, channel: socket.socket) -> int
     """Run a worker or the prober. `index` counts the scoreboard's rows after that of control."""
     row = context.scoreboard.rows[index + 1]
     if row.serves == PROBER:
-        from gslb.control.monitors.prober_process import run_prober  # noqa: PLC0415 - see above
+        from gslb.control.health.prober_process import run_prober  # noqa: PLC0415 - see above
 
         return run_prober(row, channel)
     from gslb.node.worker.worker import run_worker  # noqa: PLC0415 - see above

@@ -20,8 +20,8 @@ from gslb.common.tasks import keep_running
 from gslb.config.files.texts import volume_version
 from gslb.config.load import load
 from gslb.config.schema.config import Config
-from gslb.control.claims.cluster_objects import EndpointCounter, claims_of
-from gslb.control.claims.publisher import ClaimPublisher
+from gslb.control.dns.claims.cluster_objects import EndpointCounter, claims_of
+from gslb.control.dns.claims.publisher import ClaimPublisher
 from gslb.errors import GslbError, NodeError, UnknownName
 from gslb.kubernetes.client import KubernetesClient
 from gslb.kubernetes.cluster_reflector import ClusterReflector

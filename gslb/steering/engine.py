@@ -1,6 +1,6 @@
 """The steering engine: decides which regions answer for a service, and why.
 
-DNS, the front door and `explain` all use it. docs/steering.md#evaluation-order describes the
+DNS, the front door and `explain` all use it. docs/reference/steering.md#evaluation-order describes the
 steps. Each step adds its notes to the trace.
 
 Three outcomes have no address:

@@ -156,7 +156,7 @@ class RedisStore(RedisEndpoint):
     and the size of a reply is limited.
 
     Args:
-        url: The address of Redis; see docs/state.md.
+        url: The address of Redis; see docs/concepts/state.md.
         signer: Signs this node's reports, and verifies those of other nodes.
         timeout_s: The time limit of one exchange; by default TIMEOUT_S.
         client: Replaces the client for `url`, in tests.

@@ -1,6 +1,6 @@
 """Creates the Redis client for a URL: a single server, a Sentinel group or a Redis Cluster.
 
-docs/state.md#the-shared-store describes the URLs.
+docs/concepts/state.md#the-shared-store describes the URLs.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ CONNECT_TIMEOUT_S = 10.0
 # The part of it for TCP and TLS with one host, so that a dead Sentinel leaves time for the next.
 HANDSHAKE_TIMEOUT_S = 4.0
 CLOSE_TIMEOUT_S = 1.0
-# The key of the index of session records, after the prefix (control/sessions/records.py).
+# The key of the index of session records, after the prefix (control/balancing/sessions/records.py).
 SESSIONS = "session"
 _SENTINEL = "redis+sentinel://"
 _CLUSTER = "redis+cluster://"
@@ -129,7 +129,7 @@ def _connection_options() -> _ConnectionOptions:
 
 
 def _no_retry() -> Retry:
-    return Retry(NoBackoff(), 0)  # control/sync/store_sync.py retries
+    return Retry(NoBackoff(), 0)  # control/cluster/sync/store_sync.py retries
 
 
 def _single_client(url: str) -> Redis:

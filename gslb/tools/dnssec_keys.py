@@ -109,7 +109,9 @@ def read_foreign_keys(path: Path, zone: str) -> tuple[PublicKey, ...]:
     except dns.exception.SyntaxError as error:
         raise GslbError(f"{path}: {error}: {remedy}") from None
     except (ValueError, dns.exception.DNSException) as error:
-        raise GslbError(f'{path}: {error}: see "Move a signed domain" in docs/dnssec.md') from None
+        raise GslbError(
+            f'{path}: {error}: see "Move a signed domain" in docs/reference/dnssec.md'
+        ) from None
     if not 0 < len(keys) <= FOREIGN_KEYS_MAX:
         raise GslbError(
             f"{path} must have 1 to {FOREIGN_KEYS_MAX} DNSKEY records of {zone}: {remedy}"

@@ -1,6 +1,6 @@
 """Installs the folder that ``gslb init`` wrote for a host, and starts its systemd services.
 
-The steps are those that docs/deploy.md describes. Repeating them with the same folder is harmless.
+The steps are those that docs/howto/deploy.md describes. Repeating them with the same folder is harmless.
 """
 
 from __future__ import annotations
@@ -142,11 +142,15 @@ def _refuse_writable(path: Path, mode: int) -> None:
 
 def _check_requirements(services: list[HostService]) -> None:
     if not SYSTEMD_MARK.is_dir():
-        raise GslbError("this host doesn't run systemd: docs/init.md shows how to start the nodes")
+        raise GslbError(
+            "this host doesn't run systemd: docs/howto/init.md shows how to start the nodes"
+        )
     if os.geteuid() != 0:
         raise GslbError("only root can install services: use sudo")
     if not PROGRAM.exists():
-        raise GslbError(f"the services need {PROGRAM}: install gslb as in docs/tutorial.md")
+        raise GslbError(
+            f"the services need {PROGRAM}: install gslb as in docs/tutorials/tutorial.md"
+        )
     if HostService(REDIS_UNIT) in services and not shutil.which("redis-server"):
         raise GslbError("this host needs redis-server: on Debian, run `apt install redis-server`")
 
@@ -160,7 +164,7 @@ def _refuse_other_cluster(files: dict[str, bytes]) -> None:
         if is_part and path.read_bytes() != files.get(name):
             raise GslbError(
                 f"{path} is not from this folder, and nothing is ever overwritten. To change the "
-                f"configuration, use `gslb apply`. To start over, see docs/init.md"
+                f"configuration, use `gslb apply`. To start over, see docs/howto/init.md"
             )
 
 

@@ -46,8 +46,8 @@ def names_in(certificate):
 
 
 def documented(start):
-    """The command of docs/dns.md that begins so, or all lines that do."""
-    lines = (ROOT / "docs/dns.md").read_text().replace("\\\n", " ").splitlines()
+    """The command of docs/reference/dns.md that begins so, or all lines that do."""
+    lines = (ROOT / "docs/reference/dns.md").read_text().replace("\\\n", " ").splitlines()
     return [
         word
         for line in lines
@@ -72,7 +72,7 @@ def test_certbot(acme, tmp_path):
     known = {"server": "127.0.0.1", "secret": SECRET}
     keys = dict(
         line.split(" = ")
-        for line in (ROOT / "docs/dns.md").read_text().splitlines()
+        for line in (ROOT / "docs/reference/dns.md").read_text().splitlines()
         if " = " in line
     )
     keys |= {f"dns_rfc2136_{key}": value for key, value in known.items()} | {

@@ -1,4 +1,4 @@
-"""Regions of ours behind an HAProxy and an nginx that end TLS, configured as docs/behind-a-balancer.md shows."""
+"""Regions of ours behind an HAProxy and an nginx that end TLS, configured as docs/howto/behind-a-balancer.md shows."""
 
 import itertools
 import json
@@ -98,7 +98,7 @@ class Browser:
 
 def shown(language, number=0, **values):
     """A block of the page in this language, with other values; each must be there."""
-    page = (ROOT / "docs/behind-a-balancer.md").read_text()
+    page = (ROOT / "docs/howto/behind-a-balancer.md").read_text()
     text = re.findall(rf"^```{language}\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)[number]
     for old, new in values.items():
         assert old in text, f"{old!r} is not in the block"

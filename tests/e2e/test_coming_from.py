@@ -1,4 +1,4 @@
-"""Runs each pair of configurations in docs/coming-from.md, and sends the same requests to both.
+"""Runs each pair of configurations in docs/howto/coming-from.md, and sends the same requests to both.
 
 Only addresses and paths are changed: 10.0.x.y becomes 127.0.x.y, ports become free ones, and files are in a temporary
 folder. The servers of a pool are in one /24, and answer with what they have received.
@@ -23,7 +23,7 @@ from tests.support.sandbox import ROOT, Sandbox, free_port, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
-PAGE = (ROOT / "docs/coming-from.md").read_text()
+PAGE = (ROOT / "docs/howto/coming-from.md").read_text()
 WWW = "www.example.com"
 OFFICE = "127.0.9.1"
 LARGE = bytes(70_000)

@@ -163,7 +163,7 @@ def cache_denials(resolver, model, random):
 
 
 def is_unsigned_denial_after_wildcard(response):
-    """unbound 1.17 rejects these, also from NSD: see "Child zones" in docs/dnssec.md."""
+    """unbound 1.17 rejects these, also from NSD: see "Child zones" in docs/reference/dnssec.md."""
     signed = {rrset.covers.name for rrset in response.authority}
     return response.answer and "NSEC" in signed and "SOA" not in signed
 

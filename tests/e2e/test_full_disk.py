@@ -14,8 +14,8 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 def test_a_disk_that_is_nearly_full_is_an_alert_until_there_is_room(tmp_path):
     """The state directory is a real, small file system."""
     box = SmallSandbox(tmp_path)
-    box.constants["control.nodes.component.COMPARE_S"] = 0.3
-    box.constants["control.nodes.host_resources.INTERVAL_S"] = 0.3
+    box.constants["control.cluster.nodes.component.COMPARE_S"] = 0.3
+    box.constants["control.cluster.nodes.host_resources.INTERVAL_S"] = 0.3
     box.file("gslb.yaml").add(
         "alerts", {"rules": {"resource_shortage": {"for": "1s", "keep": "1s"}}}
     )

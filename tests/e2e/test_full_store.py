@@ -58,7 +58,7 @@ def test_control_stays_small_whatever_is_in_the_store(small):
 
     nodes, report = [f"n{number:04}" for number in range(NODES_MAX // SHARE)], largest("NODE_")
     # on a busy machine, it takes minutes to read them all
-    small.constants["control.sync.store_sync.UNSIGNED_S"] = 3600
+    small.constants["control.cluster.sync.store_sync.UNSIGNED_S"] = 3600
     cluster = small.cluster()
     cluster.key = ""  # without signatures, the reports of everybody count
     with RedisServer() as redis, Redis.from_url(redis.url) as client:

@@ -175,15 +175,20 @@ def test_a_dry_run_of_every_change_says_what_it_would_do_and_does_nothing(box, u
 
 
 def test_the_page_has_what_the_document_says(url):
-    page, document = (ROOT / "docs/api.md").read_text(), get(f"{url}/v1/openapi.json").json()
+    page, document = (
+        (ROOT / "docs/reference/api.md").read_text(),
+        get(f"{url}/v1/openapi.json").json(),
+    )
     wanted = "\n\n".join(tables(document)) + "\n"
     if not page.endswith(f"-->\n\n{wanted}"):
-        pytest.fail(f"docs/api.md has to end with:\n{wanted}", pytrace=False)
+        pytest.fail(f"docs/reference/api.md has to end with:\n{wanted}", pytrace=False)
 
 
 @pytest.mark.needs("curl")
 def test_the_commands_of_the_page_work(box, url):
-    commands = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/api.md").read_text(), re.DOTALL)
+    commands = re.findall(
+        r"```sh\n(.*?)```", (ROOT / "docs/reference/api.md").read_text(), re.DOTALL
+    )
     answers = []
     for command in commands:
         here = re.sub(r"https?://[\w.-]+:9470", url, command).replace(

@@ -144,7 +144,7 @@ def test_every_server_is_counted_and_its_history_kept(small):
     equal_weights(small)
     west = small.file("eu-west.yaml")
     west.update("balancer", workers=2)
-    small.constants["control.servers.component.METRICS_INTERVAL_S"] = 1
+    small.constants["control.balancing.servers.component.METRICS_INTERVAL_S"] = 1
     # else the new server gets no requests
     west.add("balancer/pools/web/health/initial", "up")
     with serving(small) as (region, cluster):

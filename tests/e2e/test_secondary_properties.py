@@ -55,7 +55,7 @@ QUICK = {
     "edge.dns.transfers.damper.ADDRESSES_S": 1.0,
     "edge.dns.transfers.damper.ROTATION_S": 5.0,
     "common.resolver.names.TTL_MIN_S": 1,
-    "control.monitors.target_names.RETRY_S": 0.5,
+    "control.health.target_names.RETRY_S": 0.5,
     "common.resolver.client.TRY_S": 20.0,  # a late reply would refuse a reload
 }
 

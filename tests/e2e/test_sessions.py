@@ -17,7 +17,7 @@ from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 HOST = "www.example.com"
-PATIENT = {"control.sessions.records.TIMEOUT_S": 10.0}
+PATIENT = {"control.balancing.sessions.records.TIMEOUT_S": 10.0}
 
 
 class Server(BaseHTTPRequestHandler):

@@ -1,5 +1,5 @@
-"""docs/start.md does what it says: its files and commands run in a network with a real parent zone, resolvers,
-nginx and HAProxy.
+"""docs/tutorials/start.md does what it says: its files and commands run in a network with a real parent zone,
+resolvers, nginx and HAProxy.
 
 Every command runs on the host that the last comment `# on HOST` names. What the page shows below a command must be in
 its output, at once or after a while. The test itself does what needs people or a whole machine: it copies for `scp`,
@@ -205,7 +205,7 @@ def reader(tmp_path) -> Iterator[Reader]:
 
 
 def test_steps_of_the_start_page_work_as_documented(reader):
-    page = (ROOT / "docs/start.md").read_text()
+    page = (ROOT / "docs/tutorials/start.md").read_text()
     for old, new in SOONER.items():
         page = page.replace(old, new, 1)
     reader.read(page)

@@ -1,4 +1,6 @@
-"""docs/tutorial.md does what it says. Its commands run on a laptop in Berlin, and on four hosts with a real systemd.
+"""docs/tutorials/tutorial.md does what it says.
+
+Its commands run on a laptop in Berlin, and on four hosts with a real systemd.
 
 They are two sites of the reference deployment (tests/lab/deployment/). Chromium verifies the certificates.
 What the page shows below a command must be in its output. The test doesn't run the installation (```sh), which needs
@@ -35,7 +37,7 @@ pytestmark = [
 
 @pytest.fixture
 def deployment(tmp_path) -> Iterator[Deployment]:
-    # Without distance, because other tests compete for the CPUs. `make deployment` has it.
+    # Without distance, because other tests compete for the CPUs. `make -C tests/lab deployment` has it.
     deployment = Deployment(tmp_path, sites_named(["frankfurt", "new-york"]), round_trip_ms=0)
     try:
         with deployment.running():

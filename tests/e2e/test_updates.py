@@ -20,7 +20,7 @@ NAME = "_acme-challenge.example.com"
 # no edge counts as dead because the machine is busy; a new one listens for 3 s
 PATIENT = PATIENT_UPDATES | {
     "edge.dns.updates.reports.FRESH_S": 15.0,
-    "control.zones.component.FRESH_S": 3.0,
+    "control.dns.zones.component.FRESH_S": 3.0,
 }
 
 

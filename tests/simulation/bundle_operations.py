@@ -15,10 +15,10 @@ from gslb.config.files.accepted import Accepted
 from gslb.config.files.bundle import Manifest, bundle_version, serialized, sign
 from gslb.config.files.texts import PackedTexts
 from gslb.config.schema.config import Config
-from gslb.control.bundles.component import BundleSync
-from gslb.control.bundles.models import BUNDLE, MANIFEST, BundleOverview
-from gslb.control.bundles.progress import newest_manifest
 from gslb.control.plans.component import Plans
+from gslb.control.rollout.bundles.component import BundleSync
+from gslb.control.rollout.bundles.models import BUNDLE, MANIFEST, BundleOverview
+from gslb.control.rollout.bundles.progress import newest_manifest
 from tests.simulation.bundles import (
     DEPLOY_KEY,
     FUTURE,

@@ -17,8 +17,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from gslb.control.acme import issuer
-from gslb.control.acme.models import OrderError, RenewalWindow
+from gslb.control.certificates.acme import issuer
+from gslb.control.certificates.acme.models import OrderError, RenewalWindow
 from gslb.edge.dns.wire import TXT
 from tests.simulation.cluster import Cluster, address
 from tests.simulation.network import network

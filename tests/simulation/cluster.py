@@ -23,9 +23,9 @@ from gslb.admin import client
 from gslb.cli import answers, reload
 from gslb.cli.main import cli
 from gslb.common.tasks import watch
-from gslb.control.nodes import host_resources
+from gslb.control.cluster.nodes import host_resources
+from gslb.control.dns.dnssec import signing
 from gslb.control.plans import prefix_table_builder
-from gslb.control.signing import component as signing
 from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.model.identifiers import NodeId
 from gslb.runtime import sockets

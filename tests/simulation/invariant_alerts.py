@@ -43,7 +43,7 @@ def _is_about(scenario: Scenario, notification: Notification, death: Step) -> bo
     subject = notification.subject
     match notification.rule:
         case "region_down":
-            # An operator who takes a dead region out ends its incident: see docs/alerts.md.
+            # An operator who takes a dead region out ends its incident: see docs/howto/alerts.md.
             is_excused = any(
                 step.host == subject and step.action in TAKEN_OUT and step.at_s < notification.at_s
                 for step in scenario.steps

@@ -46,7 +46,7 @@ def versions_only_rise(scenario: Scenario, trace: Trace) -> Iterator[str]:
 
 
 def _may_forget(scenario: Scenario, node: str) -> bool:
-    """A node that couldn't save its state may take an old bundle: see docs/apply.md."""
+    """A node that couldn't save its state may take an old bundle: see docs/howto/apply.md."""
     return any(step.action is Action.FILL_DISK and step.host == node for step in scenario.steps)
 
 

@@ -9,11 +9,11 @@ from functools import lru_cache
 import gslb
 from gslb.common import json_documents
 from gslb.common.report_fields import DECLARED_FIELDS
-from gslb.control.autoscaling.models import SavedScaling
+from gslb.control.balancing.autoscaling.models import SavedScaling
 from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.store import store
 
-NOT_PRELOADED = ("gslb.__main__", "gslb.control.acme.client", "gslb.tools.")
+NOT_PRELOADED = ("gslb.__main__", "gslb.control.certificates.acme.client", "gslb.tools.")
 REPORTS_CACHED = 128
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TypeVar
 
-from gslb.control.signing.jobs import OpenZones, SigningJob
+from gslb.control.dns.dnssec.jobs import OpenZones, SigningJob
 
 JOB_S = 0.02  # so that queries and other events can come between a change and its signatures
 

@@ -16,7 +16,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from gslb.admin.client import NodeRefused, NodeUnreachable
-from gslb.control.monitors.problems import state_changes
+from gslb.control.health.problems import state_changes
 from tests.simulation.bundle_operations import BundleOperator
 from tests.simulation.clients import start_clients
 from tests.simulation.cluster import Cluster, address

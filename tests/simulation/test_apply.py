@@ -10,9 +10,9 @@ import pytest
 from gslb.admin import client
 from gslb.config.files.bundle import Manifest, manifest_of, serialized, sign
 from gslb.config.files.deploy_keys import PUBLIC_FILE
-from gslb.control.bundles.component import BundleSync
-from gslb.control.bundles.models import BUNDLE, MANIFEST
 from gslb.control.plans.component import Plans
+from gslb.control.rollout.bundles.component import BundleSync
+from gslb.control.rollout.bundles.models import BUNDLE, MANIFEST
 from tests.simulation.bundles import (
     DEPLOY_KEY,
     FUTURE,

@@ -10,8 +10,8 @@ import dns.rrset
 import pytest
 
 from gslb.common.json_documents import to_json
-from gslb.control.acme import envelopes, schedule
-from gslb.control.acme.models import (
+from gslb.control.certificates.acme import envelopes, schedule
+from gslb.control.certificates.acme.models import (
     DELIVERIES,
     INVENTORY,
     HeldCertificate,
@@ -20,8 +20,8 @@ from gslb.control.acme.models import (
     RenewalWindow,
     digest_of,
 )
-from gslb.control.monitors import region_monitor
-from gslb.control.sync.store_sync import LocalNode, StoreSync, open_store
+from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync, open_store
+from gslb.control.health import region_monitor
 from gslb.store.signatures import Signer
 from tests.simulation.certificate_authority import (
     AUTOMATIC,

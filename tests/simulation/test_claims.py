@@ -9,11 +9,11 @@ import dns.message
 import pytest
 
 from gslb.config.files.key_directory import KeyDirectory
-from gslb.control.claims.admission import Admission
-from gslb.control.claims.codec import encode_claims, summarize
-from gslb.control.claims.component import FIRST_CLAIMS_S
-from gslb.control.claims.models import Backend
-from gslb.control.signing.jobs import SignStatic
+from gslb.control.dns.claims.admission import Admission
+from gslb.control.dns.claims.codec import encode_claims, summarize
+from gslb.control.dns.claims.component import FIRST_CLAIMS_S
+from gslb.control.dns.claims.models import Backend
+from gslb.control.dns.dnssec.jobs import SignStatic
 from gslb.edge.dns import claimed_names
 from gslb.edge.dns.claimed_names import BATCH_S
 from gslb.errors import SigningError

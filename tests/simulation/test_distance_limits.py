@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from gslb.control.monitors.problems import services
+from gslb.control.health.problems import services
 from gslb.tools.demo.clients import NoAnswer, get, query_dns
 from gslb.tools.drill.environment import DNS_TRIES
 from gslb.tools.drill.run import LIVE_TIMEOUT_S

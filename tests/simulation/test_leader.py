@@ -1,4 +1,4 @@
-"""The policy `leader`, configured as in docs/leader.md, with two members that answer like Patroni."""
+"""The policy `leader`, configured as in docs/howto/leader.md, with two members that answer like Patroni."""
 
 import re
 from functools import partial
@@ -22,7 +22,7 @@ from tests.simulation.helpers import (
 )
 from tests.support.config_file import parse
 
-GUIDE = Path(__file__).parents[2] / "docs/leader.md"
+GUIDE = Path(__file__).parents[2] / "docs/howto/leader.md"
 DATABASE = "db.example.com"
 ADDRESSES = {"dublin": "192.0.2.21", "virginia": "198.51.100.21"}
 PATRONI_PORT = 8008

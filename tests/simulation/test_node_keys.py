@@ -6,7 +6,7 @@ import time
 import pytest
 
 from gslb.cli.keys import generate_key_pair
-from gslb.control.sync.store_sync import LocalNode, StoreSync, open_store
+from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync, open_store
 from gslb.edge.dns.updates.records import Change, DynamicRecords
 from gslb.edge.dns.updates.reports import pack
 from gslb.edge.dns.wire import encode_name

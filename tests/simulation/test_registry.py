@@ -12,7 +12,7 @@ import pytest
 from aiohttp import web
 
 from gslb.admin import client, unix_socket
-from gslb.control.servers.component import PLAN_INTERVAL_S
+from gslb.control.balancing.servers.component import PLAN_INTERVAL_S
 from tests.simulation.applications import Shop
 from tests.simulation.cluster import ADMIN_PORTS, address, admin_url
 from tests.simulation.config_edits import remove_redis

@@ -1,7 +1,7 @@
 """The rules of "What must never happen" (gslb/ARCHITECTURE.md), each in a whole cluster.
 
-The number in a test's name is that of its rule. tests/repo/test_guards.py names these tests:
-`make guards` shows that each fails without the code that guarantees its rule.
+The number in a test's name is that of its rule. tests/integration/repo/test_guards.py names these tests:
+`make -C tests/lab guards` shows that each fails without the code that guarantees its rule.
 """
 
 import contextlib
@@ -352,7 +352,7 @@ def test_17_an_edge_that_reaches_only_a_second_primary_is_outvoted(new_cluster):
     cluster.wait(3)
     with cluster.partition("edge-1", "virginia-web-1"):
         assert answered(cluster, 8, LEADER) == {"virginia"}
-        # Without the views of others, this can't be told from a failover: see docs/leader.md.
+        # Without the views of others, this can't be told from a failover: see docs/howto/leader.md.
         cluster.kill("redis")
         until_answered(cluster, "dublin", within_s=10, service=LEADER)
 

@@ -168,7 +168,7 @@ def test_only_the_loss_of_their_region_logs_users_out_and_failback_decides_about
 
 
 def test_users_of_a_public_name_stay_logged_in_during_a_drain(new_cluster):
-    """As in docs/start.md, requests have a name in a foreign zone, with a CNAME to the service."""
+    """As in docs/tutorials/start.md, requests have a name in a foreign zone, with a CNAME to the service."""
     public_name = "www.shop.test"
     cluster = new_cluster()
     configure(cluster, aliases=[public_name])

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from gslb.control.sync.store_sync import PEER_DISCOVERY_S
+from gslb.control.cluster.sync.store_sync import PEER_DISCOVERY_S
 from gslb.tools.demo.clients import query_dns
 from tests.simulation.cluster import address, admin_url
 from tests.simulation.config_edits import set_steering, use_geo_database

@@ -11,8 +11,8 @@ import dns.update
 import pytest
 
 from gslb.config.files.key_directory import KeyDirectory
-from gslb.control.signing.jobs import OpenZone
-from gslb.control.signing.validity import DAY_S
+from gslb.control.dns.dnssec.jobs import OpenZone
+from gslb.control.dns.dnssec.validity import DAY_S
 from gslb.errors import SigningError
 from gslb.tools.dnssec_keys import create_ring
 from tests.simulation.dynamic_updates import (
@@ -221,7 +221,7 @@ def test_a_frozen_signer_does_not_hold_up_the_updates_of_an_unsigned_zone(new_cl
 
 @pytest.mark.slow
 def test_an_update_that_needs_too_many_copies_of_a_wildcard_is_refused(new_cluster, monkeypatch):
-    monkeypatch.setattr("gslb.control.signing.wildcard_copies.COPY_SIGNATURES_MAX", 100)
+    monkeypatch.setattr("gslb.control.dns.dnssec.wildcard_copies.COPY_SIGNATURES_MAX", 100)
     start_signed(new_cluster, records=[MAIL | {"name": "*"}])
     for host, rcode in (("first", dns.rcode.NOERROR), ("second", dns.rcode.REFUSED)):
         update = new_update()

@@ -6,8 +6,8 @@ import asyncio
 import random
 from collections.abc import Sequence
 
-from gslb.control.claims.models import Backend, Claim
-from gslb.control.claims.publisher import ClaimPublisher
+from gslb.control.dns.claims.models import Backend, Claim
+from gslb.control.dns.claims.publisher import ClaimPublisher
 from tests.simulation.clients import Resolver
 from tests.simulation.cluster import Cluster
 from tests.simulation.processes import Host, clock

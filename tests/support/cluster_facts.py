@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from gslb.control.history.models import EventResponse
 from gslb.control.problems.merge import ClusterProblem
 from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, RegionFacts
 from gslb.control.status.cluster_responses import ClusterNodeState, ClusterOverride
 from gslb.control.status.component import node_report
+from gslb.control.status.history.models import EventResponse
 from gslb.model import Location, Region, Service, State, Status
 from gslb.model.alerts import AlertLevel
 from tests.support.reports import report_with

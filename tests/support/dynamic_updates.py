@@ -17,8 +17,8 @@ KEY = f"hmac-sha256:certbot:{SECRET}"
 KEY_FILE = f'key "certbot" {{\n\talgorithm hmac-sha256;\n\tsecret "{SECRET}";\n}};\n'
 # no update gets SERVFAIL, or loses its connection, because the machine is busy
 PATIENT_UPDATES = PATIENT | {
-    "control.zones.update_queue.WAIT_MAX_S": 30.0,
-    "control.zones.component.PATIENCE_S": 30.0,
+    "control.dns.zones.update_queue.WAIT_MAX_S": 30.0,
+    "control.dns.zones.component.PATIENCE_S": 30.0,
     "edge.dns.server.RELAY_WAIT_S": 60.0,
     "edge.dns.server.IDLE_TIMEOUT_S": 60.0,
 }

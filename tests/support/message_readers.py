@@ -1,6 +1,6 @@
 """A reader for each kind of message that gslb receives from outside, with valid sample messages.
 
-tests/repo/test_parser_time.py measures their time, and tests/attack/fuzz.py mutates the messages.
+tests/integration/repo/test_parser_time.py measures their time, and tests/lab/fuzz/messages.py mutates the messages.
 """
 
 import contextlib
@@ -24,9 +24,9 @@ from gslb.common.patterns import PatternSet
 from gslb.common.request_logs.access_lines import Details
 from gslb.common.request_logs.line_format import escaped
 from gslb.common.resolver.dns_query import parse_reply
-from gslb.control.claims.codec import decode_claims, digest_of
+from gslb.control.balancing.sessions import records as session_records
+from gslb.control.dns.claims.codec import decode_claims, digest_of
 from gslb.control.overrides.models import OVERRIDES
-from gslb.control.sessions import records as session_records
 from gslb.edge.dns.edns import Cookies, parse_opt
 from gslb.edge.dns.master_file import MasterFileReader
 from gslb.edge.dns.records import parse_rdata

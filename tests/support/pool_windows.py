@@ -1,7 +1,7 @@
 """Builds a pool's window of counters, for tests that find slow or failing servers."""
 
 from gslb.balancer.server_stats import PoolCounters
-from gslb.control.monitors.problems.servers import PoolWindow
+from gslb.control.health.problems.servers import PoolWindow
 
 
 def window(servers, ignored=(), status=5):

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from gslb.common.json_documents import to_json
-from gslb.control.monitors import region_monitor
+from gslb.control.health import region_monitor
 from gslb.control.status.server_table import ServerRow, pack, table_of
 from gslb.edge.dns.transfers.agreement import Agreement
 from gslb.edge.dns.transfers.serials import ZoneSerials

@@ -1,4 +1,5 @@
-"""Takes screenshots of the dashboard: `make screenshots` runs the demo, kills a region, and looks at every view.
+"""Takes screenshots of the dashboard: `make -C tests/lab screenshots` runs the demo, kills a region, and looks at every
+view.
 
 `python -m tests.support.screenshots FOLDER` writes each view in light and dark, on a desk and on a phone, before and
 after the loss; and `failover.webp`, an animation of the loss in real time, which the README has as docs/failover.webp.

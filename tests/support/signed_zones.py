@@ -15,9 +15,9 @@ import dns.rrset
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from gslb.control.signing.combinations import has_limit
-from gslb.control.signing.content import ContentInputs, SignedPlan
-from gslb.control.signing.jobs import (
+from gslb.control.dns.dnssec.combinations import has_limit
+from gslb.control.dns.dnssec.content import ContentInputs, SignedPlan
+from gslb.control.dns.dnssec.jobs import (
     OpenZone,
     SignCombinations,
     SignDynamic,

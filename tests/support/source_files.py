@@ -1,4 +1,4 @@
-"""The source files of gslb, and which of them are its core, for the rules in tests/repo."""
+"""The source files of gslb, and which of them are its core, for the rules in tests/integration/repo."""
 
 import ast
 import tomllib

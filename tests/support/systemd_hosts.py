@@ -1,4 +1,4 @@
-"""Hosts of a `Network` that run a real systemd, with gslb installed in /opt/gslb as docs/deploy.md describes.
+"""Hosts of a `Network` that run a real systemd, with gslb installed in /opt/gslb as docs/howto/deploy.md describes.
 
 Each is a container. Its root is an overlay of this machine's, so it can change any file, and nothing remains. It boots
 only the journal and the units that were enabled on it. `ssh` and `scp` for these hosts are small scripts, and the user

@@ -11,7 +11,7 @@ secrets:
 geo:
   database: /opt/gslb/gslb-geo.mmdb
 
-# Other hosts may read /healthz, /version and /metrics. For more, they need a token: docs/admin.md.
+# Other hosts may read /healthz, /version and /metrics. For more, they need a token: docs/howto/admin.md.
 admin: {metrics: open}
 
 edge:

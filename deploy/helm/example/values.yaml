@@ -1,4 +1,4 @@
-# The values of docs/kubernetes.md, for both clusters. Add `--set region=NAME`.
+# The values of docs/howto/kubernetes.md, for both clusters. Add `--set region=NAME`.
 edge:
   enabled: true
   replicas: 1  # the other cluster has the second name server

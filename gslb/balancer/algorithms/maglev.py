@@ -1,6 +1,6 @@
 """maglev: looks up the hash of a key in a table that the servers have filled in turn.
 
-docs/algorithms.md#maglev says when to use it. Each server takes rows in its own order, the k-th at
+docs/reference/algorithms.md#maglev says when to use it. Each server takes rows in its own order, the k-th at
 the time k / weight. So every server has a row, and at most one more than its share. If there are
 more servers than rows, the last ones get none. The table is filled only when the configured servers
 or weights change, which takes about 50 ms for any number of servers.

@@ -1,7 +1,7 @@
 """peak_ewma: picks the better of two random servers, by response time and active requests.
 
 The load of a server is its response time × (active requests / weight + 1).
-docs/algorithms.md#peak_ewma has the rules, which are those of PeakEwma in Twitter's Finagle. The
+docs/reference/algorithms.md#peak_ewma has the rules, which are those of PeakEwma in Twitter's Finagle. The
 weight is relative to the mean of the pool: the candidates are already drawn by weight, so the
 weights of idle servers must not count a second time.
 

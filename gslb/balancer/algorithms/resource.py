@@ -1,6 +1,6 @@
 """resource: weighted round robin, with weights from the load that the servers report.
 
-This is gRPC's weighted round robin (gRFC A58); docs/algorithms.md#resource has the rules. Weights
+This is gRPC's weighted round robin (gRFC A58); docs/reference/algorithms.md#resource has the rules. Weights
 are relative to the median, and are clamped. With the mean, as in gRFC A58, one wrong report would
 move the weights of all servers. If a report has no request rate, the requests that this worker
 sends to the server are counted instead. They are only a part of its load, but about the same part

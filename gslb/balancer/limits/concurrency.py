@@ -1,7 +1,7 @@
 """Concurrency limits: a fixed or an adaptive limit for the whole node.
 
 `ConcurrencyLimiter` counts this worker's requests in a cell of shared memory, and reads the cells
-of the other workers, so a limit applies to the node (docs/limits.md#concurrency-limits).
+of the other workers, so a limit applies to the node (docs/reference/limits.md#concurrency-limits).
 
 `GradientLimit` is the adaptive limit, after Netflix's concurrency-limits (Gradient2) and Envoy's
 adaptive concurrency. At each tick, it compares the mean duration of the requests that ended since

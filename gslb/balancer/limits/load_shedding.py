@@ -1,7 +1,7 @@
 """Load shedding: refuses requests of low priority first when a worker is overloaded.
 
 There are two signals: a concurrency limit that is nearly reached, and an event loop that lags
-because the worker has more work than one core can do. docs/limits.md#load-shedding has the rules.
+because the worker has more work than one core can do. docs/reference/limits.md#load-shedding has the rules.
 Only a trusted proxy can raise a priority with the header. Otherwise every client would claim to be
 critical.
 """

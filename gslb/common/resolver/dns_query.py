@@ -1,6 +1,6 @@
 """Encodes queries to a resolver, and parses the records in its replies.
 
-This is for names that gslb itself looks up (control/servers/discovery.py). The authoritative server
+This is for names that gslb itself looks up (control/balancing/servers/discovery.py). The authoritative server
 is in edge/dns/.
 """
 

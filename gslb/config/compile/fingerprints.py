@@ -40,7 +40,7 @@ _PER_HOST_KEYS = {
 
 
 def fingerprints(config: Config, *, edge: bool) -> dict[str, str]:
-    """Return a node's fingerprints by kind; see `KINDS` in control/nodes/differences.py."""
+    """Return a node's fingerprints by kind; see `KINDS` in control/cluster/nodes/differences.py."""
     secrets = config.secrets
     key = blake2b(
         "".join(secrets.cluster[:1]).encode(), digest_size=32, person=_PERSONALIZATION

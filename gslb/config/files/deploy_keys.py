@@ -45,7 +45,7 @@ class DeployKey:
         except OSError as error:
             raise GslbError(
                 f"can't read the deploy key {path}: {error.strerror}; name its file with --key, "
-                "or see docs/apply.md if it is lost"
+                "or see docs/howto/apply.md if it is lost"
             ) from None
         if match is None:
             raise GslbError(f"{path} is not a private deploy key; {GENERATE}")
@@ -59,7 +59,7 @@ class DeployKey:
     @property
     def public_text(self) -> str:
         """The content of a `deploy.pub` with only this key."""
-        return f"# The keys that may sign configurations: see docs/apply.md\n{self.public}\n"
+        return f"# The keys that may sign configurations: see docs/howto/apply.md\n{self.public}\n"
 
     @property
     def public(self) -> str:

@@ -1,4 +1,4 @@
-"""The schema of alerts: rules and receivers. See docs/alerts.md."""
+"""The schema of alerts: rules and receivers. See docs/howto/alerts.md."""
 
 from __future__ import annotations
 
@@ -403,7 +403,7 @@ class RulesSection(Section):
 
 
 class AlertsSection(Section):
-    """Alert rules and receivers: see docs/alerts.md."""
+    """Alert rules and receivers: see docs/howto/alerts.md."""
 
     receivers: Annotated[dict[Name, ReceiverSection], MaxLen(RECEIVERS_MAX)] = Field(
         {},

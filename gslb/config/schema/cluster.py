@@ -34,7 +34,7 @@ from gslb.config.schema.services import (
 from gslb.health.overrides import SafetyRule
 from gslb.health.probe_options import ProbeOptions
 from gslb.model import AdminAccess, Buffers, FrontDoorMode, Timeouts
-from gslb.model.keys import Hint, Section, WrittenAs, fitting, refusal
+from gslb.model.keys import Hint, Section, WrittenAs, refusal
 from gslb.model.regions import REGIONS_MAX
 from gslb.model.routes import UNLIMITED_BYTES, or_unlimited
 from gslb.model.types import (
@@ -96,7 +96,7 @@ class StateSection(Section):
     directory: FilePath = Field(
         "../.gslb",
         validate_default=True,
-        description="the directory for state that survives a restart: see docs/state.md",
+        description="the directory for state that survives a restart: see docs/concepts/state.md",
     )
 
 
@@ -138,10 +138,10 @@ class DnsSection(Section):
     ] = Field(
         64 << 10,
         description="response rate limiting: what a /24 or /48 gets over UDP each second, beyond "
-        "three times the size of its queries: see docs/floods.md",
+        "three times the size of its queries: see docs/reference/floods.md",
     )
     query_log: QueryLog | None = Field(
-        None, description="a log of a sample of the queries: see docs/logs.md"
+        None, description="a log of a sample of the queries: see docs/reference/logs.md"
     )
 
 
@@ -159,7 +159,7 @@ class FrontDoorSection(Section):
         None,
         description=(
             "the requests per second that each worker forwards; beyond that, it redirects those "
-            "for which a redirect is safe: see docs/frontdoor.md; default: no limit"
+            "for which a redirect is safe: see docs/reference/frontdoor.md; default: no limit"
         ),
     )
     buffers: Buffers = Field(Buffers(), description="memory for requests and their responses")
@@ -198,7 +198,7 @@ class EdgeSection(Section):
     )
     dns: DnsSection = Field(DnsSection(), description="the authoritative DNS server")
     frontdoor: FrontDoorSection = Field(
-        FrontDoorSection(), description="the HTTP front door: see docs/frontdoor.md"
+        FrontDoorSection(), description="the HTTP front door: see docs/reference/frontdoor.md"
     )
     admin: AdminSection = Field(
         AdminSection(), description="the admin API: status, metrics, reload"
@@ -252,7 +252,7 @@ class ZoneSection(Section):
     dnssec: bool = Field(
         default=False,
         description="whether the zone is signed, with the key from `gslb dnssec init`: see "
-        "docs/dnssec.md",
+        "docs/reference/dnssec.md",
     )
     contact: Contact = Field(
         "hostmaster",
@@ -345,7 +345,7 @@ class SecretsSection(Section):
         None,
         repr=False,
         description="a token for the admin API that several people share; `admin.operators` have "
-        "their own: see docs/admin.md",
+        "their own: see docs/howto/admin.md",
     )
 
 
@@ -417,7 +417,7 @@ class ClusterFile(Section):
         MaxLen(64),
     ] = Field((), description="rules that no override may break without `--break-glass`")
     alerts: AlertsSection = Field(
-        AlertsSection(), description="alert rules and receivers: see docs/alerts.md"
+        AlertsSection(), description="alert rules and receivers: see docs/howto/alerts.md"
     )
     secrets: SecretsSection = Field(
         {}, validate_default=True, description="keys of the cluster, and the admin token"
@@ -426,7 +426,7 @@ class ClusterFile(Section):
         {},
         description=(
             "the public keys of each edge and region, so that no host can impersonate another; "
-            "`gslb generate keys` generates them, see docs/state.md"
+            "`gslb generate keys` generates them, see docs/concepts/state.md"
         ),
     )
     reload: ReloadSection = Field(

@@ -2,7 +2,7 @@
 
 All sections are frozen, picklable pydantic models. They reject unknown keys and use the types of
 JSON, so text is never converted to a number. The description of each field appears in
-docs/configuration.md, which config/reference.py generates.
+docs/reference/configuration.md, which config/reference.py generates.
 """
 
 from __future__ import annotations

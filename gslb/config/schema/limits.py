@@ -1,4 +1,4 @@
-"""The schema of rate limits, concurrency limits and load shedding. See docs/limits.md."""
+"""The schema of rate limits, concurrency limits and load shedding. See docs/reference/limits.md."""
 
 from __future__ import annotations
 

@@ -46,7 +46,7 @@ def _formatted_by(lines: Callable[[str], object]) -> Callable[[str], str]:
 
 @dataclass(frozen=True, slots=True)
 class AccessLog(RequestLogRule):
-    """A log with a line for each HTTP request: see docs/logs.md."""
+    """A log with a line for each HTTP request: see docs/reference/logs.md."""
 
     format: Annotated[
         str,
@@ -65,7 +65,7 @@ class AccessLog(RequestLogRule):
 
 @dataclass(frozen=True, slots=True)
 class QueryLog(RequestLogRule):
-    """A log with a line for each DNS query of a sample: see docs/logs.md."""
+    """A log with a line for each DNS query of a sample: see docs/reference/logs.md."""
 
     format: Annotated[
         str,
@@ -87,4 +87,6 @@ RealIpHeader = Annotated[
     Literal["X-Forwarded-For", "Forwarded"],
     doc("the field that all `trusted_proxies` write; clients can forge the other one"),
 ]
-OptionalAccessLog = Annotated[AccessLog | None, doc("a log of all requests: see docs/logs.md")]
+OptionalAccessLog = Annotated[
+    AccessLog | None, doc("a log of all requests: see docs/reference/logs.md")
+]

@@ -60,7 +60,8 @@ def regex(value: object) -> str:
         compile_pattern(value)
     except ValueError as error:
         raise refusal(
-            str(error), "RE2 supports no back-references and no look-around: see docs/routing.md"
+            str(error),
+            "RE2 supports no back-references and no look-around: see docs/reference/routing.md",
         ) from None
     return value
 

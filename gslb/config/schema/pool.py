@@ -203,7 +203,7 @@ class PoolSection(Section):
     discovery: Annotated[Discovery, AfterValidator(_validate_discovery)] | None = Field(
         None,
         alias="discover",
-        description="more servers, from DNS or Kubernetes: see docs/discovery.md",
+        description="more servers, from DNS or Kubernetes: see docs/howto/discovery.md",
     )
     algorithm: Annotated[
         Any,
@@ -229,7 +229,7 @@ class PoolSection(Section):
     )
     close_on_down: bool = Field(
         False,
-        description="close a server's active connections when it is marked down: see docs/health.md",
+        description="close a server's active connections when it is marked down: see docs/concepts/health.md",
     )
     retries: Annotated[Retries, AfterValidator(_separate_retry_statuses)] = Field(
         Retries(), description="when a request is sent again, if possible to another server"
@@ -251,24 +251,24 @@ class PoolSection(Section):
     http2: bool = Field(
         False,
         description=(
-            "HTTP/2 to the servers, as gRPC needs it; without `tls` it is h2c: see docs/http2.md"
+            "HTTP/2 to the servers, as gRPC needs it; without `tls` it is h2c: see docs/reference/http2.md"
         ),
     )
     proxy_protocol: Literal["v1", "v2"] | None = Field(
         None,
         description=(
-            "begin each connection to a server with this PROXY protocol header: see docs/tls.md"
+            "begin each connection to a server with this PROXY protocol header: see docs/reference/tls.md"
         ),
     )
     buffer: bool = Field(
         True,
         description=(
-            "whether a request's body is buffered before it is sent to a server: see docs/proxy.md"
+            "whether a request's body is buffered before it is sent to a server: see docs/reference/proxy.md"
         ),
     )
     breaker: BreakerRule | None = Field(
         None,
-        description="send no requests to a server that fails: see docs/breaker.md; default: off",
+        description="send no requests to a server that fails: see docs/reference/breaker.md; default: off",
     )
     outliers: OutlierRule | None = Field(
         None,
@@ -304,18 +304,18 @@ class PoolSection(Section):
     )
     sticky: (
         Annotated[Sticky, BeforeValidator(_without_name), AfterValidator(_validate_sticky)] | None
-    ) = Field(None, description="sticky sessions: see docs/sticky.md")
+    ) = Field(None, description="sticky sessions: see docs/reference/sticky.md")
     connections: Connections = Field(
         Connections(), description="persistent connections of each worker to each server"
     )
     agent: Agent | None = Field(
         None,
         description=(
-            "a program beside each server that sets its weight and state: see docs/algorithms.md"
+            "a program beside each server that sets its weight and state: see docs/reference/algorithms.md"
         ),
     )
     scaling: Scaling | None = Field(
-        None, description="start and stop servers by load: see docs/scaling.md; default: off"
+        None, description="start and stop servers by load: see docs/howto/scaling.md; default: off"
     )
 
     @model_validator(mode="after")

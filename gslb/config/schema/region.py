@@ -169,7 +169,7 @@ class BalancerSection(Section):
         None,
         description=(
             "the maximum number of connections from one client (an IPv4 address or an IPv6 /64) "
-            "to each worker: see docs/proxy.md; default: no limit while the worker has room"
+            "to each worker: see docs/reference/proxy.md; default: no limit while the worker has room"
         ),
     )
     upgrades: Annotated[tuple[Protocol, ...], MaxLen(UPGRADES_MAX)] = Field(
@@ -197,13 +197,14 @@ class BalancerSection(Section):
     )
     allow: Networks = Field(
         (),
-        description="only clients in these networks are served: see docs/routing.md; default: all",
+        description="only clients in these networks are served: see docs/reference/routing.md; default: all",
     )
     deny: Networks = Field(
         (), description="clients in these networks are refused, even if they are in `allow`"
     )
     error_pages: ErrorPages = Field(
-        {}, description="files that replace the JSON of gslb's own errors: see docs/proxy.md"
+        {},
+        description="files that replace the JSON of gslb's own errors: see docs/reference/proxy.md",
     )
     response_headers: ResponseHeaders | None = Field(
         None,
@@ -217,7 +218,7 @@ class BalancerSection(Section):
         ),
     )
     limits: Annotated[dict[Name, LimitSection], MaxLen(LIMITS_MAX)] = Field(
-        {}, description="rate limits and concurrency limits: see docs/limits.md"
+        {}, description="rate limits and concurrency limits: see docs/reference/limits.md"
     )
     limits_redis: RedisUrl | None = Field(
         None,
@@ -278,7 +279,7 @@ class RegionFile(Section):
     )
     targets: Annotated[tuple[Target, ...], MinLen(1), MaxLen(TARGETS_MAX)] = Field(
         (),
-        description="the addresses or host names of a balancer other than gslb: see docs/health.md",
+        description="the addresses or host names of a balancer other than gslb: see docs/concepts/health.md",
     )
     answer: Literal["addresses", "cname"] = Field(
         "addresses",

@@ -400,7 +400,7 @@ class RouteSection(Section):
         None,
         description=(
             "`required`: requests get 403 unless their own connection has a verified certificate; "
-            "`optional` tells `gslb check` that the route is public: see docs/tls.md"
+            "`optional` tells `gslb check` that the route is public: see docs/reference/tls.md"
         ),
     )
     timeouts: RouteTimeouts = Field(
@@ -423,7 +423,7 @@ class RouteSection(Section):
     compression: CompressionRule | None = Field(
         None,
         description=(
-            "compress responses for clients that accept it: see docs/proxy.md; default: off"
+            "compress responses for clients that accept it: see docs/reference/proxy.md; default: off"
         ),
     )
     priority: Literal["critical", "normal", "batch"] = Field(

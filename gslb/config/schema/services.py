@@ -190,7 +190,7 @@ class ServiceSection(Section):
         alias="from",
         description=(
             "each of its names is answered with the regions whose clusters claim it: see "
-            "docs/kubernetes.md"
+            "docs/howto/kubernetes.md"
         ),
     )
     namespaces: Annotated[
@@ -241,7 +241,7 @@ class ServiceSection(Section):
     )
     frontdoor: ServiceFrontDoorSection = Field(
         ServiceFrontDoorSection(),
-        description="whether the front door redirects or forwards: see docs/frontdoor.md",
+        description="whether the front door redirects or forwards: see docs/reference/frontdoor.md",
     )
     overflow: dict[Name, tuple[Name, ...]] = Field(
         {},
@@ -259,7 +259,7 @@ class ServiceSection(Section):
         None,
         description=(
             "how this service is checked in each of its regions, such as `{type: http, path: "
-            "/healthz}`; a failure takes only this service out of the region: see docs/health.md"
+            "/healthz}`; a failure takes only this service out of the region: see docs/concepts/health.md"
         ),
     )
     ttl: TtlSection = Field(TtlSection(), description="the range of the answers' TTL")

@@ -86,10 +86,12 @@ def _count_names(config: Config, regions: Sequence[str]) -> int:
 def _check_store(document: Document, config: Config) -> None:
     if not config.state.redis and not document.any_invalid_in(("state",)):
         message = "`certificates: auto` needs a Redis, through which the nodes get the certificates"
-        document.add_at(("state",), message, "write state: {redis: [URL]}, see docs/state.md")
+        document.add_at(
+            ("state",), message, "write state: {redis: [URL]}, see docs/concepts/state.md"
+        )
     if not config.secrets.cluster and not document.any_invalid_in(("secrets",)):
         message = "`certificates: auto` needs secrets.cluster, or anyone could request the keys"
-        remedy = "write secrets: {cluster: {file: cluster.key}}, see docs/state.md"
+        remedy = "write secrets: {cluster: {file: cluster.key}}, see docs/concepts/state.md"
         document.add_at(("secrets",), message, remedy)
 
 

@@ -129,7 +129,7 @@ def _note_unshared_updates(config: Config) -> Iterator[str]:
         if zone.updates and len(config.edges or zone.nameservers) > 1:
             yield (
                 f"{name} has `updates`, but only the edge that receives an update will serve it. "
-                "Several edges need both state.redis and secrets.cluster: see docs/state.md"
+                "Several edges need both state.redis and secrets.cluster: see docs/concepts/state.md"
             )
 
 

@@ -72,7 +72,7 @@ class AlertEvent:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Notification:
-    """A message to a receiver. Webhooks and programs get it as JSON: see docs/alerts.md.
+    """A message to a receiver. Webhooks and programs get it as JSON: see docs/howto/alerts.md.
 
     Attributes:
         node: The sender.

@@ -26,7 +26,7 @@ from gslb.config.compile.certificate_names import automatic_regions
 from gslb.control.certificates.changes import covered, https_hosts
 from gslb.control.certificates.models import CertificateFile, CertificatesStatus
 from gslb.control.certificates.problems import DAY_S, CertificateUse, expiring_certificates
-from gslb.control.monitors.probes import Probes
+from gslb.control.health.probes import Probes
 from gslb.control.plans.component import Plans
 from gslb.errors import TlsError
 from gslb.health.probing.runner import name_of as target_name

@@ -13,7 +13,8 @@ from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from typing import NamedTuple
 
-from gslb.control.comparison.answers import (
+from gslb.control.overrides.models import LostLogins
+from gslb.control.plans.comparison.answers import (
     WORK_MAX,
     Regions,
     even_sample,
@@ -22,7 +23,6 @@ from gslb.control.comparison.answers import (
     sample_size,
     steered_by,
 )
-from gslb.control.overrides.models import LostLogins
 from gslb.model import (
     OverrideTarget,
     Plan,

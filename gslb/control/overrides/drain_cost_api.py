@@ -8,9 +8,9 @@ from collections.abc import Mapping
 from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import DrainCostQuery
 from gslb.config.schema.config import Config
-from gslb.control.comparison.statuses import with_own_region
 from gslb.control.overrides.drain_cost import SessionRule, drain_cost
 from gslb.control.overrides.models import DrainCost
+from gslb.control.plans.comparison.statuses import with_own_region
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import locator_of
 from gslb.errors import ChangeRefused

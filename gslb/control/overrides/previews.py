@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Annotated
 
-from gslb.control.comparison.statuses import after_override
 from gslb.control.overrides.drain_cost_api import DrainCosts
 from gslb.control.overrides.models import DrainCost, LostLogins, OverrideChange, StrandedNames
+from gslb.control.plans.comparison.statuses import after_override
 from gslb.control.plans.component import Plans
 from gslb.control.status.client_map import ClientGroup, moved, shares_by_region
 from gslb.control.status.client_map_api import ClientMap

@@ -15,8 +15,8 @@ from typing import Any
 from gslb.common.file_stamp import file_stamp
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
-from gslb.control.comparison.answers import Recent, answers, sample_size
-from gslb.control.comparison.comparison import Comparison, compare_plans
+from gslb.control.plans.comparison.answers import Recent, answers, sample_size
+from gslb.control.plans.comparison.comparison import Comparison, compare_plans
 from gslb.control.plans.geo_database_copy import FILES
 from gslb.errors import ACCEPT_HINT, ConfigError, ConfigProblem, GeoError
 from gslb.model import GeoSource, Plan

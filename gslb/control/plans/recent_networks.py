@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from gslb.control.comparison.recent_clients import RecentClients
+from gslb.control.plans.comparison.recent_clients import RecentClients
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import RecentNetworks

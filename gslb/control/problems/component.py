@@ -83,7 +83,7 @@ def _log_omission(text: str, site: str) -> None:
 
 
 class ProblemList(Component):
-    """The problems of the cluster. docs/problems.md describes their rules.
+    """The problems of the cluster. docs/reference/problems.md describes their rules.
 
     Attributes:
         problems: The worst that are not symptoms of others. Only these get a command.

@@ -10,9 +10,9 @@ from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.schema.config import Config
 from gslb.config.validate.child_zones import ds_error
 from gslb.control.certificates.changes import refuse_lost_certificates
-from gslb.control.claims.admission import Admission
-from gslb.control.claims.changes import refuse_lost_claims
-from gslb.control.claims.component import saved_claims
+from gslb.control.dns.claims.admission import Admission
+from gslb.control.dns.claims.changes import refuse_lost_claims
+from gslb.control.dns.claims.component import saved_claims
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import refuse_large_changes, with_saved_databases
 from gslb.control.plans.recent_networks import saved_clients

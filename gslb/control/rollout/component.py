@@ -22,8 +22,8 @@ from gslb.common.lww_map import AHEAD_MAX_MS
 from gslb.config.files.accepted import Accepted, Rollback
 from gslb.config.files.texts import PackedTexts
 from gslb.config.schema.config import Config
-from gslb.control.monitors.region_monitor import RegionMonitor
-from gslb.control.nodes.worker_monitor import WorkerMonitor
+from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
+from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.plans.component import Plans
 from gslb.control.rollout import decisions
 from gslb.control.rollout.canary import (

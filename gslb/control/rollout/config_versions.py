@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 
+from gslb.control.cluster.sync.models import StoreEndpointStatus
 from gslb.control.rollout.canary import NodeConfiguration, canary_node_for
 from gslb.control.rollout.models import CONFIGURATION
-from gslb.control.sync.models import StoreEndpointStatus
 from gslb.runtime.context import NodeContext
 from gslb.store.store import Report
 

@@ -18,13 +18,13 @@ from gslb.balancer.availability import eligible, of_pool
 from gslb.common.resolver.client import NoReply
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import RegionFile
-from gslb.control.monitors.prober_process import RemoteProber
-from gslb.control.monitors.probes import Probes
-from gslb.control.monitors.region_monitor import region_target
-from gslb.control.monitors.server_monitor import server_targets
+from gslb.control.balancing.servers.discovery import resolve
+from gslb.control.health.prober_process import RemoteProber
+from gslb.control.health.probes import Probes
+from gslb.control.health.region_monitor import region_target
+from gslb.control.health.server_monitor import server_targets
 from gslb.control.plans.component import Plans
 from gslb.control.rollout.empty_pools import lost_pools
-from gslb.control.servers.discovery import resolve
 from gslb.errors import ACCEPT_HINT, ConfigProblem, KubernetesError, TlsError
 from gslb.health.check import CHECKS
 from gslb.health.probe_options import ProbeOptions

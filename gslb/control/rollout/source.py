@@ -1,4 +1,4 @@
-"""Where a node's configuration comes from: its files, or bundles (docs/apply.md).
+"""Where a node's configuration comes from: its files, or bundles (docs/howto/apply.md).
 
 A node with a `deploy.pub` uses bundles from the moment when it learns of the first one. The newest
 bundle then takes the place of the files: it is what a reload reads.

@@ -12,12 +12,14 @@ from __future__ import annotations
 
 import logging
 import os
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from gslb.config.files.accepted import BUNDLE_FILE, STATE_FILE, Accepted
 from gslb.config.files.deploy_keys import has_public_keys
+from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.schema.config import Config
+from gslb.control.dns.dnssec.rings import newest_ring, saved_zones
 from gslb.errors import ConfigError, UnknownName
 from gslb.runtime.context import NodeOptions
 from gslb.runtime.handover import Inherited
@@ -179,3 +181,28 @@ def _needs_confirmation(old: Config, new: Config, node: NodeOptions, state: Stat
         refused = int(needs_reload(old, new, node, state))
     finally:
         os._exit(refused)
+
+
+def keep_signed(start: StartConfig) -> StartConfig:
+    """Return the configuration with `dnssec: true` for each zone that must not start unsigned.
+
+    An edge that has lost its state starts with files that may be years older than the last bundle.
+    Then only the key ring shows that a zone is signed.
+    """
+    config = start.config
+    directory = KeyDirectory(config.secrets.dnssec)
+    saved = saved_zones(start.directory)
+    is_first_start = not (start.directory.path / STATE_FILE).exists()
+    signed = {}
+    for zone, section in config.zones.items():
+        ring = None
+        if zone in saved:
+            ring = newest_ring(directory, saved[zone].ring)
+        elif is_first_start:
+            ring = directory.find(zone)
+        if not section.dnssec and ring is not None and ring.stage != "released":
+            signed[zone] = section.model_copy(update={"dnssec": True})
+    if not signed:
+        return start
+    config = config.model_copy(update={"zones": config.zones | signed})
+    return replace(start, config=config, is_fallback=True)

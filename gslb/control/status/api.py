@@ -20,9 +20,9 @@ from gslb.common.json_documents import JsonObject, json_fields
 from gslb.common.metrics import Labels
 from gslb.common.tasks import Contained
 from gslb.common.telemetry import Collector, Gauges
-from gslb.control.monitors.region_monitor import RegionMonitor
-from gslb.control.nodes.models import NodeStatus, ProcessStatus, ServiceStateSummary
-from gslb.control.nodes.worker_monitor import WorkerMonitor
+from gslb.control.cluster.nodes.models import NodeStatus, ProcessStatus, ServiceStateSummary
+from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
+from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.rollout.component import Reloads
 from gslb.control.rollout.decisions import ReloadRequest
 from gslb.control.rollout.previews import ReloadPreviews

@@ -1,7 +1,7 @@
 """Locates clients and finds their regions, for the dashboard's map and tables.
 
 An edge reports one subnet for each location, with the number of recent client subnets there (see
-control/comparison/recent_clients.py). Each node then uses its own Status to find out where these
+control/plans/comparison/recent_clients.py). Each node then uses its own Status to find out where these
 clients are sent.
 """
 
@@ -13,7 +13,13 @@ from dataclasses import dataclass
 from ipaddress import IPv6Address, ip_address
 from typing import Annotated
 
-from gslb.control.comparison.answers import Regions, even_sample, locate, regions_of, steered_by
+from gslb.control.plans.comparison.answers import (
+    Regions,
+    even_sample,
+    locate,
+    regions_of,
+    steered_by,
+)
 from gslb.model import Location, Plan, Service, Status
 from gslb.model.keys import doc
 from gslb.steering.geo.locate import Locator

@@ -14,8 +14,8 @@ from dataclasses import replace
 
 from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import ClientsQuery
-from gslb.control.comparison.answers import steered_by
-from gslb.control.comparison.statuses import destinations, with_known_regions, with_own_region
+from gslb.control.plans.comparison.answers import steered_by
+from gslb.control.plans.comparison.statuses import destinations, with_known_regions, with_own_region
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import locator_of
 from gslb.control.status.client_map import (

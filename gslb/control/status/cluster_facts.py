@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from gslb.control.history.models import EventResponse
 from gslb.control.problems.merge import ClusterProblem
+from gslb.control.problems.traffic.models import TrafficReport
 from gslb.control.status.cluster_responses import ClusterNodeState, ClusterOverride
-from gslb.control.traffic.models import TrafficReport
+from gslb.control.status.history.models import EventResponse
 from gslb.model import Region, Service, State, Status
 
 

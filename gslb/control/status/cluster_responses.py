@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Annotated, Literal
 
-from gslb.control.history.models import EventResponse
 from gslb.control.problems.merge import ClusterProblem
+from gslb.control.status.history.models import EventResponse
 from gslb.model import State
 from gslb.model.keys import doc
 

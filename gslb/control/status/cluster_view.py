@@ -9,8 +9,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
 from gslb.common.json_documents import json_fields
-from gslb.control.history.entries import newest_changes
-from gslb.control.history.timeline import FAILURES_MAX, FailureRate, Moment
+from gslb.control.problems.traffic.latency import Histogram, merge, p95_of
+from gslb.control.problems.traffic.models import SERVICES_MAX, ServiceRate, TrafficReport
 from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, NodeReport, RegionFacts
 from gslb.control.status.cluster_responses import (
     BusyService,
@@ -24,16 +24,16 @@ from gslb.control.status.cluster_responses import (
     RequestRate,
     RequestStats,
 )
+from gslb.control.status.history.entries import newest_changes
+from gslb.control.status.history.timeline import FAILURES_MAX, FailureRate, Moment
 from gslb.control.status.impact import client_impact, failing_services
-from gslb.control.traffic.latency import Histogram, merge, p95_of
-from gslb.control.traffic.models import SERVICES_MAX, ServiceRate, TrafficReport
 from gslb.model import RegionStatus
 
 EVENTS_MAX = 10
 
 
 def cluster_view(facts: ClusterFacts) -> ClusterResponse:
-    """Return the response of `GET /cluster`, as described in docs/status.md."""
+    """Return the response of `GET /cluster`, as described in docs/howto/status.md."""
     missing = _missing_nodes(facts)
     impact = client_impact(facts)
     reporting = sum(node.is_reporting for node in facts.nodes.values())

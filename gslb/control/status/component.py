@@ -11,17 +11,15 @@ from collections.abc import Mapping, Sequence
 
 from gslb.admin.handlers import Operations
 from gslb.common.text import quoted
-from gslb.control.comparison.statuses import with_own_region
-from gslb.control.history.component import History
-from gslb.control.history.entries import EventFilter
-from gslb.control.history.models import EventResponse
-from gslb.control.history.timeline import MOMENT_S, Moment
-from gslb.control.monitors.region_monitor import RegionMonitor
-from gslb.control.monitors.server_monitor import ServerMonitor
-from gslb.control.nodes.models import SUMMARY
-from gslb.control.nodes.presence import NodePresence
+from gslb.control.cluster.nodes.models import SUMMARY
+from gslb.control.cluster.nodes.presence import NodePresence
+from gslb.control.cluster.sync.store_sync import StoreSync
+from gslb.control.health.region_monitor import RegionMonitor
+from gslb.control.health.server_monitor import ServerMonitor
+from gslb.control.plans.comparison.statuses import with_own_region
 from gslb.control.plans.component import Plans
 from gslb.control.problems.component import REPORT_TIMEOUT_S, ProblemList
+from gslb.control.problems.traffic.models import TRAFFIC
 from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, NodeReport, RegionFacts
 from gslb.control.status.cluster_responses import (
     ClusterNodesResponse,
@@ -34,10 +32,12 @@ from gslb.control.status.cluster_view import (
     moment_of,
     node_table,
 )
+from gslb.control.status.history.component import History
+from gslb.control.status.history.entries import EventFilter
+from gslb.control.status.history.models import EventResponse
+from gslb.control.status.history.timeline import MOMENT_S, Moment
 from gslb.control.status.impact import evident_impact
 from gslb.control.status.models import HEALTH_TEXT_MAX, OVERRIDDEN_HEALTH, QUERY_RATE
-from gslb.control.sync.store_sync import StoreSync
-from gslb.control.traffic.models import TRAFFIC
 from gslb.health.overrides import Override, Overrides
 from gslb.health.quorum import SelfReportState
 from gslb.health.region_reports import REGION_STATE, ROUND_TRIPS

@@ -19,9 +19,11 @@ from gslb.admin.request_schema import ClusterServersQuery
 from gslb.balancer.server_stats import PoolCounters
 from gslb.common.tasks import keep_running
 from gslb.common.telemetry import MICROSECONDS, SERVER_TIMES, Cells
-from gslb.control.monitors.region_monitor import RegionMonitor
+from gslb.control.balancing.servers.component import ServerRegistry
+from gslb.control.cluster.sync.store_sync import StoreSync
+from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.plans.component import Plans
-from gslb.control.servers.component import ServerRegistry
+from gslb.control.problems.traffic.latency import percentile
 from gslb.control.status.models import SERVER_TABLE, WANTED_TABLES
 from gslb.control.status.region_responses import (
     ClusterServers,
@@ -40,8 +42,6 @@ from gslb.control.status.server_table import (
     table_of,
     unpack,
 )
-from gslb.control.sync.store_sync import StoreSync
-from gslb.control.traffic.latency import percentile
 from gslb.errors import ChangeRefused
 from gslb.model import NodeId, OverrideTarget, Plan, ServerKey
 from gslb.model.server_address import server_address

@@ -4,7 +4,7 @@
  * has no cache of its own, but reads that of query_cache.py, so it can't serve anything outdated.
  *
  * `UdpServer._answer_one_by_one` and `Responder.respond` are the reference: both loops must send
- * the same bytes, and count the same. Run `make fuzz-udp` after each change.
+ * the same bytes, and count the same. Run `make -C tests/lab fuzz-udp` after each change.
  *
  * Functions that return a PyObject return a new reference. They return NULL after an exception,
  * and also, without one, for "not cached".

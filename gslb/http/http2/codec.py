@@ -1,7 +1,7 @@
 """Encodes and decodes HTTP/2 frames with nghttp2.
 
 Its binding `ngh2` is young, so only this module imports it, and another one could replace it here.
-`tests/contract/test_http2_codec.py` specifies what gslb needs of it.
+`tests/integration/contract/test_http2_codec.py` specifies what gslb needs of it.
 
 nghttp2 validates what the peer sends by RFC 9113, and closes the connection of a peer that floods
 it with resets, settings, pings or continuations.

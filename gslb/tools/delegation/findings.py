@@ -112,7 +112,7 @@ class NameServer:
 class Finding:
     """A problem, its remedy, and the servers at which it was observed.
 
-    docs/dns.md lists the values of `kind`.
+    docs/reference/dns.md lists the values of `kind`.
     """
 
     kind: str

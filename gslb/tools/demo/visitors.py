@@ -19,7 +19,7 @@ from pathlib import Path
 
 from gslb.config.compile.plan import compile_plan, edge_settings
 from gslb.config.load import load
-from gslb.control.comparison.answers import even_sample
+from gslb.control.plans.comparison.answers import even_sample
 from gslb.control.status.client_map import network_text
 from gslb.model import host_of
 from gslb.runtime.sockets import split

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 from gslb.admin import client
 from gslb.admin.explanation import Explanation
 from gslb.control.alerts.models import AlertsResponse, AlertSummary
-from gslb.control.history.models import EventResponse, EventsResponse
-from gslb.control.monitors.responses import MonitoredRegion, ResolvedTarget
+from gslb.control.health.responses import MonitoredRegion, ResolvedTarget
 from gslb.control.status.cluster_responses import ClusterResponse
+from gslb.control.status.history.models import EventResponse, EventsResponse
 from gslb.health.overrides import ActiveOverride
 
 EVENTS_MAX = 300

@@ -18,8 +18,8 @@ from importlib.resources import files
 from math import ceil, floor
 
 from gslb.common.json_documents import dumps
-from gslb.control.history.models import EventResponse, TimelineResponse
-from gslb.control.history.timeline import POINTS_MAX, Moment, time_series
+from gslb.control.status.history.models import EventResponse, TimelineResponse
+from gslb.control.status.history.timeline import POINTS_MAX, Moment, time_series
 from gslb.tools.drill.report import (
     FAILOVER_KINDS,
     Drill,

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from gslb.control.history.models import EventResponse
+from gslb.control.status.history.models import EventResponse
 
 DEMO_KINDS = ("kill", "servers", "blackhole", "slow", "flap", "partition", "redis-loss")
 LIVE_KINDS = ("down", "drain")

@@ -15,7 +15,7 @@ from gslb.common import linux
 from gslb.common.distance import travel_allowance_s
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
-from gslb.control.history.models import EventResponse
+from gslb.control.status.history.models import EventResponse
 from gslb.errors import GslbError, NodeError
 from gslb.tools.demo.clients import NoAnswer
 from gslb.tools.drill.admin import DrilledEdge, DrilledEdgeStatus

@@ -24,7 +24,7 @@ PORT = 6380  # Debian's package starts a Redis of its own on 6379
 CONFIG_FILE = "redis.conf"
 CERTIFICATE_FILE = "redis.pem"
 KEY_FILE = "redis.key"
-PERMISSIONS = (  # as in docs/state.md
+PERMISSIONS = (  # as in docs/concepts/state.md
     "~gslb:* &gslb:* -@all +@connection +get +set +getrange +del +zadd +zrem +zrevrange "
     "+zremrangebyscore +pexpire +pttl +type +strlen +time +evalsha +eval +script|load +publish "
     "+subscribe +unsubscribe"

@@ -23,7 +23,7 @@ import dns.rdatatype
 import dns.rrset
 
 from gslb.common.telemetry import MAX_SERIES, Counters
-from gslb.control.comparison.answers import all_up, even_sample, locate
+from gslb.control.plans.comparison.answers import all_up, even_sample, locate
 from gslb.control.status.client_map import network_text
 from gslb.edge.dns.responder import Responder
 from gslb.edge.dns.wire import name_text

@@ -78,7 +78,7 @@ def read_master_file(file: Path, text: str, zone: str | None, notes: ImportNotes
     records = []
     for record in _records(ZoneImage(config.zone_images[name].data)):
         if record.type in SIGNATURES:
-            notes.add(f"its {record.type} records are left out: see docs/dnssec.md", name)
+            notes.add(f"its {record.type} records are left out: see docs/reference/dnssec.md", name)
         elif record.type != "NS" or dns.name.from_text(record.owner) != origin:
             # The zone's own NS records come from `nameservers`.
             records.append(record)

@@ -13,7 +13,7 @@ import dns.name
 import dns.rdatatype
 
 from gslb.config.files.zone_names import by_zone
-from gslb.control.comparison.answers import answers
+from gslb.control.plans.comparison.answers import answers
 from gslb.edge.dns.aliases import alias_targets
 from gslb.errors import GslbError
 from gslb.model import Plan, Region, RegionAddresses

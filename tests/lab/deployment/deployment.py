@@ -49,7 +49,7 @@ def log(text: str) -> None:
 
 
 class PlainHosts:
-    """Hosts without systemd, whose programs are started as docs/init.md describes."""
+    """Hosts without systemd, whose programs are started as docs/howto/init.md describes."""
 
     def __init__(self, network: Network, cluster: Path, trusted: Path) -> None:
         self._network = network

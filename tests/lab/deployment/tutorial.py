@@ -1,4 +1,4 @@
-"""Runs the commands of docs/tutorial.md in a deployment: as they are written, or adapted to its sites."""
+"""Runs the commands of docs/tutorials/tutorial.md in a deployment: as they are written, or adapted to its sites."""
 
 import re
 import time
@@ -10,7 +10,7 @@ from tests.lab.deployment.sites import Site
 from tests.support.config_file import ConfigFile
 from tests.support.sandbox import ROOT
 
-PAGE = ROOT / "docs/tutorial.md"
+PAGE = ROOT / "docs/tutorials/tutorial.md"
 CONSOLE = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 # A reader repeats these until they show the result. All other commands must succeed at once.
 QUERY = re.compile(r"curl |dig |gslb zone delegation |gslb status")

@@ -4,7 +4,7 @@ import pytest
 from yarl import URL
 
 from gslb.admin.request_schema import ReloadQuery, read_query
-from gslb.control.history.models import EventsQuery
+from gslb.control.status.history.models import EventsQuery
 from gslb.errors import ChangeRefused
 
 

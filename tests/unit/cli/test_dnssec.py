@@ -15,7 +15,7 @@ from gslb.cli.main import cli
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load
-from gslb.control.dnssec.rings import read_successor
+from gslb.control.dns.dnssec.rings import read_successor
 from gslb.errors import ConfigError, GslbError
 from gslb.model.public_keys import FOREIGN_KEYS_MAX
 from gslb.tools import installation

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from gslb.cli.history import LINES_MAX, _print, _summary
-from gslb.control.history.models import (
+from gslb.control.status.history.models import (
     EventResponse,
     HistoryResponse,
     PastOverride,
@@ -125,7 +125,7 @@ def test_summary_begins_with_client_impact(summary):
         "",
     ]
     assert summary(problems=[problem])[0].startswith(
-        "No impact on clients was measured. Requests that reached no region"
+        "The measured error rate was normal, but excludes"
     )
     assert summary(counted=(), external_regions=["ap-south"]) == [
         "Client impact is unknown: no requests were counted in this time range.",

@@ -123,7 +123,7 @@ def test_secrets_are_private_and_ignored_by_git(cluster):
 
 
 def test_redis_gets_the_permissions_that_the_documents_list():
-    page = " ".join((ROOT / "docs/state.md").read_text().split())
+    page = " ".join((ROOT / "docs/concepts/state.md").read_text().split())
     assert f">PASSWORD {redis_files.PERMISSIONS} **" in page
 
 

@@ -6,7 +6,7 @@ from gslb.cli.answers import Responses
 from gslb.cli.node_status import print_node_statuses
 from gslb.cli.overrides import print_result
 from gslb.cli.status import status
-from gslb.control.nodes.models import NodeStatus
+from gslb.control.cluster.nodes.models import NodeStatus
 from gslb.control.overrides.models import OverrideList
 from gslb.health.overrides import ActiveOverride
 from tests.support.sandbox import free_port

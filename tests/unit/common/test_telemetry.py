@@ -74,7 +74,7 @@ def test_names_follow_the_rules_of_prometheus(metric):
 
 
 def test_the_reference_is_what_the_definitions_say():
-    assert (ROOT / "docs/metrics.md").read_text() == telemetry.reference()
+    assert (ROOT / "docs/reference/metrics.md").read_text() == telemetry.reference()
 
 
 def test_histograms_fit_the_scratch_cells():

@@ -1,4 +1,7 @@
-"""The JSON Schemas accept what gslb accepts, and find typical mistakes. tests/repo/test_docs.py tries the documents."""
+"""The JSON Schemas accept what gslb accepts, and find typical mistakes.
+
+tests/integration/repo/test_docs.py tries the documents.
+"""
 
 import json
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""docs/configuration.md says what the models say."""
+"""docs/reference/configuration.md says what the models say."""
 
 import re
 from pathlib import Path
@@ -10,12 +10,12 @@ from gslb.config.schema.region import Check, RegionFile
 from gslb.health.checks.http import HttpCheck
 from gslb.model.keys import Section, fields_of
 
-PAGE = Path(__file__).resolve().parents[3] / "docs/configuration.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs/reference/configuration.md"
 
 
 def test_the_reference_document_is_up_to_date():
     assert PAGE.read_text() == reference(), (
-        "make it anew: python -m gslb.config.reference > docs/configuration.md"
+        "make it anew: python -m gslb.config.reference > docs/reference/configuration.md"
     )
 
 
@@ -34,7 +34,7 @@ def test_the_statuses_that_a_check_accepts_differ_by_its_place():
     rule = adapter_of(Check).validate_python({"type": "http"})
     (row,) = (
         line
-        for line in (PAGE.parent / "health.md").read_text().splitlines()
+        for line in (PAGE.parent / "../concepts/health.md").read_text().splitlines()
         if "expected statuses" in line
     )
     assert f"| `{HttpCheck().expect}` |" in row

@@ -60,7 +60,7 @@ def test_no_secret_is_read(tmp_path, capsys):
 
 
 def test_every_key_that_takes_a_secret_is_tried_here():
-    reference = (ROOT / "docs/configuration.md").read_text()
+    reference = (ROOT / "docs/reference/configuration.md").read_text()
     documented = re.findall(r"^\| `(\w+)` \| [^|]*\bsecret\b", reference, re.MULTILINE)
     text = "".join(files().values())
     assert (

@@ -21,15 +21,15 @@ from gslb.common.metrics import TIMES
 from gslb.config.compile.plan import alert_rules
 from gslb.config.schema.alerts import AlertsSection
 from gslb.control.alerts.rules import Alerts
-from gslb.control.monitors.agents import AgentMonitor
-from gslb.control.monitors.problems.checks import servers_down
-from gslb.control.monitors.region_monitor import RegionMonitor
-from gslb.control.monitors.server_monitor import ServerMonitor
-from gslb.control.monitors.traffic_monitor import TrafficMonitor
-from gslb.control.nodes.problems import lost_nodes
+from gslb.control.cluster.nodes.problems import lost_nodes
+from gslb.control.health.agents import AgentMonitor
+from gslb.control.health.problems.checks import servers_down
+from gslb.control.health.region_monitor import RegionMonitor
+from gslb.control.health.server_monitor import ServerMonitor
+from gslb.control.health.traffic_monitor import TrafficMonitor
 from gslb.control.overrides.problems import forgotten_overrides
 from gslb.control.problems import component as problem_list
-from gslb.control.traffic.summary import PoolSample, TrafficSample, summary
+from gslb.control.problems.traffic.summary import PoolSample, TrafficSample, summary
 from gslb.health.overrides import Overrides
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth

@@ -527,7 +527,7 @@ def test_an_observer_that_is_suddenly_alone_takes_nothing_down_for_having_flappe
 
 
 def test_an_observer_that_was_cut_off_from_a_region_and_then_loses_its_peers_does_not_take_it_down():
-    """Seen in tests/chaos: the cut was over, the others had it up all the time, and then Redis was lost."""
+    """Seen in tests/lab/chaos: the cut was over, the others had it up all the time, and then Redis was lost."""
     regions = healthy()
     for tick in range(4):
         probe(regions, 3 + tick * 0.3, eu=False, us=True, ap=True)

@@ -1,4 +1,4 @@
-"""The fields of a client certificate. tests/io has the tests with real handshakes."""
+"""The fields of a client certificate. tests/integration has the tests with real handshakes."""
 
 from types import SimpleNamespace
 

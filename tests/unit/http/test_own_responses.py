@@ -44,7 +44,7 @@ def test_self_report_response_has_cache_control_no_store():
 
 def test_every_reason_code_is_documented():
     root = Path(__file__).parents[3]
-    documented = set(re.findall(r"`([a-z0-9_]+)`", (root / "docs" / "proxy.md").read_text()))
+    documented = set(re.findall(r"`([a-z0-9_]+)`", (root / "docs/reference/proxy.md").read_text()))
     statuses = set(ERRORS)
     for module in (
         "http/request_head.py",

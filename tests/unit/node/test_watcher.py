@@ -1,4 +1,4 @@
-"""A watcher that knows only a part of its cluster changes nothing. tests/kubernetes has the rest."""
+"""A watcher that knows only a part of its cluster changes nothing. tests/lab/interop/kubernetes has the rest."""
 
 from types import SimpleNamespace
 

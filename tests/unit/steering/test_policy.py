@@ -14,7 +14,7 @@ from gslb.model import Candidate, Client, Location, Region, State
 from gslb.steering import policy
 from gslb.steering.policy import POLICIES
 
-PAGE = (Path(__file__).parents[3] / "docs" / "steering.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs/reference/steering.md").read_text()
 
 
 def test_the_policies() -> None:
@@ -50,7 +50,7 @@ def default(field: dataclasses.Field[Any]) -> str:
 @pytest.mark.parametrize("name", POLICIES.known())
 def test_the_documentation_has_every_option_as_the_code_has_it(name: str) -> None:
     section = re.search(rf"^## `{name}`\n(.*?)(?=^## )", PAGE, re.MULTILINE | re.DOTALL)
-    assert section, f"docs/steering.md has no section of {name}"
+    assert section, f"docs/reference/steering.md has no section of {name}"
     rows = [
         [cell.strip() for cell in row.split("|")[1:4]]
         for row in re.findall(r"^\| `.*", section[1], re.MULTILINE)
@@ -67,7 +67,7 @@ def test_the_documented_example_is_a_policy(monkeypatch: pytest.MonkeyPatch) -> 
     example = PAGE.split("## Adding a policy")[1].split("```python\n")[1].split("```")[0]
     registry: Registry[Any] = Registry("policy", "gslb.steering.policies")
     monkeypatch.setattr(policy, "POLICIES", registry)
-    exec(compile(example, "docs/steering.md", "exec", dont_inherit=True), {"__name__": "example"})  # noqa: S102 - the page is ours
+    exec(compile(example, "steering.md", "exec", dont_inherit=True), {"__name__": "example"})  # noqa: S102 - the page is ours
     longest = registry.known()["longest"]()
     candidates = tuple(
         Candidate(Region(name, Location(0, 0), (), (), ""), State.UP) for name in ("eu", "ap-south")

@@ -1,4 +1,7 @@
-"""What a fence means for the engine's answers. tests/io/steering/test_fence_property.py tries all paths at random."""
+"""What a fence means for the engine's answers.
+
+tests/integration/steering/test_fence_property.py tries all paths at random.
+"""
 
 from dataclasses import replace
 

@@ -1,4 +1,5 @@
-"""The in-process store by a clock of the test's; the rest of its promises are in tests/contract/test_stores.py."""
+"""The in-process store by a clock of the test's; the rest of its promises are in
+tests/integration/contract/test_stores.py."""
 
 from gslb.store.memory import MemoryStore
 from gslb.store.store import Report

@@ -1,4 +1,4 @@
-# The same in every cluster. Replace the names and addresses with your own: see docs/kubernetes.md.
+# The same in every cluster. Replace the names and addresses with your own: see docs/howto/kubernetes.md.
 cluster: example
 
 state:
@@ -7,7 +7,7 @@ state:
 secrets:
   cluster: {file: cluster.key}
 
-# Other hosts may read /healthz, /version and /metrics. For more, they need a token: docs/admin.md.
+# Other hosts may read /healthz, /version and /metrics. For more, they need a token: docs/howto/admin.md.
 admin: {metrics: open}
 
 edge:

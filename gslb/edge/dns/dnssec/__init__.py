@@ -1,1 +1,1 @@
-"""The signatures and NSEC records from which workers answer. `control/signing/` makes them."""
+"""The signatures and NSEC records from which workers answer. `control/dns/dnssec/` makes them."""

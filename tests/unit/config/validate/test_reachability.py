@@ -8,8 +8,8 @@ import pytest
 from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
 from gslb.errors import ConfigError
-from tests.combinations.generator import problems_of
-from tests.combinations.settings import Files, Site
+from tests.lab.combinations.generator import problems_of
+from tests.lab.combinations.settings import Files, Site
 from tests.support.config_files import EAST, FILES, write
 
 OF_SERVICE = {"url of": "service"}

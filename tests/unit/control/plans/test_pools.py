@@ -6,6 +6,7 @@ import pytest
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.balancer.selection.algorithm import ALGORITHMS
+from gslb.control.balancing.servers.dns_records import servers_at_addresses
 from gslb.control.plans.pools import (
     merge,
     own_check,
@@ -13,7 +14,6 @@ from gslb.control.plans.pools import (
     with_discovered,
     with_weights,
 )
-from gslb.control.servers.dns_records import servers_at_addresses
 from gslb.health.checks.http import HttpCheck
 from gslb.health.checks.tcp import TcpCheck
 from gslb.model import (

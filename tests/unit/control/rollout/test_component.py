@@ -8,10 +8,10 @@ import pytest
 
 from gslb.config.files.accepted import Accepted
 from gslb.config.files.texts import PackedTexts
+from gslb.control.cluster.sync.models import StoreEndpointStatus
 from gslb.control.rollout import component as reloads
 from gslb.control.rollout import config_versions
 from gslb.control.rollout.component import Reloads
-from gslb.control.sync.models import StoreEndpointStatus
 from gslb.errors import ConfigError
 from gslb.runtime.shared_memory import HUPS, HUPS_ANSWERED
 from gslb.store.store import Report

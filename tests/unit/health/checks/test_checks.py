@@ -79,7 +79,7 @@ def test_options_that_cannot_be_meant(options):
 # No HTTP; real servers:
 
 
-# tests/io/health/checks/test_checks.py
+# tests/integration/health/checks/test_checks.py
 def test_tcp_check_matches_the_reply_against_expect():
     check = TcpCheck(send=r"PING\r\n", expect=r"+PONG\r\n")
     assert check.request().send == b"PING\r\n"

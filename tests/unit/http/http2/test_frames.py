@@ -1,4 +1,4 @@
-"""The frames of a client. tests/contract/test_http2_codec.py has those that break the protocol."""
+"""The frames of a client. tests/integration/contract/test_http2_codec.py has those that break the protocol."""
 
 from itertools import pairwise
 

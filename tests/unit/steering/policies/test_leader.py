@@ -1,4 +1,4 @@
-"""The engine's answers for `leader`. tests/unit/control/monitors/test_leader_monitor.py starts from the checks."""
+"""The engine's answers for `leader`. tests/unit/control/health/test_leader_monitor.py starts from the checks."""
 
 import pytest
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.control.history.models import EventResponse
+from gslb.control.status.history.models import EventResponse
 from gslb.tools.drill.html_report import html_report
 from gslb.tools.drill.report import Drill, DrillRequest, dashboard_url, evaluate, measurement_rows
 from tests.support.browser import Browser

@@ -1,6 +1,6 @@
 """Health checks of Route 53, as checks of regions.
 
-tests/io/tools/migration/test_health_checks.py sends them to real servers.
+tests/integration/tools/migration/test_health_checks.py sends them to real servers.
 """
 
 import pytest

@@ -105,7 +105,7 @@ def test_dnssec_records_are_dropped_with_a_note(tmp_path):
     key = f"@ DNSKEY 257 3 13 {'A' * 64}\n@ CDS 1 13 2 {'0' * 64}\n"
     zone_file, notes = read(tmp_path, f"$ORIGIN example.com.\n{SOA}{key}")
     assert [record.type for record in zone_file.records] == ["SOA"]
-    assert sum("docs/dnssec.md" in note for note in notes) == 2
+    assert sum("docs/reference/dnssec.md" in note for note in notes) == 2
 
 
 def test_mistakes_in_an_included_file_do_not_show_its_text(tmp_path):

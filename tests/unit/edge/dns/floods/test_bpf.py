@@ -1,4 +1,4 @@
-"""The size of the programs. The kernel runs them in tests/io/runtime/test_dns_sockets.py."""
+"""The size of the programs. The kernel runs them in tests/integration/runtime/test_dns_sockets.py."""
 
 import random
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from gslb.common.json_documents import dumps, to_json
-from gslb.control.zones.models import TRANSFERS
+from gslb.control.dns.zones.models import TRANSFERS
 from gslb.edge.dns.transfers.agreement import ADDRESSES_MAX, KEY_MAX, Agreement, decode, encode
 from gslb.edge.dns.transfers.damper import AliasTarget, TransferInputs
 from gslb.edge.dns.transfers.report_parts import PART_BYTES, PART_S, PARTS_MAX

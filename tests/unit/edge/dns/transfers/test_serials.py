@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from gslb.control.zones.models import SERIALS
+from gslb.control.dns.zones.models import SERIALS
 from gslb.edge.dns.transfers import serials
 from gslb.edge.dns.transfers.serials import ZoneSerials, is_newer
 from gslb.model import Secondary, SecondaryView, SharedBytes, Zone, ZoneUpdates

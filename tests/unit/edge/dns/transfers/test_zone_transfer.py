@@ -1,4 +1,4 @@
-"""The messages of a transfer; tests/io/node/worker/test_zone_transfers.py has real clients and signatures."""
+"""The messages of a transfer; tests/integration/node/worker/test_zone_transfers.py has real clients and signatures."""
 
 from dataclasses import replace
 

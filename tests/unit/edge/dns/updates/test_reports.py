@@ -7,7 +7,7 @@ import zlib
 
 import pytest
 
-from gslb.control.zones.models import UPDATE_RECEIPTS, UPDATES
+from gslb.control.dns.zones.models import UPDATE_RECEIPTS, UPDATES
 from gslb.edge.dns.updates.records import RDATA_MAX, RECORDS_MAX, Change, DynamicRecords
 from gslb.edge.dns.updates.reports import (
     FRESH_S,

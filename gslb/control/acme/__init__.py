@@ -1,4 +1,0 @@
-"""Automatic certificates: an edge orders them (issuer.py), and all nodes share them (component.py).
-
-docs/certificates.md describes the behavior.
-"""

@@ -1,0 +1,287 @@
+"""Measures pools, and calls a driver (a webhook or a command) to start and stop servers.
+
+The decisions are made in reconciler.py.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from itertools import islice
+
+from gslb.admin.request_schema import read
+from gslb.common.events import emit
+from gslb.common.json_documents import JsonObject, from_json, json_fields, to_json
+from gslb.common.logs import is_repeat
+from gslb.common.tasks import Contained, run_once
+from gslb.common.text import counted, some_names
+from gslb.control.balancing.autoscaling.models import (
+    REPORTED_ROWS_MAX,
+    SCALING,
+    ListedServer,
+    PeerPool,
+    SavedPool,
+    SavedScaling,
+)
+from gslb.control.balancing.autoscaling.pool_views import PoolViews
+from gslb.control.balancing.autoscaling.reconciler import PoolView, Reconciler
+from gslb.control.balancing.autoscaling.region_peers import RegionPeers
+from gslb.control.balancing.autoscaling.responses import (
+    DriverCall,
+    ScalingEvent,
+    ScalingOverview,
+)
+from gslb.control.balancing.servers.component import ServerRegistry
+from gslb.control.balancing.servers.models import NewServer
+from gslb.control.cluster.sync.models import StoreEndpointStatus
+from gslb.control.hooks import HookFailed, call
+from gslb.errors import ChangeRefused, GslbError
+from gslb.model import MAINTENANCE, Balancer, Plan, ServerKey
+from gslb.model.problems import Problem
+from gslb.model.units import iso_time
+from gslb.runtime.component import Component, NodeSnapshot
+from gslb.runtime.context import NodeContext
+from gslb.store.store import Report
+
+TICK_S = 1.0
+EVENTS_MAX = 100
+
+log = logging.getLogger("gslb.scaling")
+
+
+class Autoscaler(Component):
+    """Starts and stops servers for the pools of a region node that have a scaling rule.
+
+    Args:
+        context: The identity, the clock and the state directory of the node.
+        registry: The registry to which new servers are added.
+        views: Measures the pools.
+        endpoints: Returns the state of each endpoint of the shared store.
+    """
+
+    def __init__(
+        self,
+        context: NodeContext,
+        registry: ServerRegistry,
+        views: PoolViews,
+        endpoints: Callable[[], list[StoreEndpointStatus]],
+    ) -> None:
+        self._context = context
+        self._registry = registry
+        self._views = views
+        self._peers = RegionPeers(context.node, context.region, endpoints)
+
+        # This node's active requests and requests per second, by pool.
+        self._loads: dict[str, tuple[float, float]] = {}
+        self._reconcilers: dict[str, Reconciler] = {}
+        self._saved = SavedScaling()
+        self._balancer: Balancer | None = None
+        self._calls: set[asyncio.Task[None]] = set()
+        self._events = deque[ScalingEvent](maxlen=EVENTS_MAX)
+        self._event_counts = Counter[tuple[str, str]]()  # by pool and action
+
+        context.directory.restore("scaling", self._restore)
+        registry.removed.connect(self._on_server_removed)
+
+    # Lifecycle
+
+    def configure(self, plan: Plan) -> None:
+        """Apply a Plan. A pool whose rule is unchanged keeps its measurements."""
+        self._balancer = plan.balancer
+        pools = {} if plan.balancer is None else plan.balancer.pools
+        previous = self._reconcilers
+        self._reconcilers = {}
+        for name, pool in pools.items():
+            if pool.scaling is not None:
+                saved = self._saved.pools.get(name, SavedPool())
+                self._reconcilers[name] = previous.get(name) or Reconciler(pool.scaling, saved)
+                self._reconcilers[name].configure(pool.scaling)
+
+    async def run(self) -> None:
+        """Scale the pools until it is cancelled. A slow driver delays only its own pool."""
+        while True:
+            await asyncio.sleep(TICK_S)
+            if self._balancer is None or not self._reconcilers:
+                continue
+            now = time.monotonic()
+            store_problem = self._peers.problem(now)
+            for pool, view in self._views.measure(self._balancer, self._reconcilers, now):
+                with Contained(f"the scaling of pool {pool}"):
+                    self._scale(pool, self._with_peers(pool, view, store_problem), now)
+            # Save first. After a crash, a draining server would look like an operator's change.
+            self._save()
+            for pool, reconciler in self._reconcilers.items():
+                await self._update_registry(pool, reconciler, now)
+
+    async def stop(self) -> None:
+        for task in tuple(self._calls):
+            task.cancel()
+
+    def _scale(self, pool: str, view: PoolView, now: float) -> None:
+        reconciler = self._reconcilers[pool]
+        if decision := reconciler.decide(view, now):
+            text = f"from {decision.servers} to {decision.desired} servers: {decision.reason}"
+            self._record_event(pool, decision.action, text, decision.trace)
+        if request := reconciler.begin_call(self._context.region, pool, now):
+            task = run_once("scaling", self._call_driver(reconciler, request))
+            self._calls.add(task)
+            task.add_done_callback(self._calls.discard)
+
+    async def _call_driver(self, reconciler: Reconciler, request: DriverCall) -> None:
+        try:
+            response = await call(reconciler.rule.driver, request, self._context.config_directory)
+            servers = _listed_servers(request.pool, response)
+        except HookFailed as error:
+            reconciler.record_failure(str(error), time.monotonic())
+            self._record_event(request.pool, "failed", f"the driver failed: {error}")
+            return
+        except BaseException:  # a call without a result would block the pool
+            reconciler.record_failure("interrupted", time.monotonic())
+            raise
+
+        reconciler.record_response(request, servers, time.monotonic())
+        tasks = []
+        if request.drained:
+            tasks.append(f"stop {some_names(request.drained)}")
+        if request.desired:
+            tasks.append(f"run {counted(request.desired, 'server')}")
+        if tasks:
+            text = f"asked the driver to {' and '.join(tasks)}; it now lists {len(servers)}"
+            self._record_event(request.pool, "called", text)
+
+    # The other nodes of the region
+
+    def report(self) -> Mapping[str, object]:
+        pools = {}
+        rows_left = REPORTED_ROWS_MAX
+        for name, reconciler in self._reconcilers.items():
+            draining = dict(islice(reconciler.draining(time.monotonic()).items(), rows_left))
+            rows_left -= len(draining)
+            pools[name] = json_fields(PeerPool(self._loads.get(name, (0.0, 0.0)), draining))
+        return {SCALING.name: pools} if pools else {}
+
+    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
+        if kind == "region":
+            self._peers.receive(reports, now)
+
+    def _with_peers(self, name: str, view: PoolView, problem: str) -> PoolView:
+        """Return `view` with the reports of the region's other nodes added."""
+        active = max(view.load.active, 1)
+        connections = view.load.connections or 0.0
+        requests = view.load.requests or 0.0
+
+        # The load in a view is an average per active server, but nodes exchange totals.
+        self._loads[name] = round(connections * active, 3), round(requests * active, 3)
+        peers = self._peers.of(name)
+        for peer in peers.values():
+            peer_connections, peer_requests = peer.load
+            connections += peer_connections / active
+            requests += peer_requests / active
+
+        return replace(
+            view,
+            load=replace(view.load, connections=connections, requests=requests),
+            peers=peers,
+            leader=min((node for node in peers if node < self._context.node), default=""),
+            problem=view.problem or problem,
+        )
+
+    # The registry
+
+    async def _update_registry(self, pool: str, reconciler: Reconciler, now: float) -> None:
+        for server in reconciler.to_register():
+            key = ServerKey(pool, server.server_id)
+            with _logging_failure("register", key):
+                if await self._registry.register(key, *server.address, server.settings):
+                    emit(log, "server", str(key), "registered", level=logging.INFO)
+        for server_id in reconciler.to_drain():
+            key = ServerKey(pool, server_id)
+            with _logging_failure("drain", key):
+                await self._registry.change(key, {"status": MAINTENANCE})
+        for server_id in reconciler.to_remove(now):
+            key = ServerKey(pool, server_id)
+            with _logging_failure("remove", key):
+                await self._registry.remove(key)
+
+    def _on_server_removed(self, key: ServerKey) -> None:
+        if key.pool in self._reconcilers:
+            self._reconcilers[key.pool].dismiss(key.server)
+            self._save()
+
+    # State and events
+
+    def _restore(self, document: JsonObject) -> None:
+        self._saved = from_json(SavedScaling, document)
+        self._peers.known = self._saved.peers
+
+    def _save(self) -> None:
+        # A pool that has lost its rule stays in the file, because its servers may still run.
+        pools = {name: reconciler.saved() for name, reconciler in self._reconcilers.items()}
+        state = SavedScaling({**self._saved.pools, **pools}, self._peers.known)
+        if state != self._saved:
+            self._saved = state
+            self._context.directory.save("scaling", to_json(state))
+
+    def _record_event(self, pool: str, action: str, text: str, trace: Sequence[str] = ()) -> None:
+        at = iso_time(self._context.unix_s())
+        self._events.append(ScalingEvent(at=at, pool=pool, action=action, text=text, trace=trace))
+        self._event_counts[pool, action] += 1
+        log.log(logging.WARNING if action == "failed" else logging.INFO, "pool %s: %s", pool, text)
+
+    # Status and metrics
+
+    def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        """Report pools that can't be scaled."""
+        region = self._context.region
+        for name, reconciler in self._reconcilers.items():
+            problems = reconciler.problems(snapshot.now)
+            if problems:
+                text = f"pool {name} in {region} can't be scaled: {'; '.join(problems)}"
+                yield Problem("scaling_suspended", f"{region}/{name}", text)
+
+    def gauge(self, put: Callable[..., None]) -> None:
+        for (pool, action), count in self._event_counts.items():
+            put("gslb_scaling_events_total", count, pool=pool, action=action)
+
+    def overview(self) -> ScalingOverview:
+        """Return the body of `/scaling`."""
+        now = time.monotonic()
+        pools = {name: reconciler.describe(now) for name, reconciler in self._reconcilers.items()}
+        return ScalingOverview(pools, list(reversed(self._events)))
+
+
+@contextlib.contextmanager
+def _logging_failure(verb: str, key: ServerKey) -> Iterator[None]:
+    """Log a failed change of the registry once. The next tick tries it again."""
+    try:
+        yield
+    except GslbError as error:
+        if not is_repeat("scaling", verb, key):
+            log.warning("can't %s server %s", verb, key, extra={"reason": str(error)})
+
+
+def _listed_servers(pool: str, response: JsonObject) -> list[ListedServer]:
+    """Parse the driver's response. Each server has the fields of a registration in the admin API.
+
+    Raises:
+        HookFailed: If any part is invalid, because a skipped server would count as stopped.
+    """
+    entries = response.get("servers")
+    if not isinstance(entries, list) or not all(isinstance(entry, dict) for entry in entries):
+        raise HookFailed(
+            "the response has no list of objects in `servers`: see docs/howto/scaling.md"
+        )
+    servers = []
+    for entry in entries:
+        try:
+            server = read(NewServer, json.dumps({**entry, "pool": pool}).encode())
+        except ChangeRefused as error:
+            raise HookFailed(f"invalid server {entry!r:.200}: {error}") from error
+        servers.append(ListedServer(server.id, (server.host, server.port), server.changes()))
+    return servers

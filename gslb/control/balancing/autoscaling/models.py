@@ -1,0 +1,102 @@
+"""The value types of autoscaling: servers, the reports of peers, and the saved state."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Annotated
+
+from gslb.common.report_fields import (
+    Entries,
+    Name,
+    OrDefault,
+    Quantity,
+    ReportField,
+    declare_field,
+)
+from gslb.control.balancing.servers.responses import PartialSettings
+from gslb.model import State
+
+REPORTED_POOLS_MAX = 1000  # as many as a region can have
+REPORTED_ROWS_MAX = 150  # draining servers in one report; further ones wait for their turn
+
+Address = tuple[str, int]
+
+
+@dataclass(frozen=True, slots=True)
+class PoolServer:
+    """A server of a pool, as control sees it.
+
+    Attributes:
+        active: The number of its active requests.
+        created_at: When it was registered, in Unix seconds; 0 if it is in the configuration.
+    """
+
+    server_id: str
+    host: str
+    port: int
+    state: State = State.UP
+    draining: bool = False
+    active: int = 0
+    created_at: float = 0.0
+
+    @property
+    def address(self) -> Address:
+        return self.host, self.port
+
+    @property
+    def is_configured(self) -> bool:
+        """Whether the server comes from the configuration, rather than from a registration."""
+        return not self.created_at
+
+
+@dataclass(frozen=True, slots=True)
+class ListedServer:
+    """A server in a response of the driver."""
+
+    server_id: str
+    address: Address
+    settings: PartialSettings = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class PeerPool:
+    """What a node reports about a pool to the other nodes of its region.
+
+    Attributes:
+        load: Its active requests, and its requests per second.
+        draining: The servers that are being removed, and whether this node has drained each.
+    """
+
+    load: OrDefault[tuple[Quantity, Quantity]] = (0.0, 0.0)
+    draining: Annotated[Mapping[Name, bool], Entries(REPORTED_ROWS_MAX)] = field(
+        default_factory=dict
+    )
+
+
+SCALING: ReportField[Mapping[str, PeerPool] | None] = declare_field(
+    "scaling",
+    Annotated[Mapping[Name, PeerPool], Entries(REPORTED_POOLS_MAX)],
+    default=None,
+    from_any_region=False,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class SavedPool:
+    """The ids of a pool's servers that come from the driver, and of those that are draining."""
+
+    servers: frozenset[str] = frozenset()
+    draining: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class SavedScaling:
+    """The file `scaling` in the state directory.
+
+    Attributes:
+        peers: The region's other nodes when the store was last reachable.
+    """
+
+    pools: Mapping[str, SavedPool] = field(default_factory=dict)
+    peers: tuple[str, ...] = ()

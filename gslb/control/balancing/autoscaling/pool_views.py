@@ -1,0 +1,131 @@
+"""Builds the input of autoscaling: each pool's servers, and its load since the last sample."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+
+from gslb.balancer.server_stats import ServerStats
+from gslb.control.balancing.autoscaling.decisions import Load
+from gslb.control.balancing.autoscaling.models import PoolServer
+from gslb.control.balancing.autoscaling.reconciler import PoolView
+from gslb.control.balancing.servers.component import ServerRegistry
+from gslb.control.plans.component import Plans
+from gslb.model import Balancer, Pool, ServerKey, State
+from gslb.runtime.publisher import Publisher
+
+
+class PoolViews:
+    """Measures the pools of one region node, for the autoscaler.
+
+    Each call of `measure` describes the pools' servers, and their load since the previous call.
+
+    Args:
+        plans: Provides the configured pools.
+        publisher: Provides the current states of the servers.
+        registry: Provides the registered servers and the traffic counters.
+        forced: Returns the servers, as `pool/server id`, whose state is set by an override.
+    """
+
+    def __init__(
+        self,
+        plans: Plans,
+        publisher: Publisher,
+        registry: ServerRegistry,
+        forced: Callable[[], Iterable[str]],
+    ) -> None:
+        self._plans = plans
+        self._publisher = publisher
+        self._registry = registry
+        self._forced_servers = forced
+        self._previous_stats: dict[ServerKey, ServerStats] = {}
+        self._measured_at = 0.0
+
+    def measure(
+        self, balancer: Balancer, names: Iterable[str], now: float
+    ) -> Iterator[tuple[str, PoolView]]:
+        """Measure pools, and yield the name and the view of each.
+
+        Args:
+            balancer: The balancer of the current Plan.
+            names: The pools to measure.
+            now: The time on the monotonic clock.
+        """
+        elapsed_s = now - self._measured_at
+        self._measured_at = now
+        previous_stats = self._previous_stats
+        self._previous_stats = {}
+        active_counts = self._registry.active_servers()
+        forced = set(self._forced_servers())
+        addresses = {
+            (server.host, server.port)
+            for pool in balancer.pools.values()
+            for server in pool.servers
+        }
+        registered: dict[str, set[str]] = {}
+        for pool_name, server_id in self._registry.rows:
+            registered.setdefault(pool_name, set()).add(server_id)
+        problem = (
+            f"the registry is unavailable: {self._registry.reason}" if self._registry.reason else ""
+        )
+        for name in names:
+            pool = balancer.pools[name]
+            declared = self._plans.declared_pools[name]
+            samples = []
+            for server in pool.servers:
+                if not server.draining and server.weight:
+                    key = ServerKey(name, server.id)
+                    stats = self._registry.traffic.of(key)
+                    self._previous_stats[key] = stats
+                    samples.append((stats, previous_stats.get(key, stats)))
+            view = PoolView(
+                servers=self._pool_servers(pool, declared, forced),
+                load=_compute_load(len(samples), active_counts.get(name, 0), samples, elapsed_s),
+                problem=problem,
+                registered=registered.get(name, set()),
+                addresses=addresses,
+                discovered=len(declared.servers) if pool.discovery is not None else 0,
+            )
+            yield name, view
+
+    def _pool_servers(
+        self, pool: Pool, declared: Pool, forced: set[str]
+    ) -> Mapping[str, PoolServer]:
+        """Return a pool's servers. Those that an override takes out of use count as draining."""
+        states = self._publisher.status.servers
+        rows = self._registry.rows
+        declared_ids = {server.id for server in declared.servers}
+        servers = {}
+        for server in pool.servers:
+            key = ServerKey(pool.name, server.id)
+            is_forced = str(key) in forced
+            state = states.get(str(key), State.UP)
+            draining = server.draining or not server.weight or (is_forced and state is not State.UP)
+            row = None if server.id in declared_ids else rows.get(key)
+            servers[server.id] = PoolServer(
+                server.id,
+                server.host,
+                server.port,
+                State.UP if is_forced else state,
+                draining,
+                self._registry.traffic.of(key).active,
+                row.created_at if row is not None else 0.0,
+            )
+        return servers
+
+
+def _compute_load(
+    servers: int, active: int, samples: list[tuple[ServerStats, ServerStats]], elapsed_s: float
+) -> Load:
+    """Compute a pool's load from each server's counters now and `elapsed_s` ago."""
+    responses = sum(new.answers - old.answers for new, old in samples)
+    response_time_s = sum(new.seconds - old.seconds for new, old in samples)
+    cpus = [new.cpu for new, _ in samples if new.cpu is not None]
+    divisor = max(active, 1)
+    return Load(
+        servers=servers,
+        active=active,
+        cpu=sum(cpus) / len(cpus) if cpus else None,
+        connections=sum(new.active for new, _ in samples) / divisor,
+        requests=sum(new.total - old.total for new, old in samples) / elapsed_s / divisor,
+        latency_s=response_time_s / responses if responses else None,
+    )

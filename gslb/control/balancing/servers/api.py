@@ -1,0 +1,154 @@
+"""The endpoints of the admin API for a region's servers and their traffic.
+
+Permissions are checked in admin/api.py.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from gslb.admin.handlers import Function, Operations, Reply
+from gslb.admin.request_schema import ServersQuery
+from gslb.common.json_documents import json_fields
+from gslb.control.balancing.servers.component import ServerRegistry
+from gslb.control.balancing.servers.models import NewServer, ServerChange
+from gslb.control.balancing.servers.overlay import CHANGEABLE
+from gslb.control.balancing.servers.responses import (
+    PartialSettings,
+    RemovedServer,
+    ServerDetails,
+    ServerList,
+    ServerMetricsHistory,
+    ServerPreview,
+)
+from gslb.control.problems.traffic.models import TrafficSummary
+from gslb.errors import ChangeRefused
+from gslb.model import MAINTENANCE, ServerKey
+from gslb.runtime.component import Component
+
+# The summary of each action, and the settings that it changes. None restores the configured value.
+ACTIONS: Mapping[str, tuple[str, PartialSettings]] = {
+    "drain": ("Drain a server: send it no new requests", {"status": MAINTENANCE}),
+    "undrain": ("Send requests to a drained server again", {"status": None}),
+    "reset": ("Revert all changes to a server", dict.fromkeys(CHANGEABLE)),
+}
+SERVER_PATH = "/servers/{pool}/{server_id}"
+
+
+class ServersApi(Component):
+    """Serves the registry of a region node. An edge has no registry, and responds with 404."""
+
+    def __init__(self, registry: ServerRegistry | None) -> None:
+        self._optional_registry = registry
+
+    @property
+    def _registry(self) -> ServerRegistry:
+        if self._optional_registry is None:
+            raise no_servers()
+        return self._optional_registry
+
+    def add_routes(self, api: Operations) -> None:
+        api.get("/summary", "The traffic of the region, and of each pool", self._summary)
+        api.get(
+            "/servers", "The servers, with their settings, health and counters", self._list_servers
+        )
+        api.change(
+            "POST",
+            "/servers",
+            "Register a server (201), or update it (200)",
+            self._register,
+            self._preview_register,
+        )
+        api.get(
+            "/servers/{server_id}", "A server, if its id is unique among all pools", self._get_by_id
+        )
+        api.get(SERVER_PATH, "A server", self._get)
+        api.change(
+            "PATCH",
+            SERVER_PATH,
+            "Change a server's settings; null restores the configured value",
+            self._change,
+            self._preview_change,
+        )
+        api.change(
+            "DELETE",
+            SERVER_PATH,
+            "Remove a server that was added at run time",
+            self._remove,
+            self._preview_remove,
+        )
+        api.get(f"{SERVER_PATH}/metrics", "Recent samples of a server's traffic", self._history)
+        for name, (summary, changes) in ACTIONS.items():
+            api.change("POST", f"{SERVER_PATH}/{name}", summary, *self._action_handlers(changes))
+
+    def _summary(self) -> TrafficSummary:
+        return self._registry.summary()
+
+    def _list_servers(self, query: ServersQuery) -> ServerList:
+        servers = self._registry.servers()
+        return ServerList([server for server in servers if query.pool in {None, server.pool}])
+
+    def _get_by_id(self, server_id: str) -> ServerDetails:
+        matches = [server for server in self._registry.servers() if server.server_id == server_id]
+        if len(matches) > 1:
+            paths = ", ".join(f"/v1/servers/{server.pool}/{server_id}" for server in matches)
+            raise ChangeRefused(f"several pools have a server {server_id!r}: use {paths}", 409)
+        if not matches:
+            raise ChangeRefused(f"there is no server {server_id!r}", 404)
+        return matches[0]
+
+    def _get(self, pool: str, server_id: str) -> ServerDetails:
+        return self._registry.server(ServerKey(pool, server_id))
+
+    async def _history(self, pool: str, server_id: str) -> ServerMetricsHistory:
+        return ServerMetricsHistory(await self._registry.history(ServerKey(pool, server_id)))
+
+    # Changes and their previews
+
+    async def _register(self, body: NewServer) -> Reply[ServerDetails]:
+        key = ServerKey(body.pool, body.id)
+        is_new = await self._registry.register(key, body.host, body.port, body.changes())
+        return Reply(self._registry.server(key), 201 if is_new else 200)
+
+    def _preview_register(self, body: NewServer) -> ServerPreview:
+        key = ServerKey(body.pool, body.id)
+        change = self._registry.registration(key, body.host, body.port, body.changes())
+        return self._registry.preview(key, change)
+
+    async def _change(self, pool: str, server_id: str, body: ServerChange) -> ServerDetails:
+        key = ServerKey(pool, server_id)
+        await self._registry.change(key, body.changes())
+        return self._registry.server(key)
+
+    def _preview_change(self, pool: str, server_id: str, body: ServerChange) -> ServerPreview:
+        key = ServerKey(pool, server_id)
+        return self._registry.preview(key, self._registry.modification(key, body.changes()))
+
+    async def _remove(self, pool: str, server_id: str) -> RemovedServer:
+        key = ServerKey(pool, server_id)
+        before = self._registry.server(key)
+        await self._registry.remove(key)
+        return RemovedServer(**json_fields(before))
+
+    def _preview_remove(self, pool: str, server_id: str) -> ServerPreview:
+        key = ServerKey(pool, server_id)
+        return self._registry.preview(key, self._registry.removal(key))
+
+    def _action_handlers(self, changes: PartialSettings) -> tuple[Function, Function]:
+        """Return the handler that applies `changes` to a server, and the one for a dry run."""
+
+        async def apply(pool: str, server_id: str) -> ServerDetails:
+            key = ServerKey(pool, server_id)
+            await self._registry.change(key, changes)
+            return self._registry.server(key)
+
+        def preview(pool: str, server_id: str) -> ServerPreview:
+            key = ServerKey(pool, server_id)
+            return self._registry.preview(key, self._registry.modification(key, changes))
+
+        return apply, preview
+
+
+def no_servers() -> ChangeRefused:
+    """Return the error with which an edge answers requests about servers."""
+    return ChangeRefused("an edge has no servers: send the request to a region's node", 404)

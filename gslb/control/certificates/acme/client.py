@@ -1,0 +1,310 @@
+"""Speaks ACME (RFC 8555) with a certificate authority, by way of certbot's library.
+
+All methods block, so the issuer calls them in a thread. None of them waits for the CA to make
+progress. Only the edge that orders imports this module.
+"""
+
+from __future__ import annotations
+
+import base64
+import ssl
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from email.utils import parsedate_to_datetime
+from http import HTTPStatus
+from typing import Any, cast
+from urllib.parse import urlsplit
+
+import requests
+from acme import challenges, client, errors, messages
+from cryptography import x509
+from josepy import json_util, jwa, jwk
+from josepy.errors import Error as JoseError
+
+from gslb import __version__
+from gslb.common.text import one_line, quoted
+from gslb.config.schema.acme import AcmeSection
+from gslb.control.certificates.acme.models import OrderError, RenewalWindow
+
+TIMEOUT_S = 20
+RESPONSE_MAX_BYTES = 256 << 10
+NONCE_TRIES_MAX = 15  # the library makes two requests in each
+DETAIL_MAX = 200  # characters of the CA's explanation
+KEY_COMPROMISE = 1  # the reason for a revocation (RFC 5280 §5.3.1)
+# What the library raises for a response that doesn't have the expected form.
+_MALFORMED = (
+    errors.Error,
+    JoseError,
+    AttributeError,
+    LookupError,
+    RecursionError,
+    TypeError,
+    ValueError,
+)
+
+
+class _NewOrder(messages.NewOrder):
+    """An order that may name the certificate that it renews (RFC 9773 §5)."""
+
+    replaces: str | None = json_util.field("replaces", omitempty=True)
+
+
+class _Network(client.ClientNetwork):
+    """Adds a size limit, more retries after a bad nonce, and access to the last response.
+
+    Attributes:
+        status: The status of the last response.
+        retry_after_s: Its Retry-After, or 0.
+    """
+
+    def __init__(self, key: str, settings: AcmeSection) -> None:
+        system = ssl.get_default_verify_paths()
+        trusted: Any = settings.ca or system.cafile or system.capath or True
+        super().__init__(
+            jwk.JWKEC.load(key.encode()),
+            alg=jwa.ES256,
+            verify_ssl=trusted,
+            user_agent=f"gslb/{__version__}",
+            timeout=TIMEOUT_S,
+        )
+        self.status = 0
+        self.retry_after_s = 0.0
+        self.session.hooks["response"].append(self._read)
+
+        # The CA chooses all other URLs, also by redirects. Without TLS, they could lead to a service
+        # that trusts this host, such as a cloud's metadata. ACME requires HTTPS (RFC 8555 §6.1).
+        if settings.directory.startswith("https://"):
+            del self.session.adapters["http://"]
+
+    def _read(self, response: requests.Response, **_: object) -> None:
+        self.status = response.status_code
+        self.retry_after_s = _retry_after_s(response.headers.get("Retry-After", ""))
+        body = bytearray()
+        for chunk in response.iter_content(16_384):
+            body += chunk
+            if len(body) > RESPONSE_MAX_BYTES:
+                response.close()
+                raise ValueError(f"it is longer than {RESPONSE_MAX_BYTES} bytes")
+        response._content = bytes(body)  # noqa: SLF001 - requests has no limit of its own
+
+    def post(self, *args: Any, **kwargs: Any) -> requests.Response:
+        for _ in range(NONCE_TRIES_MAX - 1):
+            try:
+                return super().post(*args, **kwargs)
+            except messages.Error as error:
+                if error.code != "badNonce":
+                    raise
+        return super().post(*args, **kwargs)
+
+
+class AcmeClient:
+    """A session with the CA, for one order at a time. All methods raise OrderError.
+
+    Args:
+        settings: The section `acme`.
+        account_key: The private key of this edge's account, in PEM.
+    """
+
+    def __init__(self, settings: AcmeSection, account_key: str) -> None:
+        self._settings = settings
+        self._host = urlsplit(settings.directory).hostname
+        self._network = _Network(account_key, settings)
+        with self._explained(affects_all=True):
+            self._directory = client.ClientV2.get_directory(settings.directory, self._network)
+        self._acme = client.ClientV2(self._directory, self._network)
+        self._order_url = ""
+        self._unanswered: messages.ChallengeBody | None = None
+
+    def register(self) -> None:
+        """Create the account of this key, or find it."""
+        if self._network.account is not None:
+            return
+        with self._explained(affects_all=True):
+            registration = messages.NewRegistration.from_data(
+                email=self._settings.email,
+                terms_of_service_agreed=self._settings.agree_to_terms,
+                external_account_binding=self._binding(),
+            )
+            try:
+                self._acme.new_account(registration)
+            except errors.ConflictError as existing:
+                self._network.account = messages.RegistrationResource(
+                    body=messages.Registration(), uri=existing.location
+                )
+
+    def _binding(self) -> dict[str, Any] | None:
+        external = self._settings.external_account
+        if external is None:
+            if self._acme.external_account_required():
+                raise OrderError(f"{self._host} requires acme.external_account", affects_all=True)
+            return None
+        return messages.ExternalAccountBinding.from_data(
+            self._key().public_key(), external.key_id, external.key, self._directory
+        )
+
+    def _key(self) -> jwk.JWK:
+        return cast("jwk.JWK", self._network.key)
+
+    # Orders
+
+    def begin(self, name: str, replaced_chain: str) -> str:
+        """Create an order, and return the text of its TXT record; "" if none is needed."""
+        with self._explained():
+            response = self._new_order(name, replaced_chain)
+            self._order_url = response.headers["Location"]
+            self._unanswered = None
+            authorization = self._authorization(messages.Order.from_json(response.json()))
+            if authorization.status == messages.STATUS_VALID:
+                return ""
+            for challenge in authorization.challenges:
+                if isinstance(challenge.chall, challenges.DNS01):
+                    self._unanswered = challenge
+                    return challenge.chall.validation(self._key())
+        raise OrderError(f"{self._host} offers no DNS challenge")
+
+    def _new_order(self, name: str, replaced_chain: str) -> requests.Response:
+        identifier = messages.Identifier(typ=messages.IDENTIFIER_FQDN, value=name)
+        order = _NewOrder(identifiers=[identifier], profile=self._settings.profile)
+        url = self._directory["newOrder"]
+        replaces = self._certificate_id(replaced_chain) if replaced_chain else ""
+        if replaces:
+            try:
+                return self._post(url, order.update(replaces=replaces))
+            except (messages.Error, errors.ConflictError):
+                # It may belong to the account of another edge, or be replaced by a lost order.
+                if self._network.status >= HTTPStatus.TOO_MANY_REQUESTS:
+                    raise
+        return self._post(url, order)
+
+    def advance(self, request: bytes) -> tuple[str, float]:
+        """Take the next step of the order, once the TXT record is served.
+
+        Args:
+            request: The certificate signing request, in PEM.
+
+        Returns:
+            The chain, or "" if it isn't issued yet; and the time that the CA wants us to wait.
+        """
+        with self._explained():
+            if self._unanswered is not None:
+                response = self._unanswered.chall.response(self._key())
+                self._post(self._unanswered.uri, response)
+                self._unanswered = None
+                return "", self._network.retry_after_s
+
+            order = messages.Order.from_json(self._post(self._order_url).json())
+            if order.status == messages.STATUS_READY:
+                finalization = messages.CertificateRequest(csr=x509.load_pem_x509_csr(request))
+                order = messages.Order.from_json(self._post(order.finalize, finalization).json())
+            if order.status == messages.STATUS_VALID and order.certificate:
+                return self._post(order.certificate).text, 0.0
+            if order.status == messages.STATUS_INVALID:
+                reasons = [challenge.error for challenge in self._authorization(order).challenges]
+                unexplained = OrderError(f"{self._host} has rejected the order without a reason")
+                raise next(filter(None, [*reasons, order.error]), unexplained)
+            return "", self._network.retry_after_s
+
+    def _authorization(self, order: messages.Order) -> messages.Authorization:
+        [url] = order.authorizations
+        return cast(
+            "messages.Authorization", messages.Authorization.from_json(self._post(url).json())
+        )
+
+    def _post(self, url: str, message: object = None) -> requests.Response:
+        return self._network.post(url, message, new_nonce_url=self._directory["newNonce"])
+
+    # Issued certificates
+
+    def renewal_window(self, chain: str) -> RenewalWindow | None:
+        """Ask when to renew a certificate (RFC 9773). Return None if the CA doesn't say."""
+        with self._explained():
+            identifier = self._certificate_id(chain)
+            if not identifier:
+                return None
+            response = self._network.get(f"{self._directory['renewalInfo']}/{identifier}")
+            window = messages.RenewalInfo.from_json(response.json()).suggested_window
+            start = window.start.timestamp()
+            end = window.end.timestamp()
+        return RenewalWindow(start, end, self._network.retry_after_s) if start < end else None
+
+    def _certificate_id(self, chain: str) -> str:
+        """Return the identifier of a certificate (RFC 9773 §4.1); "" if the CA has no use for it."""
+        if not hasattr(self._directory, "renewalInfo"):
+            return ""
+        leaf = x509.load_pem_x509_certificate(chain.encode())
+        try:
+            authority = leaf.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value
+        except x509.ExtensionNotFound:
+            return ""
+        serial = leaf.serial_number.to_bytes(leaf.serial_number.bit_length() // 8 + 1, signed=True)
+        parts = (authority.key_identifier or b"", serial)
+        return ".".join(base64.urlsafe_b64encode(part).decode().rstrip("=") for part in parts)
+
+    def revoke(self, chain: str, key: str) -> None:
+        """Revoke a certificate whose key has leaked.
+
+        The request is signed with that key. This works at any edge, and proves the compromise.
+        """
+        leaf = x509.load_pem_x509_certificate(chain.encode())
+        holder = client.ClientV2(self._directory, _Network(key, self._settings))
+        with self._explained():
+            try:
+                holder.revoke(leaf, KEY_COMPROMISE)
+            except messages.Error as error:
+                if not error.typ.endswith(":alreadyRevoked"):
+                    raise
+
+    @contextmanager
+    def _explained(self, *, affects_all: bool = False) -> Iterator[None]:
+        """Convert the exceptions of the library to OrderError."""
+        network = self._network
+        network.status = 0
+        network.retry_after_s = 0.0
+        try:
+            yield
+        except requests.exceptions.SSLError as error:
+            text = f"TLS with {self._host} fails; a private CA needs acme.ca: {_root_cause(error)}"
+            raise OrderError(text, affects_all=True) from error
+        except requests.exceptions.InvalidSchema as error:
+            raise OrderError(f"{self._host} names a URL without HTTPS", affects_all=True) from error
+        except requests.exceptions.JSONDecodeError as error:
+            raise OrderError(f"{self._host} doesn't respond with JSON", affects_all=True) from error
+        except OSError as error:
+            text = f"{self._host} can't be reached: {_root_cause(error)}"
+            raise OrderError(text, affects_all=True) from error
+        except _MALFORMED as error:
+            if isinstance(error, messages.Error):
+                kind = str(error.typ).rpartition(":")[2]
+                text = f"refuses: {_excerpt(f'{kind}: {error.detail or error.title}')}"
+            elif network.status >= HTTPStatus.BAD_REQUEST:
+                text = f"responds with status {network.status}"
+            else:
+                text = f"sends an invalid response: {_excerpt(error)}"
+            affects_all = affects_all or network.status >= HTTPStatus.INTERNAL_SERVER_ERROR
+            raise OrderError(
+                f"{self._host} {text}", network.retry_after_s, affects_all=affects_all
+            ) from error
+
+
+def _root_cause(error: BaseException) -> str:
+    """Return the innermost message. Those of `requests` consist mostly of its own objects."""
+    while (cause := error.__cause__ or error.__context__) is not None:
+        error = cause
+    if isinstance(error, OSError) and error.strerror:  # the words of the system or of OpenSSL
+        return one_line(str(error.strerror)[:DETAIL_MAX])
+    return _excerpt(error)
+
+
+def _excerpt(words: object) -> str:
+    """Quote the beginning of a text that the CA may have chosen."""
+    return quoted(str(words)[:DETAIL_MAX])
+
+
+def _retry_after_s(value: str) -> float:
+    """Convert the seconds or the date in a Retry-After field; 0 if it is invalid."""
+    with suppress(ValueError, OverflowError):
+        if value.isdigit():
+            return float(int(value))
+        return max(0.0, parsedate_to_datetime(value).timestamp() - time.time())
+    return 0.0

@@ -1,0 +1,538 @@
+"""Orders and renews certificates at an edge, one at a time.
+
+Every edge has this component; peers.py decides which of them acts. An order is recorded on disk
+and reported to the other edges before it is placed. So the pause after it also holds if this edge
+crashes or another one takes over.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar
+
+from gslb.admin.handlers import Operations
+from gslb.common.events import emit
+from gslb.common.json_documents import JsonObject, from_json, to_json
+from gslb.common.tasks import SerialExecutor
+from gslb.config.compile.certificate_names import AutomaticName
+from gslb.config.schema.acme import AcmeSection
+from gslb.control.certificates.acme import peers, schedule
+from gslb.control.certificates.acme.challenges import Address, DnsChallenges
+from gslb.control.certificates.acme.component import AutomaticCertificates
+from gslb.control.certificates.acme.models import (
+    ISSUER,
+    CertificateChain,
+    HeldCertificate,
+    IssuerStatus,
+    OrderAttempt,
+    OrderError,
+    PendingOrder,
+    RenewalRequest,
+    RenewalResponse,
+    RenewalWindow,
+    SavedOrders,
+    digest_of,
+)
+from gslb.control.certificates.acme.problems import failed_orders
+from gslb.control.cluster.sync.store_sync import PEER_DISCOVERY_S, StoreSync
+from gslb.control.plans.component import Plans
+from gslb.errors import ChangeRefused, TlsError
+from gslb.model import Plan
+from gslb.model.problems import Problem
+from gslb.runtime.component import Component, NodeSnapshot
+from gslb.runtime.context import NodeContext
+
+if TYPE_CHECKING:
+    from gslb.control.certificates.acme.client import AcmeClient
+
+TICK_S = 0.5
+CALL_MAX_S = 90.0  # for a few requests to the CA
+ORDER_MAX_S = 300.0  # from the answer to the challenge until the certificate
+POLL_MIN_S = 0.5  # the pause between two polls of an order grows from this to POLL_MAX_S
+POLL_MAX_S = 5.0
+RESULTS = ("issued", "failed")
+
+T = TypeVar("T")
+
+log = logging.getLogger("gslb.certificates")
+
+
+def connect(settings: AcmeSection, account_key: str) -> AcmeClient:
+    """Open a session with the CA. The simulator replaces this function."""
+    from gslb.control.certificates.acme.client import AcmeClient  # noqa: PLC0415 - only the ordering edge needs it
+
+    return AcmeClient(settings, account_key)
+
+
+@dataclass(frozen=True, slots=True)
+class _Setback:
+    """A failure at this edge, which another one may not have. `until` is on the monotonic clock."""
+
+    error: str = ""
+    count: int = 0
+    until: float = -math.inf
+
+    def repeated(self, error: OrderError) -> _Setback:
+        pause_s = schedule.check_pause_s(self.count + 1, error.retry_after_s)
+        return _Setback(str(error), self.count + 1, time.monotonic() + pause_s)
+
+
+@dataclass(slots=True)
+class _Renewal:
+    """What only this edge knows about replacing one version of a certificate.
+
+    Attributes:
+        window: The CA's advice.
+        ask_at: When to ask for it again, on the monotonic clock.
+        delegation: The failures of the check before an order.
+        error: Why the last order has failed.
+        is_urgent: An operator has asked for an order, which hasn't been tried yet.
+    """
+
+    version: int
+    window: RenewalWindow | None = None
+    ask_at: float = -math.inf
+    delegation: _Setback = _Setback()
+    error: str = ""
+    is_urgent: bool = False
+
+
+class CertificateIssuer(Component):
+    """Obtains the certificates that are missing or due, and gives them to `certificates`."""
+
+    def __init__(
+        self,
+        context: NodeContext,
+        plans: Plans,
+        sync: StoreSync,
+        certificates: AutomaticCertificates,
+        challenges: DnsChallenges,
+    ) -> None:
+        self._context = context
+        self._plans = plans
+        self._sync = sync
+        self._certificates = certificates
+        self._challenges = challenges
+        self._has_names = asyncio.Event()
+
+        self._account_key = ""
+        self._settings = ""  # see IssuerReport
+        self._attempts: dict[str, OrderAttempt] = {}
+        self._withdrawn: dict[str, int] = {}
+        context.directory.restore("acme", self._restore)
+
+        self._renewals: dict[str, _Renewal] = {}
+        self._outage = _Setback()  # of the CA
+        self._session: tuple[AcmeSection, AcmeClient] | None = None
+        self._executor = SerialExecutor("acme")
+        self._unshared_at = time.monotonic()  # when this edge was last without a store
+        self._is_busy = False
+        self._is_stuck = False
+        self._results = Counter[str]()
+
+    def configure(self, plan: Plan) -> None:
+        """Forget the failures of removed names, and all of them if `acme` has changed."""
+        acme = self._plans.config.acme
+        account = acme.external_account.key_id if acme.external_account else ""
+        settings = digest_of(f"{self._source} {acme.email} {account}")
+        names = self._certificates.names
+        if settings != self._settings:
+            self._settings = settings
+            self._attempts = {}
+            self._renewals = {}
+            self._outage = _Setback()
+        for table in (self._attempts, self._renewals, self._withdrawn):
+            for name in table.keys() - names.keys():
+                del table[name]
+        if names:
+            self._has_names.set()
+
+    @property
+    def _source(self) -> str:
+        acme = self._plans.config.acme
+        return digest_of(f"{acme.directory} {acme.profile}")
+
+    def _restore(self, document: JsonObject) -> None:
+        if not document:
+            return
+        saved = from_json(SavedOrders, document)
+        self._account_key = saved.account_key
+        self._settings = saved.settings
+        self._attempts = dict(saved.attempts)
+        self._withdrawn = dict(saved.withdrawn)
+
+    def _save(self) -> None:
+        saved = SavedOrders(self._account_key, self._settings, self._attempts, self._withdrawn)
+        self._context.directory.save("acme", to_json(saved))
+
+    # What is due
+
+    def _renewal(self, name: str) -> _Renewal:
+        version = self._certificates.version_of(name)
+        if name not in self._renewals or self._renewals[name].version != version:
+            self._renewals[name] = _Renewal(version)
+        return self._renewals[name]
+
+    def _attempt(self, name: str) -> OrderAttempt:
+        """Return the last order for a name, unless a newer certificate has arrived since."""
+        attempt = self._attempts.get(name, OrderAttempt())
+        return attempt if attempt.version >= self._certificates.version_of(name) else OrderAttempt()
+
+    def _is_withdrawn(self, name: str) -> bool:
+        return self._withdrawn.get(name) == self._certificates.version_of(name)
+
+    def _due_names(self) -> list[str]:
+        unix_s = self._context.unix_s()
+        source = self._source
+        return [
+            name
+            for name in self._certificates.names
+            if (held := self._certificates.newest.get(name)) is None
+            or held.public.source != source
+            or self._is_withdrawn(name)
+            or unix_s >= schedule.renewal_time(held, self._renewal(name).window)
+        ]
+
+    def _pause_s(self, name: str, now: float) -> float:
+        """Return how long this edge must wait before it tries to order a name."""
+        renewal = self._renewal(name)
+        if renewal.is_urgent:
+            return 0.0
+        after_order_s = schedule.remaining_pause_s(self._attempt(name), self._context.unix_s())
+        return max(after_order_s, renewal.delegation.until - now, self._outage.until - now)
+
+    def _may_order(self, name: str, now: float) -> bool:
+        """Return whether no pause is running, and no newer certificate is on its way."""
+        at_edges = peers.version_at_edges(name, self._certificates.peers.values())
+        return self._pause_s(name, now) <= 0 and at_edges <= self._certificates.version_of(name)
+
+    def _is_own_turn(self, name: str) -> bool:
+        """Return whether this edge acts for a name. One that got an operator's request does."""
+        others = self._certificates.peers.values()
+        return self._is_withdrawn(name) or peers.is_turn_of(self._context.node, name, others)
+
+    @property
+    def _is_cut_off(self) -> bool:
+        return bool(self._plans.config.state.redis) and not self._sync.is_shared
+
+    def _is_informed(self, now: float) -> bool:
+        """Return whether this edge has had time to learn what the other nodes have."""
+        if self._is_cut_off:
+            self._unshared_at = now
+        return now - max(self._unshared_at, self._certificates.received_at) >= PEER_DISCOVERY_S
+
+    # The loop
+
+    async def run(self) -> None:
+        await self._has_names.wait()
+        while True:
+            if not await self._step(time.monotonic()):
+                await asyncio.sleep(TICK_S)
+
+    async def stop(self) -> None:
+        self._executor.shutdown(wait=False, cancel_futures=True)
+
+    async def _step(self, now: float) -> bool:
+        """Do the most urgent piece of work, and return whether an order was tried."""
+        self._merge_attempts()
+        if not self._is_informed(now):
+            return False
+        due = self._due_names()
+        ready = [name for name in due if self._may_order(name, now)]
+        has_setback = any(self._renewal(name).delegation.until > now for name in due)
+        self._is_stuck = self._outage.until > now or (has_setback and not ready)
+
+        # Names that have failed come last, so that they can't hold up the others.
+        ready.sort(
+            key=lambda name: self._attempt(name).failures + self._renewal(name).delegation.count
+        )
+        name = next(filter(self._is_own_turn, ready), None)
+        try:
+            if name is not None and not self._needs_window(name, now):
+                await self._obtain(self._certificates.names[name])
+                return True
+            for candidate in [name] if name else self._certificates.names:
+                if self._needs_window(candidate, now) and self._is_own_turn(candidate):
+                    await self._fetch_window(candidate)
+                    break
+        except OrderError as error:
+            self._record_outage(error)
+        return False
+
+    def _record_outage(self, error: OrderError) -> None:
+        if str(error) != self._outage.error:
+            emit(log, "certificate", "CA", "unusable", f"the CA can't be used: {error}")
+        self._outage = self._outage.repeated(error)
+        self._session = None
+
+    def _needs_window(self, name: str, now: float) -> bool:
+        held = self._certificates.newest.get(name)
+        return (
+            held is not None
+            and held.public.source == self._source
+            and self._context.unix_s() < held.info.expires
+            and not self._is_withdrawn(name)
+            and now >= max(self._renewal(name).ask_at, self._outage.until)
+        )
+
+    async def _fetch_window(self, name: str) -> None:
+        """Ask the CA when to renew. If it doesn't answer, its last advice or the lifetime counts."""
+        renewal = self._renewal(name)
+        chain = self._certificates.newest[name].public.chain
+        ca = await self._connect()
+        try:
+            renewal.window = await self._call(partial(ca.renewal_window, chain))
+        except OrderError as error:
+            log.warning("can't ask when to renew the certificate for %s: %s", name, error)
+        renewal.ask_at = time.monotonic() + schedule.window_check_interval_s(renewal.window)
+        self._outage = _Setback()
+
+    # Orders
+
+    async def _obtain(self, entry: AutomaticName) -> None:
+        """Verify the delegation, and then order. Raises OrderError if the CA can't be used."""
+        name = entry.name
+        renewal = self._renewal(name)
+        is_urgent = renewal.is_urgent
+        renewal.is_urgent = False
+        self._is_busy = True
+        self._sync.hurry()
+        try:
+            try:
+                servers = await self._challenges.verify_delegation(entry)
+            except OrderError as error:
+                if str(error) != renewal.delegation.error:
+                    self._log_failure(name, error)
+                renewal.delegation = renewal.delegation.repeated(error)
+                return
+            renewal.delegation = _Setback()
+            ca = await self._connect()
+            await self._call(ca.register)
+
+            # The other edges have had time to report what they are doing.
+            self._merge_attempts()
+            if self._is_cut_off or self._renewal(name) is not renewal:
+                return
+            others = self._certificates.peers.values()
+            has_turn = not peers.must_yield(self._context.node, others)
+            if is_urgent or (has_turn and self._may_order(name, time.monotonic())):
+                await self._order(ca, entry, servers, renewal)
+        finally:
+            self._is_busy = False
+
+    async def _order(
+        self, ca: AcmeClient, entry: AutomaticName, servers: list[Address], renewal: _Renewal
+    ) -> None:
+        """Place an order, and record its result. Raises OrderError if the CA can't be used."""
+        name = entry.name
+        attempt = schedule.started(self._attempt(name), renewal.version, self._context.unix_s())
+        self._record(name, attempt)
+        try:
+            new = await self._issue(ca, entry, servers)
+        except OrderError as error:
+            self._results["failed"] += 1
+            self._record(
+                name, schedule.failed(attempt, error.retry_after_s, self._context.unix_s())
+            )
+            renewal.error = str(error)
+            self._log_failure(name, error)
+            self._session = None  # the CA may have forgotten the account
+            if error.affects_all:
+                raise
+            return
+        self._results["issued"] += 1
+        self._outage = _Setback()
+        text = f"obtained the certificate {new.info.label}"
+        emit(log, "certificate", name, "issued", text, level=logging.INFO)
+        self._certificates.add([new])
+        self._withdrawn.pop(name, None)
+        self._record(name, schedule.succeeded(attempt, new, self._context.unix_s()))
+        if self._attempt(name).failures:
+            self._renewal(
+                name
+            ).error = "the new one is already due for renewal: is the clock right?"
+
+    async def _issue(
+        self, ca: AcmeClient, entry: AutomaticName, servers: list[Address]
+    ) -> HeldCertificate:
+        """Lead one order to its checked certificate, which has a new key. Raises OrderError."""
+        from gslb.control.certificates.acme import envelopes  # noqa: PLC0415 - 17 MB that others do not need
+
+        name = entry.name
+        source = self._source
+        old = self._certificates.newest.get(name)
+        replaced_chain = old.public.chain if old and old.public.source == source else ""
+        key, request = envelopes.new_request(name)
+        text = await self._call(partial(ca.begin, name, replaced_chain))
+        async with self._challenges.answered(entry, text, servers):
+            chain = await self._poll(partial(ca.advance, request))
+        try:
+            info = envelopes.check_chain(name, chain, key)
+        except TlsError as error:
+            raise OrderError(f"the certificate that the CA has issued {error}") from None
+        if info.not_before > self._context.unix_s() + schedule.POSTDATED_MAX_S:
+            raise OrderError(
+                "the certificate that the CA has issued isn't valid yet: is the clock right?"
+            )
+        version = schedule.new_version(chain, info, self._certificates.version_of(name))
+        return HeldCertificate(CertificateChain(name, version, source, chain), key, info)
+
+    async def _poll(self, advance: Callable[[], tuple[str, float]]) -> str:
+        deadline = time.monotonic() + ORDER_MAX_S
+        pause_s = POLL_MIN_S
+        while True:
+            chain, retry_after_s = await self._call(advance)
+            if chain:
+                return chain
+            wait_s = max(pause_s, retry_after_s)
+            if time.monotonic() + wait_s > deadline:
+                text = f"the CA hasn't issued it within {ORDER_MAX_S:.0f} s"
+                raise OrderError(text, retry_after_s)
+            await asyncio.sleep(wait_s)
+            pause_s = min(1.25 * pause_s, POLL_MAX_S)
+
+    def _record(self, name: str, attempt: OrderAttempt) -> None:
+        self._attempts[name] = attempt
+        self._save()
+        self._sync.hurry()
+
+    def _log_failure(self, name: str, error: OrderError) -> None:
+        emit(log, "certificate", name, "failed", f"can't obtain a certificate for {name}: {error}")
+
+    # The CA
+
+    async def _connect(self) -> AcmeClient:
+        settings = self._plans.config.acme
+        if not self._account_key:
+            from gslb.control.certificates.acme.envelopes import new_key  # noqa: PLC0415 - see _issue
+
+            self._account_key = new_key()
+            self._save()
+        if self._session is None or self._session[0] != settings:
+            self._session = (
+                settings,
+                await self._call(partial(connect, settings, self._account_key)),
+            )
+        return self._session[1]
+
+    async def _call(self, work: Callable[[], T]) -> T:
+        """Run blocking requests to the CA in a thread."""
+        try:
+            async with asyncio.timeout(CALL_MAX_S):
+                return await asyncio.get_running_loop().run_in_executor(self._executor, work)
+        except TimeoutError:
+            # The thread may hang on a response that trickles in, so later calls get another one.
+            self._executor.shutdown(wait=False)
+            self._executor = SerialExecutor("acme")
+            text = f"it doesn't respond within {CALL_MAX_S:.0f} s"
+            raise OrderError(text, affects_all=True) from None
+
+    # Reports between edges
+
+    def report(self) -> Mapping[str, object]:
+        if not self._certificates.names:
+            return {}
+        unix_s = self._context.unix_s()
+        attempts = {
+            digest_of(name): attempt
+            for name in self._attempts
+            if (attempt := self._attempt(name)).failures
+            or schedule.remaining_pause_s(attempt, unix_s)
+        }
+        return {
+            ISSUER.name: {
+                "settings": self._settings,
+                "attempts": attempts,
+                "is_busy": self._is_busy,
+                "is_stuck": self._is_stuck,
+            }
+        }
+
+    def _merge_attempts(self) -> None:
+        """Adopt the newer records of other edges, so that their pauses outlast them."""
+        before = dict(self._attempts)
+        for peer in self._certificates.peers.values():
+            if peer.issuer is None or peer.issuer.settings != self._settings:
+                continue
+            for name in self._certificates.names if peer.issuer.attempts else ():
+                attempt = peer.issuer.attempts.get(digest_of(name))
+                if attempt is None or attempt <= self._attempts.get(name, OrderAttempt()):
+                    continue
+                version = self._certificates.version_of(name)
+                if schedule.is_plausible_attempt(attempt, version, self._context.unix_s()):
+                    self._attempts[name] = attempt
+        if self._attempts != before:
+            self._save()
+
+    # For operators
+
+    def add_routes(self, api: Operations) -> None:
+        summary = "Replace an automatic certificate and its key, and optionally revoke it (edges)"
+        api.change("POST", "/certificates/renew", summary, self._renew, self._preview_renewal)
+
+    def _preview_renewal(self, body: RenewalRequest) -> RenewalResponse:
+        if body.revoke and body.name not in self._certificates.newest:
+            raise ChangeRefused(f"this edge has no certificate for {body.name!r}", 404, "name")
+        if not body.revoke and body.name not in self._certificates.names:
+            raise ChangeRefused(f"{body.name!r} gets no automatic certificate", 404, "name")
+        return RenewalResponse(body.name, revoked=False)
+
+    async def _renew(self, body: RenewalRequest) -> RenewalResponse:
+        """Order a replacement in any case: a leaked key must go even if the CA doesn't revoke."""
+        self._preview_renewal(body)
+        name = body.name
+        held = self._certificates.newest.get(name)
+        if name in self._certificates.names:
+            self._withdrawn[name] = self._certificates.version_of(name)
+            self._renewal(name).is_urgent = True
+            self._save()
+            text = f"{body.author} has requested a new certificate for {name}"
+            emit(log, "certificate", name, "withdrawn", text, author=body.author)
+        if held is not None and body.revoke:
+            try:
+                ca = await self._connect()
+                await self._call(partial(ca.revoke, held.public.chain, held.key))
+            except OrderError as error:
+                raise ChangeRefused(f"it was not revoked: {error}", 409, "name") from None
+            text = f"{body.author} has revoked the certificate {held.info.label}"
+            emit(log, "certificate", name, "revoked", text, author=body.author)
+        return RenewalResponse(name, revoked=body.revoke)
+
+    def _error(self, name: str) -> str:
+        """Return why a name that is due has no new certificate; "" if nothing has failed."""
+        if self._is_cut_off:
+            return "Redis is unreachable"
+        renewal = self._renewal(name)
+        if error := renewal.delegation.error or self._outage.error or renewal.error:
+            return error
+        issuers = (peer.issuer for peer in self._certificates.peers.values())
+        is_in_progress = self._is_busy or any(issuer and issuer.is_busy for issuer in issuers)
+        if self._attempt(name).failures and not is_in_progress and self._is_own_turn(name):
+            return "its last order has failed, or was interrupted; the history has the reason"
+        return ""
+
+    def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        if not snapshot.is_starting or self._sync.is_shared:
+            errors = {name: error for name in self._due_names() if (error := self._error(name))}
+            yield from failed_orders(errors)
+
+    def describe(self) -> IssuerStatus:
+        now = time.monotonic()
+        orders = [
+            PendingOrder(
+                name=name, error=self._error(name), retry_in_s=math.ceil(self._pause_s(name, now))
+            )
+            for name in self._due_names()
+        ]
+        return IssuerStatus(orders)
+
+    def gauge(self, put: Callable[..., None]) -> None:
+        for result in RESULTS:
+            put("gslb_acme_orders_total", self._results[result], result=result)

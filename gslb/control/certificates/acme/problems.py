@@ -1,0 +1,42 @@
+"""Automatic certificates that can't be obtained, or that expire soon.
+
+The thresholds are shares of a certificate's lifetime, which may be as short as six days.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from gslb.common.text import some_names
+from gslb.control.certificates.acme.schedule import DAY_S
+from gslb.http.tls.material import CertificateInfo
+from gslb.model.problems import Problem
+from gslb.model.units import rough_duration
+
+# Renewals begin when a quarter is left, at the latest.
+TICKET_SHARE = 1 / 5
+PAGE_SHARE = 1 / 6
+PAGE_MAX_S = 7 * DAY_S
+
+
+def failed_orders(errors: Mapping[str, str]) -> Iterator[Problem]:
+    """Report the names whose orders fail. Names with the same error are one problem."""
+    by_error: dict[str, list[str]] = {}
+    for name, error in errors.items():
+        by_error.setdefault(error, []).append(name)
+    for error, names in by_error.items():
+        text = f"can't obtain a certificate for {some_names(names)}: {error}"
+        yield Problem("certificate_renewal", f"{min(names)} order", text)
+
+
+def unrenewed_certificates(in_use: Mapping[str, CertificateInfo], now: float) -> Iterator[Problem]:
+    """Report the certificates that should have been replaced. Shortly before expiry, this pages."""
+    for name, info in in_use.items():
+        lifetime_s = info.expires - info.not_before
+        left_s = info.expires - now
+        if left_s >= TICKET_SHARE * lifetime_s:
+            continue
+        expiry = f"expires in {rough_duration(left_s)}" if left_s > 0 else "has expired"
+        text = f"the certificate for {name} wasn't renewed at {{nodes}}, and {expiry}"
+        pages = left_s < min(PAGE_SHARE * lifetime_s, PAGE_MAX_S)
+        yield Problem("certificate_renewal", name, text, "page" if pages else "")

@@ -1,0 +1,130 @@
+"""Compares this node with the others, and reports the resources that run out on it.
+
+differences.py decides what differs. Differences and shortages are reported as problems.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from typing import Any
+
+from gslb import __version__
+from gslb.config.compile.fingerprints import fingerprints
+from gslb.config.schema.config import Config
+from gslb.control.cluster.nodes.differences import Difference, NodeComparison, comparable_entries
+from gslb.control.cluster.nodes.host_resources import HostMonitor
+from gslb.control.cluster.nodes.models import SUMMARY, NodeMonitorStatus
+from gslb.control.cluster.nodes.problems import node_differences, resource_shortages
+from gslb.control.plans.component import Plans
+from gslb.control.problems.reports import TEXT_MAX
+from gslb.health.resources import describe
+from gslb.model.problems import Problem
+from gslb.runtime.component import Component, NodeSnapshot
+from gslb.runtime.context import NodeContext
+from gslb.steering.geo.database import GeoFile
+from gslb.store.store import Report
+
+COMPARE_S = 5.0
+LIVE_S = 10.0  # a node that has sent no new report for this time is silent
+LEFT_S = 30.0  # a node that is silent for this time, but not lost, was stopped
+
+
+class NodeMonitor(Component):
+    """Detects differences between nodes, and shortages on this node.
+
+    Attributes:
+        differences: What has differed between nodes for too long.
+        shortages: A description of each resource that runs out, by component.
+    """
+
+    def __init__(
+        self,
+        context: NodeContext,
+        plans: Plans,
+        host: HostMonitor,
+        lost: Callable[[float], Collection[str]],
+    ) -> None:
+        """`lost(now)` returns the nodes that died or lost their network."""
+        self._context = context
+        self._plans = plans
+        self._host = host
+        self._lost = lost
+        self._comparison = NodeComparison()
+        self._config: Config | None = None  # the source of the fingerprints
+        self._fingerprints: dict[str, str] = {}
+        self._summary: dict[str, str] = {}
+        # By node: the time of its last report, and its summary.
+        self._peer_summaries: dict[str, tuple[float, Mapping[str, str]]] = {}
+        self.differences: list[Difference] = []
+        self.shortages: dict[str, str] = {}
+
+    async def run(self) -> None:
+        while True:
+            await self._summarize()
+            self.compare(time.monotonic())
+            await asyncio.sleep(COMPARE_S)
+
+    async def _summarize(self) -> None:
+        config = self._plans.config
+        geo = self._plans.geo
+        if config is not self._config:  # 0.1 s with 5,000 servers
+            is_edge = self._context.role == "edge"
+            self._fingerprints = await asyncio.to_thread(fingerprints, config, edge=is_edge)
+            self._config = config
+        databases = {
+            "geo": _database_version(geo.locations.database),
+            "asn": _database_version(geo.asns.database),
+        }
+        self._summary = {**self._fingerprints, **databases, "version": __version__}
+
+    def compare(self, now: float) -> None:
+        """Compare the last reports of all nodes."""
+        lost = self._lost(now)
+        regions = self._plans.plan.regions
+        for node, (at, *_) in list(self._peer_summaries.items()):
+            if now - at > LEFT_S and node not in lost:
+                del self._peer_summaries[node]
+        silent = {node for node, (at, *_) in self._peer_summaries.items() if now - at > LIVE_S}
+        summaries = {
+            node: comparable_entries(summary, regions)
+            for node, (_, summary) in self._peer_summaries.items()
+        }
+        summaries[self._context.node] = self._summary
+        self.differences = self._comparison.update(
+            summaries, silent, self._plans.config.reload.canary, now
+        )
+        self.shortages = describe(self._context.node, self._host.shortages)
+
+    def report(self) -> Mapping[str, object]:
+        """Return this node's summary.
+
+        While that of a new configuration is computed, there is none: other nodes would compare the
+        old one.
+        """
+        return {SUMMARY.name: self._summary} if self._config is self._plans.config else {}
+
+    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
+        for report in reports:
+            if report.node != self._context.node:
+                self._peer_summaries[report.node] = now, report.get(SUMMARY)
+
+    def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        yield from node_differences(self.differences)
+        yield from resource_shortages(self.shortages)
+
+    def describe(self) -> NodeMonitorStatus:
+        texts = *(difference.text for difference in self.differences), *self.shortages.values()
+        return NodeMonitorStatus([text[:TEXT_MAX] for text in texts])
+
+
+def _database_version(database: GeoFile[Any] | None) -> str:
+    """Return the build date and the size of a GeoIP database.
+
+    The modification time is of no use, because it differs between the copies on each host.
+    """
+    if database is None:
+        return "none"
+    day = time.strftime("%Y-%m-%d", time.gmtime(database.build_epoch))
+    return f"{day}-{len(database.content)}"

@@ -1,0 +1,125 @@
+"""Problems with nodes: missing, lost, different from the others, or short of resources."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from gslb.common.text import quoted
+from gslb.control.cluster.nodes.differences import Difference
+from gslb.model.identifiers import region_of_node
+from gslb.model.problems import Level, Problem
+
+LOST_SHOWN_MAX = 10  # lost nodes of one region that have a problem of their own
+
+
+class Absence(NamedTuple):
+    """An edge or a region without a running node.
+
+    Attributes:
+        name: The name of the edge or region.
+        is_edge: Whether it is an edge.
+        stopped: Whether its nodes have announced their stop. Otherwise, none has reported.
+        author: Who stopped them; "" if unknown.
+        since: When they stopped, on the monotonic clock; 0 if unknown.
+    """
+
+    name: str
+    is_edge: bool
+    stopped: bool
+    author: str = ""
+    since: float = 0.0
+
+
+def absent_nodes(absent: Iterable[Absence], edges: Collection[str]) -> Iterator[Problem]:
+    """Yield a problem for each absence; `edges` are the edges that are running.
+
+    A node that has never reported may still be serving: it may use no Redis, or another one.
+    """
+    if len(edges) > 1:
+        remaining = ""
+    elif edges:
+        remaining = f"; only {min(edges)} is left"
+    else:
+        remaining = "; no edge is left"
+    for absence in absent:
+        name = absence.name
+        if not absence.stopped:
+            text = (
+                f"no reports from {name} have reached {{nodes}}: "
+                "it isn't running, or doesn't use the same Redis"
+            )
+            yield Problem("node_missing", name, text)
+            continue
+        by = f" by {quoted(absence.author)}" if absence.author else ""
+        if absence.is_edge:
+            text = f"{name} was stopped{by}{remaining}"
+            level: Level = "" if edges else "page"
+            yield Problem("node_missing", name, text, level, absence.since)
+        else:
+            text = f"the nodes of {name} were stopped{by}"
+            yield Problem("node_missing", name, text, since=absence.since)
+
+
+def lost_nodes(
+    last_seen: Mapping[str, float],
+    running: Collection[str],
+    *,
+    region_count: int,
+    has_store: bool,
+    now: float,
+    unix_s: float,
+) -> Iterator[Problem]:
+    """Report nodes that died or lost their network. Pages if one more loss would hurt clients.
+
+    Args:
+        last_seen: When the last report of each lost node came, on the monotonic clock.
+        running: The nodes that run, including this one.
+        region_count: The number of regions in the cluster.
+        has_store: Whether the shared store answers. Without it, a lost node may be running again.
+        now: The time on the monotonic clock.
+        unix_s: The same moment as Unix time.
+    """
+    running_regions = [region_of_node(node) for node in running]
+    lost_counts = Counter(map(region_of_node, last_seen))
+    shown = Counter[str]()
+    for node, seen_at in last_seen.items():
+        region = region_of_node(node)
+        shown[region] += 1
+        if region and shown[region] > LOST_SHOWN_MAX:
+            continue
+        clock = datetime.fromtimestamp(unix_s - (now - seen_at), UTC).strftime("%H:%M:%S")
+        if not has_store:
+            text = (
+                f"node {node} became unreachable at {clock} UTC; "
+                "without Redis, {nodes} can't detect whether it is running again"
+            )
+            yield Problem("node_unreachable", node, text, since=seen_at)
+            continue
+
+        peers = running_regions.count(region)
+        text = f"node {node} crashed or is unreachable; last seen at {clock} UTC"
+        if region and lost_counts[region] > LOST_SHOWN_MAX:
+            text += f"; {lost_counts[region]} nodes of {region} are unreachable"
+        level: Level = ""
+        if peers < 2:
+            kind = f"node of {region}" if region else "edge"
+            text += f"; {peers or 'no'} other {kind} is running"
+            if not region or region_count == 1:
+                level = "page"
+        yield Problem("node_unreachable", node, text, level, since=seen_at)
+
+
+def node_differences(differences: Iterable[Difference]) -> Iterator[Problem]:
+    """Report what differs between nodes. Different cookie secrets page."""
+    for difference in differences:
+        level: Level = "page" if difference.entry == "cookie" else ""
+        yield Problem("node_differs", difference.entry, difference.text, level)
+
+
+def resource_shortages(shortages: Mapping[str, str]) -> Iterator[Problem]:
+    """Report the resources that run out on this node, given a text for each component."""
+    for component, text in shortages.items():
+        yield Problem("resource_shortage", component, text)

@@ -1,0 +1,75 @@
+"""Problems with the processes of one node: behind, replaced, failing or overloaded."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import islice
+
+from gslb.control.cluster.nodes.models import FailedTask
+from gslb.control.problems.counters import CounterChanges
+from gslb.model.problems import Problem
+
+FAILURE_WINDOW_S = 600.0  # a replaced process or a failed task is reported for this time
+OVERLOAD_WINDOW_S = 60.0  # a request over the front door's limit is reported for this time
+TASKS_MAX = 10  # failed tasks that get an alert of their own
+# What happens to the requests, by the label `result` of gslb_frontdoor_over_limit_total.
+OVERLOAD_EFFECTS = {
+    "redirected": "requests are redirected instead",
+    "forwarded": "those that can't be redirected may wait",
+}
+
+
+class WorkerProblems:
+    """Detects the problems of one node's processes. `now` is on the monotonic clock."""
+
+    def __init__(self, node: str) -> None:
+        self._node = node
+        self._counters = CounterChanges()
+
+    def behind(self, descriptions: Sequence[str]) -> Iterator[Problem]:
+        """Report one problem for all workers that are behind control, given a text for each."""
+        if not descriptions:
+            return
+        text = f"a worker of {self._node} is behind: {descriptions[0]}"
+        if len(descriptions) > 1:
+            text += f"; {len(descriptions) - 1} more workers are behind"
+        yield Problem("process_failed", f"{self._node} workers", text, "page")
+
+    def replaced(self, count: int, now: float) -> Iterator[Problem]:
+        """Report if the `count` of replaced processes has risen recently."""
+        if self._counters.changed_within("processes", count, FAILURE_WINDOW_S, now):
+            text = f"a process of {self._node} crashed or hung and was replaced"
+            yield Problem("process_failed", self._node, text)
+
+    def frontdoor_full(
+        self, over_limit: Mapping[str, int], max_rate: float, now: float
+    ) -> Iterator[Problem]:
+        """Report if the front door recently got more requests than it can forward.
+
+        Args:
+            over_limit: The requests over the limit so far, for each key of OVERLOAD_EFFECTS.
+            max_rate: `edge.frontdoor.max_rate`; 0 if it isn't set.
+            now: The time.
+        """
+        effects = []
+        for result, effect in OVERLOAD_EFFECTS.items():
+            if self._counters.changed_within(result, over_limit[result], OVERLOAD_WINDOW_S, now):
+                effects.append(effect)
+        if not effects:
+            return
+        node = self._node
+        text = (
+            f"{node} gets more requests than its workers can forward ({', and '.join(effects)}): "
+            "add workers or edges"
+        )
+        if max_rate:
+            text += f", or raise edge.frontdoor.max_rate ({max_rate}) if they have spare CPU time"
+        yield Problem("edge_overloaded", f"{node} requests", text)
+
+
+def failed_task_problems(tasks: Iterable[FailedTask]) -> Iterator[Problem]:
+    """Report the first TASKS_MAX tasks."""
+    for task in islice(tasks, TASKS_MAX):
+        process = f"{task.process} of {{nodes}}"
+        text = f"{task.task} failed {task.failures} times in {process}: {task.error}"
+        yield Problem("process_failed", task.task, text)

@@ -1,0 +1,261 @@
+"""Builds this node's report from all components, and passes them the reports of other nodes."""
+
+from __future__ import annotations
+
+import json
+import logging
+import math
+import time
+from base64 import b64decode
+from collections.abc import Callable, Iterator, Sequence
+
+from gslb.common.metrics import IGNORED
+from gslb.common.report_fields import DECLARED_FIELDS
+from gslb.common.signals import Signal
+from gslb.common.tasks import Contained
+from gslb.control.cluster.sync.models import StoreStatus
+from gslb.control.cluster.sync.problems import StoreProblems, duplicate_name
+from gslb.control.cluster.sync.store_sync import (
+    DUPLICATE_S,
+    INTERVAL_S,
+    PEER_DISCOVERY_S,
+    LocalNode,
+    StoreSync,
+    open_store,
+)
+from gslb.control.cluster.sync.validation import ReportValidator
+from gslb.control.plans.component import Plans
+from gslb.model import Plan
+from gslb.model.problems import Problem
+from gslb.runtime.component import Component, NodeSnapshot
+from gslb.runtime.context import NodeContext
+from gslb.runtime.shared_memory import CLOCK_WRONG_MS
+from gslb.store.senders import Senders
+from gslb.store.signatures import Signer
+from gslb.store.store import REPORT_MAX_BYTES, WATCHER, Report
+
+STANDALONE_INTERVAL_S = 1.0  # without Redis, only the node itself reads its reports
+CLOCK_MAX_S = 10.0  # a clock that differs more from those of the other nodes is wrong
+# The rest is for the envelope, the signatures and the proof that a report is new.
+PAYLOAD_MAX_BYTES = REPORT_MAX_BYTES - 4096
+# Left out of a report that is too large, in this order. Failover needs the report, but not these.
+OPTIONAL_FIELDS = ("updates", "update_receipts")
+# These are left out before anything else. They wait until there is room again.
+DEFERRABLE_FIELDS = ("events", "certificate_deliveries", "certificate_orders", "certificates")
+
+log = logging.getLogger("gslb.state")
+
+
+class ReportSync(Component):
+    """Connects the components to the shared store. Each adds its fields to the report."""
+
+    def __init__(self, context: NodeContext, plans: Plans, components: Sequence[Component]) -> None:
+        """`components` may grow until `run`. Raises StateError for an invalid Redis URL."""
+        self._context = context
+        self._components = components
+        self._plans = plans
+        self._risk = ""  # the risk that was logged last
+        self.own_key_problem = ""  # why other nodes ignore this one
+        self._problems = StoreProblems(context.node)
+        self.watcher_reported: Signal[[Report, float]] = Signal()
+        self.farewell = True  # whether `stop` removes this node's report
+        self._was_too_large = False  # the last report
+        # Until then, the previous control process's estimate of the clock error is kept.
+        self._known_until = time.monotonic() + PEER_DISCOVERY_S
+        config = plans.config
+        self.signer = Signer(
+            config.cluster, config.secrets.cluster, required=config.state.require_signatures
+        )
+        stores = open_store(config.state.redis, self.signer)
+        node = LocalNode(
+            name=context.node,
+            report_kind="view" if context.role == "edge" else "region",
+            incarnation=context.directory.raise_incarnation(),
+            build_payload=self._report,
+            on_reports=self._receive,
+            raise_incarnation=context.directory.raise_incarnation,
+            now_ms=context.now_ms,
+        )
+        interval_s = INTERVAL_S if config.state.redis else STANDALONE_INTERVAL_S
+        self.sync = StoreSync(
+            stores, self.signer, node, clock=time.monotonic, interval_s=interval_s
+        )
+        self._validator = ReportValidator(DECLARED_FIELDS)
+
+    def _receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
+        if kind == WATCHER:  # components would take a watcher for an edge
+            for report in reports:
+                with Contained(f"the report of the watcher {report.node}"):
+                    self.watcher_reported.send(report, now)
+            return
+        validated = []
+        for report in reports:
+            with Contained(f"the report of {report.node}"):
+                validated.append(self._validator.validate(report, now))
+        for component in self._components:
+            name = type(component).__name__
+            with Contained(f"reports in {name}"):
+                component.receive(kind, validated, now)
+                continue
+            for report in validated:  # retry one by one, so that a report fails alone
+                with Contained(f"the report of {report.node} in {name}"):
+                    component.receive(kind, (report,), now)
+
+    def _compare_clocks(self) -> None:
+        """Estimate the error of this host's clock from the reports, and publish it to workers."""
+        now = time.monotonic()
+        clock_s = time.time()
+        ahead_s, wrong_s = (
+            error_s if abs(error_s) > CLOCK_MAX_S else 0.0
+            for error_s in self.sync.replays.clock_ahead_s(now, clock_s)
+        )
+        if self.sync.replays.recent_senders(now):
+            self._known_until = math.inf if wrong_s else now
+        elif now < self._known_until:
+            return  # a clock that was wrong when the others became unreachable is still wrong
+        self._context.clock_problem = _clock_problem(self._context.node, ahead_s, wrong_s)
+        wrong_ms = self._context.now_ms() - int((clock_s - wrong_s) * 1000)
+        self._context.scoreboard.rows[0].header[CLOCK_WRONG_MS] = wrong_ms
+
+    def _report(self) -> dict[str, object]:
+        self._compare_clocks()  # at least once a second, even while the store is down
+        payload: dict[str, object] = {}
+        for component in self._components:
+            with Contained(f"the report of {type(component).__name__}"):
+                payload |= component.report()
+        for name in DEFERRABLE_FIELDS:
+            if name in payload and _size(payload) > PAYLOAD_MAX_BYTES:
+                del payload[name]
+        self._drop_optional_fields(payload)
+        return payload
+
+    def _drop_optional_fields(self, payload: dict[str, object]) -> None:
+        """Remove dynamic DNS records from a report that the store would refuse for its size."""
+        is_too_large = False
+        for name in OPTIONAL_FIELDS:
+            if name not in payload:
+                continue
+            if _size(payload) <= PAYLOAD_MAX_BYTES:
+                break
+            del payload[name]
+            is_too_large = True
+        if is_too_large and not self._was_too_large:
+            log.warning(
+                "this edge's report has no room for dynamic DNS records: updates may get SERVFAIL",
+                extra={"remedy": "remove overrides and silences that are no longer needed"},
+            )
+        self._was_too_large = is_too_large
+
+    def configure(self, plan: Plan) -> None:
+        """Apply the keys, which may have changed."""
+        config = self._plans.config
+        senders = self._senders()
+        self.signer.configure(
+            config.secrets.cluster,
+            required=config.state.require_signatures,
+            senders=senders,
+            node_key=config.secrets.node,
+        )
+        self._log_risk(senders)
+        self._check_own_key(senders)
+
+    def _log_risk(self, senders: Senders) -> None:
+        """Log once if reports are unsigned, or if all nodes share one key."""
+        previous = self._risk
+        self._risk = ""
+        if not self._plans.config.state.redis:
+            return
+        if not self.signer.required:
+            self._risk = (
+                "reports in the shared store need no signature: "
+                "anyone with write access to it can redirect clients"
+            )
+            if self._risk != previous:
+                log.warning(
+                    self._risk, extra={"remedy": "set secrets.cluster, see docs/concepts/state.md"}
+                )
+        elif not senders.keys:
+            self._risk = (
+                "all nodes sign with the same key: a compromised host can impersonate all of them"
+            )
+            if self._risk != previous:
+                remedy = "give each node a key of its own, see gslb generate keys --help"
+                log.info(self._risk, extra={"remedy": remedy})
+
+    def _check_own_key(self, senders: Senders) -> None:
+        previous = self.own_key_problem
+        self.own_key_problem = ""
+        if senders.keys and self.signer.public_key not in senders.keys.get(self._context.name, ()):
+            self.own_key_problem = (
+                f"the other nodes ignore {self._context.node}: node_keys doesn't list its key"
+            )
+            if not previous:
+                remedy = "list its public key, see gslb generate keys --help"
+                log.error(self.own_key_problem, extra={"remedy": remedy})
+
+    def _senders(self) -> Senders:
+        """Return the nodes that the configuration lists."""
+        config = self._plans.config
+        keys = {
+            name: frozenset(map(b64decode, encoded)) for name, encoded in config.node_keys.items()
+        }
+        edges = config.edges.keys() or keys.keys() - config.regions.keys()
+        return Senders(
+            edges=frozenset(edges) or None,
+            regions=frozenset(config.balancers),
+            keys=keys,
+            home=self._context.region,
+            watched=config.watched_regions,
+        )
+
+    async def run(self) -> None:
+        await self.sync.run()
+
+    async def stop(self) -> None:
+        await self.sync.close(farewell=self.farewell)
+
+    # For people and Prometheus
+
+    def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        node = self._context.node
+        now = snapshot.now
+        senders = self.sync.replays.recent_senders(now)
+        yield from self._problems.update(self.sync.endpoints(), senders, self.own_key_problem, now)
+        if now - self.sync.duplicate_at < DUPLICATE_S:
+            yield duplicate_name(node)
+        if self._context.clock_problem:
+            yield Problem("node_differs", f"{node} clock", self._context.clock_problem)
+
+    def describe(self) -> StoreStatus:
+        return StoreStatus(self.sync.incarnation, self.sync.endpoints())
+
+    def gauge(self, put: Callable[..., None]) -> None:
+        for name in DECLARED_FIELDS:
+            put("gslb_report_entries_dropped_total", self._validator.dropped[name], field=name)
+        for endpoint in self.sync.endpoints():
+            labels = {"endpoint": endpoint.endpoint}
+            put("gslb_store_up", endpoint.up, **labels)
+            if endpoint.age_s is not None:
+                put("gslb_store_lag_seconds", endpoint.age_s, **labels)
+            put("gslb_store_round_trip_seconds", endpoint.round_trip_s, **labels)
+            put("gslb_store_failures_total", endpoint.failures, **labels)
+            for reason in IGNORED:
+                count = endpoint.ignored.get(reason, 0)
+                put("gslb_store_ignored_total", count, reason=reason, **labels)
+
+
+def _size(value: object) -> int:
+    return len(json.dumps(value, separators=(",", ":")))
+
+
+def _clock_problem(node: str, ahead_s: float, wrong_s: float) -> str:
+    """Describe what is wrong with this host's clock. See ReplayGuard.clock_ahead_s."""
+    if wrong_s:
+        direction = "ahead of" if wrong_s > 0 else "behind"
+        return f"the clock of {node} is {abs(wrong_s):.0f} s {direction} most others"
+    if ahead_s:  # the median is halfway between this clock and the others
+        return (
+            f"the clocks of {node} and of another node differ by {abs(ahead_s) * 2:.0f} s: "
+            "one of them is wrong"
+        )
+    return ""

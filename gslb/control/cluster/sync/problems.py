@@ -1,0 +1,104 @@
+"""Detects problems with the shared store, or with the keys of those who write to it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+
+from gslb.control.cluster.sync.models import StoreEndpointStatus
+from gslb.control.problems.counters import CounterChanges
+from gslb.model.problems import Problem
+
+NODES_MAX = 5  # nodes that have a problem of their own
+WRONG_SIGNATURE_WINDOW_S = 60.0  # a value with a wrong signature is reported for this time
+REMEDY = "give all nodes the intended `secrets.cluster`, and reload them"
+
+
+def store_trouble(endpoint: StoreEndpointStatus) -> str:
+    """Return why a Redis server is unusable or full, else ""."""
+    name = endpoint.endpoint
+    reason = endpoint.reason
+    if not endpoint.up and endpoint.failures:
+        if reason.startswith((f"{name} is ", f"{name} refuses ")):  # see redis_client.py
+            return f"the shared store {reason}"
+        return f"the shared store can't be reached from {{nodes}}: {reason}"
+    if endpoint.full:
+        return (
+            f"the shared store {name} is full, and sessions are removed to make room: "
+            "raise its `maxmemory`"
+        )
+    return ""
+
+
+def wrong_keys(
+    node: str, ignored: Sequence[str], accepted: Collection[str], endpoint: str
+) -> Iterator[Problem]:
+    """Report whose cluster key differs. If this node is in the minority, it is its own.
+
+    Args:
+        node: This node.
+        ignored: The nodes whose reports it ignores because of a wrong signature.
+        accepted: The nodes whose reports it has accepted recently.
+        endpoint: The endpoint of the store.
+    """
+    agreeing = len({node, *accepted} - {*ignored})
+    advice = f"{REMEDY}; if it is the same, another program is writing to {endpoint}"
+
+    def key_differs(subject: str, others: int) -> Problem:
+        text = f"the cluster key of {subject} differs from that of {others} other nodes: {advice}"
+        return Problem("invalid_signature", subject, text)
+
+    if len(ignored) > agreeing:
+        yield key_differs(node, len(ignored))
+        return
+    for other in ignored[:NODES_MAX]:
+        yield key_differs(other, agreeing)
+    if not ignored:
+        yield Problem(
+            "invalid_signature",
+            endpoint,
+            f"{endpoint} has values that are signed with a key unknown to {node}",
+        )
+
+
+class StoreProblems:
+    """Detects the problems that one node has with the endpoints of the shared store."""
+
+    def __init__(self, node: str) -> None:
+        self._node = node
+        self._counters = CounterChanges()
+
+    def update(
+        self,
+        endpoints: Iterable[StoreEndpointStatus],
+        accepted: Collection[str],
+        own_key_problem: str,
+        now: float,
+    ) -> Iterator[Problem]:
+        """Report endpoints that can't be used, and recent values with a wrong signature.
+
+        Args:
+            endpoints: The health of each endpoint.
+            accepted: The nodes whose reports this node has accepted recently.
+            own_key_problem: Why the other nodes ignore this one; "" if they don't.
+            now: The time on the monotonic clock.
+        """
+        for endpoint in endpoints:
+            name = endpoint.endpoint
+            if trouble := store_trouble(endpoint):
+                yield Problem("store_unreachable", name, trouble)
+            if own_key_problem:
+                continue  # this node's own reports are among those with a wrong signature
+            count = endpoint.ignored.get("signature", 0)
+            if self._counters.changed_within(name, count, WRONG_SIGNATURE_WINDOW_S, now):
+                yield from wrong_keys(self._node, endpoint.unsigned, accepted, name)
+        if own_key_problem:
+            yield Problem("invalid_signature", self._node, own_key_problem)
+
+
+def duplicate_name(node: str) -> Problem:
+    """Return the problem of a node whose name another node uses, too."""
+    text = (
+        f"two nodes are named {node}, and overwrite each other's reports: "
+        "give one of them a different --node-id"
+    )
+    return Problem("node_differs", node, text)

@@ -1,0 +1,117 @@
+"""What an edge observes, saves and reports about the keys of its zones."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Annotated, Protocol
+
+from gslb.common.report_fields import Entries, Name, ReportField, declare_field
+from gslb.config.schema.config import Config
+from gslb.model.dnssec import ZoneKeys
+from gslb.model.keys import doc
+from gslb.model.public_keys import KeyRing, Stage
+
+REPORTED_RINGS_MAX = 1000
+
+# The digests of the key rings with which an edge has signed everything that it serves.
+KEY_RINGS: ReportField[tuple[str, ...]] = declare_field(
+    "key_rings",
+    Annotated[tuple[Name, ...], Entries(REPORTED_RINGS_MAX)],
+    default=(),
+    from_any_region=False,
+)
+
+
+@dataclass(slots=True)
+class SavedZone:
+    """What an edge remembers about a signed zone across a restart.
+
+    Attributes:
+        ring: The last valid key ring.
+        is_served: The edge has signed everything with it.
+        is_established: No cache has unsigned answers any more, so the parent may have a DS record.
+        zone_ttl_s: The longest TTL in the zone since the last rollover. A TTL that was lowered
+            still applies to what is cached.
+        ds_ttl_s: The same for the DS records; None if the edge has never seen any.
+    """
+
+    ring: KeyRing
+    is_served: bool = False
+    is_established: bool = False
+    zone_ttl_s: int = 0
+    ds_ttl_s: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ServerView:
+    """The keys that one of the zone's name servers publishes, and the tags of those that sign."""
+
+    dnskeys: frozenset[bytes]
+    key_set_signers: frozenset[int]
+    zone_signers: frozenset[int]
+
+
+@dataclass(frozen=True, slots=True)
+class ParentView:
+    """The DS and NS records that a server of the parent zone has for the zone."""
+
+    ds: frozenset[bytes]
+    nameservers: frozenset[str]
+    ds_ttl_s: int
+
+
+@dataclass(frozen=True, slots=True)
+class KeyCondition:
+    """Something that must have been true for some time before the next step."""
+
+    text: Annotated[str, doc("what must be true")]
+    hold_s: Annotated[int, doc("for how long, so that older records have left all caches")]
+    remaining_s: Annotated[int, doc("how much of that time is left; 0 if the condition is met")]
+    waiting_for: Annotated[Sequence[str], doc("the servers at which it isn't true yet")] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class ZoneKeyStatus:
+    """The keys of a signed zone at one edge."""
+
+    stage: Annotated[Stage, doc("the stage of the key ring: see docs/reference/dnssec.md")]
+    digest: Annotated[str, doc("identifies the version of the key ring")]
+    key_tags: Annotated[Sequence[int], doc("the keys that are published")]
+    active_tag: Annotated[int, doc("the key that signs the zone")]
+    is_established: Annotated[bool, doc("whether the parent zone may have a DS record")]
+    parent_tags: Annotated[
+        Sequence[int] | None, doc("the keys of the parent's DS records; null if unknown")
+    ]
+    conditions: Annotated[Sequence[KeyCondition], doc("what the next step requires")]
+    finish_hold_s: Annotated[int, doc("the least time between `switch` and `finish`")]
+    expires_s: Annotated[int | None, doc("when the first signature expires, in Unix time")]
+
+
+@dataclass(frozen=True, slots=True)
+class KeysStatus:
+    """The DNSSEC keys of an edge."""
+
+    dnssec_keys: Annotated[Mapping[str, ZoneKeyStatus], doc("the keys of each signed zone")] = (
+        field(default_factory=dict)
+    )
+    dnssec_key_errors: Annotated[
+        Mapping[str, str], doc("why the key files of a zone aren't in use")
+    ] = field(default_factory=dict)
+
+
+class KeySource(Protocol):
+    """Decides which keys each zone publishes and signs with."""
+
+    def current(self) -> Mapping[str, ZoneKeys]:
+        """Return the keys by zone, for the active configuration. It must be cheap, and do no I/O.
+
+        A signed zone that is missing keeps the keys that it last had, also across a restart.
+        """
+
+    async def for_config(self, config: Config) -> Mapping[str, ZoneKeys]:
+        """Return the keys with which the signed zones of a new configuration would start.
+
+        Raises:
+            ConfigError: The configuration must not be applied.
+        """

@@ -1,0 +1,38 @@
+"""Zones that can't be signed."""
+
+from __future__ import annotations
+
+from gslb.control.dns.dnssec.validity import DAY_S
+from gslb.model.problems import Problem
+
+# With less time left, a signer that keeps failing is a page even if no record has changed.
+EXPIRY_PAGE_S = 14 * DAY_S
+
+
+def signing_problem(
+    zone: str, error: str, left_s: float | None, *, has_unsigned_changes: bool
+) -> Problem | None:
+    """Report a zone whose signer fails, or that has no signatures yet.
+
+    Args:
+        zone: Its name.
+        error: Why the signer has failed, or "".
+        left_s: The time until its first signature expires; None if it has none.
+        has_unsigned_changes: Whether new records or addresses wait for the signer.
+    """
+    if left_s is None:
+        reason = error or "the signer is still working"
+        text = f"{zone} has no signatures at {{nodes}}, so resolvers get SERVFAIL there: {reason}"
+        return Problem("signing_failed", zone, text, "page" if error else "")
+    if not error:
+        return None
+
+    if left_s > 0:
+        effect = f"its signatures stay valid for {left_s / DAY_S:.0f} days"
+    else:
+        effect = "its signatures have expired"
+    if has_unsigned_changes:
+        effect += ", and changes to it are not served"
+    text = f"{zone} can't be signed at {{nodes}}; {effect}: {error}"
+    is_urgent = has_unsigned_changes or left_s < EXPIRY_PAGE_S
+    return Problem("signing_failed", zone, text, "page" if is_urgent else "")

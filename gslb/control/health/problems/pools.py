@@ -1,0 +1,142 @@
+"""Pools in which too many requests fail or are slow."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable, Iterator
+
+from gslb.balancer.failed_requests import NEARLY_ALL
+from gslb.config.schema.alerts import RulesSection
+from gslb.control.health.problems.servers import BAD_MIN
+from gslb.control.problems.traffic.models import RequestStatistics, TrafficSummary
+from gslb.control.problems.traffic.summary import PERCENTILES
+from gslb.model.problems import Problem
+
+# A service is reported as failing from this share and this number of failed requests in a minute.
+FAILING_SHARE = 0.005
+FAILING_MIN = 5
+# Every site has 4xx responses. Their share must rise by this much to be reported.
+CLIENT_ERRORS_RISE = 0.1
+# A fault is shared if at least the share MOST_SERVERS of the servers fail, and none fails more than
+# UNEVEN times as often as their average.
+MOST_SERVERS = 0.75
+UNEVEN = 2.0
+# The numbers of a minute outlast the fault, so a problem pages only if those of this time show it,
+# too. It is shorter than the default `for`, or the alert would page after the repair.
+RECENT_S = 20.0
+LATENCY_RATE_MIN = 1.0  # requests a second; with fewer, a batch job decides the percentile
+
+
+def pool_problems(
+    region: str,
+    summarize: Callable[[float], TrafficSummary],
+    rules: RulesSection,
+    common_source: Callable[[str], str],
+    common_fault: Callable[[str], str],
+) -> Iterator[Problem]:
+    """Report the pools that exceed the rules `error_rate` and `latency`.
+
+    Args:
+        region: The region of this node.
+        summarize: Returns its traffic of the last minute, or of fewer seconds.
+        rules: The thresholds.
+        common_source: Describes what nearly all failed requests to a pool share, or returns "".
+        common_fault: Describes how all servers of a pool fail alike, or returns "".
+    """
+    summary = summarize(math.inf)
+    recent: TrafficSummary | None = None  # rarely needed, and costly with many pools
+    for pool, traffic in summary.pools.items():
+        component = f"{region}/{pool}"
+        if _exceeds_error_rate(traffic, summary.window_s, rules):
+            text = f"{_failed_share(traffic):.1%} of the requests to pool {pool} fail at {{nodes}}"
+            if source := common_source(pool):
+                text += f", nearly all of them {source}"
+            if fault := common_fault(pool):
+                text += f"; {fault}"
+            recent = recent or summarize(RECENT_S)
+            is_current = _failed_share(recent.pools[pool]) > rules.error_rate.above
+            yield _problem("error_rate", component, text, is_current=is_current)
+        if _exceeds_latency(traffic, summary.window_s, rules):
+            percentile = rules.latency.percentile
+            latency_s = getattr(traffic, percentile)
+            text = f"pool {pool} is slow at {{nodes}}: {percentile} is {latency_s:.2f} s"
+            recent = recent or summarize(RECENT_S)
+            is_current = (getattr(recent.pools[pool], percentile) or 0.0) > rules.latency.above
+            yield _problem("latency", component, text, is_current=is_current)
+
+
+def _problem(rule: str, component: str, text: str, *, is_current: bool) -> Problem:
+    if is_current:
+        return Problem(rule, component, text)
+    return Problem(rule, component, f"in the last minute, but not right now, {text}", "ticket")
+
+
+def _failed_share(traffic: RequestStatistics) -> float:
+    return 0.0 if traffic.success_rate is None else 1 - traffic.success_rate
+
+
+def _exceeds_error_rate(traffic: RequestStatistics, window_s: float, rules: RulesSection) -> bool:
+    share = _failed_share(traffic)
+    if share <= rules.error_rate.above:
+        return False
+    rate = traffic.requests_per_second
+    return is_significant(share * (rate * window_s), rate, rules.error_rate.requests)
+
+
+def _exceeds_latency(traffic: RequestStatistics, window_s: float, rules: RulesSection) -> bool:
+    rule = rules.latency
+    latency_s = getattr(traffic, rule.percentile)
+    if latency_s is None or latency_s <= rule.above:
+        return False
+    rate = traffic.requests_per_second
+    # The lowest percentile above the threshold gives a lower limit for the share of slow requests.
+    share = max(1 - quantile for key, quantile in PERCENTILES if getattr(traffic, key) > rule.above)
+    return is_significant(share * (rate * window_s), rate, LATENCY_RATE_MIN)
+
+
+def is_significant(bad_requests: float, rate: float, rate_min: float) -> bool:
+    """Return whether too many requests failed or were slow to blame a single client.
+
+    In a quiet night, one batch job or one user who reloads a broken page sends a large share of
+    the requests.
+
+    Args:
+        bad_requests: The requests that failed or were slow within a minute.
+        rate: All requests a second.
+        rate_min: The lowest rate that counts. Below 1, fewer bad requests are enough, too.
+    """
+    return rate >= rate_min and round(bad_requests, 1) >= BAD_MIN * min(1.0, rate_min)
+
+
+def is_failing(failed: int, requests: int) -> bool:
+    """Return whether enough of a minute's requests failed to report their service as failing."""
+    return failed >= FAILING_MIN and failed > FAILING_SHARE * requests
+
+
+def has_new_client_errors(errors: int, requests: int, usual_share: float) -> bool:
+    """Return whether clearly more of a minute's requests got a 4xx status than usual."""
+    return errors - usual_share * requests >= max(BAD_MIN, CLIENT_ERRORS_RISE * requests)
+
+
+def dominant_client(failures: Counter[str]) -> str:
+    """Return the client that has sent nearly all failed requests, or "" if there is none."""
+    client, count = failures.most_common(1)[0] if failures else ("", 0)
+    return client if count >= max(FAILING_MIN, NEARLY_ALL * failures.total()) else ""
+
+
+def shared_status(by_server: Counter[str], by_status: Counter[str], pool_size: int) -> str:
+    """Return the status with which the servers of a pool fail alike, or "" if they don't.
+
+    Args:
+        by_server: The number of failed requests of each server.
+        by_status: The same requests, by the status of their response.
+        pool_size: The number of servers in the pool.
+    """
+    total = by_server.total()
+    if total < FAILING_MIN * pool_size or len(by_server) < max(2, MOST_SERVERS * pool_size):
+        return ""
+    if max(by_server.values()) > UNEVEN * total / len(by_server):
+        return ""
+    status, count = by_status.most_common(1)[0]
+    return status if count >= NEARLY_ALL * total else ""

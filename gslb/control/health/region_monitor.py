@@ -1,0 +1,552 @@
+"""Monitors regions: an edge monitors all of them, a region node all others.
+
+This module passes the results of probes and the reports of other nodes to health/region_view.py,
+which evaluates them. Region nodes of gslb are probed at `/.well-known/gslb`. A region with another
+balancer is probed with its own `check`.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from gslb.common.events import emit
+from gslb.config.compile.certificate_names import automatic_regions
+from gslb.config.compile.region_names import direct_addresses
+from gslb.config.schema.config import Config
+from gslb.config.schema.region import TARGETS_MAX
+from gslb.control.health.models import SavedRegions
+from gslb.control.health.probes import Probes, SendProbe
+from gslb.control.health.problems.observers import observers_differ
+from gslb.control.health.problems.regions import (
+    RegionLosses,
+    addresses_down,
+    cluster_capacity_short,
+    held_regions,
+    missing_evidence,
+)
+from gslb.control.health.problems.restrictions import fences_down
+from gslb.control.health.problems.services import UnservedServices
+from gslb.control.health.problems.state_changes import StateChanges, flapping_regions
+from gslb.control.health.responses import MonitoredRegion, RegionHealthSection
+from gslb.control.health.target_names import TargetNames
+from gslb.control.plans.component import Plans
+from gslb.health.check import CheckRule
+from gslb.health.evidence import OWN_PROBE, Evidence
+from gslb.health.last_resort import Fences, last_resort
+from gslb.health.probe_options import ProbeOptions
+from gslb.health.probing.probes import ProbeTarget
+from gslb.health.quorum import SelfReportState
+from gslb.health.region_check import RegionCheck
+from gslb.health.region_reports import (
+    FAILURES,
+    REGION,
+    REGION_STATE,
+    ROUND_TRIPS,
+    SHARE,
+    VIEW,
+    RegionReport,
+)
+from gslb.health.region_view import RegionHealth
+from gslb.health.targets import Targets, options_of
+from gslb.health.uptimes import LostRegions
+from gslb.model import Plan, RegionAddresses, RegionStatus, ServerTls, State, Status
+from gslb.model.problems import Problem
+from gslb.runtime.component import Component, NodeSnapshot
+from gslb.runtime.context import NodeContext
+from gslb.runtime.publisher import Publisher
+from gslb.steering.restrictions import follows_leader, groups_by_key
+from gslb.store.store import Report
+
+# How long a region counts as new at most. The limit is for a node that has lost its disk, and can't
+# tell an outage from an installation.
+INSTALLATION_MAX_S = 3600.0
+# Smaller changes of a round trip aren't reported: each change makes all nodes read the reports.
+ROUND_TRIP_STEP_SHARE = 0.1
+ROUND_TRIP_STEP_S = 0.003
+
+
+log = logging.getLogger("gslb.control")
+
+
+class RegionMonitor(Component):
+    """Probes the regions, and combines the results with the reports of other nodes.
+
+    The evaluator calls `evaluate` to get the state of every region for the next Status. It then
+    passes these states to `addresses`, `recovered` and `last_resort`, which derive the rest.
+
+    Args:
+        context: The identity of the node.
+        plans: Provides the current Plan and configuration.
+        publisher: Provides the current Status.
+        view_changed: Called when an observer's view of the regions has changed. The argument is
+            True if the observer is this node.
+        probe: Sends one probe; by default, from this process.
+
+    Attributes:
+        new: The regions with `certificates: auto` that this node has never seen up, and since when
+            it observes them. They can't be up before the edges run, so their problems don't page.
+    """
+
+    def __init__(
+        self,
+        context: NodeContext,
+        plans: Plans,
+        publisher: Publisher,
+        view_changed: Callable[[bool], None],
+        probe: SendProbe | None = None,
+    ) -> None:
+        self._plans = plans
+        self._publisher = publisher
+        self._view_changed = view_changed
+        self._context = context
+        self.health = RegionHealth(context.node, ProbeOptions(), context.region)
+        self.probes = Probes(self.record_probe, self._is_changing, probe=probe)
+        self._outages = LostRegions()
+        self._losses = RegionLosses()
+        self._unserved = UnservedServices()
+        self._round_trips_s: dict[str, float] = {}
+        self.new: dict[str, float] = {}
+        self._state_changes = StateChanges()
+        self._fences: Fences = {}
+        # The addresses of each region whose addresses are probed one by one.
+        self.targets: dict[str, Targets] = {}
+        self.names = TargetNames(context, plans, self._on_lookup)
+
+    def configure(self, plan: Plan) -> None:
+        probe = self._plans.config.probe
+        self._fences = groups_by_key(plan.services.values())
+        regions = {
+            name: region for name, region in plan.regions.items() if name != self.health.vantage
+        }
+        capacities = {name: region.capacity for name, region in regions.items()}
+        sections = self._plans.config.regions
+        # Regions with another balancer have their own check.
+        rules = {
+            name: section.check for name, section in sections.items() if section.check is not None
+        }
+        region_options = {name: options_of(rule, probe) for name, rule in rules.items()}
+        added = regions.keys() - self.health.observations.keys()
+        automatic = added.intersection(automatic_regions(self._plans.config))
+        self.new |= dict.fromkeys(automatic, time.monotonic())
+        self.health.configure(tuple(regions), probe, capacities, region_options)
+        probed_by_address = {
+            name
+            for name, region in regions.items()
+            if name in rules
+            or (probe.addresses and 1 < len(region.ipv4 + region.ipv6) <= TARGETS_MAX)
+        }
+        self.targets = {
+            name: self.targets.get(name) or Targets()
+            for name in regions
+            if name in probed_by_address
+        }
+        self._set_targets(plan)
+
+    def _set_targets(self, plan: Plan) -> None:
+        """Tell the probe runner which regions and which single addresses to probe."""
+        for name, targets in self.targets.items():
+            targets.configure(
+                self.names.addresses(plan.regions[name]), self.health.observations[name].options
+            )
+        probe_targets: dict[Hashable, ProbeTarget] = {}
+        for name, observation in self.health.observations.items():
+            target = region_target(self._plans.config, plan, name, observation.options)
+            if name in self.targets:
+                rule = self._plans.config.regions[name].check
+                for address in self.targets[name].trackers:
+                    probed_address = rule.address if rule is not None and rule.address else address
+                    probe_targets[name, address] = replace(target, addresses=(probed_address,))
+            else:
+                probe_targets[name] = target
+        self.probes.runner.set_targets(probe_targets)
+
+    def _on_lookup(self, host: str) -> None:
+        """Probe the current addresses of a host name. A region without any address is down."""
+        plan = self._plans.plan
+        now = time.monotonic()
+        affected = {
+            name: plan.regions[name] for name in self.targets if host in plan.regions[name].names
+        }
+        old_addresses = {name: [*self.targets[name].trackers] for name in affected}
+        self._set_targets(plan)
+        for name, region in affected.items():
+            if not self.targets[name].trackers:
+                reason = (
+                    self.names.problem(region)
+                    or f"{', '.join(region.names)} has no address that clients can use"
+                )
+                for _ in range(self.health.observations[name].options.fall):
+                    self._record_result(name, False, reason, None, now, 0.0)
+            elif old_addresses[name] != [*self.targets[name].trackers]:
+                self._view_changed(False)
+
+    # Evidence
+
+    def record_probe(
+        self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
+    ) -> None:
+        """Record the result of a probe of a region, or of one of its addresses."""
+        name = _region_of(key)
+        took_s = self.probes.took_s
+        if isinstance(key, tuple):
+            _, address = key
+            tracker = self.targets[name].trackers[address]
+            previous_state = tracker.state
+            result = self.targets[name].record_probe(address, ok, reason, now, took_s, body)
+            if (
+                State.DOWN in {previous_state, tracker.state}
+                and tracker.state is not previous_state
+            ):
+                level = logging.WARNING if tracker.state is State.DOWN else logging.INFO
+                text = f"target {address} of region {name} is {tracker.state.value}"
+                emit(
+                    log,
+                    "target",
+                    f"{name} {address}",
+                    tracker.state.value,
+                    text,
+                    level=level,
+                    reason=reason,
+                )
+            if result is None:
+                return
+            ok = result.ok
+            reason = result.reason
+            body = result.body
+            took_s = result.took_s
+        self._record_result(name, ok, reason, body, now, took_s)
+
+    def _record_result(
+        self, name: str, ok: bool, reason: str, body: bytes | None, now: float, took_s: float
+    ) -> None:
+        """Record a result for a whole region, and announce it if this node's view has changed."""
+        observation = self.health.observations[name]
+        before = observation.ok is None, observation.tracker.state
+        self.health.record_probe(name, ok, reason, body, now, took_s)
+        if (observation.ok is None, observation.tracker.state) != before:
+            self._view_changed(True)
+
+    def _is_changing(self, key: Hashable) -> bool:
+        name = _region_of(key)
+        address_changing = isinstance(key, tuple) and self.targets[name].trackers[key[1]].changing
+        return address_changing or self.health.observations[name].tracker.changing
+
+    def complete(self) -> bool:
+        """Return whether every region has been probed."""
+        return all(observation.ok is not None for observation in self.health.observations.values())
+
+    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
+        """Record the self-reports of region nodes, or the views of edges."""
+        record = self.health.record_self_report if kind == "region" else self.health.record_view
+        changed = False
+        for report in reports:
+            old_view = self.health.view_of(report.node)
+            record(report.node, region_report(report), now)
+            changed = changed or self.health.view_of(report.node) != old_view
+        if changed:
+            self._view_changed(False)
+
+    def report(self) -> Mapping[str, object]:
+        """Return the results of this node's own probes."""
+        self._update_round_trips()
+        payload: dict[str, object] = {
+            VIEW.name: {name: state.value for name, state in self.health.own_view().items()},
+            ROUND_TRIPS.name: self._round_trips_s,
+        }
+        if failures := self.health.own_failures():
+            payload[FAILURES.name] = failures
+        return payload
+
+    def _update_round_trips(self) -> None:
+        measured = {_region_of(key): seconds for key, seconds in self.probes.runner.round_trips()}
+        reported = self._round_trips_s
+        self._round_trips_s = {}
+        for name, new_s in measured.items():
+            old_s = reported.get(name, math.inf)
+            is_close = math.isclose(
+                new_s, old_s, rel_tol=ROUND_TRIP_STEP_SHARE, abs_tol=ROUND_TRIP_STEP_S
+            )
+            self._round_trips_s[name] = old_s if is_close else round(new_s, 3)
+
+    def failing(self) -> dict[str, str]:
+        """Return the regions that would be down without their override, with the reasons."""
+        return {
+            name: status.reason
+            for name, status in self.health.unforced.items()
+            if status.state is State.DOWN
+        }
+
+    # Evaluation
+
+    def evaluate(
+        self, now: float, overrides: Mapping[str, tuple[State, str]]
+    ) -> Mapping[str, RegionStatus]:
+        """Return the status of every region, and log which regions are held.
+
+        Args:
+            now: The time on the monotonic clock.
+            overrides: The forced state and its reason, by region.
+        """
+        held_before = self.health.mass_failure.held
+        statuses = self.health.evaluate(now, overrides)
+        self.new = {
+            name: since
+            for name, since in self.new.items()
+            if name in statuses
+            and self.health.last_good.get(name) is not State.UP
+            and now - since < INSTALLATION_MAX_S
+        }
+        held = self.health.mass_failure.held
+        for name in held.keys() - held_before.keys():
+            text = f"region {name} keeps its state: too many regions are failing at once"
+            emit(log, "region", name, "held", text, level=logging.ERROR, reason=held[name])
+        for name in held_before.keys() - held.keys():
+            state = statuses[name].state.value
+            emit(log, "region", name, state, f"region {name} is no longer held: it is {state}")
+        return statuses
+
+    def addresses(self, regions: Mapping[str, RegionStatus]) -> dict[str, RegionAddresses]:
+        """Return `Status.addresses`: the usable addresses of regions that are probed by address.
+
+        If a name can't be resolved, its last addresses are used only while the region is up, since
+        they may belong to somebody else by now. If this affects all regions, or all have lost the
+        same address family, the fault is probably at this node, and is ignored.
+        """
+        plan = self._plans.plan
+        usable = {}
+        static_only = {}
+        for name, targets in self.targets.items():
+            region = plan.regions[name]
+            current = targets.usable()
+            if (
+                region.names
+                or current.lost
+                or (current.ipv4, current.ipv6) != (region.ipv4, region.ipv6)
+            ):
+                usable[name] = current
+            if regions[name].state is State.DOWN and self.names.problem(region):
+                static_only[name] = RegionAddresses(region.ipv4, region.ipv6)
+        for family in (4, 6):
+            lost = [name for name, addresses in usable.items() if addresses.lost == family]
+            with_family = [targets for targets in self.targets.values() if targets.of(family)]
+            if len(lost) > 1 and len(lost) == len(with_family):
+                usable |= {name: replace(usable[name], lost=0) for name in lost}
+        return usable if len(static_only) == len(plan.regions) else usable | static_only
+
+    def recovered(self, regions: Mapping[str, RegionStatus], now: float) -> list[str]:
+        """Return the regions that have recovered from an outage.
+
+        For a region with an override, this node's own probes decide.
+        """
+        health = self.health
+        own_view = health.own_view()
+        states = {
+            name: own_view.get(name, status.state) if status.forced else status.state
+            for name, status in regions.items()
+        }
+        agreed = {
+            name
+            for name, status in regions.items()
+            if status.forced
+            or not health.views
+            or name in health.agreed
+            or health.self_report(name, now) is SelfReportState.NO_SERVERS
+        }
+        return self._outages.observe(states, agreed)
+
+    def last_resort(self, plan: Plan, status: Status, now: float) -> Mapping[str, tuple[str, ...]]:
+        """Return `Status.last_resort`, and log when a service starts or stops using it."""
+        previous = self._publisher.status.last_resort
+        failing_over = (
+            service for service in plan.services.values() if not follows_leader(service.chain)
+        )
+        current = last_resort(failing_over, status, self.health, now, self._fences)
+        services = {name for name, service in plan.services.items() if not service.home}
+        for name in services & (current.keys() - previous.keys()):
+            text = f"no region of {name} is up: clients get the regions of last resort"
+            emit(
+                log,
+                "service",
+                name,
+                "last resort",
+                text,
+                level=logging.ERROR,
+                regions=", ".join(current[name]),
+            )
+        for name in services & (previous.keys() - current.keys()):
+            emit(log, "service", name, "up", f"a region of {name} is up again")
+        return current
+
+    def restore(self, saved: SavedRegions) -> None:
+        """Restore what `saved_state` returned in this node's last run."""
+        last_good = saved.regions
+        self.health.restore(last_good)
+        self.new = {name: since for name, since in self.new.items() if name not in last_good}
+        self._outages.names = {name for name, state in last_good.items() if state is State.DOWN}
+        if saved.uptimes is not None:
+            self.health.uptimes.restore(saved.uptimes, time.monotonic(), time.time())
+
+    def saved_state(self) -> SavedRegions:
+        """Return the state that must survive a restart. Regions that it omits are new then."""
+        known = {
+            name: state for name, state in self.health.last_good.items() if name not in self.new
+        }
+        uptimes = self.health.uptimes.saved_state(time.monotonic(), time.time())
+        return SavedRegions(known, uptimes)
+
+    # Problems
+
+    def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        status = snapshot.status
+        is_edge = self._context.role == "edge"
+        yield from missing_evidence(
+            self.health, status, self.new, is_edge=is_edge, is_starting=snapshot.is_starting
+        )
+        states = {name: region.state for name, region in status.regions.items()}
+        forced = {name for name, region in status.regions.items() if region.forced}
+        counts = self._state_changes.update(states, forced, snapshot.now)
+        yield from flapping_regions(counts)
+        if is_edge:
+            yield from self._find_steering_problems(snapshot)
+
+    def _find_steering_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        """Find the problems that only edges report."""
+        status = snapshot.status
+        services = snapshot.plan.services.values()
+        yield from self._losses.update(
+            status, self.health.restored, is_starting=snapshot.is_starting
+        )
+        yield from held_regions(self.health.mass_failure.held)
+        for name, views in self.health.split.items():
+            yield observers_differ(name, views, self.health.reasons(name))
+        threshold = snapshot.rules.capacity_short.below
+        installed = {
+            name: region for name, region in snapshot.plan.regions.items() if name not in self.new
+        }
+        yield from cluster_capacity_short(installed, status, threshold)
+        yield from addresses_down(self.targets)
+        yield from self._unserved.update(services, status, self.new, snapshot.now)
+        if not snapshot.is_starting:
+            yield from fences_down(services, status, self.new)
+
+    # Status and metrics
+
+    def _excluded_addresses_text(self, name: str) -> str:
+        """Return a suffix for a region's reason that lists the addresses omitted from answers."""
+        excluded = self.targets[name].excluded() if name in self.targets else {}
+        return "".join(f"; {address} is excluded: {reason}" for address, reason in excluded.items())
+
+    def evidence(self) -> dict[str, dict[str, Evidence]]:
+        """Return the evidence for each region's status, and the addresses omitted from answers."""
+        evidence = self.health.evidence(time.monotonic())
+        for name, by_source in evidence.items():
+            probe = by_source[OWN_PROBE]
+            message = probe.message + self._excluded_addresses_text(name)
+            by_source[OWN_PROBE] = replace(probe, message=message)
+        return evidence
+
+    def describe(self) -> RegionHealthSection:
+        evidence = self.evidence()
+        regions = {
+            name: MonitoredRegion(
+                state=status.state,
+                reason=status.reason + self._excluded_addresses_text(name),
+                evidence=evidence.get(name, {}),
+                targets=self.targets[name].states if name in self.targets else {},
+            )
+            for name, status in self._publisher.status.regions.items()
+        }
+        return RegionHealthSection(
+            isolated=self.health.isolated,
+            held=dict(self.health.mass_failure.held),
+            suspect_observers=self.health.suspects,
+            regions=regions,
+        )
+
+    def gauge(self, put: Callable[..., None]) -> None:
+        health = self.health
+        status = self._publisher.status
+        regions = status.regions
+        put("gslb_isolated", health.isolated)
+        put("gslb_regions_held", len(health.mass_failure.held))
+        put("gslb_suspect_observers", len(health.suspects))
+        evidence = health.evidence(time.monotonic())
+        for name, region_status in regions.items():
+            put("gslb_region_up", region_status.state is State.UP, region=name)
+            put("gslb_region_capacity_ratio", region_status.share, region=name)
+            for state in State:
+                put(
+                    "gslb_region_state",
+                    region_status.state is state,
+                    region=name,
+                    state=state.value,
+                )
+            age_s = evidence[name][OWN_PROBE].age_s if name in evidence else None
+            if age_s is not None:
+                put("gslb_region_state_age_seconds", age_s, region=name)
+        if not regions:
+            return
+        for service in self._plans.plan.services.values():
+            if service.home:
+                continue
+            if follows_leader(service.chain):
+                if service.name in status.leaders:
+                    put(
+                        "gslb_service_regions_up",
+                        len(status.leaders[service.name].passing),
+                        service=service.name,
+                    )
+                continue
+            results = [status.of(service.name, region.name) for region in service.regions]
+            up = [result for result in results if result is not None and result.state is State.UP]
+            put("gslb_service_regions_up", len(up), service=service.name)
+
+
+def region_report(report: Report) -> RegionReport:
+    """Extract the fields about regions from a node's report."""
+    return RegionReport(
+        view=report.get(VIEW),
+        failures=report.get(FAILURES),
+        region=report.get(REGION),
+        state=report.get(REGION_STATE),
+        share=report.get(SHARE),
+    )
+
+
+def _region_of(key: Hashable) -> str:
+    """Return the region of a probe's key, which is its name, or (name, address)."""
+    return str(key[0] if isinstance(key, tuple) else key)
+
+
+def region_target(config: Config, plan: Plan, name: str, options: ProbeOptions) -> ProbeTarget:
+    """Return the probe target for a region. `plan` must be compiled from `config`."""
+    region = plan.regions[name]
+    rule = config.regions[name].check or CheckRule(RegionCheck(region=name))
+    url = rule.url or region.url
+    has_tls = url.startswith("https:") or rule.ca is not None
+    tls = ServerTls(verify=rule.verify, ca=rule.ca or config.probe.ca) if has_tls else None
+    addresses = direct_addresses(region, plan.services)
+    token = token_for(config, plan, name)
+    return ProbeTarget(
+        rule.check,
+        url,
+        options.interval_s,
+        options.fast_interval_s,
+        options.timeout_s,
+        tls=tls,
+        overlapping=True,
+        addresses=addresses,
+        inverted=rule.invert,
+        token=token,
+    )
+
+
+def token_for(config: Config, plan: Plan, region: str) -> str:
+    """Return the token for probes of a region; "" if another balancer serves it."""
+    if plan.probe_tokens and region in config.balancers:
+        return plan.probe_tokens[0].decode()
+    return ""

@@ -1,0 +1,427 @@
+"""Checks the servers of a region's pools. An edge has no servers.
+
+This module passes the results of the checks to health/tracker.py, which decides a server's state.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import time
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+
+from gslb.balancer.self_report import has_servers, healthy_capacity, self_report
+from gslb.balancer.server_stats import NOTHING, ServerStats
+from gslb.common.events import emit
+from gslb.common.json_documents import JsonObject
+from gslb.common.text import counted
+from gslb.control.health.agents import AgentMonitor
+from gslb.control.health.models import SavedServers
+from gslb.control.health.probes import Probes, SendProbe
+from gslb.control.health.problems.checks import region_capacity_short, servers_down
+from gslb.control.health.problems.state_changes import StateChanges, flapping_servers
+from gslb.control.health.responses import MonitoredServer, ServerHealthSection
+from gslb.health.checks.http import HttpCheck
+from gslb.health.connection_burst import ConnectionBurst
+from gslb.health.probing.probes import ProbeTarget
+from gslb.health.tracker import Tracker, server_state
+from gslb.http.request import host_name
+from gslb.model import Balancer, HealthCheck, Plan, Pool, Server, State
+from gslb.model.identifiers import ServerKey
+from gslb.model.problems import Problem
+from gslb.model.server_address import network_host, unix_path
+from gslb.model.units import host_port
+from gslb.runtime.component import Component, NodeSnapshot
+from gslb.runtime.publisher import Publisher
+
+LOGGED_MAX = 50  # state changes that are logged at a time; one line counts the rest
+FAST_INTERVAL_DIVISOR = 5  # a server's fast interval is its interval divided by this
+FAST_MIN_S = 0.3  # the shortest fast interval
+TIMED_OUT_SHARE = 0.99  # of the timeout; the timers of the event loop may end a millisecond early
+AGENT_REASON = "reported by its agent"
+
+log = logging.getLogger("gslb.control")
+
+
+@dataclass(slots=True)
+class WatchedServer:
+    """A server with a health check.
+
+    Attributes:
+        tracker: The state that follows from its checks.
+        check_settings: How it is checked. If this changes, the server gets a new tracker.
+        address: Its host and port.
+        new: Whether it must pass a check before it gets requests.
+        timeout_s: The timeout of its check.
+        burst: Knows whether our own handshakes delay its checks; None without TLS.
+        reason: The result of the last check, as text.
+        at: The time of the last check on the monotonic clock.
+    """
+
+    tracker: Tracker
+    check_settings: Hashable
+    address: str
+    new: bool
+    timeout_s: float
+    burst: ConnectionBurst | None
+    reason: str = "not checked yet"
+    at: float | None = None
+
+    @property
+    def state(self) -> State:
+        """The state according to its checks; UNKNOWN only for a new server."""
+        if self.tracker.state is State.UNKNOWN and not self.new:
+            return State.UP
+        return self.tracker.state
+
+
+class ServerMonitor(Component):
+    """Runs the health checks of a region node's servers, and determines their states.
+
+    The evaluator calls `evaluate`, which combines the checks with maintenance mode, the replies of
+    agents and the overrides. `rows` returns the same states with their reasons, for display.
+
+    Args:
+        publisher: Provides the current Status.
+        agents: Provides the states that the servers' agents report.
+        probe: Sends one probe; by default, from this process.
+        stats_of: Returns the counters of a server.
+    """
+
+    def __init__(
+        self,
+        publisher: Publisher,
+        agents: AgentMonitor,
+        probe: SendProbe | None = None,
+        stats_of: Callable[[ServerKey], ServerStats] = lambda _: NOTHING,
+    ) -> None:
+        self._stats_of = stats_of
+        self._publisher = publisher
+        self._agents = agents
+        self._restored: Mapping[str, State] = {}
+        self.probes = Probes(self._record_result, self._is_changing, probe=probe)
+        # The servers that have a health check. All servers are identified by `pool/server id`.
+        self._watched: dict[str, WatchedServer] = {}
+        self._first_passes = 0  # servers with their first success since the last evaluation
+        self._unchecked_servers: list[str] = []
+        self._draining_servers: list[str] = []
+        self._overrides: Mapping[str, tuple[State, str]] = {}
+        self._balancer: Balancer | None = None
+        self._generation = 0
+        self._state_changes = StateChanges()
+
+    def restore(self, saved: SavedServers, *, is_recent: bool) -> None:
+        """Continue with the `saved_state` of the last run. Call this before `configure`.
+
+        Args:
+            saved: The states.
+            is_recent: The node has kept running. Otherwise `initial` applies to the servers that
+                were up: one may be a database that is no longer the primary.
+        """
+        self._restored = {
+            key: state for key, state in saved.checks.items() if is_recent or state is State.DOWN
+        }
+        if is_recent:
+            self._agents.restore(saved.agents)
+
+    def saved_state(self) -> SavedServers:
+        """Return the states that must survive a restart."""
+        checks = {
+            f"{key} {watched.address}": watched.state for key, watched in self._watched.items()
+        }
+        return SavedServers(checks, self._agents.replies())
+
+    def configure(self, plan: Plan) -> None:
+        """Start to check the servers of a Plan. Servers without a health check count as up."""
+        is_first_plan = self._balancer is None
+        self._balancer = plan.balancer
+        self._generation = plan.generation
+        if plan.balancer is None:
+            return
+        previous = self._watched
+        self._watched = {}
+        self._unchecked_servers = []
+        self._draining_servers = []
+        for pool in plan.balancer.pools.values():
+            for server in pool.servers:
+                key = str(ServerKey(pool.name, server.id))
+                health = server.health or pool.health
+                if server.draining:
+                    self._draining_servers.append(key)
+                if health is None:
+                    self._unchecked_servers.append(key)
+                    continue
+                old = previous.get(key)
+                address = host_port(server.host, server.port)
+                check_settings = (
+                    health.check,
+                    health.fall,
+                    _url(pool, server, health),
+                    pool.tls_to(server),
+                )
+                if (
+                    old is not None
+                    and old.check_settings == check_settings
+                    and old.address == address
+                ):
+                    old.timeout_s = health.timeout_s
+                    self._watched[key] = old
+                    continue
+                initial = State(health.initial)
+                if is_first_plan:
+                    restored = self._restored.get(f"{key} {address}")
+                    is_new = restored is State.UNKNOWN
+                    if restored is not None:
+                        # A server that was up gets requests, and is shown as not checked yet.
+                        initial = State.DOWN if restored is State.DOWN else State.UNKNOWN
+                else:
+                    is_new = old is None or old.address != address or old.state is not State.UP
+                    if not is_new:
+                        initial = State.UNKNOWN
+                tracker = Tracker(health.rise, health.fall, initial=initial)
+                burst = None if pool.tls_to(server) is None else ConnectionBurst()
+                self._watched[key] = WatchedServer(
+                    tracker, check_settings, address, is_new, health.timeout_s, burst
+                )
+        self.probes.runner.set_targets(server_targets(plan.balancer.pools.values()))
+
+    # Evidence
+
+    def _record_result(
+        self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
+    ) -> None:
+        del body
+        watched = self._watched[str(key)]
+        watched.at = now
+        if self._is_excused(str(key), ok, now):
+            watched.reason = f"{reason}; ignored during a burst of new TLS connections"
+            return
+        was_unknown = watched.tracker.state is State.UNKNOWN
+        new_state = watched.tracker.observe(ok, now)
+        if new_state is State.UP and was_unknown:
+            self._first_passes += 1
+        watched.reason = reason
+
+    def _is_excused(self, key: str, ok: bool, now: float) -> bool:
+        """Return whether to ignore a check because our own TLS handshakes may have delayed it."""
+        watched = self._watched[key]
+        if watched.burst is None:
+            return False
+        stats = self._stats_of(ServerKey.parse(key))
+        return watched.burst.excuses(
+            passed=ok,
+            timed_out=self.probes.took_s >= TIMED_OUT_SHARE * watched.timeout_s,
+            connects=stats.tls_connects,
+            responses=stats.answers - stats.errors,
+            now=now,
+        )
+
+    def _is_changing(self, key: Hashable) -> bool:
+        watched = self._watched[str(key)]
+        return watched.at is None or watched.tracker.changing
+
+    # Evaluation
+
+    def evaluate(self, overrides: Mapping[str, tuple[State, str]]) -> Mapping[str, State]:
+        """Return the state of every server that isn't up, by `pool/server id`.
+
+        Args:
+            overrides: The forced state and its reason, by `pool/server id`.
+        """
+        self._overrides = overrides
+        if self._first_passes:
+            log.info("%s passed the first check", counted(self._first_passes, "server"))
+            self._first_passes = 0
+        agent_states = self._agents.states()
+        draining = set(self._draining_servers)
+        states = {}
+        failing = {key for key, server in self._watched.items() if server.state is not State.UP}
+        for key in failing | agent_states.keys() | draining | overrides.keys():
+            watched = self._watched.get(key)
+            check_state = watched.state if watched is not None else State.UP
+            forced = overrides[key][0] if key in overrides else None
+            state = server_state(
+                check_state, maintenance=key in draining, agent=agent_states.get(key), forced=forced
+            )
+            if state is not State.UP:
+                states[key] = state
+        return states
+
+    def report(self) -> JsonObject:
+        """Return the region's self-report, as a worker serves it at `/.well-known/gslb`."""
+        if self._balancer is None:
+            return {}
+        report: JsonObject = json.loads(
+            self_report(self._balancer, self._publisher.status, self._generation)
+        )
+        return report
+
+    def log_changes(self, old: Mapping[str, State], new: Mapping[str, State]) -> None:
+        """Log the servers whose state has changed. `old` and `new` are `Status.servers`."""
+        changed = {}
+        for key in sorted(old.keys() | new.keys()):
+            state = new.get(key, State.UP)
+            if state not in {old.get(key, State.UP), State.UNKNOWN}:
+                changed[key] = state
+        # `evaluate` logs the servers that passed their first check.
+        passed = {
+            key
+            for key, state in changed.items()
+            if (old.get(key), state) == (State.UNKNOWN, State.UP)
+        }
+        rows = self.rows() if changed else {}
+        # A server without a row is no longer in the Plan.
+        logged = [key for key in changed if key in rows and key not in passed]
+        for key in logged[:LOGGED_MAX]:
+            level = logging.INFO if changed[key] is State.UP else logging.WARNING
+            emit(log, "server", key, changed[key].value, level=level, reason=rows[key].reason)
+        if len(logged) > LOGGED_MAX:
+            log.warning(
+                "%d more servers changed their state: see gslb servers", len(logged) - LOGGED_MAX
+            )
+
+    # Problems
+
+    def failing(self) -> dict[str, str]:
+        """Return the servers that are forced up although their checks fail, with the errors."""
+        errors = {}
+        for key, (state, _) in self._overrides.items():
+            watched = self._watched.get(key)
+            if state is State.UP and watched is not None and watched.state is State.DOWN:
+                errors[key] = watched.reason
+        return errors
+
+    def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        balancer = snapshot.plan.balancer
+        if balancer is None:
+            return
+        threshold = snapshot.rules.capacity_short.below
+        healthy = healthy_capacity(balancer, snapshot.status)
+        yield from region_capacity_short(balancer.region, healthy, threshold)
+        counts = self._state_changes.update(snapshot.status.servers, self._overrides, snapshot.now)
+        yield from flapping_servers(balancer.region, counts)
+        yield from self._find_servers_down(threshold)
+
+    def _find_servers_down(self, threshold: float) -> Iterator[Problem]:
+        """Report the pools with servers that are down without an override.
+
+        Args:
+            threshold: The share of a pool's servers below which the problem pages.
+        """
+        agent_states = self._agents.states()
+        pools: dict[str, dict[str, tuple[str, float]]] = {}
+        for key, state in self._publisher.status.servers.items():
+            if state is State.DOWN and key not in self._overrides:
+                pool, server = ServerKey.parse(key)
+                watched = self._watched.get(key)
+                if watched is not None and watched.state is State.DOWN:
+                    failure = (watched.reason, watched.tracker.since)
+                elif agent_states.get(key) is State.DOWN:
+                    failure = (AGENT_REASON, 0.0)
+                else:
+                    continue  # it has recovered since the last Status
+                pools.setdefault(pool, {})[server] = failure
+        for name, down in pools.items():
+            if self._balancer is not None and name in self._balancer.pools:
+                count = len(self._balancer.pools[name].servers)
+                yield servers_down(self._balancer.region, name, count, down, threshold)
+
+    # Status and metrics
+
+    def has_servers(self) -> bool:
+        """Return whether this node could serve its region's clients, even while it drains."""
+        return self._balancer is not None and has_servers(self._balancer, self._publisher.status)
+
+    def by_health(self, key: str) -> tuple[State, str] | None:
+        """Return a server's state and reason by its checks alone; None if it isn't checked."""
+        watched = self._watched.get(key)
+        return None if watched is None else (watched.state, watched.reason)
+
+    def _rows_without_overrides(self) -> dict[str, MonitoredServer]:
+        """Return the state of every server, without the overrides."""
+        now = time.monotonic()
+        rows = dict.fromkeys(self._unchecked_servers, MonitoredServer(State.UP, "not checked"))
+        for key, watched in self._watched.items():
+            age_s = round(now - watched.at, 3) if watched.at is not None else None
+            since_s = round(now - watched.tracker.since, 1) if watched.tracker.since else None
+            rows[key] = MonitoredServer(watched.tracker.state, watched.reason, age_s, since_s)
+        for key in self._draining_servers:
+            if rows[key].state is not State.DOWN:
+                reason = "in maintenance: no new requests"
+                rows[key] = replace(rows[key], state=State.DRAINING, reason=reason)
+        agent_states = self._agents.states()
+        for key, agent in self._agents.rows(now).items():
+            row = rows.get(key)
+            if row is None:
+                continue
+            state = row.state
+            reason = row.reason
+            if key in agent_states and state is not State.DOWN:
+                state = agent_states[key]
+                reason = f"{AGENT_REASON}: {agent.message}"
+            rows[key] = MonitoredServer(state, reason, row.age_s, row.since_s, agent)
+        return rows
+
+    def rows(self) -> dict[str, MonitoredServer]:
+        """Return the state of every server for display, by `pool/server id`."""
+        rows = self._rows_without_overrides()
+        for key, (state, text) in self._overrides.items():
+            reason = f"an override forces it: {text}"
+            if key in rows:
+                rows[key] = replace(rows[key], state=state, reason=reason)
+            else:
+                rows[key] = MonitoredServer(state, reason)
+        return rows
+
+    def describe(self) -> ServerHealthSection:
+        return ServerHealthSection(self.rows())
+
+    def gauge(self, put: Callable[..., None]) -> None:
+        for key, row in self._rows_without_overrides().items():
+            pool, server = ServerKey.parse(key)
+            put("gslb_server_up", row.state in {State.UP, State.UNKNOWN}, pool=pool, server=server)
+
+
+def server_targets(pools: Iterable[Pool]) -> dict[Hashable, ProbeTarget]:
+    """Return the probe targets for these pools, by `pool/server id`."""
+    targets: dict[Hashable, ProbeTarget] = {}
+    for pool in pools:
+        for server in pool.servers:
+            health = server.health or pool.health
+            if health is not None:
+                targets[str(ServerKey(pool.name, server.id))] = _probe_target(pool, server, health)
+    return targets
+
+
+def _probe_target(pool: Pool, server: Server, health: HealthCheck) -> ProbeTarget:
+    """Return a target that connects as requests do, unless the check has its own URL or port."""
+    fast_s = max(FAST_MIN_S, health.interval_s / FAST_INTERVAL_DIVISOR)
+    times = health.interval_s, fast_s, health.timeout_s
+    if health.url:
+        return ProbeTarget(health.check, health.url, *times)
+    tls = pool.tls_to(server)
+    name = "" if tls is None else tls.server_name
+    check = health.check
+
+    # The URL is plain, so only a check of the type `tls` uses the TLS settings.
+    if health.uses_other_port(server):
+        return ProbeTarget(check, _url(pool, server, health), *times, tls, name)
+
+    # Such a server expects the same name in the handshake and in the request.
+    if tls is not None and tls.sni_from_host and isinstance(check, HttpCheck):
+        check = replace(check, host=check.host or name)
+        name = host_name(check.host)
+
+    url = _url(pool, server, health)
+    addresses = (server.host,) if unix_path(server.host) else ()
+    return ProbeTarget(check, url, *times, tls, name, pool.proxy_protocol, addresses=addresses)
+
+
+def _url(pool: Pool, server: Server, health: HealthCheck) -> str:
+    is_plain = pool.tls_to(server) is None or health.uses_other_port(server)
+    scheme = "http" if is_plain else "https"
+    host = network_host(server.host)
+    port = health.port or server.port
+    authority = host_port(host, port) if port else host
+    return health.url or f"{scheme}://{authority}"

@@ -1,0 +1,284 @@
+"""Runs the checks of services in regions (`services.HOST.check`).
+
+An edge checks all regions, a region node all others. health/services/ decides which node runs which
+checks, and evaluates the results. At most RATE_MAX checks start in a second, so that they never
+delay the probes of regions. If there are more checks, their interval grows.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import cast
+
+from gslb.common.events import emit
+from gslb.common.json_documents import JsonObject
+from gslb.common.text import some_names
+from gslb.config.compile.region_names import direct_addresses
+from gslb.control.health.models import SavedServices
+from gslb.control.health.probes import Probes, SendProbe
+from gslb.control.health.problems.services import services_down
+from gslb.control.health.region_monitor import RegionMonitor, token_for
+from gslb.control.health.responses import ServiceChecksSection, ServiceCheckSummary
+from gslb.control.plans.component import Plans
+from gslb.health.probing.probes import ProbeTarget
+from gslb.health.region_reports import REGION
+from gslb.health.services.probes import Pair, ServiceProbe, service_probe, shared
+from gslb.health.services.reports import SERVICE_CHECKS, groups_of
+from gslb.health.services.service_view import ServiceHealth
+from gslb.health.uptimes import LostRegions
+from gslb.model import Plan, RegionStatus, ServerTls, Service, State
+from gslb.model.identifiers import OverrideTarget, service_key
+from gslb.model.problems import Problem
+from gslb.runtime.component import Component, NodeSnapshot
+from gslb.runtime.context import NodeContext
+from gslb.steering.restrictions import follows_leader
+from gslb.store.store import Report
+
+RATE_MAX = 100.0  # checks a second: 4 % of a core, and up to 40 % with TLS
+RATE = 80.0  # checks a second in a steady state; the rest is for services whose state is changing
+# After a region has returned, its services have this time to pass their own checks.
+RECOVERY_S = 20.0
+
+log = logging.getLogger("gslb.control")
+
+
+class ServiceMonitor(Component):
+    """Runs this node's share of the service checks, and merges the results of other nodes.
+
+    Each check tests one service in one region. The evaluator calls `evaluate` for each new Status.
+    """
+
+    def __init__(
+        self,
+        context: NodeContext,
+        plans: Plans,
+        regions: RegionMonitor,
+        hurry: Callable[[], None],
+        probe: SendProbe | None = None,
+    ) -> None:
+        """`hurry` sends this node's report to the others at once."""
+        self._plans = plans
+        self._regions = regions
+        self._report_now = hurry
+        self._is_edge = context.role == "edge"
+        self.health = ServiceHealth(context.node, regions.health.vantage)
+        self.probes = Probes(self._record_result, self._is_changing, RATE_MAX, probe)
+        self._configured_probes: dict[Pair, ServiceProbe] = {}
+        # All services except those with the policy `leader`, for which a failing check is normal.
+        self._failover_services: dict[str, Service] = {}
+        self._usable_addresses: dict[str, tuple[str, ...]] = {}  # by region
+        # Whether this node's own results have changed since the last evaluation.
+        self._has_new_results = False
+        self._down_services: set[OverrideTarget] = set()  # at the last evaluation
+        # Detects the recovery of a `service@region`, for the setting `failback`.
+        self._outages = LostRegions()
+        self._region_down_at: dict[str, float] = {}  # within RECOVERY_S
+
+    def configure(self, plan: Plan) -> None:
+        self.health.vantage = self._regions.health.vantage
+        self._failover_services = {
+            name: service
+            for name, service in plan.services.items()
+            if not follows_leader(service.chain)
+        }
+        config = self._plans.config
+        options = self._regions.health.options
+        self._configured_probes = {
+            (name, region.name): service_probe(
+                plan.services[name], region, section.check, options, config.probe.ca
+            )
+            for name, section in config.services.items()
+            if section.check is not None
+            for region in plan.services[name].regions
+            if region.name != self.health.vantage
+        }
+        self.health.groups = groups_of(name for name, each in config.services.items() if each.check)
+        self.health.configure(
+            shared(self._configured_probes),
+            {pair: probe.options for pair, probe in self._configured_probes.items()},
+        )
+        self._usable_addresses = self._find_usable_addresses()
+        self._set_targets()
+
+    def _find_usable_addresses(self) -> dict[str, tuple[str, ...]]:
+        """Return the addresses that aren't down, for each region that is probed by address."""
+        usable = {name: targets.usable() for name, targets in self._regions.targets.items()}
+        return {name: (*addresses.ipv4, *addresses.ipv6) for name, addresses in usable.items()}
+
+    def _set_targets(self) -> None:
+        """Tell the probe runner which checks this node runs, at intervals that stay within RATE."""
+        plan = self._plans.plan
+        probes = {pair: self._configured_probes[pair] for pair in self.health.observations}
+        regions = {
+            pair: replace(plan.regions[pair[1]], url=probe.url) for pair, probe in probes.items()
+        }
+        interval_min_s = len(probes) / RATE
+        targets: dict[Hashable, ProbeTarget] = {
+            pair: ProbeTarget(
+                probe.check,
+                probe.url,
+                max(probe.options.interval_s, interval_min_s),
+                probe.options.fast_interval_s,
+                probe.options.timeout_s,
+                tls=ServerTls(verify=probe.verify, ca=probe.ca),
+                server_name=probe.server_name,
+                overlapping=True,
+                inverted=probe.inverted,
+                addresses=probe.addresses
+                or self._usable_addresses.get(pair[1])
+                or direct_addresses(regions[pair], plan.services),
+                token=token_for(self._plans.config, plan, pair[1]),
+                signature=probe.signature(plan.session_secret),
+            )
+            for pair, probe in probes.items()
+        }
+        self.probes.runner.set_targets(targets)
+
+    # Evidence
+
+    def _record_result(
+        self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
+    ) -> None:
+        responded = ok or body is not None
+        if self.health.record_probe(cast("Pair", key), ok, reason, now, responded=responded):
+            self._has_new_results = True
+
+    def _is_changing(self, key: Hashable) -> bool:
+        return self.health.observations[cast("Pair", key)].tracker.changing
+
+    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
+        """Record the results of other nodes, and run at once the checks that they put in doubt."""
+        suspect: set[Pair] = set()
+        for report in reports:
+            vantage = report.get(REGION) if kind == "region" else report.node
+            checks = report.get(SERVICE_CHECKS)
+            if vantage is not None and checks is not None:
+                suspect |= self.health.record_report(report.node, vantage, checks, now)
+        if suspect:
+            self.probes.runner.hurry(suspect)
+
+    def report(self) -> Mapping[str, JsonObject]:
+        return {SERVICE_CHECKS.name: self.health.report()} if self.health.options else {}
+
+    # Evaluation
+
+    def evaluate(self, regions: Mapping[str, RegionStatus], now: float) -> dict[str, RegionStatus]:
+        """Return `Status.services` according to the checks alone, and log the changes."""
+        if not self.health.options:
+            return {}
+        if self._has_new_results:  # one report for all changes: a failing region may cause hundreds
+            self._has_new_results = False
+            self._report_now()
+        observers_changed = self.health.choose(now)
+        usable = self._find_usable_addresses()
+        if observers_changed or usable != self._usable_addresses:
+            self._usable_addresses = usable
+            self._set_targets()
+        region_health = self._regions.health
+        results = self.health.evaluate(
+            regions, region_health.suspects, isolated=region_health.sees_nothing
+        )
+        statuses = self.health.statuses(self._failover_services.values(), regions, results)
+        self._log_changes(statuses, regions)
+        return statuses
+
+    def result(self, service: str, region: str, before: RegionStatus | None) -> RegionStatus:
+        """Return the result of a service's check alone: see `ServiceHealth.result`."""
+        return self.health.result(
+            (service, region), self._regions.health.suspects, before.state if before else None
+        )
+
+    def _log_changes(
+        self, statuses: Mapping[str, RegionStatus], regions: Mapping[str, RegionStatus]
+    ) -> None:
+        """Log the changes in one line for each region, except for regions that are down.
+
+        An override for a region suspends its checks, and implies nothing about its services.
+        """
+        overridden = {name for name, status in regions.items() if status.forced}
+        down_before = self._down_services
+        self._down_services = {
+            OverrideTarget.parse(key)
+            for key, status in statuses.items()
+            if status.state is State.DOWN
+        }
+        self._down_services |= {target for target in down_before if target.region in overridden}
+        changed: dict[tuple[str, bool], list[str]] = {}
+        for target in sorted(down_before ^ self._down_services, key=str):
+            region = target.region
+            if region in regions and regions[region].state is not State.DOWN:
+                changed.setdefault((region, target in self._down_services), []).append(
+                    target.service
+                )
+        for (region, is_down), services in changed.items():
+            names = some_names(services)
+            if is_down:
+                reason = statuses[service_key(services[0], region)].reason
+                emit(
+                    log,
+                    "services",
+                    region,
+                    "down",
+                    f"services are down in region {region}: {names}",
+                    reason=reason,
+                )
+            else:
+                text = f"services are up again in region {region}: {names}"
+                emit(log, "services", region, "up", text, level=logging.INFO)
+
+    def recovered(self, regions: Mapping[str, RegionStatus]) -> list[str]:
+        """Return the services with `failback` that have just recovered, as `service@region`."""
+        states = {}
+        agreed = []
+        is_only_observer = not self._regions.health.views
+        for name, service in self._plans.plan.services.items():
+            if not service.failback_s or not self.health.options:
+                continue
+            for region in service.regions:
+                if region.name not in regions or regions[region.name].state is not State.UP:
+                    continue
+                key = service_key(name, region.name)
+                is_down = OverrideTarget(region.name, service=name) in self._down_services
+                states[key] = State.DOWN if is_down else State.UP
+                if is_down and (is_only_observer or self.health.agreed(name, region.name)):
+                    agreed.append(key)
+        return self._outages.observe(states, agreed)
+
+    def restore(self, saved: SavedServices) -> None:
+        """Restore what `saved_state` returned in this node's last run."""
+        down = frozenset(saved.services).intersection(self.health.options)
+        self.health.down = down
+        self._outages.names = {
+            service_key(*pair) for pair, checked in self.health.shared.items() if checked in down
+        }
+
+    def saved_state(self) -> SavedServices:
+        """Return the state that must survive a restart."""
+        return SavedServices(sorted(self.health.down))
+
+    def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        if not self._is_edge:
+            return
+        now = snapshot.now
+        down_at = {name: at for name, at in self._region_down_at.items() if now - at < RECOVERY_S}
+        for name, region in snapshot.status.regions.items():
+            if region.state is State.DOWN:
+                down_at[name] = now
+        self._region_down_at = down_at
+        yield from services_down(snapshot.plan.services.values(), snapshot.status, down_at)
+
+    def describe(self) -> ServiceChecksSection:
+        if not self.health.options:
+            return ServiceChecksSection()
+        local = len(self.health.observations)
+        down = sorted(
+            service_key(service, region)
+            for service, region in self.health.down
+            if service in self._failover_services
+        )
+        summary = ServiceCheckSummary(
+            total=len(self.health.options), local=local, interval_min_s=local / RATE, down=down
+        )
+        return ServiceChecksSection(summary)

@@ -1,0 +1,125 @@
+"""The traffic of a region node: the response of `GET /summary`, and its field in reports."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, is_dataclass
+from typing import Annotated
+
+from annotated_types import MaxLen, Predicate
+from pydantic import AfterValidator
+
+from gslb.common.json_documents import json_fields
+from gslb.common.report_fields import (
+    Count,
+    Entries,
+    Label,
+    OrDefault,
+    Quantity,
+    ReportField,
+    Row,
+    UnixSeconds,
+    declare_field,
+)
+from gslb.control.problems.traffic.latency import BUCKETS, is_histogram
+from gslb.model.keys import doc
+
+ROWS_MAX = 10  # failing services, and their countries
+SERVICES_MAX = 20  # a node reports the rates of its busiest services
+
+# The counters of a share are not read at the same instant, so it can exceed 1.
+Share = Annotated[Quantity, AfterValidator(lambda share: min(share, 1.0))]
+ReportedHistogram = Annotated[list[Count], MaxLen(BUCKETS + 1), Predicate(is_histogram)]
+
+
+# GET /summary
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RequestStatistics:
+    """The recent requests of a pool or a region. In a TCP pool, a request is a connection."""
+
+    total_requests: Annotated[int, doc("since the node started; the others cover `window_s`")]
+    requests_per_second: float
+    success_rate: Annotated[float | None, doc("from 0 to 1; null without requests")]
+    average_response_time: Annotated[float | None, doc("in seconds; null without requests")]
+    p50: Annotated[float | None, doc("the median response time in seconds, accurate to 5 %")]
+    p95: Annotated[float | None, doc("the 95th percentile, likewise")]
+    p99: Annotated[float | None, doc("the 99th percentile, likewise")]
+    active_servers: Annotated[int, doc("the number of servers in use")]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TrafficSummary(RequestStatistics):
+    """The recent requests of a region node, in total and for each pool."""
+
+    window_s: Annotated[float, doc("the length of the sliding window")]
+    pools: Mapping[str, RequestStatistics]
+
+
+# Reports
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceRate:
+    """The requests of one service at one node."""
+
+    service: Label
+    requests_per_s: Quantity
+    failed_share: Share
+
+
+@dataclass(frozen=True, slots=True)
+class CountryShare:
+    """The share of a service's failing requests that comes from one country."""
+
+    country: Label
+    share: Share
+
+
+@dataclass(frozen=True, slots=True)
+class FailingService:
+    """A service whose requests fail at one node."""
+
+    service: Label
+    requests_per_s: Quantity
+    failed_share: Share
+    since_unix_s: UnixSeconds
+    countries: Annotated[tuple[Row[CountryShare], ...], Entries(ROWS_MAX)]
+
+
+@dataclass(frozen=True, slots=True)
+class TrafficReport:
+    """The recent requests of one region node. None means unknown.
+
+    Attributes:
+        times: The response times.
+        services: The busiest services.
+        failing: The services with 5xx responses.
+        client_errors: The services with more 4xx responses than usual.
+    """
+
+    requests_per_s: OrDefault[Quantity | None] = None
+    failed_share: OrDefault[Share | None] = None
+    times: OrDefault[ReportedHistogram | None] = None
+    services: OrDefault[Annotated[tuple[Row[ServiceRate], ...], Entries(SERVICES_MAX)] | None] = (
+        None
+    )
+    failing: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
+    client_errors: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
+
+    def to_payload(self) -> dict[str, object]:
+        """Return the JSON that is sent to other nodes, with each row as an array."""
+        return {name: _as_arrays(value) for name, value in json_fields(self).items()}
+
+
+def _as_arrays(value: object) -> object:
+    """Convert tuples and dataclasses to lists, recursively."""
+    if is_dataclass(value):
+        value = tuple(json_fields(value).values())
+    return [_as_arrays(item) for item in value] if isinstance(value, tuple) else value
+
+
+TRAFFIC: ReportField[TrafficReport | None] = declare_field(
+    "traffic", TrafficReport, default=None, from_any_region=True
+)

@@ -1,0 +1,143 @@
+"""Summarizes a region's request rate, success rate and percentiles over a sliding window.
+
+Control samples the workers' counters once a second. A summary is the difference of two samples.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import accumulate
+from typing import NamedTuple
+
+from gslb.common.json_documents import json_fields
+from gslb.common.metrics import TIMES
+from gslb.control.problems.traffic.latency import BUCKETS, Histogram, from_counts, percentile
+from gslb.control.problems.traffic.models import RequestStatistics, ServiceRate, TrafficSummary
+
+WINDOW_S = 60.0
+PERCENTILES = (("p50", 0.50), ("p95", 0.95), ("p99", 0.99))
+_MICROSECONDS = 1_000_000
+
+
+@dataclass(frozen=True, slots=True)
+class PoolSample:
+    """The counters of one pool.
+
+    In a TCP pool, a request is a connection, and its time ends when it has a server.
+
+    Attributes:
+        requests: The finished requests.
+        failed: The requests with a 5xx status, or the connections without a server.
+        times: The cells of the histogram: a count for each bucket of TIMES, one for longer times,
+            and the sum of all times in microseconds.
+        client_errors: The requests with a 4xx status.
+    """
+
+    requests: int = 0
+    failed: int = 0
+    times: Sequence[int] = (0,) * (len(TIMES) + 2)
+    client_errors: int = 0
+
+
+class ServiceSample(NamedTuple):
+    """The finished HTTP requests of one service, and those of them with a 5xx status."""
+
+    requests: int = 0
+    failed: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class TrafficSample:
+    """The counters of all pools and services at one time.
+
+    Attributes:
+        at: The time of the sample, in seconds on the monotonic clock.
+        removed: The requests of pools that are no longer configured. They keep the region's total
+            from decreasing.
+    """
+
+    at: float
+    pools: Mapping[str, PoolSample]
+    removed: int = 0
+    services: Mapping[str, ServiceSample] = field(default_factory=dict)
+
+
+def summary(old: TrafficSample, new: TrafficSample, active: Mapping[str, int]) -> TrafficSummary:
+    """Summarize the traffic of a region and of each of its pools.
+
+    Args:
+        old: The sample at the start of the window.
+        new: The sample at its end.
+        active: The number of servers in use, by pool.
+    """
+    window_s = new.at - old.at
+    changes = {
+        name: change_between(old.pools.get(name, PoolSample()), pool)
+        for name, pool in new.pools.items()
+    }
+    pools = {
+        name: _statistics(change, window_s, new.pools[name].requests, active.get(name, 0))
+        for name, change in changes.items()
+    }
+    total_requests = new.removed + sum(pool.requests for pool in new.pools.values())
+    region = _statistics(_sum(changes.values()), window_s, total_requests, sum(active.values()))
+    return TrafficSummary(**json_fields(region), window_s=round(window_s, 3), pools=pools)
+
+
+def change_between(old: PoolSample, new: PoolSample) -> PoolSample:
+    """Return the requests of a pool between two samples."""
+    if new == old:
+        return PoolSample()
+    times = [now - before for before, now in zip(old.times, new.times, strict=True)]
+    return PoolSample(new.requests - old.requests, new.failed - old.failed, times)
+
+
+def _sum(samples: Iterable[PoolSample]) -> PoolSample:
+    busy = [PoolSample(), *(sample for sample in samples if sample.requests)]
+    requests = sum(sample.requests for sample in busy)
+    failed = sum(sample.failed for sample in busy)
+    times = [sum(counts) for counts in zip(*(sample.times for sample in busy), strict=True)]
+    return PoolSample(requests, failed, times)
+
+
+def _statistics(
+    change: PoolSample, window_s: float, total_requests: int, active_servers: int
+) -> RequestStatistics:
+    requests = change.requests
+    *counts, total_us = change.times
+    sums = list(accumulate(counts))
+    average_s = round(total_us / _MICROSECONDS / sums[-1], 6) if sums[-1] else None
+    p50, p95, p99 = (percentile(sums, share) for _, share in PERCENTILES)
+    return RequestStatistics(
+        total_requests=total_requests,
+        requests_per_second=round(requests / window_s, 3) if window_s > 0 else 0.0,
+        success_rate=round(1 - change.failed / requests, 6) if requests else None,
+        average_response_time=average_s,
+        p50=p50,
+        p95=p95,
+        p99=p99,
+        active_servers=active_servers,
+    )
+
+
+def busiest_services(old: TrafficSample, new: TrafficSample, limit: int) -> list[ServiceRate]:
+    """Return the services with the most requests between two samples, busiest first."""
+    window_s = new.at - old.at
+    rows = []
+    for name, counts in new.services.items():
+        before = old.services.get(name, ServiceSample())
+        requests = counts.requests - before.requests
+        if requests > 0 and window_s > 0:
+            requests_per_s = round(requests / window_s, 2)
+            failed_share = round((counts.failed - before.failed) / requests, 4)
+            rows.append(ServiceRate(name, requests_per_s, failed_share))
+    return sorted(rows, key=lambda row: -row.requests_per_s)[:limit]
+
+
+def response_times(old: TrafficSample, new: TrafficSample) -> Histogram:
+    """Return the response times of all requests between two samples."""
+    changes = (
+        change_between(old.pools.get(name, PoolSample()), pool) for name, pool in new.pools.items()
+    )
+    return from_counts(_sum(changes).times[:BUCKETS])

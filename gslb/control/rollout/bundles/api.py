@@ -1,0 +1,140 @@
+"""The endpoints of `gslb apply`: the state of the cluster's bundles, the plan, and the upload."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+
+from aiohttp import web
+
+from gslb.admin.api import BUNDLE_PATH, read_large_body
+from gslb.admin.handlers import Operations
+from gslb.common.events import emit
+from gslb.config.files.bundle import BUNDLE_BYTES_MAX, manifest_of
+from gslb.config.files.deploy_keys import PUBLIC_FILE
+from gslb.config.files.texts import PackedTexts
+from gslb.control.cluster.sync.store_sync import StoreSync
+from gslb.control.plans.changed_settings import changed_settings
+from gslb.control.rollout.bundles.component import BundleSync
+from gslb.control.rollout.bundles.models import BundleOverview, BundlePreview, BundleQuery
+from gslb.control.rollout.client_precheck import check_clients
+from gslb.control.rollout.component import Reloads
+from gslb.control.rollout.previews import describe_changes
+from gslb.errors import ChangeRefused, ConfigError
+from gslb.model.identifiers import NodeId
+from gslb.runtime.component import Component
+from gslb.runtime.context import NodeContext
+
+SETTINGS_MAX = 200  # in a preview
+PUBLISH_MAX_S = 3.0  # if Redis takes longer, the other nodes ask for the bundle
+
+log = logging.getLogger("gslb.control")
+
+
+class BundleApi(Component):
+    """Accepts bundles from operators. A token allows the upload, but only a signature counts."""
+
+    def __init__(
+        self, context: NodeContext, reloads: Reloads, bundles: BundleSync, sync: StoreSync
+    ) -> None:
+        self._context = context
+        self._plans = reloads.plans
+        self._source = reloads.source
+        self._bundles = bundles
+        self._sync = sync
+
+    def add_routes(self, api: Operations) -> None:
+        api.get(BUNDLE_PATH, "The newest bundle, and the version on each node", self._overview)
+        api.change(
+            "POST",
+            BUNDLE_PATH,
+            "Roll out the signed bundle in the body to all nodes, for `gslb apply`",
+            self._accept,
+            self._preview,
+        )
+
+    def _overview(self) -> BundleOverview:
+        config = self._plans.config
+        nodes = {**self._bundles.others(), self._context.node: self._bundles.state()}
+        known = self._sync.lost.may_run(time.monotonic()) - nodes.keys()
+        sites = {NodeId.parse(node).name for node in (*nodes, *known)}
+        return BundleOverview(
+            node=self._context.node,
+            cluster=self._context.config.cluster,
+            highest=self._source.highest,
+            newest=self._source.manifest,
+            nodes=nodes,
+            unreachable=sorted(known | ({*config.edges, *config.balancers} - sites)),
+            report_age_s=self._bundles.report_ages_s(),
+            has_redis=bool(self._context.config.state.redis),
+            is_starting=self._bundles.is_starting,
+        )
+
+    async def _read(self, request: web.Request, *, preview: bool) -> PackedTexts:
+        if not self._source.keys:
+            raise ChangeRefused(
+                f"this node takes its configuration from files: it has no key in {PUBLIC_FILE}; "
+                "see docs/howto/apply.md",
+                409,
+            )
+        data = await read_large_body(request, BUNDLE_BYTES_MAX)
+        return await self._bundles.transfers.verify(data, preview=preview)
+
+    async def _preview(self, request: web.Request) -> BundlePreview:
+        """Load a bundle with this node's secrets, and compare it with the active configuration.
+
+        Servers aren't probed: a check may run a program, and the operator hasn't agreed yet.
+        """
+        plans = self._plans
+        config, _ = await plans.read(await self._read(request, preview=True), is_new=True)
+        problems = []
+        try:
+            await check_clients(plans, config, self._context.config_directory)
+        except ConfigError as error:
+            problems = [
+                f"{problem.path}: {problem.message}" if problem.path else problem.message
+                for problem in error.problems
+            ]
+        settings = await plans.in_thread(lambda: changed_settings(plans.config, config))
+        return BundlePreview(
+            settings=settings[:SETTINGS_MAX],
+            changes=await plans.in_thread(lambda: describe_changes(plans, config)),
+            needs_confirmation=problems,
+        )
+
+    async def _accept(self, request: web.Request, query: BundleQuery) -> BundleOverview:
+        """Make a bundle the newest one. Its rollout continues in the background."""
+        bundle = await self._read(request, preview=False)
+        if bundle.version != self._source.newest.version:
+            self._check_version(bundle, query.after)
+            # Store it before announcing it, so that the other nodes find it at once.
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(PUBLISH_MAX_S):
+                    await self._bundles.transfers.publish(bundle)
+        if bundle.version != self._source.newest.version:
+            self._check_version(bundle, query.after)  # another one may have arrived meanwhile
+            author = manifest_of(bundle.manifest).author
+            text = f"{author} applies the configuration {bundle.version}"
+            directory = str(self._context.config_directory)
+            emit(log, "configuration", directory, "sent", text, author=author, level=logging.INFO)
+        self._source.offer(bundle)
+        await self._source.save(self._context.directory)
+        self._sync.hurry()
+        return self._overview()
+
+    def _check_version(self, bundle: PackedTexts, after: str) -> None:
+        """Raise ChangeRefused unless this bundle is known to be newer than all others."""
+        highest = self._source.highest
+        if bundle.version <= highest or after < highest:
+            newest = self._source.manifest
+            author = "an operator" if newest is None else newest.author
+            raise ChangeRefused(f"{author} has applied the version {highest} meanwhile", 409)
+        has_heard_others = self._sync.is_shared and not self._bundles.is_starting
+        if not highest and self._context.config.state.redis and not has_heard_others:
+            raise ChangeRefused(
+                "this node has no bundle yet, and can't ask the others through Redis whether this "
+                "one is old; try again when it can",
+                503,
+            )

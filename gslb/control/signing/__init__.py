@@ -1,1 +1,0 @@
-"""Signs zones (DNSSEC). `control/dnssec/` decides with which keys."""

@@ -1,0 +1,180 @@
+"""Stores what this node has seen: its own events, those in other nodes' reports, and the traffic.
+
+The database has its own thread, so nothing else waits for the disk.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from itertools import takewhile
+from pathlib import Path
+from typing import Any, TypeVar
+
+from gslb.common.events import Event
+from gslb.common.json_documents import json_fields
+from gslb.common.logs import is_repeat
+from gslb.common.tasks import SerialExecutor
+from gslb.control.cluster.sync.store_sync import PEER_DISCOVERY_S
+from gslb.control.status.history.database import FILE, HistoryDatabase
+from gslb.control.status.history.entries import (
+    EVENTS,
+    Entry,
+    EventFilter,
+    EventKey,
+    Outbox,
+    entry_of,
+)
+from gslb.control.status.history.models import EventResponse
+from gslb.control.status.history.timeline import POINTS_MAX, Moment
+from gslb.errors import DatabaseUnavailable
+from gslb.runtime.component import Component
+from gslb.runtime.context import NodeContext
+from gslb.store.store import Report
+
+UNSAVED_MAX = 5000  # events that wait for the disk: a full report from each of 100 nodes
+SAVE_INTERVAL_S = 0.5
+RETRY_S = 10.0  # the same, after the database has failed
+CLOSE_TIMEOUT_S = 1.0
+
+T = TypeVar("T")
+log = logging.getLogger("gslb.history")
+
+
+class History(Component):
+    """The events and the traffic of the cluster, as far as this node has seen them.
+
+    Attributes:
+        is_shared: Whether the nodes have a Redis.
+        storage_error: Why the database can't be used, or None.
+    """
+
+    def __init__(self, context: NodeContext, *, is_shared: bool) -> None:
+        self._context = context
+        self.is_shared = is_shared
+        self.storage_error: str | None = None
+        self._database = HistoryDatabase(Path(context.directory.path) / FILE)
+        self._thread = SerialExecutor("history")
+        self._outbox = Outbox()
+        self._unsaved_events: dict[EventKey, EventResponse] = {}
+        self._unsaved_moments = deque[Moment](maxlen=POINTS_MAX)
+        # Only the reports of other nodes show whether this host's clock is wrong.
+        self._collect_from = time.monotonic() + (PEER_DISCOVERY_S if is_shared else 0.0)
+        self._last_collected: Event | None = None
+
+    async def run(self) -> None:
+        while True:
+            await self._save()
+            await asyncio.sleep(RETRY_S if self.storage_error else SAVE_INTERVAL_S)
+
+    async def stop(self) -> None:
+        """Save the remaining events, even if the node stops soon after its start."""
+        self._collect_from = 0.0
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(CLOSE_TIMEOUT_S):
+                await self._save()
+                await self._in_thread(self._database.close)
+        self._thread.shutdown(wait=False)
+
+    # Input
+
+    def report(self) -> Mapping[str, object]:
+        self._collect()
+        entries = [json_fields(entry) for entry in self._outbox.batch()]
+        return {EVENTS.name: entries} if entries else {}
+
+    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
+        for report in reports:
+            if report.node == self._context.node:
+                self._outbox.confirm(report.get(EVENTS), now)
+                continue
+            for entry in report.get(EVENTS):
+                # Queries end at the current time, and the sender's clock may be ahead.
+                at = min(entry.at, self._context.unix_s())
+                self._add_event(report.node, replace(entry, at=at))
+
+    def add_moment(self, moment: Moment) -> None:
+        self._unsaved_moments.append(moment)
+
+    def _collect(self) -> None:
+        """Take the events that this node has emitted since the last call."""
+        if time.monotonic() < self._collect_from:
+            return
+        newest_first = reversed(list(self._context.events))
+        events = list(takewhile(lambda event: event is not self._last_collected, newest_first))
+        epoch_s = self._context.unix_s() - time.monotonic()
+        for event in reversed(events):
+            self._last_collected = event
+            entry = entry_of(event, epoch_s)
+            self._add_event(self._context.node, entry)
+            if not self.is_shared:
+                continue
+            if self._outbox.is_full and not is_repeat("too many events"):
+                log.warning("too many events wait for Redis: other nodes will miss the oldest")
+            self._outbox.add(entry)
+
+    def _add_event(self, node: str, entry: Entry) -> None:
+        self._unsaved_events.setdefault((node, entry.tick_us), entry.to_response(node))
+        if len(self._unsaved_events) > UNSAVED_MAX:
+            del self._unsaved_events[next(iter(self._unsaved_events))]
+
+    # Queries. They include the unsaved rows, so that they also work while the disk is full.
+
+    async def events(self, wanted: EventFilter, limit: int) -> list[EventResponse]:
+        """Return the newest events that match a filter, newest first."""
+        self._collect()
+        found = {key: event for key, event in self._unsaved_events.items() if wanted.matches(event)}
+        with contextlib.suppress(DatabaseUnavailable):
+            found |= await self._in_thread(self._database.events, wanted, limit)
+        newest_first = sorted(found, key=lambda key: (found[key].at, key), reverse=True)
+        return [found[key] for key in newest_first[:limit]]
+
+    async def moments(self, from_s: float, to_s: float, step_s: float) -> list[Moment]:
+        """Return the traffic of a time range at a resolution of `step_s`, oldest first."""
+        found = [moment for moment in self._unsaved_moments if from_s <= moment.at_s <= to_s]
+        with contextlib.suppress(DatabaseUnavailable):
+            found += await self._in_thread(self._database.moments, from_s, to_s, step_s)
+        return sorted(found, key=lambda moment: moment.at_s)
+
+    # The database
+
+    async def _save(self) -> None:
+        self._collect()
+        events = dict(self._unsaved_events)
+        moments = list(self._unsaved_moments)
+        if self._database.is_open and not events and not moments:
+            return
+        try:
+            await self._in_thread(self._database.add, events, moments)
+        except DatabaseUnavailable:
+            return
+
+        # More rows may have arrived in the meantime.
+        for key in events:
+            self._unsaved_events.pop(key, None)
+        while self._unsaved_moments and self._unsaved_moments[0] in moments:
+            self._unsaved_moments.popleft()
+        if self.storage_error:
+            log.info("the history can be written again: %s", self._database.path)
+            self.storage_error = None
+
+    async def _in_thread(self, work: Callable[..., T], *args: Any) -> T:
+        """Call a method of the database. A failure is logged once, and a damaged file deleted."""
+        loop = asyncio.get_running_loop()
+        try:
+            return await loop.run_in_executor(self._thread, work, *args)
+        except DatabaseUnavailable as error:
+            if not self.storage_error:
+                self.storage_error = str(error)
+                log.error(
+                    "the history can't be written; the node continues without it",
+                    extra={"reason": str(error)},
+                )
+            if error.corrupt:
+                await loop.run_in_executor(self._thread, self._database.delete)
+            raise

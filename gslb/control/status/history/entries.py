@@ -1,0 +1,182 @@
+"""Events in reports, and their filtering and grouping."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import deque
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from typing import Annotated
+
+from gslb.common.events import EVENTS_MAX, TEXT_MAX_CHARACTERS, Event
+from gslb.common.json_documents import dumps, json_fields
+from gslb.common.report_fields import (
+    NAME_MAX,
+    Count,
+    Displayed,
+    Entries,
+    ReportField,
+    UnixSeconds,
+    declare_field,
+)
+from gslb.control.status.history.models import EventResponse
+from gslb.model.identifiers import NodeId
+
+BATCH_BYTES = 8192  # of the events in one report; the last event may exceed it
+BATCH_EVENTS_MAX = 100  # more than fit into BATCH_BYTES
+REPORTED_S = 5.0  # an event stays in the store for this time, in which all nodes read it
+DETAILS_MAX = 16  # details of one event
+DETAIL_MAX = 300  # characters of one detail
+SAME_CHANGE_S = 30.0  # all nodes see the same change within this time
+# Many nodes report the same change of these kinds. The others are specific to one node.
+SHARED_KINDS = frozenset(
+    {
+        "region",
+        "service",
+        "services",
+        "override",
+        "silence",
+        "failback",
+        "target",
+        "alert",
+        "store",
+        "clients",
+    }
+)
+
+# The node and `Entry.tick_us`. An event counts once, however many reports contain it.
+EventKey = tuple[str, int]
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """An event in a report. The fields from `kind` on are those of Event.
+
+    Attributes:
+        tick_us: Its time on the monotonic clock of its host.
+        at: Its Unix time, by the clock of most nodes.
+    """
+
+    tick_us: Count
+    at: UnixSeconds
+    kind: Annotated[str, Displayed(NAME_MAX)]
+    subject: Annotated[str, Displayed(TEXT_MAX_CHARACTERS)]
+    state: Annotated[str, Displayed(NAME_MAX)]
+    text: Annotated[str, Displayed(TEXT_MAX_CHARACTERS)]
+    author: Annotated[str, Displayed(NAME_MAX)]
+    details: Annotated[
+        Mapping[Annotated[str, Displayed(NAME_MAX)], Annotated[str, Displayed(DETAIL_MAX)]],
+        Entries(DETAILS_MAX),
+    ]
+
+    def to_response(self, node: str) -> EventResponse:
+        """Return this event as the admin API shows it."""
+        return EventResponse(
+            at=self.at,
+            node=node,
+            kind=self.kind,
+            subject=self.subject,
+            state=self.state,
+            text=self.text,
+            author=self.author,
+            details=self.details,
+        )
+
+
+EVENTS: ReportField[tuple[Entry, ...]] = declare_field(
+    "events",
+    Annotated[tuple[Entry, ...], Entries(BATCH_EVENTS_MAX)],
+    default=(),
+    from_any_region=True,
+)
+
+
+def entry_of(event: Event, epoch_s: float) -> Entry:
+    """Return an event as other nodes get it. `epoch_s` is when the monotonic clock was 0."""
+    times = {"tick_us": int(event.at_s * 1_000_000), "at": epoch_s + event.at_s}
+    (entry,) = EVENTS.parse([json_fields(event) | times])
+    return entry
+
+
+class Outbox:
+    """The events that a node has yet to report. They wait while the store is unreachable."""
+
+    def __init__(self) -> None:
+        self._entries = deque[Entry](maxlen=EVENTS_MAX)
+        self._stored_since: dict[int, float] = {}  # by `tick_us`
+
+    @property
+    def is_full(self) -> bool:
+        return len(self._entries) == EVENTS_MAX
+
+    def add(self, entry: Entry) -> None:
+        self._entries.append(entry)
+
+    def batch(self) -> list[Entry]:
+        """Return the oldest events, as many as fit into a report."""
+        batch = []
+        size_bytes = 0
+        for entry in self._entries:
+            batch.append(entry)
+            size_bytes += len(dumps(entry))
+            if size_bytes > BATCH_BYTES:
+                break
+        return batch
+
+    def confirm(self, stored: Iterable[Entry], now: float) -> None:
+        """Record which events the store has, and drop those that have been there long enough."""
+        since = {entry.tick_us: self._stored_since.get(entry.tick_us, now) for entry in stored}
+        self._stored_since = since
+        while self._entries and now - since.get(self._entries[0].tick_us, now) >= REPORTED_S:
+            self._entries.popleft()
+
+
+@dataclass(frozen=True, slots=True)
+class EventFilter:
+    """Selects events by their Unix time, by what they concern, and by kind. "" matches all."""
+
+    from_s: float = 0.0
+    to_s: float = math.inf
+    subject: str = ""
+    kind: str = ""
+
+    def matches(self, event: EventResponse) -> bool:
+        return (
+            self.from_s <= event.at <= self.to_s
+            and self.kind in {"", event.kind}
+            and (not self.subject or concerns(self.subject, event))
+        )
+
+
+def concerns(name: str, event: EventResponse) -> bool:
+    """Return whether an event is about a region, service, pool, server or node, or a part of it."""
+    names = {event.subject, *re.split(r"[/@ ]", event.subject)}
+    if event.kind not in SHARED_KINDS:
+        names |= {event.node, NodeId.parse(event.node).name}
+    return name in names or event.subject.startswith(f"{name}/")
+
+
+def grouped(events: Iterable[EventResponse]) -> list[EventResponse]:
+    """Merge the events in which several nodes report the same change. The oldest comes first."""
+    groups: list[tuple[EventResponse, set[str]]] = []  # the first event, and all nodes
+    latest: dict[tuple[str, ...], tuple[EventResponse, set[str]]] = {}
+    for event in sorted(events, key=lambda event: event.at):
+        key = (event.kind, event.subject, event.state, event.author)
+        first, nodes = latest.get(key, (None, set()))
+        is_recent = first is not None and event.at - first.at <= SAME_CHANGE_S
+        if is_recent and event.kind in SHARED_KINDS and event.node not in nodes:
+            nodes.add(event.node)
+        else:
+            latest[key] = (event, {event.node})
+            groups.append(latest[key])
+    return [replace(first, nodes=len(nodes)) for first, nodes in groups]
+
+
+def newest_changes(events: Iterable[EventResponse], limit: int) -> list[EventResponse]:
+    """Return the newest grouped events for the cluster status, newest first.
+
+    Alerts are omitted, because they would only repeat the problems.
+    """
+    changes = grouped(event for event in events if event.kind != "alert")
+    return changes[::-1][:limit]

@@ -1,0 +1,292 @@
+"""Receivers of alerts: a real web server, a real mail server, a real program; and what happens when one is down."""
+
+import asyncio
+import json
+import smtplib
+import ssl
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+import uvloop
+from aiohttp import web
+from aiosmtpd.controller import Controller
+from aiosmtpd.smtp import AuthResult, LoginPassword
+
+from gslb.common.json_documents import to_json
+from gslb.config.schema.alerts import EmailSection, ReceiverSection
+from gslb.control.alerts import notifications
+from gslb.control.alerts.models import AlertEvent, Notification
+from gslb.control.alerts.notifications import QUEUE_MAX, AlertReceiver
+from tests.support.certificates import Authority
+from tests.support.proxy_harness import until
+from tests.support.sandbox import free_port
+
+ALERT = AlertEvent(
+    "firing", "region_down", "eu-west", "region eu-west is down: 2 of 3", "page", "f00d", 1.0
+)
+MESSAGE = Notification(
+    cluster="example", node="edge-1", subject="firing: region_down eu-west", alerts=[ALERT]
+)
+# The format that docs/howto/alerts.md promises to webhooks and programs.
+DOCUMENT = {
+    "version": 1,
+    "cluster": "example",
+    "node": "edge-1",
+    "subject": "firing: region_down eu-west",
+    "alerts": [
+        {
+            "status": "firing",
+            "rule": "region_down",
+            "subject": "eu-west",
+            "text": "region eu-west is down: 2 of 3",
+            "level": "page",
+            "fingerprint": "f00d",
+            "duration_s": 1.0,
+            "repeated": False,
+            "started_unix_s": 0.0,
+            "ended_unix_s": 0.0,
+            "clients": "",
+            "command": "",
+            "link": "",
+        }
+    ],
+}
+
+
+@pytest.fixture
+def notify(tmp_path, monkeypatch):
+    """Runs a receiver until it has nothing left; the pauses between tries are short."""
+    monkeypatch.setattr(notifications, "PAUSES_S", (0.05, 0.05))
+
+    async def run(said, *messages):
+        receiver = AlertReceiver("ops", said, tmp_path, lambda _: None)
+        task = asyncio.create_task(receiver.run())
+        for message in messages or (MESSAGE,):
+            receiver.enqueue(message)
+        await until(lambda: receiver.sent + receiver.failed >= len(messages or (1,)))
+        task.cancel()
+        return receiver
+
+    return run
+
+
+# Webhook
+
+
+@pytest.fixture
+async def hook():
+    """A web server that keeps what it is sent and answers with the statuses given, then 200."""
+    seen, statuses = [], []
+
+    async def take(request):
+        seen.append((dict(request.headers), await request.json()))
+        return web.Response(
+            status=statuses.pop(0) if statuses else 200, text="thanks, and this is no JSON"
+        )
+
+    app = web.Application()
+    app.router.add_post("/alerts", take)
+    runner = web.AppRunner(app, access_log=None)
+    await runner.setup()
+    site = web.TCPSite(runner, "127.0.0.1", 0)
+    await site.start()
+    port = site._server.sockets[0].getsockname()[1]
+    yield SimpleNamespace(url=f"http://127.0.0.1:{port}/alerts", seen=seen, statuses=statuses)
+    await runner.cleanup()
+
+
+async def test_a_webhook_gets_the_message_with_its_token(hook, notify):
+    receiver = await notify(
+        ReceiverSection(webhook=hook.url).model_copy(update={"token": "s3cret"})
+    )
+    ((headers, body),) = hook.seen
+    assert body == DOCUMENT
+    assert headers["Authorization"] == "Bearer s3cret"
+    assert to_json(receiver.describe()) == {
+        "sent": 1,
+        "failed": 0,
+        "dropped": 0,
+        "queued": 0,
+        "error": "",
+    }
+
+
+async def test_what_fails_is_tried_again(hook, notify):
+    hook.statuses += [500, 503]
+    receiver = await notify(ReceiverSection(webhook=hook.url))
+    assert (len(hook.seen), receiver.sent, receiver.error) == (3, 1, "")
+
+
+async def test_what_fails_three_times_is_reported_and_the_next_goes_on(hook, notify):
+    hook.statuses += [500, 500, 500]
+    receiver = await notify(
+        ReceiverSection(webhook=hook.url), MESSAGE, replace(MESSAGE, subject="next")
+    )
+    assert (receiver.sent, receiver.failed) == (1, 1)
+    assert hook.seen[-1][1]["subject"] == "next"
+
+
+async def test_webhook_connection_failure_is_reported(notify):
+    receiver = await notify(ReceiverSection(webhook="http://127.0.0.1:1/"))
+    assert receiver.failed == 1
+    assert "can't connect" in receiver.error
+
+
+def test_of_too_many_the_oldest_are_dropped(tmp_path):
+    receiver = AlertReceiver(
+        "ops", ReceiverSection(webhook="http://127.0.0.1:1/"), tmp_path, lambda _: None
+    )
+    for _ in range(QUEUE_MAX + 7):
+        receiver.enqueue(MESSAGE)
+    assert (receiver.describe().queued, receiver.dropped) == (QUEUE_MAX, 7)
+
+
+# A program
+
+
+async def test_a_program_gets_the_message_on_its_standard_input(notify, tmp_path):
+    receiver = await notify(ReceiverSection(exec=("/bin/sh", "-c", f"cat > {tmp_path}/said")))
+    assert receiver.sent == 1
+    assert json.loads((tmp_path / "said").read_text()) == DOCUMENT
+
+
+async def test_a_program_that_fails_is_reported(notify):
+    receiver = await notify(ReceiverSection(exec=("/bin/sh", "-c", "echo no pager >&2; exit 3")))
+    assert receiver.failed == 1
+    assert "exited with code 3 no pager" in receiver.error
+
+
+# Mail
+
+
+class Box:
+    """A mail server's handler that keeps what comes."""
+
+    def __init__(self):
+        self.mails = []
+
+    async def handle_RCPT(self, server, session, envelope, address, options):  # noqa: N802 - aiosmtpd's name
+        if address.startswith("nobody"):
+            return "550 no such mailbox"
+        envelope.rcpt_tos.append(address)
+        return "250 OK"
+
+    async def handle_DATA(self, server, session, envelope):  # noqa: N802 - aiosmtpd's name
+        self.mails.append(
+            (
+                envelope.mail_from,
+                envelope.rcpt_tos,
+                envelope.content.decode(),
+                session.authenticated,
+            )
+        )
+        return "250 OK"
+
+
+@pytest.fixture
+def mail(tmp_path, monkeypatch):
+    """A real SMTP server with STARTTLS and a login, whose authority this process believes."""
+    authority = Authority(tmp_path)
+    monkeypatch.setenv("SSL_CERT_FILE", str(authority.file))
+    issued = authority.issue("localhost", "127.0.0.1")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(issued.certificate, issued.key)
+    box = Box()
+    right = [LoginPassword(b"gslb", one.encode()) for one in ("pass word", "pässwörd")]
+
+    def login(server, session, envelope, mechanism, data):
+        return AuthResult(success=data in right)
+
+    port = free_port()
+    server = Controller(
+        box,
+        hostname="127.0.0.1",
+        port=port,
+        tls_context=context,
+        require_starttls=True,
+        authenticator=login,
+        auth_required=True,
+    )
+    server.start()
+    yield SimpleNamespace(port=port, mails=box.mails)
+    server.stop()
+
+
+def by_mail(port, **more):
+    said = {
+        "server": f"localhost:{port}",
+        "sender": "gslb@example.com",
+        "to": ("a@example.com", "b@example.com"),
+    }
+    password = more.pop("password", "pass word")
+    section = EmailSection(**(said | {"user": "gslb"} | more)).model_copy(
+        update={"password": password}
+    )
+    return ReceiverSection(email=section)
+
+
+async def test_mail_is_sent_over_starttls_by_who_has_logged_in(mail, notify):
+    receiver = await notify(by_mail(mail.port))
+    assert receiver.error == ""
+    ((sender, to, text, authenticated),) = mail.mails
+    assert (sender, to, authenticated) == (
+        "gslb@example.com",
+        ["a@example.com", "b@example.com"],
+        True,
+    )
+    assert "Subject: [gslb example] firing: region_down eu-west" in text
+    assert "firing (page): region eu-west is down: 2 of 3" in text
+
+
+async def test_a_password_may_have_characters_beyond_ascii(mail, notify):
+    receiver = await notify(by_mail(mail.port, password="pässwörd"))
+    assert (receiver.error, receiver.sent, len(mail.mails)) == ("", 1, 1)
+
+
+async def test_a_mail_that_fails_in_an_unexpected_way_is_reported_and_the_next_goes_out(
+    mail, notify, monkeypatch
+):
+    send, tries = smtplib.SMTP.send_message, []
+
+    def broken(*args):
+        tries.append(1)
+        if len(tries) <= 3:
+            raise RecursionError("too deep")
+        return send(*args)
+
+    monkeypatch.setattr(smtplib.SMTP, "send_message", broken)
+    receiver = await notify(by_mail(mail.port), MESSAGE, MESSAGE)
+    assert (receiver.failed, receiver.sent, len(mail.mails)) == (1, 1, 1)
+
+
+def test_a_program_that_ends_at_once_gets_its_notification(tmp_path):
+    """uvloop raises an error of its own if the program has closed its input, and that ended the receiver."""
+
+    async def run():
+        receiver = AlertReceiver(
+            "ops", ReceiverSection(exec=("/bin/true",)), tmp_path, lambda _: None
+        )
+        task = asyncio.create_task(receiver.run())
+        for _ in range(20):
+            receiver.enqueue(MESSAGE)
+        await until(lambda: receiver.sent + receiver.failed == 20)
+        task.cancel()
+        return receiver.describe()
+
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        assert runner.run(run()).sent == 20
+
+
+async def test_a_mail_server_that_refuses_is_reported(mail, notify):
+    receiver = await notify(by_mail(mail.port, to=("nobody@example.com",)))
+    assert receiver.failed == 1
+    assert "no such mailbox" in receiver.error
+    assert "pass word" not in receiver.error
+    assert mail.mails == []
+
+
+async def test_a_mail_server_without_tls_gets_nothing_unless_that_is_meant(mail, notify):
+    receiver = await notify(by_mail(mail.port, tls="none", user=None))
+    assert receiver.failed == 1
+    assert "STARTTLS" in receiver.error

@@ -1,0 +1,240 @@
+"""A node with a valid key can report anything: the whole control plane keeps working."""
+
+import contextlib
+import itertools
+import json
+import time
+from datetime import UTC, datetime
+
+import aiohttp
+import pytest
+
+from gslb.common.report_fields import DECLARED_FIELDS
+from gslb.common.tasks import Contained
+from gslb.config.files.zone_cache import ZoneCache
+from gslb.control.alerts.component import AlertManager
+from gslb.control.cluster.sync.component import ReportSync
+from gslb.control.overrides.component import OverrideControl
+from gslb.control.rollout.start_config import Starter
+from gslb.node import start
+from gslb.node.control import Control
+from gslb.runtime.context import CommandLineSettings, NodeOptions
+from gslb.runtime.handover import unpack
+from gslb.store.directory import StateDirectory
+from gslb.store.memory import MemoryStore
+from gslb.store.store import Report
+from tests.support.reports import HOSTILE_VALUES, full_payload, mutated, paths
+from tests.support.sandbox import Sandbox
+
+REGIONS = ("ap-south", "eu-west", "us-east")
+HONEST = "us-east"
+HOSTILE = "eu-west"
+# The other fields of a report are ignored or read differently if one of these is invalid.
+ENVELOPE = ("region", "freshness")
+
+
+class RunningControl:
+    """The control plane of a real node, without workers."""
+
+    def __init__(self, control, components, client):
+        self.control = control
+        self.sync = components[ReportSync]
+        self.alerts = components[AlertManager]
+        self.overrides = components[OverrideControl].overrides
+        self._client = client
+        self._sequence = itertools.count(1)
+
+    def receive(self, kind, payloads):
+        """Passes on reports by node, as if they had been read from the store together."""
+        reports = [
+            Report(kind, node, 1, next(self._sequence), payload, signed=True)
+            for node, payload in payloads.items()
+        ]
+        accepted = self.sync.sync._accept_reports(reports, MemoryStore(time.monotonic))
+        self.sync._receive(kind, accepted, time.monotonic())
+
+    def evaluate(self):
+        """Does the periodic work that uses reports."""
+        self.control.evaluator.evaluate()
+        self.alerts.tick(time.monotonic())
+
+    async def text(self, path):
+        async with self._client.get(path) as response:
+            assert response.status == 200, await response.text()
+            return await response.text()
+
+    async def get(self, path):
+        """The response, which must be valid JSON and UTF-8."""
+        answer = json.loads(await self.text(path))
+        json.dumps(answer, allow_nan=False, ensure_ascii=False).encode()
+        return answer
+
+
+@contextlib.asynccontextmanager
+async def running_control(folder, monkeypatch, role, name):
+    box = Sandbox(folder)
+    options = NodeOptions(
+        role=role,
+        name=name,
+        node_id="here",
+        config_directory=box.config,
+        command_line=CommandLineSettings(state_directory=folder / "state"),
+        environment={},
+        zones=ZoneCache(folder / "state"),
+    )
+    inherited = unpack({})
+    context = start.open_node(options, Starter(options).choose(inherited), inherited)
+    # Failures that control would only log fail the test.
+    monkeypatch.setattr(Contained, "__exit__", lambda *_: False)
+    # Each report with a new override would wait for the disk.
+    monkeypatch.setattr(StateDirectory, "write", lambda *_: True)
+    # On a busy machine, a report must not expire before the test has looked at it.
+    for constant in (
+        "problems.component.REPORT_TIMEOUT_S",
+        "status.component.REPORT_TIMEOUT_S",
+        "status.component.REPORT_TIMEOUT_IF_DOWN_S",
+    ):
+        monkeypatch.setattr(f"gslb.control.{constant}", 3600.0)
+    components = {}
+    for component in (ReportSync, AlertManager, OverrideControl):
+
+        def record(self, *args, original=component.__init__, **kwargs):
+            components[type(self)] = self
+            original(self, *args, **kwargs)
+
+        monkeypatch.setattr(component, "__init__", record)
+
+    control = Control(context, 0)
+    host, port = context.sockets.admin[0].getsockname()
+    await control.start()
+    try:
+        control.evaluator.update_status(force=True)
+        async with aiohttp.ClientSession(f"http://{host}:{port}") as client:
+            yield RunningControl(control, components, client)
+    finally:
+        control.stop()
+        await control.stopped()
+        context.sockets.close()
+        context.directory.close()
+
+
+@pytest.fixture
+async def edge(tmp_path, monkeypatch):
+    async with running_control(tmp_path, monkeypatch, "edge", "edge-1") as node:
+        yield node
+
+
+def payload_of(region):
+    payload = full_payload(region, REGIONS, time.time())
+    if region == HONEST:
+        del payload["stopped_by"]
+    return payload
+
+
+def times_in(value):
+    """All Unix times in a response."""
+    if isinstance(value, list):
+        for item in value:
+            yield from times_in(item)
+    elif isinstance(value, dict):
+        for key, item in value.items():
+            if key.endswith("unix_s") and item is not None:
+                yield item
+            yield from times_in(item)
+
+
+async def assert_honest_report_counts(node):
+    node.evaluate()
+    status = await node.get("/v1/status")
+    cluster = await node.get("/v1/cluster")
+    alerts = await node.get("/v1/alerts")
+    assert HONEST in [override["target"] for override in status["overrides"]]
+    assert HONEST in [override["target"] for override in cluster["overrides"]]
+    assert f"www.{HONEST}.test" in [row["service"] for row in cluster["failing"]]
+    assert f"{HONEST}/web" in [alert["subject"] for alert in alerts["alerts"]]
+    for unix_s in times_in(cluster):
+        # The dashboard makes a Date of each, whose range includes that of datetime.
+        datetime.fromtimestamp(unix_s, UTC)
+
+
+async def test_a_problem_that_began_at_a_huge_integer_stops_no_alert(edge):
+    hostile = mutated(payload_of(HOSTILE), ("problems", 0, 3), 10**400)
+    edge.receive("region", {f"{HOSTILE}/a": hostile, f"{HONEST}/a": payload_of(HONEST)})
+    await assert_honest_report_counts(edge)
+
+
+@pytest.mark.parametrize(
+    ("expires_ms", "sender_clock_ms"),
+    [(2**53 - 1, None), (10**13, 1)],
+    ids=["as reported", "after the correction for the sender's clock"],
+)
+async def test_an_override_that_expires_in_the_far_future_does_not_blank_the_dashboard(
+    edge, expires_ms, sender_clock_ms
+):
+    hostile = mutated(payload_of(HOSTILE), ("overrides", 0, "expires_ms"), expires_ms)
+    if sender_clock_ms is not None:
+        hostile["freshness"]["now_ms"] = sender_clock_ms
+    edge.receive("region", {f"{HOSTILE}/a": hostile, f"{HONEST}/a": payload_of(HONEST)})
+    await assert_honest_report_counts(edge)
+    # Other nodes would call this one's report invalid if it passed on a later time.
+    assert all(row["expires_ms"] <= 10**13 for row in edge.overrides.rows())
+
+
+async def test_invalid_entries_are_counted_by_field_and_valid_ones_are_not(edge):
+    async def dropped():
+        lines = (await edge.text("/metrics")).splitlines()
+        samples = [line.split() for line in lines if line.startswith("gslb_report_entries_dropped")]
+        assert len(samples) == len(DECLARED_FIELDS)
+        return {name: float(count) for name, count in samples if float(count)}
+
+    valid = payload_of(HOSTILE)
+    assert valid.keys() == DECLARED_FIELDS.keys(), "add the new field to full_payload"
+    own = json.loads(json.dumps(edge.sync.sync._make_report()[0].payload))
+    edge.receive("view", {"edge-2": own})
+    edge.receive("region", {f"{HOSTILE}/a": valid})
+    assert await dropped() == {}
+    edge.receive("region", {f"{HOSTILE}/a": mutated(valid, ("traffic", "requests_per_s"), -1)})
+    assert await dropped() == {'gslb_report_entries_dropped_total{field="traffic"}': 1}
+
+
+def hostile_payloads(value):
+    """Payloads that together have `value` at every path; each changes one path in every field."""
+    payload = payload_of(HOSTILE)
+    # Nothing else counts of a node that stops.
+    yield payload | {"stopped_by": value}
+    del payload["stopped_by"]
+    for name in ENVELOPE:
+        for path in paths(payload[name]):
+            yield mutated(payload, (name, *path), value)
+    paths_by_field = {name: [*paths(payload[name])] for name in payload if name not in ENVELOPE}
+    for index in range(max(map(len, paths_by_field.values()))):
+        yield payload | {
+            name: mutated(payload[name], field_paths[index], value)
+            for name, field_paths in paths_by_field.items()
+            if index < len(field_paths)
+        }
+
+
+@pytest.mark.parametrize(
+    ("role", "name", "descriptions"),
+    [
+        pytest.param("edge", "edge-1", ["a huge integer", "a lone surrogate"], id="sample"),
+        pytest.param("edge", "edge-1", HOSTILE_VALUES, id="edge", marks=pytest.mark.slow),
+        pytest.param("region", HOSTILE, HOSTILE_VALUES, id="region", marks=pytest.mark.slow),
+    ],
+)
+async def test_no_value_in_a_report_affects_the_reports_of_other_nodes(
+    tmp_path, monkeypatch, role, name, descriptions
+):
+    async with running_control(tmp_path, monkeypatch, role, name) as node:
+        for description in descriptions:
+            print(description)
+            for payload in hostile_payloads(HOSTILE_VALUES[description]):
+                # An override with a high stamp would hide those of the next reports.
+                for key in [key for key in node.overrides.entries if key[0] != HONEST]:
+                    del node.overrides.entries[key]
+                node.receive("view", {"edge-2": payload})
+                node.receive("region", {f"{HOSTILE}/a": payload, f"{HONEST}/a": payload_of(HONEST)})
+                await assert_honest_report_counts(node)
+            await node.get("/v1/nodes")
+            await node.text("/metrics")

@@ -1,0 +1,80 @@
+"""Notices to a secondary on a real socket: signed, repeated until it answers, and again for the next version."""
+
+import asyncio
+import dataclasses
+import socket
+from types import SimpleNamespace
+
+import dns.flags
+import dns.message
+import dns.name
+import dns.opcode
+import dns.rcode
+import dns.tsig
+import pytest
+
+from gslb.control.dns.zones import notifier
+from gslb.control.dns.zones.notifier import Notifier
+from gslb.model import Plan, Secondary, Status, TsigKey, ZoneUpdates
+from gslb.runtime.shared_memory import READY, Scoreboard
+from tests.support.node_clock import clock_fields
+from tests.support.zones import make_zone
+
+KEYRING = {dns.name.from_text("k"): dns.tsig.Key("k", b"x" * 32, "hmac-sha256")}
+
+
+@pytest.mark.parametrize("key", [TsigKey("k", "hmac-sha256", b"x" * 32), None])
+@pytest.mark.parametrize(
+    ("listen", "source"),
+    [
+        (["0.0.0.0:53"], "127.0.0.1"),
+        (["127.0.0.2:53", "127.0.0.1:53"], "127.0.0.1"),
+        (["[::]:53", "192.0.2.53:53", "127.0.0.2:53"], "127.0.0.2"),
+    ],
+)
+async def test_notify_is_retried_until_the_secondary_answers(
+    monkeypatch, caplog, key, listen, source
+):
+    clock = SimpleNamespace(now=0.0)  # so a notice is repeated only if the test has not answered it
+    monkeypatch.setattr(notifier, "time", SimpleNamespace(monotonic=lambda: clock.now))
+    monkeypatch.setattr(notifier, "POLL_S", 0.01)
+    monkeypatch.setattr(notifier, "ANSWER_MAX_S", 60.0)
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        sock.bind(("127.0.0.1", 0))
+        sock.settimeout(60)
+        zone = make_zone("example.com", {"ns1.example.com": ("127.0.0.1",)})
+        zone = dataclasses.replace(zone, secondaries=(Secondary(key, (sock.getsockname(),)),))
+        publisher, scoreboard = SimpleNamespace(status=Status(), slots=[]), Scoreboard(1)
+        context = SimpleNamespace(scoreboard=scoreboard, dns_listen=listen, **clock_fields())
+        ours = Notifier(context, publisher)
+        ours.configure(Plan("test", 1, {}, {}, {zone.origin: zone}))
+        task = asyncio.create_task(ours.run())
+
+        async def receive(rcode=None):
+            wire, peer = await asyncio.to_thread(sock.recvfrom, 512)
+            assert peer[0] == source
+            message = dns.message.from_wire(wire, keyring=KEYRING)
+            assert (message.opcode(), message.had_tsig) == (dns.opcode.NOTIFY, key is not None)
+            assert str(message.question[0]) == "example.com. IN SOA"
+            if rcode is None:
+                clock.now += 2 * notifier.PAUSE_S
+            else:
+                answer = dns.message.make_response(message)
+                answer.set_rcode(rcode)
+                sock.sendto(answer.to_wire(), peer)
+
+        await asyncio.sleep(0.05)
+        assert not ours._pending, "the workers don't serve it yet"
+        scoreboard.rows[0].header[READY] = 1
+        for rcode in (None, None, dns.rcode.NOERROR):
+            await receive(rcode)
+        while ours._pending:
+            await asyncio.sleep(0.01)
+        publisher.status = Status(updates={"example.com": ZoneUpdates(serial=9)})
+        await receive(dns.rcode.REFUSED)
+        while ours._pending:
+            await asyncio.sleep(0.01)
+        task.cancel()
+    [line] = caplog.records
+    assert line.getMessage().endswith("responds with REFUSED to a NOTIFY for example.com")
+    assert f"accept NOTIFY messages from {source}" in line.remedy

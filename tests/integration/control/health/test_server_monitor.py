@@ -1,0 +1,69 @@
+"""Where the health checks of a configured pool connect to."""
+
+import asyncio
+import tempfile
+
+import pytest
+
+from gslb.config.compile.balancer import _compile_pool
+from gslb.control.health.server_monitor import server_targets
+from gslb.health.probing.prober import Prober
+from tests.support.config_files import changed, loaded
+from tests.support.proxy_harness import Backend, until
+
+
+@pytest.fixture
+async def backend():
+    server = await Backend().start()
+    yield server
+    await server.stop()
+    await asyncio.sleep(0)
+
+
+async def probe(folder, settings: str):
+    """Checks the only server of a pool with these settings."""
+    text = changed(
+        "east.yaml", "servers: [{host: backend.example.net, port: 80}]", f"{{{settings}}}"
+    )
+    section = loaded(folder, {"east.yaml": text}).balancers["east"].pools["web"]
+    (target,) = server_targets([_compile_pool("web", section, zone="")]).values()
+    return await Prober().probe(target)
+
+
+@pytest.mark.parametrize("options", ["", "tls: {}", "proxy_protocol: v1"])
+async def test_a_check_on_another_port_is_plain(tmp_path, backend, options):
+    health = f"health: {{type: http, path: /primary, port: {backend.port}}}"
+    result = await probe(tmp_path, f"servers: [{{host: 127.0.0.1, port: 1}}], {health}, {options}")
+    assert result.ok, result.reason
+    assert backend.heads[0].startswith(b"GET /primary ")
+
+
+async def test_a_check_that_names_the_servers_port_connects_as_requests_do(tmp_path, backend):
+    servers = f"servers: [{{host: 127.0.0.1, port: {backend.port}}}], proxy_protocol: v1"
+    await probe(tmp_path, f"{servers}, health: {{type: http, port: {backend.port}}}")
+    assert backend.heads[0].startswith(b"PROXY ")
+
+
+@pytest.mark.parametrize(
+    "health",
+    [
+        "{type: tcp}",
+        r"{type: tcp, send: 'GET /\r\n\r\n', expect: ok}",
+        "{type: http}",
+        "{type: exec, command: [/bin/sh, -c, 'test -S ${GSLB_HOST#unix:}']}",
+    ],
+)
+async def test_a_check_of_a_unix_socket(tmp_path, health):
+    with tempfile.TemporaryDirectory() as folder:
+        settings = f"servers: [{{host: 'unix:{folder}/a.sock'}}], health: {health}"
+        assert not (await probe(tmp_path, settings)).ok
+        server = await Backend().start_unix(f"{folder}/a.sock")
+        result = await probe(tmp_path, settings)
+        await until(lambda: not server.writers)
+        await server.stop()
+    assert result.ok, result.reason
+
+
+async def test_the_other_port_of_a_unix_socket_is_on_localhost(tmp_path, backend):
+    health = f"health: {{type: http, port: {backend.port}}}"
+    assert (await probe(tmp_path, f"servers: [{{host: 'unix:/missing'}}], {health}")).ok

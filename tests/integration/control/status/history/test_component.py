@@ -1,0 +1,92 @@
+"""The history on a real disk: restarts, limits, and a file that can't be used."""
+
+import time
+from collections import deque
+from types import SimpleNamespace
+
+import pytest
+
+from gslb.common.events import Event
+from gslb.control.status.history import component, database
+from gslb.control.status.history.component import History
+from gslb.control.status.history.entries import EventFilter
+from gslb.control.status.history.timeline import Moment
+
+
+@pytest.fixture
+def context(tmp_path):
+    directory = SimpleNamespace(path=tmp_path)
+    return SimpleNamespace(node="edge-1", directory=directory, unix_s=time.time, events=deque())
+
+
+@pytest.fixture
+async def history(context):
+    history = History(context, is_shared=False)
+    yield history
+    await history.stop()
+
+
+def drain(context, *regions):
+    for region in regions:
+        context.events.append(Event("override", region, "drain", "", "", {}, len(context.events)))
+
+
+async def subjects(history, limit=10, **wanted):
+    return [event.subject for event in await history.events(EventFilter(**wanted), limit)]
+
+
+async def test_events_survive_a_restart_and_inherited_ones_count_once(context, history):
+    drain(context, "eu", "us")
+    await History(context, is_shared=True).stop()
+    context.events.pop()
+    await history._save()
+    assert await subjects(history) == ["us", "eu"]
+
+
+async def test_limit_applies_after_the_filter(context, history):
+    drain(context, "eu", "eu/web/1", "eu-2", "us")
+    await history._save()
+    assert await subjects(history, limit=1, subject="eu") == ["eu/web/1"]
+    assert await subjects(history, kind="alert") == []
+
+
+async def test_oldest_events_are_deleted_at_the_limit(context, history, monkeypatch):
+    monkeypatch.setattr(database, "EVENTS_MAX", 2)
+    drain(context, "a", "b", "c")
+    await history._save()
+    assert await subjects(history) == ["c", "b"]
+
+
+async def test_old_traffic_is_deleted_and_a_long_step_shows_a_short_outage(history, monkeypatch):
+    monkeypatch.setattr(database, "MOMENTS_MAX", 40)
+    for at_s in range(0, 300, 5):
+        history.add_moment(Moment(at_s, 1.0, 0.5 if at_s == 235 else 0.0, None, {}))
+    await history._save()
+    assert [moment.failed_share for moment in await history.moments(0, 300, 100)] == [0.0, 0.5]
+
+
+async def test_newest_rows_wait_in_memory_while_the_file_is_unusable(
+    context, history, tmp_path, monkeypatch, caplog
+):
+    monkeypatch.setattr(component, "UNSAVED_MAX", 2)
+    (tmp_path / database.FILE).mkdir()  # not even root can write this
+    drain(context, "a", "b", "c")
+    history.add_moment(Moment(1.0, 1.0, None, None, {}))
+    await history._save()
+    assert await subjects(history) == ["c", "b"]
+    assert len(await history.moments(0, 9, 5)) == 1
+    assert history.storage_error
+    assert caplog.messages == ["the history can't be written; the node continues without it"]
+
+    (tmp_path / database.FILE).rmdir()
+    await history._save()
+    assert history.storage_error is None
+    assert await subjects(history) == ["c", "b"]
+
+
+async def test_damaged_file_is_replaced(history, tmp_path):
+    (tmp_path / database.FILE).write_bytes(b"not a database" * 900)
+    await history._save()
+    assert "corrupt" in history.storage_error
+    await history._save()
+    assert history.storage_error is None

@@ -1,0 +1,417 @@
+"""The documents say what is so: commands exist, YAML is accepted, links lead somewhere.
+
+Commands: every line that begins with `gslb` or `make` in a ```console, ```bash or ```sh block. YAML: a ```yaml block
+whose first line is a comment naming a file under `regions/` is that file whole; any other block is a part of the
+configuration, wherever it fits: from the top of a file, or below a service, a balancer, a pool, an edge. A block that
+is not gslb's (Kubernetes, Prometheus) names its own file in its first comment, or the tool in ```yaml NAME.
+"""
+
+import contextlib
+import json
+import re
+import shlex
+import shutil
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cache, reduce
+from operator import getitem
+from pathlib import Path
+from typing import Any
+
+import click
+import pytest
+from click.testing import CliRunner
+from ruamel.yaml import YAML
+
+from gslb.cli.main import cli
+from gslb.cli.node import _explain_offline
+from gslb.config.schema.alerts import RulesSection
+from tests.support.json_schema import schema_errors
+
+ROOT = Path(__file__).resolve().parents[3]
+PAGES = sorted(
+    {
+        ROOT / "tests/lab/README.md",
+        *ROOT.glob("*.md"),
+        *(ROOT / "docs").rglob("*.md"),
+        *(ROOT / "gslb").rglob("*.md"),
+    }
+    | {*(ROOT / "data").glob("*.md"), *(ROOT / "deploy").rglob("*.md")}
+)
+FENCE = re.compile(r"^```(\w*)[ ]?(.*?)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+SAMPLE_REGION = "eu-west"
+SAMPLE_SERVICE = "www.example.com"
+
+
+@dataclass(frozen=True)
+class Block:
+    """A fenced block: its language, what else stands there, its text, and where it is."""
+
+    language: str
+    words: str
+    text: str
+    where: str
+
+    def __str__(self) -> str:
+        return self.where
+
+
+def blocks(*languages: str) -> list[Block]:
+    all_blocks = []
+    for page in PAGES:
+        text = page.read_text()
+        for match in FENCE.finditer(text):
+            line = text.count("\n", 0, match.start()) + 2
+            where = f"{page.relative_to(ROOT)}:{line}"
+            all_blocks.append(Block(match[1], match[2], match[3], where))
+    return [block for block in all_blocks if block.language in languages]
+
+
+# Commands
+
+
+def commands() -> Iterator[tuple[str, list[str]]]:
+    """(where, words) of every `gslb` and `make` in the shell blocks, also behind `$`, sudo, a path, &&, | or ;."""
+    for block in blocks("console", "bash", "sh"):
+        prompted = "\n$ " in "\n" + block.text
+        joined = block.text.replace("\\\n", " ")
+        for line in joined.splitlines():
+            if prompted and not line.startswith("$ "):
+                continue  # what a command printed
+            args = shlex.split(line.removeprefix("$ "), comments=True)
+            for part in split(args):
+                yield block.where, part
+
+
+def split(args: list[str]) -> Iterator[list[str]]:
+    part: list[str] = []
+    remaining = iter([*args, "&&"])
+    for word in remaining:
+        if re.fullmatch(r"[12&]?>>?", word):
+            next(remaining)  # the file that gets the output
+        elif word in {"&&", "||", "|", ";", "&"}:
+            yield from wanted(part)
+            part = []
+        else:
+            part.append(word.removesuffix(";"))
+
+
+def wanted(part: list[str]) -> Iterator[list[str]]:
+    while part and (part[0] in {"sudo", "nice"} or re.fullmatch(r"[A-Z_]+=.*", part[0])):
+        part = part[1:]
+    if part and Path(part[0]).name in {"gslb", "make"}:
+        yield [Path(part[0]).name, *part[1:]]
+
+
+def understood(args: list[str]) -> None:
+    """Click takes these words; the command is not run."""
+    command: click.Command = cli
+    context = click.Context(cli, info_name="gslb")
+    while isinstance(command, click.Group) and args and not args[0].startswith("-"):
+        subcommand = command.get_command(context, args[0])
+        assert subcommand is not None, f"no command {args[0]!r}"
+        command = subcommand
+        context = click.Context(subcommand, parent=context, info_name=args[0])
+        args = args[1:]
+    with contextlib.suppress(click.exceptions.Exit):  # --help and --version print and end
+        command.make_context(context.info_name, list(args), parent=context.parent)
+
+
+GSLB = sorted({(where, shlex.join(args[1:])) for where, args in commands() if args[0] == "gslb"})
+MAKE = sorted({(where, shlex.join(args[1:])) for where, args in commands() if args[0] == "make"})
+
+
+@pytest.mark.parametrize(("where", "line"), GSLB, ids=[f"{where} {line}" for where, line in GSLB])
+def test_a_documented_command_exists(where: str, line: str) -> None:
+    try:
+        understood(shlex.split(line))
+    except click.UsageError as error:
+        pytest.fail(f"{where}: gslb {line}: {error.format_message()}")
+
+
+@pytest.mark.parametrize(("where", "line"), MAKE, ids=[f"{where} {line}" for where, line in MAKE])
+def test_a_documented_target_exists(where: str, line: str) -> None:
+    folder, arguments = re.fullmatch(r"(?:-C (\S+))?(.*)", line).groups(".")
+    makefile = (ROOT / folder / "Makefile").read_text()
+    targets = set(re.findall(r"^([a-z.-]+):", makefile, re.MULTILINE))
+    named_targets = {
+        word for word in shlex.split(arguments) if "=" not in word and not word.startswith("-")
+    }
+    assert named_targets <= targets, where
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "edgy",
+        "edge --nam edge-1",
+        "edge",
+        "explain www.example.com",
+        "geo lokup 1.2.3.4",
+        "check config extra",
+        "drill x --kind y",
+    ],
+)
+def test_a_wrong_command_would_be_noticed(line: str) -> None:
+    with pytest.raises((click.UsageError, AssertionError)):
+        understood(line.split())
+
+
+def test_each_problem_has_a_paragraph() -> None:
+    explained = re.findall(
+        r"^## (\w+)$", (ROOT / "docs/reference/problems.md").read_text(), re.MULTILINE
+    )
+    assert sorted(explained) == sorted(RulesSection.model_fields)
+
+
+def test_the_readme_opens_with_the_two_commands() -> None:
+    text = (ROOT / "README.md").read_text()
+    first = FENCE.search(text)
+    assert first is not None
+    assert first[3].split("\n")[:2] == ["make demo", "make test"]
+
+
+def test_the_configuration_in_the_readme_is_a_whole_cluster_of_20_lines(tmp_path: Path) -> None:
+    """It names no GeoIP database, so this also shows that the shipped one is the default."""
+    files = [block for block in YAML_BLOCKS if block.where.startswith("README.md")]
+    assert sum(len(block.text.splitlines()[1:]) for block in files) == 20
+    for block in files:
+        (tmp_path / Path(named_file(block)).name).write_text(block.text)
+    (tmp_path / "cluster.key").touch(mode=0o600)
+    (tmp_path / "cluster.key").write_text("0123456789abcdef" * 4)
+    checked = CliRunner().invoke(cli, ["check", "--config", str(tmp_path)])
+    assert checked.exit_code == 0, checked.output
+    for client, region in (("81.2.69.142", "eu-west"), ("8.8.8.8", "us-east")):
+        # the command would ask a running demo
+        explained = _explain_offline(tmp_path, "www.example.com", client)
+        assert [row.name for row in explained.regions if row.selected] == [region]
+
+
+# Examples in Python
+
+
+def test_the_example_of_an_algorithm_is_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It has every method that the pool calls. (tests/unit/steering/test_policy.py has the example of a policy.)"""
+    from gslb.balancer.selection import algorithm
+    from gslb.common.plugins import Registry
+    from gslb.model import Server
+
+    monkeypatch.setattr(algorithm, "ALGORITHMS", Registry("algorithm", "gslb.balancer.algorithms"))
+    names: dict[str, Any] = {"__name__": "example"}
+    example = next(
+        block
+        for block in blocks("python")
+        if block.where.startswith("docs/reference/algorithms.md")
+    )
+    exec(compile(example.text, example.where, "exec", dont_inherit=True), names)  # noqa: S102 - the page is ours
+    servers = (Server("a", "127.0.0.1", 1), Server("b", "127.0.0.1", 2))
+    picker = names["First"]().build(servers)
+    assert [picker.pick(None, 0.0, skip) for skip in ((), ("a",), ("a", "b"))] == [*servers, None]
+    called = {name for name in vars(algorithm.Picker) if not name.startswith("_")}
+    assert called
+    assert [name for name in called if not callable(getattr(picker, name, None))] == []
+
+
+# Configuration
+
+
+def homes() -> list[tuple[str, tuple[str, ...]]]:
+    """Where a part may belong: (file, the keys above it)."""
+    region = f"{SAMPLE_REGION}.yaml"
+    pools = tuple(plain(ROOT / "regions" / region)["balancer"]["pools"])
+    return [
+        ("gslb.yaml", ()),
+        (region, ()),
+        ("gslb.yaml", ("services", SAMPLE_SERVICE)),
+        ("gslb.yaml", ("edge",)),
+        (region, ("balancer",)),
+        (region, ("balancer", "pools")),
+        (region, ("balancer", "pools", pools[0])),
+    ]
+
+
+@cache
+def plain(path: Path) -> Any:
+    return YAML(typ="safe", pure=True).load(path.read_text())
+
+
+def merged(old: Any, new: Any) -> Any:
+    """Mappings key by key; all else is replaced."""
+    if isinstance(old, dict) and isinstance(new, dict):
+        return {**old, **{key: merged(old.get(key), value) for key, value in new.items()}}
+    return new
+
+
+def problems(folder: Path, file: str, content: str) -> list[str]:
+    """What the loader says of the sample with this file in it; if nothing, what the JSON Schema says."""
+    from gslb.config.load import load
+    from gslb.errors import ConfigError
+
+    for name in ("regions", "data"):
+        shutil.rmtree(folder / name, ignore_errors=True)
+    shutil.copytree(ROOT / "regions", folder / "regions", ignore=shutil.ignore_patterns(".*"))
+    (folder / "data").mkdir()
+    (folder / "data/gslb-geo.mmdb").symlink_to(ROOT / "data/gslb-geo.mmdb")
+    if file != "gslb.yaml":  # some settings of a region need this secret, such as `allow`
+        secret = {"secrets": {"cookie": {"file": "new.key"}}}
+        signed = merged(plain(ROOT / "regions/gslb.yaml"), secret)
+        (folder / "regions/gslb.yaml").write_text(json.dumps(signed, default=str))
+    (folder / "regions" / file).write_text(content)
+    # the documents name them
+    for name in ("cluster", "new", "old", "acme", "certbot", "pagerduty", "provider"):
+        (folder / f"regions/{name}.key").write_text("0" * 64)
+    (folder / "regions/slack.url").write_text("https://hooks.slack.com/services/T0/B0/x")
+    try:
+        load(folder / "regions", environment={})
+    except ConfigError as error:
+        return [str(problem) for problem in error.problems]
+    return schema_errors(folder / "regions" / file)
+
+
+def as_part(folder: Path, text: str) -> list[str]:
+    """The problems of a part where it fits best: none if it fits anywhere."""
+    part = YAML(typ="safe", pure=True).load(text)
+    best = None
+
+    def unknown_keys(home: tuple[str, tuple[str, ...]]) -> int:
+        return len(part.keys() - reduce(getitem, home[1], plain(ROOT / "regions" / home[0])).keys())
+
+    for file, above in sorted(homes(), key=unknown_keys):  # the likely ones first
+        nested = part
+        for key in reversed(above):
+            nested = {key: nested}
+        document = merged(plain(ROOT / "regions" / file), nested)
+        errors = problems(folder, file, json.dumps(document, default=str))
+        if not errors:
+            return []
+        best = errors if best is None or len(errors) < len(best) else best
+    return best or []
+
+
+YAML_BLOCKS = [block for block in blocks("yaml") if not block.words]
+
+
+def named_file(block: Block) -> str:
+    """The file that the first comment names, if it does."""
+    match = re.match(r"#\s*([\w./-]+\.ya?ml)\b", block.text)
+    return match[1] if match else ""
+
+
+@pytest.mark.parametrize("block", YAML_BLOCKS, ids=str)
+def test_documented_yaml_is_accepted(block: Block, tmp_path: Path) -> None:
+    file = named_file(block)
+    if not file:
+        assert as_part(tmp_path, block.text) == []
+    elif Path(file).parent.name == "regions":
+        assert problems(tmp_path, Path(file).name, block.text) == []
+    else:
+        assert list(YAML(typ="safe", pure=True).load_all(block.text))
+
+
+@pytest.mark.parametrize(
+    ("text", "accepted"),
+    [
+        ("steering: [nearest]", True),
+        ("steering: [nearst]", False),
+        ("services:\n  www.example.com:\n    ttl: {min: 5s, max: 10s}", True),
+        ("services:\n  www.example.com:\n    tll: {min: 5s, max: 10s}", False),
+        ("workers: 2", True),
+        ("algorithm: least_connections", True),
+        ("algorithm: least_conections", False),
+        ("capacity: 20000", True),
+    ],
+)
+def test_a_wrong_part_would_be_noticed(text: str, accepted: bool, tmp_path: Path) -> None:
+    assert (as_part(tmp_path, text) == []) is accepted
+
+
+# Links
+
+
+def links() -> list[tuple[Path, str]]:
+    all_links = []
+    for page in PAGES:
+        prose = FENCE.sub("", page.read_text())
+        prose = re.sub(r"`[^`\n]*`", "", prose)
+        all_links += [(page, match[1]) for match in re.finditer(r"\[[^\]]*\]\(([^)\s]+)\)", prose)]
+    return [(page, target) for page, target in all_links if not re.match(r"[a-z]+:", target)]
+
+
+@cache
+def anchors(page: Path) -> set[str]:
+    """The anchors of a page's headings, as GitHub makes them."""
+    headings = re.findall(r"^#+ +(.+)$", FENCE.sub("", page.read_text()), re.MULTILINE)
+    return {
+        re.sub(r"[^\w\- ]", "", heading.strip().lower()).replace(" ", "-") for heading in headings
+    }
+
+
+def leads_somewhere(page: Path, target: str) -> bool:
+    name, _, anchor = target.partition("#")
+    there = (page.parent / name).resolve() if name else page
+    return (
+        there.exists() and there.is_relative_to(ROOT) and (not anchor or anchor in anchors(there))
+    )
+
+
+def test_a_link_leads_somewhere() -> None:
+    all_links = links()
+    assert len(all_links) > 300
+    assert [
+        f"{page.relative_to(ROOT)}: {target}"
+        for page, target in all_links
+        if not leads_somewhere(page, target)
+    ] == []
+
+
+def test_paths_in_the_prose_exist() -> None:
+    """`tests/…`, `deploy/…`, `docs/…` and `.ci/…` in backticks, unless they hold a pattern or a placeholder."""
+    named_paths = {
+        (page.relative_to(ROOT).as_posix(), match[1])
+        for page in PAGES
+        for match in re.finditer(r"`((?:tests|deploy|docs|\.ci|gslb)/[\w./-]+)`", page.read_text())
+    }
+    assert sorted((page, path) for page, path in named_paths if not (ROOT / path).exists()) == []
+
+
+def test_every_page_of_docs_is_reached_from_the_readme() -> None:
+    """By one more click at most: the README links the list of all pages."""
+    readme = ROOT / "README.md"
+    listing = ROOT / "docs/README.md"
+    all_links = [
+        (page, target.partition("#")[0]) for page, target in links() if page in {readme, listing}
+    ]
+    linked = {(page.parent / target).resolve() for page, target in all_links}
+    assert listing in linked
+    assert [
+        page.name for page in (ROOT / "docs").rglob("*.md") if page.resolve() not in linked
+    ] == []
+
+
+ARCHITECTURE = (ROOT / "gslb/ARCHITECTURE.md").read_text()
+
+
+def test_the_architecture_lists_the_packages() -> None:
+    packages = {module.parent.name for module in (ROOT / "gslb").glob("*/__init__.py")}
+    assert set(re.findall(r"^\| `(\w+)/` \|", ARCHITECTURE, re.MULTILINE)) == packages
+
+
+def test_the_architecture_names_files_and_folders_that_exist() -> None:
+    paths = {f"/{path.as_posix()}" for path in (ROOT / "gslb").rglob("*")}
+    named_paths = re.findall(r"`([\w/]+\.py|[\w/]+/)`", ARCHITECTURE)
+    missing = [
+        name
+        for name in named_paths
+        if not (ROOT / name).exists()
+        and not any(path.endswith(f"/{name.rstrip('/')}") for path in paths)
+    ]
+    assert missing == []
+
+
+def test_documents_are_finished() -> None:
+    unfinished = [
+        f"{page.relative_to(ROOT)}: {word}"
+        for page in PAGES
+        for word in re.findall(r"\b(?:PLACEHOLDER|TODO|TBD|FIXME)[\w-]*", page.read_text())
+    ]
+    assert unfinished == []

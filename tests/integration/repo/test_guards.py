@@ -1,0 +1,293 @@
+"""Guards: one or two lines of code for each rule of "what must never happen" (gslb/ARCHITECTURE.md).
+
+`make -C tests/lab guards` removes each guard from a copy of the code: a test must fail. A guard is some text of one
+file, its replacement, and the tests that must then fail. If the text isn't in the file any more, find the code that now
+does the same, and name it here.
+"""
+
+import compileall
+import py_compile
+import shutil
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[3]
+RULES = range(1, 19)  # the numbers of that list
+FENCE_PROPERTY = "tests/integration/steering/test_fence_property.py"
+SIMULATED_TESTS = "tests/simulation/test_rules.py"
+LEADER_TESTS = "tests/unit/control/health/test_leader_monitor.py"
+
+
+@dataclass(frozen=True)
+class Guard:
+    rule: int
+    file: str
+    text: str
+    replacement: str
+    tests: str
+    # The beginning of the name of a test in SIMULATED_TESTS that must fail, too.
+    simulated: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.rule} {Path(self.file).stem} {' '.join(self.text.split())[:40]}"
+
+
+GUARDS = [
+    Guard(
+        1,
+        "gslb/steering/engine.py",
+        "_up_first(kept or ranking)",
+        "kept",
+        "tests/unit/steering/test_engine.py",
+    ),
+    Guard(
+        1,
+        "gslb/steering/engine.py",
+        "return remaining or pool,",
+        "return remaining,",
+        "tests/unit/steering/test_engine.py",
+        simulated="test_1_a_client_for_which",
+    ),
+    Guard(
+        2,
+        "gslb/health/quorum.py",
+        "if state is not State.DOWN or not isolated:",
+        "if True:",
+        "tests/unit/health/test_quorum.py",
+        simulated="test_2_an_edge_without_a_network",
+    ),
+    Guard(
+        3,
+        "gslb/health/region_view.py",
+        "if now - view.at <= FRESH_S",
+        "if True",
+        "tests/unit/health/test_region_view.py",
+        simulated="test_3_old_reports",
+    ),
+    Guard(
+        4,
+        "gslb/control/cluster/sync/store_sync.py",
+        "if last_order is not None and report.order <= last_order:",
+        "if False:",
+        "tests/unit/control/cluster/sync/test_store_sync.py",
+        simulated="test_3_a_report_that_stays",
+    ),
+    Guard(
+        4,
+        "gslb/node/worker/worker.py",
+        "message.plan.generation <= state.plan.generation",
+        "False",
+        "tests/integration/node/worker/test_worker.py",
+    ),
+    Guard(
+        5,
+        "gslb/health/quorum.py",
+        "if 2 * len(down) > len(views):",
+        "if down:",
+        "tests/unit/health/test_quorum.py",
+        simulated="test_5_an_edge_that_alone",
+    ),
+    Guard(
+        5,
+        "gslb/health/quorum.py",
+        'return State.DOWN, "self-report: no servers left"',
+        "return None",
+        "tests/unit/health/test_quorum.py",
+        simulated="test_5_a_region_without_servers",
+    ),
+    Guard(
+        6,
+        "gslb/steering/engine.py",
+        '[:1]\n    return "all_down", pool',
+        '[:1]\n    return "all_down", ()',
+        "tests/unit/steering/test_engine.py",
+        simulated="test_6_clients_get_answers",
+    ),
+    Guard(
+        7,
+        "gslb/health/probing/runner.py",
+        "started + interval_s - self._clock())",
+        "started + interval_s * (0.5 if group.last_duration_s is None else 1) - self._clock())",
+        "tests/integration/health/probing/test_runner.py -k at_the_same_rate",
+        simulated="test_7_a_server_that_fails",
+    ),
+    Guard(
+        8,
+        "gslb/control/overrides/component.py",
+        'self._context.directory.save(\n            "overrides", ',
+        "dict(",
+        "tests/unit/control/overrides/test_component.py",
+        simulated="test_8_an_override_needs",
+    ),
+    Guard(
+        9,
+        "gslb/health/region_view.py",
+        "for name, state in states.items() if name in self.observations",
+        "for name, state in ()",
+        "tests/unit/health/test_region_view.py",
+        simulated="test_9_an_edge_that_starts",
+    ),
+    Guard(
+        10,
+        "gslb/edge/dns/server.py",
+        "if len(self) >= self._capacity:",
+        "if False:",
+        "tests/integration/edge/dns/test_server.py -k loses_its_own",
+    ),
+    Guard(
+        10,
+        "gslb/common/request_logs/request_log.py",
+        "if self._queued - self._done > PENDING_BYTES_MAX:",
+        "if False:",
+        "tests/integration/common/request_logs/test_request_log.py -k nobody_reads",
+    ),
+    Guard(
+        11,
+        "gslb/steering/geo/locate.py",
+        "return value, max(length, scope_outside(address))",
+        "return value, length",
+        "tests/unit/steering/geo/test_locate.py",
+    ),
+    Guard(
+        12,
+        "gslb/edge/dns/responder.py",
+        "query = parse_query(wire)\n        except WireError as error:",
+        "query = parse_query(wire)\n        except KeyError as error:",
+        "tests/unit/edge/dns/test_responder.py",
+    ),
+    Guard(
+        13,
+        "gslb/store/store.py",
+        "if signer.required and not signed:",
+        "if False:",
+        "tests/integration/store/test_redis.py -k forged_moved_and_replayed",
+        simulated="test_13_a_report_with_another_key",
+    ),
+    Guard(
+        13,
+        "gslb/config/files/bundle.py",
+        "if not _is_signed(signed, keys, _CONTEXTS[preview]):",
+        "if False:",
+        "tests/unit/config/files/test_bundle.py -k forged_manifest",
+    ),
+    Guard(
+        14,
+        "gslb/common/fair_share.py",
+        "return held >= HELD_PER_FREE * free",
+        "return free <= 0",
+        "tests/unit/http/listeners/test_client_connections.py",
+    ),
+    Guard(
+        15,
+        "gslb/balancer/proxy/connection.py",
+        "runtime.scheduler.probes if is_probe else ",
+        "",
+        "tests/integration/balancer/proxy/test_proxy_overload.py -k probe_overtakes",
+    ),
+    Guard(
+        16,
+        "gslb/steering/engine.py",
+        "candidates = _permitted(candidates, restricted, notes)",
+        "pass",
+        FENCE_PROPERTY,
+        simulated="test_16_a_fenced_client",
+    ),
+    Guard(
+        16,
+        "gslb/balancer/proxy/region_failover.py",
+        " if permitted is None or name in permitted",
+        "",
+        FENCE_PROPERTY,
+        simulated="test_16_a_session_outside",
+    ),
+    Guard(
+        17,
+        "gslb/health/services/leadership.py",
+        "len(passing) == 1 and not unknown",
+        "passing",
+        LEADER_TESTS,
+        simulated="test_17_a_second_primary_gets",
+    ),
+    Guard(
+        18,
+        "gslb/edge/dns/zones.py",
+        "updates = {**updates, **signed_updates}",
+        "pass",
+        "tests/unit/edge/dns/dnssec/test_signed_zone.py -k only_with_its_signature",
+    ),
+]
+
+
+@pytest.fixture(scope="session")
+def copy(tmp_path_factory):
+    """A copy of the code and the tests."""
+    folder = tmp_path_factory.mktemp("guards")
+    for name in ("gslb", "tests", "regions", "data"):
+        shutil.copytree(
+            ROOT / name, folder / name, ignore=shutil.ignore_patterns("__pycache__", "*.mmdb")
+        )
+    for name in ("pyproject.toml", "data/gslb-geo.mmdb"):
+        (folder / name).symlink_to(ROOT / name)
+    # Byte code that is checked by a hash, not by the time: a file may change twice within a second.
+    mode = py_compile.PycInvalidationMode.CHECKED_HASH
+    compileall.compile_dir(folder / "gslb", quiet=1, invalidation_mode=mode)
+    return folder
+
+
+@pytest.mark.needs("redis-server")
+@pytest.mark.guards
+@pytest.mark.parametrize("guard", GUARDS, ids=str)
+@pytest.mark.timeout(120)
+def test_a_test_fails_without_it(copy, guard):
+    assert_a_test_fails(copy, guard, guard.tests.split())
+
+
+@pytest.mark.guards
+@pytest.mark.parametrize("guard", [guard for guard in GUARDS if guard.simulated], ids=str)
+@pytest.mark.timeout(120)
+def test_a_simulated_cluster_fails_without_it(copy, guard):
+    assert_a_test_fails(copy, guard, [SIMULATED_TESTS, "-k", guard.simulated])
+
+
+def assert_a_test_fails(copy, guard, tests):
+    file = copy / guard.file
+    original = file.read_text()
+    try:
+        file.write_text(original.replace(guard.text, guard.replacement))
+        command = [
+            sys.executable,
+            "-B",
+            "-m",
+            "pytest",
+            "-q",
+            "-x",
+            "-p",
+            "no:cacheprovider",
+            "--hypothesis-profile",
+            "guards",
+            "--randomly-seed",
+            "1",
+        ]
+        done = subprocess.run(
+            [*command, *tests], cwd=copy, capture_output=True, text=True, check=False
+        )
+    finally:
+        file.write_text(original)
+    assert done.returncode == 1, done.stdout[-2000:] + done.stderr[-2000:]
+    assert "1 failed" in done.stdout, done.stdout[-2000:]
+
+
+@pytest.mark.parametrize("guard", GUARDS, ids=str)
+def test_the_code_has_each_guard_once(guard):
+    count = (ROOT / guard.file).read_text().count(guard.text)
+    assert count == 1, f"{guard.file} has it {count} times: {guard.text}"
+    assert all((ROOT / word).is_file() for word in guard.tests.split() if word.startswith("tests/"))
+    assert f"def {guard.simulated}" in (ROOT / SIMULATED_TESTS).read_text()
+
+
+def test_every_rule_has_a_guard():
+    assert {guard.rule for guard in GUARDS} == set(RULES)

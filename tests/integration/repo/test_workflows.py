@@ -1,0 +1,71 @@
+"""The GitHub Actions workflows and the pre-commit hooks fit this repository. `make lint-ci` checks their syntax."""
+
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+from ruamel.yaml import YAML
+
+ROOT = Path(__file__).resolve().parents[3]
+TARGETS = set(re.findall(r"^([a-z.-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
+
+
+def read_yaml(name: str) -> Any:
+    return YAML(typ="safe").load(ROOT / name)
+
+
+def make_targets(job: dict[str, Any]) -> list[str]:
+    scripts = "\n".join(step.get("run", "") for step in job.get("steps", ()))
+    return re.findall(r"^make (\S+)", scripts, re.MULTILINE)
+
+
+def hooks() -> list[dict[str, Any]]:
+    [repository] = read_yaml(".pre-commit-config.yaml")["repos"]
+    assert repository["repo"] == "local", (
+        "hooks of other repositories would bring other versions of the linters"
+    )
+    return repository["hooks"]
+
+
+def test_lint_and_tests_run_with_each_supported_python() -> None:
+    supported = re.search(
+        r"supports Python 3\.(\d+) to 3\.(\d+)", (ROOT / "CONTRIBUTING.md").read_text()
+    )
+    oldest, newest = map(int, supported.groups())
+    job = read_yaml(".github/workflows/ci.yaml")["jobs"]["test"]
+    assert job["strategy"]["matrix"]["python"] == [
+        f"3.{minor}" for minor in range(oldest, newest + 1)
+    ]
+    assert make_targets(job) == ["lint", "test"]
+
+
+@pytest.mark.parametrize(
+    "workflow", sorted(path.name for path in (ROOT / ".github/workflows").iterdir())
+)
+def test_a_workflow_calls_targets_that_exist(workflow: str) -> None:
+    assert workflow.endswith(".yaml"), "`make lint-ci` checks only these"
+    jobs = read_yaml(f".github/workflows/{workflow}")["jobs"]
+    called = {target for job in jobs.values() for target in make_targets(job)}
+    assert called
+    assert called <= TARGETS
+
+
+def test_a_hook_calls_a_target_that_exists() -> None:
+    for hook in hooks():
+        assert hook["entry"] in {f"make {target}" for target in TARGETS}
+        assert hook["pass_filenames"] is False, "make would take the names of files for targets"
+
+
+@pytest.mark.parametrize(
+    ("changed", "commands"),
+    [
+        ("gslb/__init__.py", ["make lint"]),
+        ("gslb/admin/dashboard/main.js", ["make lint"]),
+        ("docs/reference/dns.md", ["make docs"]),
+        (".github/workflows/ci.yaml", ["make lint-ci"]),
+        ("regions/gslb.yaml", []),
+    ],
+)
+def test_a_change_runs_the_hooks_that_check_it(changed: str, commands: list[str]) -> None:
+    assert [hook["entry"] for hook in hooks() if re.search(hook["files"], changed)] == commands

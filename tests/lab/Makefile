@@ -1,0 +1,133 @@
+# The long runs: see README.md. `make -C tests/lab` lists them. Each installs what it needs.
+ROOT := $(abspath ../..)
+# All recipes run at the top of the repository.
+SHELL := /usr/bin/env
+.SHELLFLAGS := --chdir=../.. bash -c
+MAKEFLAGS += --no-print-directory
+BIN := .venv/bin
+MINUTES ?= 30
+export PATH := $(PATH):/usr/sbin:/sbin
+unexport PYTHONDONTWRITEBYTECODE
+
+.NOTPARALLEL:
+.PHONY: help .venv fresh guards image screenshots compare-failures sessions clients drill-report attack combinations differential failover-load deployment apps testssl acme-faults kubernetes fuzz fuzz-codec fuzz-udp soak newest oldest
+
+help:  ## list the targets
+	@grep -E '^[a-z-]+:.*##' tests/lab/Makefile | sed -E 's/:[^#]*## */\t/' | expand -t 18
+
+.venv:
+	@$(MAKE) --silent .venv
+
+../../.cache/kubernetes/.installed: ../../.ci/kubernetes.txt
+	@command -v micromamba >/dev/null || { echo "Kubernetes comes from conda-forge: install micromamba first" >&2; exit 1; }
+	rm -rf .cache/kubernetes
+	micromamba create --quiet --yes --prefix $(ROOT)/.cache/kubernetes --channel conda-forge --file .ci/kubernetes.txt
+	@touch .cache/kubernetes/.installed
+
+fresh:  ## run `make demo` and `make test` as an ordinary user on a new, minimal Debian; FRESH=--help lists the options
+	.ci/apt mmdebstrap:mmdebstrap
+	python3 -m tests.lab.deployment.fresh $(if $(strip $(PYTHON)),--python $(PYTHON)) $(FRESH)
+
+guards: .venv  ## remove each guard from a copy of the code: a test must fail
+	.ci/apt redis-server:redis-server
+	$(BIN)/pytest --numprocesses 3 --require-programs -m guards tests/integration/repo/test_guards.py $(PYTEST)
+
+image: .venv  ## build the image without Docker, in a separate Debian root, and test it
+	.ci/apt buildah:buildah mmdebstrap:mmdebstrap
+	$(BIN)/pytest -m image tests/integration/repo/test_image.py
+
+screenshots: .venv  ## take screenshots of the dashboard in light, dark and phone width, and an animation of a failover; TO=folder
+	.ci/apt redis-server:redis-server chromium:chromium img2webp:webp
+	$(BIN)/python -m tests.support.screenshots $(or $(TO),screenshots)
+
+compare-failures: .venv  ## count client errors when servers fail behind gslb, nginx and HAProxy; PAIRWISE=1 tries more gslb settings
+	.ci/apt nginx:nginx haproxy:haproxy taskset:util-linux
+	$(BIN)/python -m tests.lab.bench.failures --runs $(or $(RUNS),5) $(if $(PAIRWISE),--pairwise) $(FAILURES)
+
+sessions: .venv  ## count the sessions that users of a shop lose in each event; SESSIONS="--only reload" runs some, SESSIONS=--docs updates the table in docs/concepts/sessions.md
+	.ci/apt redis-server:redis-server chromium:chromium
+	$(BIN)/pytest -m browser tests/lab/bench/sessions
+	$(BIN)/python -m tests.lab.bench.sessions $(SESSIONS)
+
+clients: .venv  ## measure when clients of a failed region are served again, with gslb and other products; CLIENTS=--help lists the options
+	.ci/apt ip:iproute2 nft:nftables nginx:nginx unbound:unbound curl:curl go:golang-go java:default-jdk-headless \
+		chromium:chromium dig:bind9-dnsutils nsd:nsd knotd:knot gdnsd:gdnsd pdns_server:pdns-server \
+		/usr/share/doc/pdns-backend-bind:pdns-backend-bind /usr/share/doc/pdns-backend-geoip:pdns-backend-geoip
+	@# Debian has no CoreDNS. Without it and without micromamba, the table lacks this product.
+	-command -v coredns .cache/coredns/bin/coredns || micromamba create -qy -p .cache/coredns -c conda-forge coredns
+	PATH="$$PATH:$(ROOT)/.cache/coredns/bin" $(BIN)/python -m tests.lab.bench.clients $(CLIENTS)
+
+drill-report: .venv  ## run each drill RUNS times and print percentiles; KINDS="kill,slow" runs some
+	.ci/apt redis-server:redis-server
+	$(BIN)/gslb drill eu-west --runs $(or $(RUNS),50) --kinds $(or $(KINDS),all) --for 10s
+
+attack: .venv  ## attack a cluster from every position during a region failure; ATTACK=--short tries one of each class
+	.ci/apt redis-server:redis-server
+	$(BIN)/python -m tests.lab.chaos.attack $(ATTACK)
+
+combinations: .venv  ## start every pair of documented settings with real nodes; COMBINATIONS="--seed 1" uses other combinations
+	.ci/apt haproxy:haproxy curl:curl
+	$(BIN)/python -m tests.lab.combinations $(COMBINATIONS)
+
+differential: .venv  ## send generated legitimate load through nginx and gslb for MINUTES; DIFFERENTIAL=--ci takes a minute, --help lists the options
+	.ci/apt nginx:nginx ip:iproute2
+	$(BIN)/python -m tests.lab.interop.differential --minutes $(MINUTES) $(if $(SEED),--seed $(SEED)) $(DIFFERENTIAL)
+
+failover-load: .venv  ## kill a region with 5,000 busy TLS clients, which all reconnect at once; FAILOVER=--help lists the options
+	.ci/apt ip:iproute2
+	$(BIN)/python -m tests.lab.interop.differential.failover $(FAILOVER)
+
+deployment: .venv  ## run the tutorial's cluster on three continents through loss and power-offs; DEPLOYMENT=--up leaves it running, --help lists the options
+	.ci/apt ip:iproute2 nft:nftables systemd-analyze:systemd redis-server:redis-server nsd:nsd unbound:unbound \
+		pebble:pebble dig:bind9-dnsutils curl:curl
+	exec $(BIN)/python -m tests.lab.deployment $(DEPLOYMENT)
+
+apps: .venv  ## run git, S3, Django, etcd, a browser and databases behind gslb; APPS="--only git" runs some
+	.ci/apt ip:iproute2 curl:curl git:git lighttpd:lighttpd etcd:etcd-server etcdctl:etcd-client chromium:chromium \
+		/usr/lib/python3/dist-packages/gunicorn:python3-gunicorn /usr/lib/python3/dist-packages/django:python3-django \
+		/usr/lib/python3/dist-packages/boto3:python3-boto3 redis-server:redis-server \
+		/usr/sbin/mariadbd:mariadb-server-core mariadb:mariadb-client-core \
+		/usr/share/doc/postgresql:postgresql patroni:patroni /usr/lib/python3/dist-packages/etcd:python3-etcd
+	@# Debian has no SeaweedFS. Without it and without micromamba, S3 fails.
+	-command -v weed .cache/seaweedfs/bin/weed || micromamba create -qy -p .cache/seaweedfs -c conda-forge seaweedfs
+	PATH="$$PATH:$(ROOT)/.cache/seaweedfs/bin" $(BIN)/python -m tests.lab.interop.apps $(APPS)
+
+testssl: .venv  ## scan a TLS listener and nginx with testssl.sh: it must find nothing more in gslb; TESTSSL="--protocols" runs some sections
+	.ci/apt testssl:testssl.sh nginx:nginx
+	$(BIN)/python -m tests.lab.interop.testssl $(TESTSSL)
+
+acme-faults: .venv  ## order certificates from Pebble while an edge is killed, Redis is lost and the clock jumps
+	.ci/apt pebble:pebble redis-server:redis-server unbound:unbound knotd:knot nsd:nsd
+	$(BIN)/pytest -s --require-programs tests/lab/chaos/acme_faults.py
+
+kubernetes: .venv ../../.cache/kubernetes/.installed  ## test the watcher and the Helm chart with two real Kubernetes API servers; PYTEST="-k 'not size'" is shorter
+	.ci/apt ip:iproute2 redis-server:redis-server
+	PATH="$(ROOT)/.cache/kubernetes/bin:$$PATH" $(BIN)/pytest -s -p no:randomly --require-programs tests/lab/interop/kubernetes/proof.py $(PYTEST)
+
+fuzz: .venv  ## search for inputs that are slow to process, for MINUTES
+	$(BIN)/python -m tests.lab.fuzz.messages --minutes $(MINUTES)
+
+fuzz-codec: .venv  ## fuzz the codec of HTTP/2 under AddressSanitizer, for MINUTES; FUZZ=--planted tests the fuzzer
+	.ci/apt clang:clang llvm-cov:llvm cmake:cmake /usr/share/doc/libclang-rt-dev:libclang-rt-dev
+	$(BIN)/python -m tests.lab.fuzz.codec --minutes $(MINUTES) $(FUZZ)
+
+fuzz-udp: .venv  ## fuzz the compiled UDP loop under AddressSanitizer, and compare it with the Python loop, for MINUTES
+	.ci/apt gcc:gcc /usr/share/doc/python3-dev:python3-dev
+	$(BIN)/python -m tests.lab.fuzz.udp --minutes $(MINUTES) $(if $(SEED),--seed $(SEED)) $(FUZZ)
+
+soak: .venv  ## run a cluster under load for MINUTES, with a random fault every 20 s; SEED=7 repeats one
+	.ci/apt redis-server:redis-server ip:iproute2
+	$(BIN)/python -m tests.lab.chaos.soak --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
+
+newest:  ## run lint and the tests with the newest release of each package, in .cache/newest
+	PYTHON="$(PYTHON)" .ci/venv .cache/newest
+	.cache/newest/bin/python -m pip --quiet install --upgrade --upgrade-strategy eager --editable '.[build,test,lint]'
+	$(MAKE) --assume-old=.venv/.tools BIN=.cache/newest/bin lint test-all
+
+# Needs Python 3.11: old releases have no wheels for newer ones. pip fails if a lower bound can't be installed exactly.
+oldest:  ## run the tests with the lowest release of each package that pyproject.toml allows, in .cache/oldest
+	PYTHON="$(PYTHON)" .ci/venv .cache/oldest
+	sed -nE 's/^[^#"]*"([a-z0-9.-]+)(\[[a-z]+\])?>=([0-9.]+).*/\1==\3/p' pyproject.toml > .cache/oldest/bounds.txt
+	.cache/oldest/bin/python -m pip --quiet install --only-binary :all: --constraint .cache/oldest/bounds.txt \
+		--editable '.[build,test]'
+	$(MAKE) --assume-old=.venv/.tools BIN=.cache/oldest/bin test-all

@@ -1,0 +1,280 @@
+"""What can fail in the soak test. Each fault is a context manager: it lasts until the context ends."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import os
+import random
+import signal
+import socket
+import subprocess
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+
+import redis
+
+from tests.lab.chaos.clients import Clients
+from tests.lab.chaos.hosts import ADDRESSES, REDIS_HOSTS, Hosts
+from tests.support.sandbox import until
+
+EDGE_START_S = 2.0  # for which an edge that was killed may be silent
+WORKER_START_S = 2.0  # for which a region with one worker may refuse requests after this was killed
+FULL_DISK, WRONG_CLOCKS = "edge-1", ("edge-2", "us-east")  # the nodes that these faults can have
+NODE_START_S = 20.0
+DISK_SIZE = "16m"
+SLOW_CLIENTS = 200
+
+
+class Faults:
+    """All faults by name. They choose their targets by the seed."""
+
+    def __init__(self, hosts: Hosts, clients: Clients, seed: int) -> None:
+        self._hosts, self._clients, self._random = hosts, clients, random.Random(seed)
+        self._clocks = hosts.clocks = {
+            name: hosts.folder / f"clock-{name}" for name in WRONG_CLOCKS
+        }
+        self._configuration = (hosts.folder / "regions/gslb.yaml").read_text()
+        self.all: dict[str, Callable[[], AbstractContextManager[str]]] = {
+            "edge killed": self._edge_killed,
+            "region killed": self._region_killed,
+            "region frozen": self._region_frozen,
+            "region's host cut off": self._region_cut,
+            "region's servers killed": self._servers_killed,
+            "region drained": self._region_drained,
+            "control killed": self._control_killed,
+            "worker killed": self._worker_killed,
+            "node restarted in place": self._node_restarted,
+            "edge cut off from all nodes": self._edge_cut,
+            "network loses a fifth of all frames": self._network_lossy,
+            "network slow": self._network_slow,
+            "Redis killed": self._redis_killed,
+            "Redis frozen": self._redis_frozen,
+            "Redis overwritten": self._redis_overwritten,
+            "clock wrong": self._clock_wrong,
+            "disk full": self._disk_full,
+            "GeoIP file truncated": self._geo_truncated,
+            "configuration reloaded": self._configuration_reloaded,
+            "configuration broken": self._configuration_broken,
+            "clients that send slowly": self._clients_slow,
+        }
+
+    def prepare(self) -> None:
+        """Starts the cluster with a small file system for one node, and with clocks that can be changed."""
+        state = self._hosts.folder / "state" / FULL_DISK
+        state.mkdir(parents=True)
+        subprocess.run(
+            ["mount", "-t", "tmpfs", "-o", f"size={DISK_SIZE},mode=700", "none", str(state)],
+            check=True,
+        )
+        for clock in self._clocks.values():
+            clock.write_text("+0\n")
+        self._hosts.start_all()
+
+    def unmount(self) -> None:
+        """Removes the small file system, after all nodes have stopped."""
+        subprocess.run(["umount", "-l", str(self._hosts.folder / "state" / FULL_DISK)], check=False)
+
+    # Nodes and servers
+
+    @contextmanager
+    def _lost(self, name: str) -> Iterator[str]:
+        """Clients may notice that this region can't serve."""
+        self._clients.lose(name)
+        try:
+            yield name
+        finally:
+            self._clients.recover(name)
+
+    @contextmanager
+    def _edge_killed(self) -> Iterator[str]:
+        name = self._random.choice(self._hosts.edges)
+        self._clients.lose(name)
+        self._hosts.kill(name)
+        self._hosts.node(name)
+        self._clients.recover(name, EDGE_START_S)
+        yield name
+
+    @contextmanager
+    def _region_killed(self) -> Iterator[str]:
+        with self._lost(self._random.choice(self._hosts.regions)) as name:
+            self._hosts.kill(name)
+            yield name
+            self._hosts.node(name)
+
+    @contextmanager
+    def _region_frozen(self) -> Iterator[str]:
+        with self._lost(self._random.choice(self._hosts.regions)) as name:
+            self._hosts.signal(name, signal.SIGSTOP)
+            yield name
+            self._hosts.signal(name, signal.SIGCONT)
+
+    @contextmanager
+    def _servers_killed(self) -> Iterator[str]:
+        with self._lost(self._random.choice(self._hosts.regions)) as name:
+            self._hosts.kill(f"backend-{name}")
+            yield name
+            self._hosts.backend(name)
+
+    @contextmanager
+    def _region_drained(self) -> Iterator[str]:
+        name = self._random.choice(self._hosts.regions)
+        self._hosts.override("edge-1", name, "drain")
+        yield name
+        self._hosts.override("edge-1", name, "auto")
+
+    @contextmanager
+    def _node_restarted(self) -> Iterator[str]:
+        name = self._random.choice((*self._hosts.edges, *self._hosts.regions))
+        self._hosts.running[name].send_signal(signal.SIGUSR2)
+        yield name
+
+    def _kill_process(self, node: str, role: str) -> None:
+        def pids() -> list[int]:
+            return [pid for name, pid in self._hosts.processes(node) if name == role and pid]
+
+        until(lambda: pids() != [], NODE_START_S, f"{node} lists its processes")
+        with contextlib.suppress(ProcessLookupError, IndexError):  # it has ended meanwhile
+            os.kill(self._random.choice(pids()), signal.SIGKILL)
+
+    @contextmanager
+    def _control_killed(self) -> Iterator[str]:
+        name = self._random.choice((*self._hosts.edges, *self._hosts.regions))
+        self._kill_process(name, "control")
+        yield name
+
+    @contextmanager
+    def _worker_killed(self) -> Iterator[str]:
+        name = self._random.choice((*self._hosts.edges, *self._hosts.regions))
+        if name in self._hosts.regions:
+            self._clients.recover(name, WORKER_START_S)
+        self._kill_process(name, "worker")
+        yield name
+
+    # The network
+
+    @contextmanager
+    def _region_cut(self) -> Iterator[str]:
+        """With its Redis server, if it has one."""
+        with self._lost(self._random.choice(self._hosts.regions)) as name:
+            yield from self._impaired(
+                [(name, other) for other in self._hosts.names if other != name], loss=1.0
+            )
+
+    def _edge_cut(self) -> AbstractContextManager[str]:
+        name = self._random.choice(self._hosts.edges)
+        others = (*self._hosts.edges, *self._hosts.regions)
+        return contextmanager(self._impaired)(
+            [(name, other) for other in others if other != name], loss=1.0
+        )
+
+    def _network_lossy(self) -> AbstractContextManager[str]:
+        return contextmanager(self._impaired)(self._between_nodes(), loss=0.2)
+
+    def _network_slow(self) -> AbstractContextManager[str]:
+        return contextmanager(self._impaired)(self._between_nodes(), delay_s=0.1)
+
+    def _between_nodes(self) -> list[tuple[str, str]]:
+        return list(itertools.combinations((*self._hosts.edges, *self._hosts.regions), 2))
+
+    def _impaired(
+        self, pairs: Sequence[tuple[str, str]], *, loss: float = 0.0, delay_s: float = 0.0
+    ) -> Iterator[str]:
+        for one, other in pairs:
+            self._hosts.impair(one, other, loss=loss, delay_s=delay_s)
+        yield f"{pairs[0][0]} and others"
+        self._hosts.heal()
+
+    # Redis
+
+    @contextmanager
+    def _redis_killed(self) -> Iterator[str]:
+        chosen = self._random.sample(REDIS_HOSTS, self._random.choice((1, 2)))
+        for host in chosen:
+            self._hosts.kill(f"redis-{host}")
+        yield f"{len(chosen)} of 2"
+        for host in chosen:
+            self._hosts.redis(host)
+
+    @contextmanager
+    def _redis_frozen(self) -> Iterator[str]:
+        name = f"redis-{self._random.choice(REDIS_HOSTS)}"
+        self._hosts.signal(name, signal.SIGSTOP)
+        yield name
+        self._hosts.signal(name, signal.SIGCONT)
+
+    @contextmanager
+    def _redis_overwritten(self) -> Iterator[str]:
+        """Every value is replaced by one of another type or without a signature."""
+        host = self._random.choice(REDIS_HOSTS)
+        with self._hosts.on(host), redis.Redis(ADDRESSES[host]) as server:
+            keys = list(server.scan_iter())
+            for key in keys:
+                server.set(key, b"nonsense" * self._random.randrange(1_000))
+        yield f"{len(keys)} keys"
+
+    # Clock, disk, files
+
+    @contextmanager
+    def _clock_wrong(self) -> Iterator[str]:
+        name, offset = (
+            self._random.choice(list(self._clocks)),
+            self._random.choice(("+1d", "-1d", "+600", "-600")),
+        )
+        self._clocks[name].write_text(f"{offset}\n")
+        yield f"{name} {offset}"
+        self._clocks[name].write_text("+0\n")
+
+    @contextmanager
+    def _disk_full(self) -> Iterator[str]:
+        filler = self._hosts.folder / "state" / FULL_DISK / "filler"
+        with contextlib.suppress(OSError), filler.open("wb", buffering=0) as file:
+            while True:
+                file.write(b"x" * 512)
+        self._kill_process(FULL_DISK, "control")
+        yield FULL_DISK
+        filler.unlink()
+
+    @contextmanager
+    def _geo_truncated(self) -> Iterator[str]:
+        """In place, while control is replaced."""
+        file = self._hosts.folder / "geo.mmdb"
+        whole = file.read_bytes()
+        os.truncate(file, self._random.randrange(len(whole)))
+        for edge in self._hosts.edges:
+            self._kill_process(edge, "control")
+        yield "both edges"
+        file.write_bytes(whole)
+
+    @contextmanager
+    def _configuration_reloaded(self) -> Iterator[str]:
+        self._edit("192.0.2.25", f"192.0.2.{self._random.randrange(100, 250)}")
+        yield "both edges"
+        self._edit(None, "")
+
+    @contextmanager
+    def _configuration_broken(self) -> Iterator[str]:
+        self._edit("zones:", "zones: [")
+        yield "both edges"
+        self._edit(None, "")
+
+    def _edit(self, old: str | None, new: str) -> None:
+        """Changes the shared configuration, or restores it (None), and reloads it."""
+        path = self._hosts.folder / "regions/gslb.yaml"
+        path.write_text(
+            self._configuration if old is None else self._configuration.replace(old, new)
+        )
+        for edge in self._hosts.edges:
+            self._hosts.running[edge].send_signal(signal.SIGHUP)
+
+    # Clients
+
+    @contextmanager
+    def _clients_slow(self) -> Iterator[str]:
+        """They never finish the head of their request."""
+        name = self._random.choice(self._hosts.regions)
+        with self._hosts.on("clients"), ExitStack() as stack:
+            for _ in range(SLOW_CLIENTS):
+                opened = stack.enter_context(socket.create_connection((ADDRESSES[name], 8101), 2.0))
+                opened.send(b"GET / HTTP/1.1\r\nHost: www.example.com\r\nX-Slow: ")
+            yield f"{SLOW_CLIENTS} at {name}"

@@ -1,0 +1,120 @@
+"""A fuzzer that looks for inputs that take time, and for errors that nobody expects.
+
+Run it with `make -C tests/lab fuzz MINUTES=10`.
+
+It changes the messages of tests/support/message_readers.py, and goes on with the slowest for their size.
+Exits with 1 if an input takes more than SLOW_MS, or raises something that isn't the parser's answer to bad input.
+"""
+
+from __future__ import annotations
+
+import argparse
+import random
+import sys
+import time
+import traceback
+from dataclasses import dataclass, field
+
+from tests.support.cpu_time import cpu_s
+from tests.support.message_readers import READERS, Reader, attempt
+
+SLOW_MS = 50.0  # of CPU time for one input of the largest size
+KEPT = 32  # inputs for each reader: the slowest ones
+ROUND_S = 1.0  # for one reader, then it is the turn of the next
+
+
+@dataclass
+class Search:
+    """What was found for one reader."""
+
+    reader: Reader
+    rng: random.Random
+    kept: list[tuple[float, bytes]] = field(default_factory=list)  # the slowest first
+    tried: int = 0
+    errors: dict[str, bytes] = field(default_factory=dict)
+
+    def changed(self) -> bytes:
+        """One of the slowest inputs or a valid message, with some changes."""
+        rng = self.rng
+        size_max = self.reader.largest
+        data = (
+            rng.choice(self.kept)[1]
+            if self.kept and rng.random() < 0.8
+            else rng.choice(self.reader.seeds)
+        )
+        for _ in range(rng.randint(1, 4)):
+            at = rng.randint(0, len(data))
+            size = rng.choice((1, 2, 4, 16, 256))
+            piece = data[at : at + size]
+            match rng.randrange(5):
+                case 0:  # repeat a part
+                    data = data[:at] + piece * rng.choice((2, 16, 256, 4_096)) + data[at:]
+                case 1:  # move one
+                    to = rng.randint(0, len(data))
+                    data = data[:to] + piece + data[to:]
+                case 2:
+                    data = data[:at] + data[at + size :]
+                case 3:
+                    data = data[:at] + bytes([rng.randrange(256)]) + data[at + 1 :]
+                case _:  # take one of another input
+                    other = rng.choice(self.reader.seeds)
+                    start = rng.randint(0, len(other))
+                    data = data[:at] + other[start : start + size] + data[at:]
+            data = data[:size_max]
+        return data
+
+    def run(self, seconds: float) -> None:
+        """Tries inputs for so long."""
+        end = time.monotonic() + seconds
+        while time.monotonic() < end:
+            data = self.changed()
+            self.tried += 1
+            try:
+                taken_s = cpu_s(lambda data=data: attempt(self.reader.read, data))
+            except Exception as error:  # noqa: BLE001 - what nobody expects is what is looked for
+                where = traceback.extract_tb(error.__traceback__)[-1]
+                self.errors.setdefault(
+                    f"{type(error).__name__} in {where.name}: {error}"[:120], data
+                )
+                continue
+            if len(self.kept) < KEPT or taken_s > self.kept[-1][0]:
+                taken_s = min(taken_s, cpu_s(lambda data=data: attempt(self.reader.read, data)))
+                self.kept = sorted([*self.kept, (taken_s, data)], key=lambda entry: -entry[0])[
+                    :KEPT
+                ]
+
+
+def main() -> int:
+    """Fuzz the parsers, and return the exit status."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--minutes", type=float, default=10.0)
+    parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(10_000))
+    options = parser.parse_args()
+    print(f"seed {options.seed}, {options.minutes:g} minutes", flush=True)
+    searches = {
+        name: Search(reader, random.Random(options.seed)) for name, reader in READERS.items()
+    }
+    end = time.monotonic() + 60 * options.minutes
+    while time.monotonic() < end:
+        for search in searches.values():
+            search.run(ROUND_S)
+    failed = False
+    print(f"{'parser':16}{'inputs':>10}{'slowest':>10}  its size and its beginning")
+    for name, search in searches.items():
+        taken_s, data = search.kept[0]
+        slow = 1000 * taken_s > SLOW_MS
+        failed = failed or slow or bool(search.errors)
+        summary = (
+            f"{name:16}{search.tried:10,}{1000 * taken_s:7.1f} ms  "
+            f"{len(data):,} bytes {data[:48]!r}"
+        )
+        print(summary + ("   TOO SLOW" if slow else ""))
+        for error, cause in search.errors.items():
+            print(f"    {error}\n        by {cause[:200]!r}")
+    return int(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,62 @@
+"""What a node measures on its host, by the kernel's files."""
+
+import os
+import resource
+from types import SimpleNamespace
+
+from gslb.control.cluster.nodes import host_resources
+from gslb.runtime import host_limits
+from gslb.runtime.shared_memory import PID
+
+MIB = 1 << 20
+
+
+def measured(tmp_path, pid):
+    row = SimpleNamespace(header={PID: pid}, title="worker 1")
+    context = SimpleNamespace(
+        scoreboard=SimpleNamespace(rows=[row]), directory=SimpleNamespace(path=tmp_path)
+    )
+    plan = SimpleNamespace(
+        access_log=SimpleNamespace(file=str(tmp_path / "access.log")), query_log=None
+    )
+    found = host_resources.measure(context, plan)
+    # some disks have none
+    return [(one.kind, one.where, one.left, one.total) for one in found if one.kind != "inodes"]
+
+
+def test_descriptors_disk_and_memory_of_this_host(tmp_path):
+    found = measured(tmp_path, os.getpid())
+    assert [one[:2] for one in found[:3]] == [
+        ("descriptors", "worker 1"),
+        ("disk", str(tmp_path)),
+        ("memory", "the host"),
+    ]
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    assert 0 < found[0][2] < found[0][3] == limit
+    assert all(0 < left <= total for _, _, left, total in found)
+
+
+def test_a_process_that_ended_is_left_out(tmp_path):
+    assert measured(tmp_path, 0)[0][0] == "disk"
+
+
+def test_the_limit_of_a_container_counts_and_its_file_cache_does_not(tmp_path, monkeypatch):
+    group = tmp_path / "cgroup/system.slice/gslb.service"
+    files = {
+        tmp_path / "meminfo": "MemTotal: 4096 kB\nMemAvailable: 1024 kB\n",
+        tmp_path / "self/cgroup": "4:memory:/old\n0::/system.slice/gslb.service\n",
+        group / "memory.max": f"{100 * MIB}\n",
+        group / "memory.current": f"{90 * MIB}\n",
+        group / "memory.stat": f"anon 1\ninactive_file {30 * MIB}\n",
+    }
+    for path, text in files.items():
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+    monkeypatch.setattr(host_resources, "PROC", tmp_path)
+    monkeypatch.setattr(host_limits, "PROC", tmp_path)
+    monkeypatch.setattr(host_limits, "CGROUPS", tmp_path / "cgroup")
+    host, container = measured(tmp_path, 0)[1:]
+    assert host == ("memory", "the host", MIB, 4 * MIB)
+    assert container == ("memory", "its control group", 40 * MIB, 100 * MIB)
+    (group / "memory.max").write_text("max\n")
+    assert len(measured(tmp_path, 0)) == 2

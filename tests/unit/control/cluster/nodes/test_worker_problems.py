@@ -1,0 +1,52 @@
+"""The problems of one node's processes."""
+
+from gslb.control.cluster.nodes.models import FailedTask
+from gslb.control.cluster.nodes.worker_problems import (
+    FAILURE_WINDOW_S,
+    OVERLOAD_WINDOW_S,
+    TASKS_MAX,
+    WorkerProblems,
+    failed_task_problems,
+)
+
+
+def test_all_workers_that_are_behind_are_one_problem():
+    detector = WorkerProblems("edge-1")
+    assert list(detector.behind([])) == []
+    [problem] = detector.behind(["worker 1 is not responding", "worker 2 …", "worker 3 …"])
+    assert (
+        problem.text
+        == "a worker of edge-1 is behind: worker 1 is not responding; 2 more workers are behind"
+    )
+
+
+def test_a_replaced_process_does_not_hide_the_page_for_a_worker_that_is_behind():
+    detector = WorkerProblems("edge-1")
+    problems = [*detector.behind(["worker 1 is not responding"]), *detector.replaced(1, 0.0)]
+    levels = {problem.component: problem.level for problem in problems}
+    assert levels == {"edge-1 workers": "page", "edge-1": ""}
+
+
+def test_a_replaced_process_is_reported_for_a_while():
+    detector = WorkerProblems("edge-1")
+    assert [problem.rule for problem in detector.replaced(1, 0.0)] == ["process_failed"]
+    assert list(detector.replaced(1, FAILURE_WINDOW_S)) == []
+
+
+def test_a_full_front_door_names_what_clients_have_noticed_recently():
+    detector = WorkerProblems("edge-1")
+    [problem] = detector.frontdoor_full({"redirected": 7, "forwarded": 0}, 0, 0.0)
+    assert "(requests are redirected instead)" in problem.text
+    assert "max_rate" not in problem.text
+    [problem] = detector.frontdoor_full({"redirected": 7, "forwarded": 1}, 500, OVERLOAD_WINDOW_S)
+    assert "(those that can't be redirected may wait)" in problem.text
+    assert "max_rate (500)" in problem.text
+
+
+def test_the_number_of_alerts_for_failed_tasks_is_limited():
+    task = FailedTask(
+        task="probes", failures=2, process="control", error="KeyError: 1", since_s=9.0, age_s=1.0
+    )
+    problems = list(failed_task_problems([task] * (TASKS_MAX + 1)))
+    assert len(problems) == TASKS_MAX
+    assert problems[0].text == "probes failed 2 times in control of {nodes}: KeyError: 1"

@@ -1,0 +1,518 @@
+"""Dynamic updates in control.
+
+What it accepts from the reports of other edges, and that it waits for them.
+"""
+
+import asyncio
+import dataclasses
+import itertools
+import sys
+import time
+from types import SimpleNamespace
+
+import dns.name
+import dns.tsig
+import dns.update
+import pytest
+
+from gslb.common.resolver.names import ResolvedName
+from gslb.control.dns.dnssec.signing import ZoneSigning
+from gslb.control.dns.zones import component as update_control
+from gslb.control.dns.zones.component import UpdateControl
+from gslb.edge.dns.responder import Responder
+from gslb.edge.dns.updates.message import parse_update
+from gslb.edge.dns.updates.records import RECORDS_MAX, Change, DynamicRecords
+from gslb.edge.dns.updates.reports import FRESH_S, pack
+from gslb.edge.dns.wire import REFUSED, YXDOMAIN, encode_name
+from gslb.model import (
+    Plan,
+    Record,
+    RegionAddresses,
+    Secondary,
+    Status,
+    UpdateKey,
+    World,
+)
+from gslb.node.worker.update_relay import UpdateRelay
+from gslb.runtime.messages import DnsUpdate, DnsUpdateAnswer, LostUpdates
+from gslb.steering.geo.locate import Locator
+from gslb.store.directory import StateDirectory
+from gslb.store.store import Report
+from tests.support.counters import local_counters
+from tests.support.node_clock import clock_fields
+from tests.support.zones import make_zone
+
+OWNER = encode_name("_acme-challenge.example.com.")
+
+
+@pytest.fixture(autouse=True)
+def _work_takes_no_time(monkeypatch):
+    """Nothing waits for its turn because the machine is slow; see `slow_disk`."""
+    monkeypatch.setattr(
+        "gslb.control.dns.zones.update_queue.time",
+        SimpleNamespace(monotonic=lambda: 0.0, thread_time=lambda: 0.0),
+    )
+
+
+def now_ms():
+    return int(time.time() * 1000)
+
+
+def control(folder, publisher=None, redis=(), node="edge-1"):
+    context = SimpleNamespace(
+        node=node,
+        directory=StateDirectory(folder, node),
+        scoreboard=SimpleNamespace(rows=[]),
+        **clock_fields(),
+    )
+    edges = dict.fromkeys(("edge-1", "edge-2") if redis else ())
+    config = SimpleNamespace(state=SimpleNamespace(redis=redis), edges=edges)
+    plans = SimpleNamespace(config=config)
+    signing = ZoneSigning(context, plans, publisher, None, None, dict, lambda: None)
+    return UpdateControl(context, plans, publisher, lambda: None, lambda: None, signing)
+
+
+@pytest.mark.parametrize(
+    ("kind", "signed", "is_accepted"),
+    [("view", True, True), ("view", False, False), ("region", True, False)],
+)
+def test_only_signed_reports_of_edges_set_records(tmp_path, kind, signed, is_accepted):
+    other = DynamicRecords("edge-2")
+    component = control(tmp_path)
+    component.configure(plan_with_key("_acme-challenge.example.com"))
+    other.change(
+        "example.com",
+        [Change(OWNER, 16, b"\3one", 60)],
+        lifetime_ms=60_000,
+        signed_s=1,
+        now_ms=now_ms(),
+    )
+    component.receive(
+        kind, [Report(kind, "edge-2", 1, 1, {"updates": pack(other.rows())}, signed=signed)], 1.0
+    )
+    assert component.zones() == (other.zones(now_ms())[0] if is_accepted else {})
+
+
+def plan_with_key(name):
+    key = UpdateKey("k", "hmac-sha256", b"x" * 32, (name,), frozenset({16}), 3600.0)
+    zone = dataclasses.replace(
+        make_zone("example.com", {"ns1.example.com": ("127.0.0.1",)}), updates=(key,)
+    )
+    return Plan("test", 1, {}, {}, {zone.origin: zone})
+
+
+def test_a_record_of_another_edge_is_served_before_its_key_is_configured_here(tmp_path):
+    other = DynamicRecords("edge-2")
+    change = [Change(OWNER, 16, b"\3one", 60)]
+    other.change("example.com", change, lifetime_ms=60_000, signed_s=1, now_ms=now_ms())
+    component = control(tmp_path)
+    component.configure(plan_with_key("other.example.com"))
+    report = Report("view", "edge-2", 1, 1, {"updates": pack(other.rows())}, signed=True)
+    component.receive("view", [report], 1.0)
+    assert OWNER in component.zones()["example.com"].names
+
+
+KEY = UpdateKey("k", "hmac-sha256", b"x" * 32, ("x.example.com",), frozenset({16}), 60.0)
+NOW_S = 1_800_000_000
+
+
+class Publisher:
+    """No worker; what it is sent as an answer."""
+
+    def __init__(self):
+        self.slots = []
+        self.number = 1
+        self.results = []
+        self.reasons = []
+
+    def send_to(self, _, answer):
+        self.results.append(answer.result)
+        self.reasons.append(answer.reason)
+
+
+def serving(folder):
+    """A control whose zone takes updates, and its answers."""
+    publisher = Publisher()
+    component = control(folder, publisher)
+    zone = dataclasses.replace(
+        make_zone("example.com", {"ns1.example.com": ("127.0.0.1",)}), updates=(KEY,)
+    )
+    component.configure(Plan("test", 1, {}, {}, {zone.origin: zone}))
+    return component, publisher.results
+
+
+def update(value, name="x", source="192.0.2.9", key="k"):
+    """As a worker sends it; its MAC is `value`."""
+    message = dns.update.UpdateMessage("example.com")
+    message.add(name, 60, "TXT", value)
+    wire = message.to_wire()
+    return DnsUpdate(parse_update(wire), source, "example.com", key, value.encode(), NOW_S)
+
+
+async def test_an_edge_that_is_alive_but_does_not_serve_it_makes_it_servfail(tmp_path, monkeypatch):
+    monkeypatch.setattr(update_control, "PATIENCE_S", 0.05)
+    component, sent = serving(tmp_path)
+    for value in ("alone", "with another", "when it is dead"):
+        await component._process_update(1, update(value))
+        at = time.monotonic() - (FRESH_S + 1 if value == "with another" else 0)
+        component.receive("view", [Report("view", "edge-2", len(sent), 1, {}, signed=True)], at)
+    assert sent == [0, 2, 0]
+
+
+async def test_a_refusal_has_a_reason(tmp_path):
+    component, sent = serving(tmp_path)
+    await component._process_update(1, update("a", "other"))
+    assert sent == [5]
+    assert component._publisher.reasons[0].startswith("the key k may not set TXT")
+
+
+def test_a_worker_writes_a_line_for_what_control_refuses(caplog):
+    plan = plan_with_key("x.example.com")
+    sent = []
+    responder = Responder(World(plan, Status()), Locator(None, {}), local_counters(plan))
+    relay = UpdateRelay(
+        responder, plan, lambda message: not sent.append(message), lambda: int(time.time())
+    )
+    message = dns.update.UpdateMessage(
+        "example.com", keyring={dns.name.from_text("k"): dns.tsig.Key("k", b"x" * 32)}
+    )
+    message.add("other", 60, "TXT", "a")
+    relay.forward("udp", message.to_wire(), "192.0.2.9", lambda _: None)
+    relay.answered(DnsUpdateAnswer(sent[0].mac, REFUSED, "the key k may not set it"))
+    [line] = caplog.records
+    assert line.getMessage() == "an update of example.com from 192.0.2.9 is refused: REFUSED"
+    assert line.reason == "the key k may not set it"
+
+
+async def test_a_key_that_a_reload_has_removed_is_refused(tmp_path):
+    component, sent = serving(tmp_path)
+    await component._process_update(1, update("a", key="old"))
+    assert sent == [5]
+
+
+async def test_an_update_with_which_control_died_is_refused_whichever_worker_sends_it(tmp_path):
+    component, sent = serving(tmp_path)
+    await component._process_update(1, update("good"))
+    component._receive_lost_updates(1, LostUpdates({b"good": "192.0.2.9", b"deadly": "192.0.2.9"}))
+    await component._process_update(2, update("deadly"))
+    await component._process_update(2, update("good"))
+    assert sent == [0, 2, 0]
+    assert len(component.zones()["example.com"].names[encode_name("x.example.com.")][16][1]) == 1
+
+
+async def test_at_the_limit_updates_are_refused_at_once(tmp_path, monkeypatch):
+    monkeypatch.setattr(update_control, "TASKS_MAX", 0)
+    component, sent = serving(tmp_path)
+    component._receive_update(1, update("a"))
+    assert sent == [2]
+
+
+async def test_an_unexpected_error_is_answered_too(tmp_path, monkeypatch, caplog):
+    component, sent = serving(tmp_path)
+    monkeypatch.setattr(component._records, "change", None)
+    await component._process_update(1, update("a"))
+    monkeypatch.undo()
+    await component._process_update(1, update("b"))
+    assert sent == [2, 0]
+    assert "TypeError" in caplog.text
+
+
+# Many updates
+
+
+def slow_disk(component, monkeypatch, save_s):
+    """Only saving takes time for the queue. Returns how many records each saved version has."""
+    clock = SimpleNamespace(now=0.0)
+    saved = []
+    save = component._save
+
+    def slow_save():
+        clock.now += save_s
+        saved.append(len(component._records.entries))
+        return save()
+
+    monkeypatch.setattr(component, "_save", slow_save)
+    monkeypatch.setattr(
+        "gslb.control.dns.zones.update_queue.time",
+        SimpleNamespace(monotonic=lambda: clock.now, thread_time=lambda: 0.0),
+    )
+    return saved
+
+
+async def test_a_burst_of_updates_is_saved_once(tmp_path, monkeypatch):
+    component, sent = serving(tmp_path)
+    saved = slow_disk(component, monkeypatch, 0.0)
+    await asyncio.gather(
+        *(component._process_update(1, update(str(number))) for number in range(100))
+    )
+    assert (sent, saved) == ([0] * 100, [100])
+
+
+async def test_a_busy_host_does_not_make_batches_smaller(tmp_path, monkeypatch):
+    component, sent = serving(tmp_path)
+    saved = slow_disk(component, monkeypatch, 0.0)
+    wall_clock = itertools.count(0.0, 0.02)  # other processes run between any two readings
+    clocks = SimpleNamespace(monotonic=lambda: next(wall_clock), thread_time=lambda: 0.0)
+    monkeypatch.setattr("gslb.control.dns.zones.update_queue.time", clocks)
+    await asyncio.gather(
+        *(component._process_update(1, update(str(number))) for number in range(20))
+    )
+    assert (sent, saved) == ([0] * 20, [20])
+
+
+def fill(component, count):
+    """Adds dynamic records at other names than that of `update`."""
+    changes = [
+        Change(encode_name(f"c{number}.example.com."), 16, b"\1x", 60) for number in range(count)
+    ]
+    assert component._records.change(
+        "example.com",
+        changes,
+        lifetime_ms=3_600_000,
+        signed_s=1,
+        now_ms=component._context.now_ms(),
+    )
+    component._rebuild_zones()
+
+
+def test_the_work_for_an_update_does_not_depend_on_the_other_records(tmp_path):
+    def count_calls(records):
+        """Counts the function calls for the last ten updates of a batch."""
+        component, _ = serving(tmp_path / str(records))
+        fill(component, records)
+        updates = [update(str(number)) for number in range(11)]
+        calls = itertools.count()
+
+        def batch():
+            yield updates[0]
+            sys.setprofile(lambda *_: next(calls))
+            try:
+                yield from updates[1:]
+            finally:
+                sys.setprofile(None)
+
+        assert all(isinstance(outcome, list) for outcome in component._commit(batch()))
+        return next(calls)
+
+    assert count_calls(2000) < 2 * count_calls(1)
+
+
+async def test_at_the_limit_of_records_the_refusal_names_the_limit_and_the_remedy(tmp_path):
+    component, sent = serving(tmp_path)
+    fill(component, RECORDS_MAX - 1)
+    await component._process_update(1, update("the last one"))
+    await component._process_update(1, update("one too many"))
+    assert sent == [0, REFUSED]
+    assert "limit of 2500 dynamic records" in component._publisher.reasons[1]
+    assert "`lifetime`" in component._publisher.reasons[1]
+
+
+async def test_updates_wait_for_the_report_of_another_edge_without_polling(tmp_path, monkeypatch):
+    monkeypatch.setattr(update_control, "POLL_S", 0.0)
+    monkeypatch.setattr(update_control, "RECHECK_S", 600.0)
+    monkeypatch.setattr(update_control, "PATIENCE_S", 600.0)
+    component, sent = serving(tmp_path)
+    alive_at = time.monotonic() + 600
+    component.receive("view", [Report("view", "edge-2", 1, 1, {}, signed=True)], alive_at)
+    checks = []
+    behind = component._lagging_edges
+    monkeypatch.setattr(
+        component, "_lagging_edges", lambda records: checks.append(1) or behind(records)
+    )
+    answers = asyncio.gather(
+        *(component._process_update(1, update(str(number))) for number in range(20))
+    )
+    while len(checks) < 20:
+        await asyncio.sleep(0)
+    for _ in range(10):
+        await asyncio.sleep(0)
+    assert (sent, len(checks)) == ([], 20)
+
+    payload = {"updates": pack(component._records.rows())}
+    component.receive("view", [Report("view", "edge-2", 1, 2, payload, signed=True)], alive_at)
+    await answers
+    assert sent == [0] * 20
+
+
+@pytest.mark.parametrize(("refusals", "tries"), [(3, 4), (1000, update_control.RESENDS_MAX + 1)])
+async def test_an_answer_is_sent_again_to_a_worker_that_is_behind(
+    tmp_path, monkeypatch, refusals, tries
+):
+    component, _ = serving(tmp_path)
+    answers = []
+    component._publisher.slots = [1]
+    component._publisher.send_to = lambda _, answer: (
+        answers.append(answer) or len(answers) > refusals
+    )
+    monkeypatch.setattr(update_control, "RESEND_S", 0.0)
+    await component._process_update(1, update("a", "other"))
+    await asyncio.gather(*component._tasks)
+    assert len(answers) == tries
+
+
+async def test_an_update_sees_those_before_it_in_its_batch(tmp_path, monkeypatch):
+    component, sent = serving(tmp_path)
+    slow_disk(component, monkeypatch, 0.0)
+    message = dns.update.UpdateMessage("example.com")
+    message.absent("x")
+    second = dataclasses.replace(update("b"), message=parse_update(message.to_wire()))
+    await asyncio.gather(
+        component._process_update(1, update("a")), component._process_update(1, second)
+    )
+    assert sorted(sent) == [0, YXDOMAIN]
+
+
+async def test_a_batch_that_cannot_be_saved_changes_nothing(tmp_path, monkeypatch):
+    component, sent = serving(tmp_path)
+    monkeypatch.setattr(component, "_save", lambda: False)
+    await asyncio.gather(
+        component._process_update(1, update("a")), component._process_update(1, update("b"))
+    )
+    assert (sent, component.zones()) == ([2, 2], {})
+
+
+async def test_other_work_has_its_turn_in_a_flood_and_so_has_another_key(tmp_path, monkeypatch):
+    monkeypatch.setattr("gslb.control.dns.zones.update_queue.TURN_S", 0.0)
+    component, sent = serving(tmp_path)
+    saved = slow_disk(component, monkeypatch, 0.0)
+    updates = [*(update(str(number)) for number in range(10)), update("last", key="another")]
+    flood = asyncio.gather(*(component._process_update(1, wire) for wire in updates))
+    seen = set()
+    while not flood.done():
+        seen.add(len(saved))
+        await asyncio.sleep(0)
+    assert seen == set(range(11))
+    assert sent.index(REFUSED) == 1, "the other key, which is unknown"
+
+
+async def test_control_pauses_after_a_batch_and_refuses_what_has_waited_too_long(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr("gslb.control.dns.zones.update_queue.TURN_S", 0.0)
+    monkeypatch.setattr("gslb.control.dns.zones.update_queue.WAIT_MAX_S", 0.025)
+    component, sent = serving(tmp_path)
+    saved = slow_disk(component, monkeypatch, 0.01)
+    loop = asyncio.get_running_loop()
+    pauses_s = []
+    call_later = loop.call_later
+    monkeypatch.setattr(
+        loop, "call_later", lambda wait_s, *call: pauses_s.append(wait_s) or call_later(0, *call)
+    )
+    await asyncio.gather(
+        *(component._process_update(1, update(str(number))) for number in range(10))
+    )
+    assert (sent, saved) == ([0] * 3 + [2] * 7, [1, 2, 3])
+    assert pauses_s[:2] == [0, pytest.approx(0.02)]
+    assert "too many updates" in component._publisher.reasons[-1], "the worker logs this"
+
+
+async def test_a_flood_at_another_edge_is_merged_within_the_share_of_updates(tmp_path, monkeypatch):
+    component, _ = serving(tmp_path)
+    saved = slow_disk(component, monkeypatch, 0.01)
+    other = DynamicRecords("edge-2")
+    timers = []
+    monkeypatch.setattr(
+        asyncio.get_running_loop(), "call_later", lambda *timer: timers.append(timer) or timer
+    )
+    for number in range(10):
+        change = Change(encode_name("x.example.com."), 16, b"\1%d" % number, 60)
+        other.change("example.com", [change], lifetime_ms=60_000, signed_s=1, now_ms=now_ms())
+        component.receive(
+            "view",
+            [Report("view", "edge-2", 1, number, {"updates": pack(other.rows())}, signed=True)],
+            1.0,
+        )
+    assert saved == [1], "the first report counts at once"
+    [(pause_s, next_turn)] = timers
+    next_turn()
+    assert (pause_s, saved) == (pytest.approx(0.02), [1, 10])
+    assert component.zones() == other.zones(now_ms())[0]
+    monkeypatch.undo()
+
+
+# Serials
+
+
+async def test_serials_come_from_the_disk_or_from_other_edges(tmp_path):
+    plan = plan_with_key("x.example.com")
+    first, other = (
+        control(tmp_path / name, redis=["redis://127.0.0.1"]) for name in ("first", "other")
+    )
+    first.configure(plan)
+    assert not first.has_serials()
+    serial = first.zones()["example.com"].serial
+    assert abs(serial - time.time()) < 60 and first.has_serials()
+    same = first.zones()
+    first.receive(
+        "view", [Report("view", "edge-2", 1, 1, {"serials": first.report()["serials"]})], 1.0
+    )
+    assert first.zones() is same, "nothing has changed"
+
+    first._context.directory.close()
+    again = control(tmp_path / "first", redis=["redis://127.0.0.1"])
+    again._context.directory.restore("dns-updates", again._restore)
+    again.configure(plan)
+    assert again.has_serials() and again.zones()["example.com"].serial == serial
+
+    other.configure(plan)
+    other.receive("view", [Report("view", "edge-2", 1, 1, first.report())], 1.0)
+    assert other.has_serials() and other.zones()["example.com"].serial == serial
+
+
+def with_alias(folder, address, node="edge-1", redis=("redis://127.0.0.1",)):
+    """An edge whose zone has secondaries, and an ALIAS target with this address."""
+    component = control(folder, redis=redis, node=node)
+    zone = make_zone(
+        "example.com",
+        {"ns.example.net": ()},
+        [Record("example.com", "ALIAS", 60, "cdn.example.net.")],
+    )
+    component.configure(
+        Plan(
+            "test",
+            1,
+            {},
+            {},
+            {zone.origin: dataclasses.replace(zone, secondaries=(Secondary(None),))},
+        )
+    )
+    resolve_to(component, address, 0.0)
+    return component
+
+
+def resolve_to(component, address, now):
+    status = Status(aliases={"cdn.example.net": RegionAddresses((address,))})
+    component.observe(
+        status, {"cdn.example.net": ResolvedName((address,), problem="")}, now, is_isolated=False
+    )
+
+
+@pytest.mark.parametrize("signed", [True, False])
+def test_only_signed_reports_of_edges_give_secondaries_addresses(tmp_path, signed):
+    first = with_alias(tmp_path / "1", "192.0.2.1")
+    second = with_alias(tmp_path / "2", "192.0.2.2", "edge-2")
+    second.receive("view", [Report("view", "edge-1", 1, 1, first.report(), signed=signed)], 1.0)
+    first.receive("view", [Report("view", "edge-2", 1, 1, second.report(), signed=signed)], 1.0)
+    first_zone, second_zone = (edge.zones()["example.com"] for edge in (first, second))
+    assert (first_zone.view == second_zone.view, first_zone.serial == second_zone.serial) == (
+        signed,
+        signed,
+    )
+
+
+def test_the_log_says_once_that_targets_exceed_the_limit_of_reports(tmp_path, caplog, monkeypatch):
+    component = with_alias(tmp_path, "192.0.2.1")
+    assert not caplog.records
+    monkeypatch.setattr("gslb.edge.dns.transfers.agreement.ALIASES_BYTES_MAX", 20)
+    resolve_to(component, "192.0.2.2", 100.0)
+    resolve_to(component, "192.0.2.3", 200.0)
+    [line] = caplog.records
+    assert "1 ALIAS targets and 0 health states are left out" in line.getMessage()
+    assert "CNAME" in line.remedy
+
+
+def test_a_new_address_of_an_alias_target_raises_the_serial_also_without_redis(tmp_path):
+    component = with_alias(tmp_path, "192.0.2.1", redis=())
+    before = component.zones()["example.com"].serial
+    resolve_to(component, "192.0.2.2", 100.0)
+    assert component.zones()["example.com"].serial > before > 0

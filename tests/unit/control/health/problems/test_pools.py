@@ -1,0 +1,81 @@
+"""When a pool has too many failed or slow requests."""
+
+import pytest
+
+from gslb.config.schema.alerts import RulesSection
+from gslb.control.health.problems.pools import (
+    has_new_client_errors,
+    is_significant,
+    pool_problems,
+)
+from gslb.control.problems.traffic.models import RequestStatistics, TrafficSummary
+
+
+@pytest.mark.parametrize(
+    ("bad", "rate", "least_rate", "enough"),
+    [
+        (10, 1.0, 1.0, True),
+        (9, 1.0, 1.0, False),
+        (99, 0.9, 1.0, False),
+        (99, 50.0, 50.0, True),
+        (1, 0.1, 0.1, True),
+    ],
+)
+def test_a_few_bad_requests_are_no_problem_unless_the_rule_is_about_small_pools(
+    bad, rate, least_rate, enough
+):
+    assert is_significant(bad, rate, least_rate) == enough
+
+
+def summary(**figures):
+    healthy = {
+        "requests_per_second": 100.0,
+        "success_rate": 1.0,
+        "p50": 0.1,
+        "p95": 0.1,
+        "p99": 0.1,
+        "total_requests": 6000,
+        "average_response_time": 0.1,
+        "active_servers": 3,
+    }
+    return TrafficSummary(
+        **healthy, window_s=60.0, pools={"web": RequestStatistics(**healthy | figures)}
+    )
+
+
+def problems(minute, recent):
+    def summarize(within_s):
+        return minute if within_s >= 60 else recent
+
+    return pool_problems("eu", summarize, RulesSection(), lambda _: "for /cart", lambda _: "")
+
+
+def texts(**figures):
+    return [problem.text for problem in problems(summary(**figures), summary(**figures))]
+
+
+@pytest.mark.parametrize("fault", [{"success_rate": 0.8}, {"p95": 30.0, "p99": 30.0}])
+@pytest.mark.parametrize("since", [{}, {"success_rate": None, "p95": None}], ids=["well", "idle"])
+def test_a_fault_that_is_over_does_not_page(fault, since):
+    [current] = problems(summary(**fault), summary(**fault))
+    [past] = problems(summary(**fault), summary(**since))
+    assert (current.level, past.level) == ("", "ticket")
+    assert past.text == f"in the last minute, but not right now, {current.text}"
+
+
+def test_failures_and_latency_are_reported_with_their_figures():
+    assert texts() == []
+    assert texts(requests_per_second=0.0, success_rate=None, p50=None, p95=None, p99=None) == []
+    assert texts(success_rate=0.8) == [
+        "20.0% of the requests to pool web fail at {nodes}, nearly all of them for /cart"
+    ]
+    [text] = texts(p95=30.0, p99=30.0)
+    assert text.startswith("pool web is slow at {nodes}: p9") and text.endswith(" is 30.00 s")
+
+
+@pytest.mark.parametrize(
+    ("errors", "requests", "usual_share", "is_new"),
+    [(432, 911, 0.02, True), (330, 1000, 0.3, False), (50, 1000, 0.0, False), (9, 10, 0.0, False)],
+)
+def test_only_a_clear_rise_of_4xx_responses_is_reported(errors, requests, usual_share, is_new):
+    assert has_new_client_errors(errors, requests, usual_share) is is_new

@@ -1,0 +1,84 @@
+"""Which regions an edge reports as lost."""
+
+from dataclasses import replace
+
+import pytest
+
+from gslb.control.health.problems.regions import (
+    RegionLosses,
+    addresses_down,
+    cluster_capacity_short,
+    missing_evidence,
+)
+from gslb.health.probe_options import ProbeOptions
+from gslb.health.region_view import RegionHealth
+from gslb.health.targets import Targets
+from gslb.model import (
+    Location,
+    Region,
+    RegionAddresses,
+    RegionStatus,
+    State,
+    Status,
+)
+
+
+def test_a_region_that_starts_with_the_edge_is_not_lost():
+    status = Status(regions={"eu": RegionStatus(State.DOWN), "us": RegionStatus(State.UP)})
+    losses = RegionLosses()
+
+    def lost(is_starting, restored=()):
+        return [
+            problem.component
+            for problem in losses.update(status, restored, is_starting=is_starting)
+        ]
+
+    assert lost(True) == []
+    status.regions["us"] = RegionStatus(State.DOWN)
+    assert lost(True) == ["us"], "it was up"
+    assert lost(False) == ["eu", "us"], "it should have started by now"
+    assert lost(True, restored={"eu"}) == ["eu", "us"], "it is known from before a restart"
+
+
+def test_a_dead_address_is_reported_while_another_one_serves_and_none_that_drains():
+    targets = Targets()
+    targets.configure(
+        RegionAddresses(("192.0.2.1", "192.0.2.2", "192.0.2.3")), ProbeOptions(fall=1)
+    )
+    targets.record_probe("192.0.2.1", False, "refused", 1.0, 0.1)
+    targets.record_probe("192.0.2.2", True, "status 200", 1.0, 0.1, b'{"state": "draining"}')
+    assert [(fact.rule, fact.component, fact.text) for fact in addresses_down({"eu": targets})] == [
+        (
+            "address_down",
+            "eu 192.0.2.1",
+            "192.0.2.1 of region eu is down, and excluded from answers: refused",
+        )
+    ]
+    targets.record_probe("192.0.2.2", True, "status 200", 1.5, 0.1, b'{"state": "up"}')
+    for address in targets.trackers:
+        targets.record_probe(address, False, "refused", 2.0, 0.1)
+    assert [*addresses_down({"eu": targets})] == []  # the region itself is lost
+
+
+@pytest.mark.parametrize(
+    ("large", "is_short"),
+    [
+        (RegionStatus(State.UP), False),
+        (RegionStatus(State.DOWN), True),
+        (RegionStatus(State.UP, share=0.1), True),
+        (RegionStatus(State.DOWN, forced=True), False),
+        (RegionStatus(State.DRAINING), False),
+    ],
+)
+def test_capacity_that_was_taken_out_on_purpose_is_not_missing(large, is_short):
+    region = Region("", Location(0, 0), (), (), "")
+    regions = {"large": replace(region, capacity=900), "small": replace(region, capacity=100)}
+    status = Status(regions={"large": large, "small": RegionStatus(State.UP)})
+    assert bool(list(cluster_capacity_short(regions, status, 0.5))) is is_short
+
+
+@pytest.mark.parametrize(("is_starting", "rules"), [(True, []), (False, ["health_uncertain"])])
+def test_a_stale_state_is_normal_at_the_start(is_starting, rules):
+    health = RegionHealth("edge-1", ProbeOptions())
+    problems = missing_evidence(health, Status(stale=True), is_edge=True, is_starting=is_starting)
+    assert [problem.rule for problem in problems] == rules

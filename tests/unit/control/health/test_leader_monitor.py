@@ -1,0 +1,267 @@
+"""From the results of checks to DNS answers, redirects and alerts of a service with the policy `leader`."""
+
+from dataclasses import replace
+from ipaddress import ip_address
+from types import SimpleNamespace
+
+import dns.message
+import dns.rcode
+import pytest
+
+from gslb.common.json_documents import to_json
+from gslb.config.compile.plan import compile_plan
+from gslb.control.health.leader_monitor import LeaderMonitor
+from gslb.control.health.problems.restrictions import unclear_leaders
+from gslb.control.health.region_monitor import RegionMonitor
+from gslb.control.health.service_monitor import ServiceMonitor
+from gslb.control.overrides.api import OverrideApi
+from gslb.control.overrides.component import OverrideControl
+from gslb.control.overrides.models import OverrideChange
+from gslb.control.status.explain import ExplainInput, explain
+from gslb.edge.dns.responder import Responder
+from gslb.edge.frontdoor.redirects import Redirects
+from gslb.health.services.reports import write_report
+from gslb.model import RegionStatus, State, Status, World
+from gslb.steering.engine import steering_key
+from gslb.steering.geo.locate import Locator
+from gslb.store.directory import StateDirectory
+from gslb.store.store import Report
+from tests.support.config_files import changed, loaded
+from tests.support.counters import local_counters
+from tests.support.node_clock import clock_fields
+
+DB = "www.example.com"
+LEADER = "steering: [leader]\n    families: together\n    check: {type: http, path: /primary, rise: 2, rise_max: 2}"
+REGIONS = {"192.0.2.10": "west", "198.51.100.10": "east"}
+
+
+class Edge:
+    """The parts of an edge between checks and answers. A second one in the same folder is the same after a restart."""
+
+    def __init__(self, folder, region=""):
+        """`region`: it is a node of this region instead."""
+        cluster = changed("gslb.yaml", "steering: [nearest]", LEADER)
+        config = loaded(folder, {"gslb.yaml": cluster})
+        self.plan = compile_plan(config, generation=1, region=None, geo=None)
+        self.directory = StateDirectory(folder / "state", "edge-1")
+        role, name = ("region", region) if region else ("edge", "edge-1")
+        context = SimpleNamespace(
+            role=role,
+            name=name,
+            region=region,
+            node=name,
+            directory=self.directory,
+            **clock_fields(),
+        )
+        plans = SimpleNamespace(config=config, plan=self.plan, own_addresses=())
+        regions = RegionMonitor(context, plans, None, lambda _: None)
+        self.checks = ServiceMonitor(context, plans, regions, lambda: None)
+        self.leaders = LeaderMonitor(context, self.checks)
+        self.publisher = SimpleNamespace(status=Status())
+        control = OverrideControl(context, plans, self.publisher, lambda: None, dict)
+        self.overrides = OverrideApi(
+            context,
+            plans,
+            self.publisher,
+            control,
+            None,
+            leaders=self.leaders.known,
+            remote_servers=list,
+        )
+        for part in (regions, self.checks, self.leaders):
+            part.configure(self.plan)
+        self.regions = dict.fromkeys(self.plan.regions, RegionStatus(State.UP))
+        self.locator, self.counters = Locator(None, self.plan.services), local_counters(self.plan)
+        self.sees()
+
+    def sees(self, times=3, **passes):
+        for _ in range(times):
+            for region, ok in passes.items():
+                self.checks.health.record_probe(
+                    (DB, region), ok, "status 200" if ok else "status 503", 1.0
+                )
+        status = Status(1, self.regions, services=self.checks.evaluate(self.regions, 1.0))
+        self.world = World(self.plan, replace(status, leaders=self.leaders.evaluate(status)))
+        self.publisher.status = self.world.status
+        return self
+
+    def rule_against(self, action, target):
+        return self.overrides.check(OverrideChange(target, action))[1]
+
+    def reply(self):
+        responder = Responder(self.world, self.locator, self.counters)
+        return dns.message.from_wire(
+            responder.respond(dns.message.make_query(DB, "A").to_wire(), "10.0.0.1", "udp", 0)
+        )
+
+    @property
+    def answer(self):
+        reply = self.reply()
+        redirect = Redirects(self.world, self.locator, self.counters).find(
+            DB, ip_address("10.0.0.1"), 0.0
+        )
+        assert bool(redirect) == bool(reply.answer)
+        return (
+            REGIONS[str(reply.answer[0][0])] if reply.answer else dns.rcode.to_text(reply.rcode())
+        )
+
+    @property
+    def alerts(self):
+        return [problem.rule for problem in unclear_leaders(self.world.status.leaders)]
+
+
+@pytest.fixture
+def start(tmp_path):
+    edges = []
+
+    def run(**options):
+        if edges:
+            edges.pop().directory.close()
+        edges.append(Edge(tmp_path, **options))
+        return edges[0]
+
+    yield run
+    edges.pop().directory.close()
+
+
+def test_the_first_answer_is_never_the_replica_and_a_failing_standby_is_normal(start):
+    edge = start()
+    assert (edge.answer, edge.leaders.complete()) == ("SERVFAIL", False)
+    assert edge.sees(1, east=True).answer == "SERVFAIL", "west may pass, too"
+    assert (edge.sees(1, west=False).answer, edge.leaders.complete()) == ("east", True)
+    edge.sees(west=False, east=True)
+    assert (
+        edge.alerts,
+        edge.world.status.services,
+        edge.checks.describe().service_checks.down,
+    ) == (
+        [],
+        {},
+        [],
+    )
+
+
+def test_the_last_single_leader_stays_while_none_or_several_pass_also_after_a_restart(start):
+    edge = start().sees(west=True, east=False)
+    assert (edge.sees(west=False).answer, edge.alerts) == ("west", ["no_leader"])
+    assert (edge.sees(east=True).answer, edge.alerts) == ("east", [])
+    assert (edge.sees(west=True).answer, edge.alerts) == ("east", ["several_leaders"])
+    edge = start()
+    assert edge.answer == edge.sees(west=True).answer == edge.sees(east=True).answer == "east"
+    assert start().sees(1, west=True, east=False).answer == "west", (
+        "it has changed while the edge was stopped"
+    )
+
+
+@pytest.mark.parametrize(("passes", "alert"), [(True, "several_leaders"), (False, "no_leader")])
+def test_an_edge_that_has_never_known_a_leader_answers_servfail(start, passes, alert):
+    edge = start().sees(west=passes, east=passes)
+    assert (edge.answer, edge.alerts) == ("SERVFAIL", [alert])
+
+
+@pytest.mark.parametrize("forced", [False, True])
+@pytest.mark.parametrize("state", [State.DOWN, State.DRAINING])
+def test_neither_the_state_of_its_region_nor_an_override_moves_the_name_to_a_standby(
+    start, state, forced
+):
+    edge = start()
+    edge.regions = {
+        "west": RegionStatus(state, forced=forced, share=0.0),
+        "east": RegionStatus(State.UP, forced=True),
+    }
+    assert (edge.sees(west=True, east=False).answer, edge.alerts) == ("west", [])
+
+
+def test_force_down_decides_a_split_brain(start):
+    edge = start().sees(west=True, east=False).sees(east=True)
+    edge.regions["west"] = RegionStatus(State.DOWN, forced=True)
+    assert (edge.sees().answer, edge.alerts) == ("east", ["several_leaders"])
+
+
+def test_an_edge_that_cant_reach_the_leader_follows_the_majority(start):
+    edge = start()
+    report = write_report(
+        [((DB, "west"), State.UP, ""), ((DB, "east"), State.DOWN, "status 503")], ("west", "east")
+    )
+    edge.checks.receive(
+        "view",
+        [Report("view", node, 1, 1, {"service_checks": report}) for node in ("edge-2", "edge-3")],
+        1.0,
+    )
+    assert (edge.sees(west=False, east=False).answer, edge.alerts) == ("west", [])
+
+
+def test_answers_are_short_lived_from_the_first_failed_check_on(start):
+    edge = start().sees(west=True, east=False)
+    settled, key = edge.reply().answer[0].ttl, steering_key(edge.world.status)
+    assert (settled, edge.sees(1, west=False).reply().answer[0].ttl) == (10, 5)
+    assert steering_key(edge.world.status) != key, "workers drop their cached answers"
+
+
+def test_explain_shows_the_checks_and_the_reason(start):
+    edge = start().sees(west=True, east=False).sees(west=False)
+    explanation = explain(ExplainInput(edge.world, edge.locator), DB, "10.0.0.1", 0.0)
+    west, east = to_json(explanation.regions)
+    assert (
+        west["selected"],
+        west["state"],
+        west["region_state"],
+        "status 503" in west["reason"],
+    ) == (
+        True,
+        "down",
+        "up",
+        True,
+    )
+    reason = "the check passes in no region; west was the last single leader"
+    assert east["notes"] == [{"stage": "leader", "kept": False, "reason": reason}]
+
+
+# The safety rule
+
+IS_LEADER = f"west is the leader of {DB}, and would keep its clients: switch over first"
+MAY_LEAD = f"west may be the leader of {DB}, and would keep its clients"
+
+
+@pytest.mark.parametrize("state", [State.UP, State.DOWN])
+@pytest.mark.parametrize(
+    "order", [("drain", "west"), ("down", "w*"), ("weight:0", "west"), ("down", f"{DB}@west")]
+)
+def test_taking_out_the_leader_needs_break_glass_whatever_the_health_of_its_region(
+    start, state, order
+):
+    edge = start()
+    edge.regions["west"] = RegionStatus(state)
+    assert edge.sees(west=True, east=False).rule_against(*order) == IS_LEADER
+    assert edge.rule_against("drain", "east") == ""
+
+
+def test_a_leader_whose_check_fails_may_be_drained(start):
+    assert start().sees(west=True, east=False).sees(west=False).rule_against("drain", "west") == ""
+
+
+def test_in_a_split_brain_only_force_down_moves_the_name_and_so_needs_no_break_glass(start):
+    edge = start().sees(west=True, east=False).sees(east=True)
+    assert edge.rule_against("drain", "west") == IS_LEADER
+    assert edge.rule_against("down", f"{DB}@west") == edge.rule_against("drain", "east") == ""
+
+
+def test_a_region_node_takes_its_own_region_for_the_leader_unless_another_one_passes(start):
+    node = start(region="west")
+    assert node.rule_against("drain", "west").startswith(MAY_LEAD)
+    assert node.sees(east=False).rule_against("down", "west").startswith(MAY_LEAD)
+    assert node.rule_against("drain", "east") == ""
+    assert node.sees(east=True).rule_against("drain", "west") == ""
+    assert node.rule_against("drain", "east").startswith("east may be the leader")
+    assert node.rule_against("down", f"{DB}@east") == "", "west may pass, too"
+    assert node.world.status.leaders == {}, "it steers nobody by a guess"
+
+
+@pytest.mark.parametrize(("state", "rule"), [(State.UP, IS_LEADER), (State.DOWN, "")])
+def test_a_region_node_learns_from_other_observers_whether_its_own_region_leads(start, state, rule):
+    node = start(region="west").sees(east=False)
+    report = write_report(
+        [((DB, "west"), state, ""), ((DB, "east"), State.DOWN, "")], ("west", "east")
+    )
+    node.checks.receive("view", [Report("view", "edge-2", 1, 1, {"service_checks": report})], 1.0)
+    assert node.rule_against("drain", "west") == rule

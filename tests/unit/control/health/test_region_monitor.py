@@ -1,0 +1,57 @@
+"""Changed views of regions count at once: they don't wait for the next tick, or the next report."""
+
+from types import SimpleNamespace
+
+from gslb.control.health.region_monitor import RegionMonitor
+from gslb.health.probe_options import ProbeOptions
+from gslb.health.targets import Targets
+from gslb.model import RegionAddresses, RegionStatus, State, Status
+from gslb.store.store import Report
+
+DIRECTORY = SimpleNamespace(restore=lambda *_: None)
+CONTEXT = SimpleNamespace(role="edge", name="edge-1", region="", node="edge-1", directory=DIRECTORY)
+
+
+def test_a_changed_view_is_evaluated_at_once_and_only_a_changed_one():
+    changes = []
+    monitor = RegionMonitor(CONTEXT, None, None, changes.append)
+    monitor.health.configure(("eu", "us"), ProbeOptions(fall=3))
+
+    def probe(ok):
+        monitor.probes.took_s = 0.01
+        monitor.record_probe("eu", ok, "", None, 1.0)
+        found = changes.copy()
+        changes.clear()
+        return found
+
+    assert [probe(ok) for ok in (True, True, False, False, False, False)] == [
+        [True],
+        [],
+        [],
+        [],
+        [True],
+        [],
+    ]
+    for number, state in enumerate(("up", "up", "down"), 1):
+        monitor.receive(
+            "view", [Report("view", "edge-2", 1, number, {"regions": {"eu": state}})], 1.0
+        )
+    assert changes == [False, False]
+
+
+def test_an_address_that_is_left_out_is_named_with_the_reason():
+    """Else the region would look simply "up"."""
+    up = {name: RegionStatus(State.UP, "2 of 2 see it up") for name in ("eu", "us")}
+    monitor = RegionMonitor(
+        CONTEXT, None, SimpleNamespace(status=Status(regions=up)), lambda _: None
+    )
+    monitor.health.configure(("eu", "us"), ProbeOptions())
+    targets = monitor.targets["eu"] = Targets()
+    targets.configure(RegionAddresses(("192.0.2.1", "192.0.2.2")), ProbeOptions(fall=1))
+    targets.record_probe("192.0.2.1", False, "refused", 1.0, 0.1)
+    eu, us = monitor.describe().regions.values()
+    assert (eu.reason, us.reason) == (
+        "2 of 2 see it up; 192.0.2.1 is excluded: refused",
+        "2 of 2 see it up",
+    )
+    assert monitor.evidence()["eu"]["probe"].message.endswith("; 192.0.2.1 is excluded: refused")

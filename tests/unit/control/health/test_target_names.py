@@ -1,0 +1,90 @@
+"""Which addresses of a target's name are used, and when they stop to count."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from gslb.common.resolver.names import ResolvedName
+from gslb.control.health.region_monitor import RegionMonitor
+from gslb.health.probe_options import ProbeOptions
+from gslb.health.targets import Targets
+from gslb.model import Location, Region, RegionAddresses, RegionStatus, State
+
+HOST = "lb.example.net"
+
+
+def region(name, url="https://fra.example.com", ipv4=(), names=(HOST,)):
+    return Region(name, Location(50, 8), ipv4, (), url, names=names)
+
+
+def monitor(monkeypatch, *regions, problem="", **known):
+    monkeypatch.setattr("time.time", lambda: 1000.0)
+    plan = SimpleNamespace(regions={one.name: one for one in regions})
+    config = SimpleNamespace(
+        regions={one.name: SimpleNamespace(check="another balancer's") for one in regions}
+    )
+    plans = SimpleNamespace(own_addresses=[("192.0.2.53", 443)], plan=plan, config=config)
+    directory = SimpleNamespace(restore=lambda *_: None)
+    context = SimpleNamespace(
+        role="edge", name="edge-1", region="", node="edge-1", directory=directory
+    )
+    made = RegionMonitor(context, plans, None, lambda _: None)
+    made.names.known = {HOST: ResolvedName(at=999.0, ttl_s=30, problem=problem, **known)}
+    for one in regions:
+        made.targets[one.name] = Targets()
+        made.targets[one.name].configure(made.names.addresses(one), ProbeOptions())
+    return made
+
+
+@pytest.mark.parametrize(
+    ("url", "usable"),
+    [
+        ("https://fra.example.com", ("192.0.2.1",)),  # no loopback, and not this node itself
+        # at another port there may be a balancer
+        ("http://fra.example.com", ("192.0.2.1", "192.0.2.53")),
+        ("http://127.0.0.9:8080", ("127.0.0.9", "192.0.2.1", "192.0.2.53")),
+    ],
+)
+def test_addresses_that_lead_nowhere_are_left_out(monkeypatch, url, usable):
+    found = ("0.0.0.0", "127.0.0.9", "192.0.2.1", "192.0.2.53", "224.0.0.1")
+    made = monitor(monkeypatch, region("eu", url), ipv4=found)
+    assert made.names.addresses(region("eu", url)) == RegionAddresses(usable, (), 30)
+
+
+@pytest.mark.parametrize(
+    ("problem", "eu", "us", "answered"),
+    [
+        ("", State.DOWN, State.UP, ("192.0.2.1",)),
+        ("no answer", State.UP, State.UP, ("192.0.2.1",)),
+        ("no answer", State.DOWN, State.UP, ()),  # they may be somebody else's by now
+        ("no answer", State.DOWN, State.DOWN, ("192.0.2.1",)),  # this node may be cut off
+    ],
+)
+def test_last_known_addresses_count_while_the_region_is_up(monkeypatch, problem, eu, us, answered):
+    made = monitor(monkeypatch, region("eu"), region("us"), problem=problem, ipv4=("192.0.2.1",))
+    found = made.addresses({"eu": RegionStatus(eu), "us": RegionStatus(us)})
+    assert found["eu"].ipv4 == answered
+
+
+def test_last_known_addresses_end_after_a_day(monkeypatch):
+    made = monitor(monkeypatch, region("eu"), problem="no answer", ipv4=("192.0.2.1",))
+    for later_s, left in ((86_400, ("192.0.2.1",)), (86_401, ())):
+        monkeypatch.setattr("time.time", lambda later_s=later_s: 999.0 + later_s)
+        assert made.names.addresses(region("eu")).ipv4 == left
+
+
+def test_a_region_without_names_needs_no_addresses_in_the_status(monkeypatch):
+    made = monitor(monkeypatch, region("eu", ipv4=("192.0.2.1", "192.0.2.2"), names=()))
+    up = {"eu": RegionStatus(State.UP)}
+    assert made.addresses(up) == {}
+    for _ in range(3):
+        made.targets["eu"].record_probe("192.0.2.1", False, "refused", 1.0, 0.1)
+    assert made.addresses(up)["eu"].ipv4 == ("192.0.2.2",)
+
+
+def test_the_number_of_addresses_of_a_region_is_bounded(monkeypatch):
+    many = tuple(f"192.0.2.{one}" for one in range(1, 17))
+    one = region("eu", ipv4=("198.51.100.1",), names=(HOST, "other.example.net"))
+    made = monitor(monkeypatch, one, ipv4=many)
+    made.names.known["other.example.net"] = ResolvedName(("192.0.2.99",), at=999.0)
+    assert made.names.addresses(one).ipv4 == ("198.51.100.1", *many)

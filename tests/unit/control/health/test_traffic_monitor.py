@@ -1,0 +1,125 @@
+"""What a region node says of its servers and services, from counters and failed requests."""
+
+import time
+from types import SimpleNamespace
+
+from gslb.balancer.algorithms.round_robin import RoundRobin
+from gslb.balancer.failed_requests import FailedRequest
+from gslb.balancer.server_stats import PoolCounters
+from gslb.control.health.traffic_monitor import COMPARE_S, TrafficMonitor
+from gslb.control.problems.traffic.summary import PoolSample, TrafficSample
+from gslb.model import (
+    Balancer,
+    BreakerPhase,
+    BreakerState,
+    Location,
+    Plan,
+    Pool,
+    Region,
+    Route,
+    Server,
+    Service,
+    State,
+    Status,
+)
+from gslb.runtime.messages import FailedRequests
+from gslb.steering.geo.locate import Locator
+from tests.support.snapshots import snapshot
+
+IDS = ("web-1", "web-2", "web-3")
+PLACES = {"141.20.0.0/16": Location(52.5, 13.4, "DE"), "81.2.0.0/16": Location(51.5, -0.1, "GB")}
+
+
+class Node:
+    """A region node with one pool, of which web-3 fails 30 % of its requests."""
+
+    def __init__(self):
+        pool = Pool("web", tuple(Server(one, "127.0.0.1", 1) for one in IDS), RoundRobin())
+        region = Region("eu-west", PLACES["81.2.0.0/16"], (), (), "http://a")
+        services = {
+            name: Service(name, (region,), ()) for name in ("www.example.com", "api.example.com")
+        }
+        balancer = Balancer("eu-west", (Route("web"),), {"web": pool})
+        plan = Plan("test", 1, {"eu-west": region}, services, {}, balancer=balancer)
+        plans = SimpleNamespace(plan=plan, locator=Locator(None, {}, PLACES))
+        self.publisher = SimpleNamespace(
+            on=lambda _, take: setattr(self, "take", take), status=Status()
+        )
+        self.now, self.counts = time.monotonic(), [[0, 0, 0, 0, 0] for _ in IDS]
+        context = SimpleNamespace(unix_s=lambda: 1000 * len(self.monitor._samples))
+        self.monitor = TrafficMonitor(context, plans, self.publisher, None)
+        self.monitor.configure(plan)
+
+    def go_on(self, requests=(100, 100, 100), failed=(0, 0, 30)):
+        """So much happens until the next comparison."""
+        self.now += COMPARE_S
+        for server, count, errors in zip(self.counts, requests, failed, strict=True):
+            for column, more in enumerate((count, errors, 0, 10_000 * count, 0)):
+                server[column] += more
+        counters = PoolCounters(IDS, *zip(*self.counts, strict=True))
+        done = PoolSample(sum(one[0] for one in self.counts), sum(one[1] for one in self.counts))
+        samples = (
+            TrafficSample(self.now - COMPARE_S, {"web": PoolSample()}),
+            TrafficSample(self.now, {"web": done}),
+        )
+        self.monitor.compare(*samples, {"web": counters}, self.now)
+        return [one.component for one in self.monitor.find_problems(snapshot())]
+
+
+def test_a_server_that_fails_is_a_problem_after_half_a_minute_until_it_works_again():
+    node = Node()
+    assert [node.go_on() for _ in range(4)] == [[], [], [], ["eu-west/web/web-3"]]
+    assert node.go_on(failed=(0, 0, 0)) == []
+
+
+def test_a_server_without_requests_is_still_a_problem_while_its_breaker_is_open():
+    node = Node()
+    for _ in range(4):
+        node.go_on()
+    node.publisher.status = Status(breakers={"web/web-3": BreakerState(BreakerPhase.OPEN, 1)})
+    assert {tuple(node.go_on((150, 150, 0), (0, 0, 0))) for _ in range(9)} == {
+        ("eu-west/web/web-3",)
+    }
+    node.publisher.status = Status(servers={"web/web-3": State.DOWN})
+    assert node.go_on() == [], "another rule says why it is down"
+
+
+def test_one_client_whose_requests_fail_is_named():
+    node = Node()
+    failed = FailedRequest("web", "web-3", "500", "www.example.com:80", "/buy", "192.0.2.1")
+    node.monitor._receive_failures(1, FailedRequests(((failed, 4),)))
+    assert node.monitor.common_source("web") == "for www.example.com/buy", "chance"
+    node.monitor._receive_failures(
+        1, FailedRequests(((failed, 90), (failed._replace(client="192.0.2.2"), 5)))
+    )
+    assert node.monitor.common_source("web") == "for www.example.com/buy from one client, 192.0.2.1"
+
+
+def test_a_fault_behind_all_servers_is_told_from_one_in_a_server():
+    node, failed = (
+        Node(),
+        FailedRequest("web", "", "500", "www.example.com:80", "/buy", "192.0.2.1"),
+    )
+    node.monitor._receive_failures(
+        1, FailedRequests(tuple((failed._replace(server=one), 20) for one in IDS))
+    )
+    text = "all servers answer 500: check their shared dependencies, such as a database"
+    assert node.monitor.shared_fault("web") == text
+    node.monitor._receive_failures(1, FailedRequests(((failed._replace(server="web-3"), 100),)))
+    assert node.monitor.shared_fault("web") == "", "web-3 is worse"
+
+
+def test_services_that_fail_are_reported_with_the_countries_of_their_clients():
+    node = Node()
+    clients = {"141.20.1.1": 60, "81.2.69.142": 30, "10.0.0.1": 5}
+    failed = FailedRequest("web", "web-3", "500", "www.example.com:80", "/buy", "")
+    kinds = [(failed._replace(client=one), count) for one, count in clients.items()]
+    hidden = FailedRequest("web", "web-3", "upstream_closed", "a", "/", "81.2.69.142"), 1000
+    node.monitor._receive_failures(1, FailedRequests((*kinds, hidden)))
+    node.go_on()
+    said = node.monitor.report()["traffic"]
+    assert said["requests_per_s"] == 30.0
+    assert said["failing"] == [["pool web", 30.0, 0.1, 1000, [["DE", 0.67], ["GB", 0.33]]]]
+    assert node.monitor.common_source("web") == "for www.example.com/buy"
+    node.go_on(failed=(0, 0, 0))
+    assert node.monitor.report()["traffic"]["failing"][0][3] == 1000
