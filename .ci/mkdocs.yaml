@@ -103,6 +103,7 @@ nav:
       - Draining and region failover: concepts/draining.md
       - Sessions: concepts/sessions.md
       - Shared state: concepts/state.md
+      - The cluster layer: concepts/cluster.md
       - Failover times: concepts/failover-times.md
       - Performance: concepts/performance.md
       - Security: repository/SECURITY.md

@@ -28,7 +28,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import islice
-from typing import Annotated, Any, Generic, TypeVar, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Generic, Literal, TypeVar, get_args, get_origin, get_type_hints
 
 from annotated_types import Ge, Le, Len, MaxLen, Predicate
 from pydantic import (
@@ -51,6 +51,8 @@ QUANTITY_MAX = 1e12
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
+# The nodes that fetch a value: all, the edges, those of the sender's region, or those that ask.
+Readers = Literal["all", "edges", "region", "on_demand"]
 
 
 # Fields
@@ -81,6 +83,7 @@ class ReportType(Generic[T_co]):
 
     def __init__(self, annotation: Any, *, default: T_co) -> None:
         self.annotation = annotation
+        self.default = default
         self._default_result = Validated(default)
 
     @cached_property
@@ -108,11 +111,20 @@ class ReportField(ReportType[T_co]):
     """A key in the payload of a report, with the type of its value."""
 
     def __init__(
-        self, name: str, annotation: Any, *, default: T_co, from_any_region: bool = False
+        self,
+        name: str,
+        annotation: Any,
+        *,
+        default: T_co,
+        from_any_region: bool = False,
+        readers: Readers = "all",
+        is_urgent: bool = True,
     ) -> None:
         super().__init__(annotation, default=default)
         self.name = name
         self.from_any_region = from_any_region
+        self.readers = readers
+        self.is_urgent = is_urgent
 
     def read(self, payload: Mapping[str, object]) -> T_co:
         """Return the valid part of this field in a payload; the default if it is missing."""
@@ -123,7 +135,13 @@ DECLARED_FIELDS: dict[str, ReportField[Any]] = {}
 
 
 def declare_field(
-    name: str, annotation: Any, *, default: T, from_any_region: bool
+    name: str,
+    annotation: Any,
+    *,
+    default: T,
+    from_any_region: bool,
+    readers: Readers = "all",
+    is_urgent: bool = True,
 ) -> ReportField[T]:
     """Define a field that is validated in every incoming report.
 
@@ -134,13 +152,22 @@ def declare_field(
         from_any_region: Whether all nodes accept the field from a region node. If False and
             `node_keys` is set, only the nodes of the same region do. Choose False if the field
             controls other regions. All nodes accept every field from an edge.
+        readers: The nodes that need the value.
+        is_urgent: Whether a change is announced at once. Otherwise it takes a second or two.
 
     Raises:
         ValueError: Another feature has declared a field with this name.
     """
     if name in DECLARED_FIELDS:
         raise ValueError(f"the report field {name!r} is declared twice")
-    field = ReportField(name, annotation, default=default, from_any_region=from_any_region)
+    field = ReportField(
+        name,
+        annotation,
+        default=default,
+        from_any_region=from_any_region,
+        readers=readers,
+        is_urgent=is_urgent,
+    )
     DECLARED_FIELDS[name] = field
     return field
 

@@ -112,6 +112,7 @@ class Components:
 
         self.plans = Plans(context, publisher, self.plan_changed.send)
         self.store = ReportSync(context, self.plans, self.all)
+        self.members = self.store.members
         self.dnssec_keys = DnssecKeys(context, self.plans)
         self._build_node_monitors()
         self._build_monitors(restarts)

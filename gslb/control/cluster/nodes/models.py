@@ -8,7 +8,7 @@ from typing import Annotated, Literal
 
 from pydantic import StringConstraints
 
-from gslb.common.report_fields import Displayed, Entries, Name, ReportField, declare_field
+from gslb.common.report_fields import Entries, Name, ReportField, declare_field
 from gslb.model import State
 from gslb.model.keys import doc
 from gslb.runtime.old_worker_table import OldWorker
@@ -26,11 +26,6 @@ SUMMARY: ReportField[Mapping[str, str]] = declare_field(
     Annotated[Mapping[Name, SummaryValue], Entries(SUMMARY_ENTRIES_MAX)],
     default={},
     from_any_region=True,
-)
-
-# Who is stopping the node: "" if that is unknown, None if the node isn't stopping.
-STOPPED_BY: ReportField[str | None] = declare_field(
-    "stopped_by", Annotated[str, Displayed(AUTHOR_MAX)], default=None, from_any_region=True
 )
 
 

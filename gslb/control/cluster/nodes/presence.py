@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from gslb.control.cluster.nodes.models import STOPPED_BY
+from gslb.control.cluster.members import STOPPED_BY
 from gslb.control.cluster.nodes.problems import Absence, absent_nodes, lost_nodes
 from gslb.control.cluster.sync.store_sync import StoreSync
 from gslb.control.plans.component import Plans

@@ -13,6 +13,7 @@ from gslb.common.metrics import IGNORED
 from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.common.signals import Signal
 from gslb.common.tasks import Contained
+from gslb.control.cluster.members import Members
 from gslb.control.cluster.sync.models import StoreStatus
 from gslb.control.cluster.sync.problems import StoreProblems, duplicate_name
 from gslb.control.cluster.sync.store_sync import (
@@ -81,6 +82,8 @@ class ReportSync(Component):
             stores, self.signer, node, clock=time.monotonic, interval_s=interval_s
         )
         self._validator = ReportValidator(DECLARED_FIELDS)
+        self.members = Members(context.node, has_store=bool(config.state.redis))
+        self.members.own_changed.connect(self.sync.hurry)
 
     def _receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
         if kind == WATCHER:  # components would take a watcher for an edge
@@ -92,6 +95,9 @@ class ReportSync(Component):
         for report in reports:
             with Contained(f"the report of {report.node}"):
                 validated.append(self._validator.validate(report, now))
+        for report in validated:
+            if report.node != self._context.node:
+                self._record(report, now)
         for component in self._components:
             name = type(component).__name__
             with Contained(f"reports in {name}"):
@@ -100,6 +106,16 @@ class ReportSync(Component):
             for report in validated:  # retry one by one, so that a report fails alone
                 with Contained(f"the report of {report.node} in {name}"):
                     component.receive(kind, (report,), now)
+
+    def _record(self, report: Report, now: float) -> None:
+        ahead_ms = self._context.sent_ms(report) - self._context.now_ms()
+        member = self.members.record_heartbeat(
+            report.node, now, ahead_ms=ahead_ms, is_signed=report.signed
+        )
+        member.has_values = True
+        self.members.record_values(member, {name: one.value for name, one in report.fields.items()})
+        with Contained(f"the heartbeat of {report.node}"):
+            self.members.heard.send(member)
 
     def _compare_clocks(self) -> None:
         """Estimate the error of this host's clock from the reports, and publish it to workers."""
@@ -119,6 +135,11 @@ class ReportSync(Component):
 
     def _report(self) -> dict[str, object]:
         self._compare_clocks()  # at least once a second, even while the store is down
+        now = time.monotonic()
+        self.members.expire(now)
+        self.members.connected_at = (
+            (self.members.connected_at or now) if self.sync.is_shared else None
+        )
         payload: dict[str, object] = {}
         for component in self._components:
             with Contained(f"the report of {type(component).__name__}"):

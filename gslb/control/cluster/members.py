@@ -1,0 +1,158 @@
+"""What features know of the cluster: its members, their shared values, and who acts.
+
+docs/concepts/cluster.md has the design. In all methods, `now` is on the monotonic clock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Annotated, Any, TypeVar, cast
+
+from gslb.common.report_fields import NAME_MAX, Displayed, ReportField, declare_field
+from gslb.common.signals import Signal
+from gslb.common.tasks import Contained
+from gslb.model.identifiers import is_region_node, region_of_node
+
+ALIVE_S = 10.0  # a member without a new heartbeat for this time has failed
+FORGET_S = 3600.0  # then it counts as removed, or as replaced under another name
+DISCOVERY_S = 5.0  # a node that has connected to Redis hears all others within this time
+MEMBERS_MAX = 2048
+
+T = TypeVar("T")
+
+# Who has asked the node to stop; "" if that is unknown. It travels in the heartbeat.
+STOPPED_BY: ReportField[str | None] = declare_field(
+    "stopped_by", Annotated[str, Displayed(NAME_MAX)], default=None, from_any_region=True
+)
+
+
+@dataclass(slots=True)
+class Member:
+    """Another node, as this node has last heard it.
+
+    Attributes:
+        node: Its name.
+        since: When this node first heard it after a silence.
+        heard_at: When its last new heartbeat arrived.
+        ahead_ms: Its NodeClock minus ours. The times in its values refer to its own.
+        is_signed: Whether that heartbeat had all signatures.
+        has_values: Whether all its values have arrived since it started. Until then, a missing
+            value doesn't mean that it has none.
+        values: Its last good values, by name.
+    """
+
+    node: str
+    since: float
+    heard_at: float
+    ahead_ms: int = 0
+    is_signed: bool = False
+    has_values: bool = False
+    values: Mapping[str, object] = field(default_factory=dict)
+
+    @property
+    def region(self) -> str:
+        """Its region; "" for an edge."""
+        return region_of_node(self.node)
+
+    @property
+    def has_left(self) -> bool:
+        """Whether it has announced its stop. It stays alive while it finishes its requests."""
+        return self.get(STOPPED_BY) is not None
+
+    def is_alive(self, now: float) -> bool:
+        return now - self.heard_at <= ALIVE_S
+
+    def get(self, key: ReportField[T]) -> T:
+        """Return one of its values, or the default."""
+        return cast("T", self.values.get(key.name, key.default))
+
+
+class Members:
+    """The only table of the other nodes. A feature publishes its values in `Component.report`.
+
+    Attributes:
+        node: The name of this node, which is not in the table.
+        has_store: Whether a Redis is configured.
+        connected_at: Since when this node has been exchanging heartbeats; None while it isn't.
+        known: The members that were heard within FORGET_S, by name.
+        wanted: The name and the region of each `on_demand` value that this node fetches now.
+        heard: Sent for each new heartbeat. Only health votes need this; others use `watch`.
+        own_changed: Send it when a value of this node has changed, and others must know at once.
+    """
+
+    def __init__(self, node: str, *, has_store: bool) -> None:
+        self.node = node
+        self.has_store = has_store
+        self.connected_at: float | None = None
+        self.known: dict[str, Member] = {}
+        self.wanted: set[tuple[str, str]] = set()
+        self.heard: Signal[[Member]] = Signal()
+        self.own_changed: Signal[[]] = Signal()
+        self._watches: list[tuple[tuple[ReportField[Any], ...], Callable[[Member], None]]] = []
+
+    # Members
+
+    @property
+    def is_connected(self) -> bool:
+        return self.connected_at is not None
+
+    def knows_enough(self, now: float) -> bool:
+        """Whether the silence of another node means anything."""
+        if self.connected_at is None:
+            return not self.has_store
+        return now - self.connected_at >= DISCOVERY_S
+
+    def alive(self, now: float) -> list[Member]:
+        return [member for member in self.known.values() if member.is_alive(now)]
+
+    # Shared values
+
+    def values(self, key: ReportField[T], now: float) -> dict[str, T]:
+        """Return one value of each live member that has it, by node."""
+        return {
+            member.node: member.get(key) for member in self.alive(now) if key.name in member.values
+        }
+
+    def watch(self, on_change: Callable[[Member], None], *keys: ReportField[Any]) -> None:
+        """Call `on_change` whenever one of these values of a member appears, changes or goes."""
+        self._watches.append((keys, on_change))
+
+    # Input from the transport
+
+    def record_heartbeat(self, node: str, now: float, *, ahead_ms: int, is_signed: bool) -> Member:
+        """Record a new heartbeat. Then call `record_values`, and send `heard`."""
+        member = self.known.pop(node, None) or Member(node, now, now)
+        if not member.is_alive(now):
+            member.since = now
+        member.heard_at = now
+        member.ahead_ms = ahead_ms
+        member.is_signed = is_signed
+        self.known[node] = member  # the longest silent member comes first
+        self.expire(now)
+        return member
+
+    def record_values(self, member: Member, values: Mapping[str, object]) -> None:
+        """Replace all values of a member. Those that haven't changed must be the same objects."""
+        previous = member.values
+        member.values = values
+        for keys, on_change in self._watches:
+            if any(values.get(key.name) is not previous.get(key.name) for key in keys):
+                with Contained(f"the value {keys[0].name} of {member.node}"):
+                    on_change(member)
+
+    def expire(self, now: float) -> None:
+        """Forget the members that have long been silent."""
+        while self.known:
+            oldest = next(iter(self.known.values()))
+            if len(self.known) <= MEMBERS_MAX and now - oldest.heard_at < FORGET_S:
+                return
+            del self.known[oldest.node]
+
+
+def ranked(nodes: Iterable[str], prefer: Callable[[str], Any] = lambda _: 0) -> list[str]:
+    """Return the order in which nodes act: by the sort key `prefer`, then edges, then by name.
+
+    This is not a lock. In a partition, each side has a first node.
+    """
+    return sorted(nodes, key=lambda node: (prefer(node), is_region_node(node), node))
