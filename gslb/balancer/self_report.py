@@ -28,20 +28,22 @@ def self_report(
     """
     pools = _routed_pools(balancer)
     usable = _usable_counts(balancer, status)
-    state = "up"
-    if draining or status.draining:
-        state = "draining"
-    elif not _can_serve(balancer, usable):
-        state = "no_servers"
     report = {
         "region": balancer.region,
-        "state": state,
+        "state": "draining" if draining else reported_state(balancer, status),
         "servers": {"up": sum(usable.values()), "total": sum(len(pool.servers) for pool in pools)},
         "healthy_capacity": healthy_capacity(balancer, status),
         "share": status.share,
         "generation": generation,
     }
     return json.dumps(report).encode() + b"\n"
+
+
+def reported_state(balancer: Balancer, status: Status) -> str:
+    """Return the `state` of the self-report."""
+    if status.draining:
+        return "draining"
+    return "up" if has_servers(balancer, status) else "no_servers"
 
 
 def has_servers(balancer: Balancer, status: Status) -> bool:

@@ -16,7 +16,6 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Iterator, Mapping
 
-from gslb.health.quorum import SelfReportState
 from gslb.health.region_view import RegionHealth
 from gslb.model import RegionStatus, Service, State, Status, WhenAllDown
 
@@ -85,7 +84,7 @@ def _answering_regions(names: Iterable[str], health: RegionHealth, now: float) -
         observation = health.observations.get(name)
         if observation is None or observation.last.answered_at is None:
             continue
-        if health.self_report(name, now) is not SelfReportState.NO_SERVERS:
+        if name not in health.without_servers:
             times[name] = observation.last.answered_at
     newest = max(times.values(), default=-math.inf)
     if now - newest > SILENT_S:

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
-from typing import Annotated
+from typing import Annotated, Protocol, TypeVar
 
 from annotated_types import Ge, Le
 from pydantic import AfterValidator, Strict
@@ -17,6 +16,9 @@ from gslb.model.keys import FromText
 from gslb.model.regions import REGIONS_MAX
 
 REASON_MAX = 100  # characters of the reason why a probe failed
+FRESH_S = 3.0  # votes and self-reports that are older than this don't count
+
+T = TypeVar("T")
 
 # A share is rounded to the steps in which regions report it.
 CapacityShare = Annotated[
@@ -35,17 +37,21 @@ REGION_STATE: ReportField[SelfReportState | None] = declare_field(
     "state", ReportedSelfState, default=None, from_any_region=True
 )
 SHARE: ReportField[float] = declare_field("share", CapacityShare, default=1.0, from_any_region=True)
-VIEW: ReportField[Mapping[str, State] | None] = declare_field(
+# The sender's votes: the state of each region by its probes.
+VIEW: ReportField[Mapping[str, State]] = declare_field(
     "regions",
     Annotated[Mapping[Name, ReportedState], Entries(REGIONS_MAX)],
-    default=None,
+    default={},
     from_any_region=True,
 )
+# The last probe error of each region that the sender sees down.
 FAILURES: ReportField[Mapping[str, str]] = declare_field(
     "region_failures",
     Annotated[Mapping[Name, Annotated[str, Displayed(REASON_MAX)]], Entries(REGIONS_MAX)],
     default={},
     from_any_region=True,
+    readers="edges",
+    is_urgent=False,
 )
 # From the sender to each region that it probes.
 ROUND_TRIPS: ReportField[Mapping[str, float]] = declare_field(
@@ -53,23 +59,17 @@ ROUND_TRIPS: ReportField[Mapping[str, float]] = declare_field(
     Annotated[Mapping[Name, Quantity], Entries(REGIONS_MAX)],
     default={},
     from_any_region=True,
+    is_urgent=False,
 )
 
 
-@dataclass(frozen=True, slots=True)
-class RegionReport:
-    """The fields above, from one report.
+class Peer(Protocol):
+    """Another node: a `Member` of control/cluster/members.py."""
 
-    Attributes:
-        view: The state of each region by the sender's probes; None if it sent no view.
-        failures: The last probe error of each region that the sender sees down.
-        region: The sender's region; None for an edge.
-        state: The self-reported state of that region.
-        share: The share of its clients that this region can take.
-    """
+    node: str
+    heard_at: float
 
-    view: Mapping[str, State] | None = None
-    failures: Mapping[str, str] = field(default_factory=dict)
-    region: str | None = None
-    state: SelfReportState | None = None
-    share: float = 1.0
+    @property
+    def region(self) -> str: ...
+
+    def get(self, key: ReportField[T]) -> T: ...

@@ -10,10 +10,10 @@ from __future__ import annotations
 
 import json
 import math
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TypeVar
 
 from gslb.common.distance import RoundTrip
 from gslb.health.capacity_share import SHARE_MIN
@@ -21,17 +21,22 @@ from gslb.health.evidence import OWN_PROBE, Evidence
 from gslb.health.mass_failure import LastProbes, MassFailureGuard
 from gslb.health.probe_options import RESPONSE_TIMEOUT_S, ProbeOptions
 from gslb.health.quorum import SelfReportState, decide_status
-from gslb.health.region_reports import REASON_MAX, SHARE, RegionReport
+from gslb.health.region_reports import (
+    FAILURES,
+    FRESH_S,
+    REASON_MAX,
+    REGION_STATE,
+    SHARE,
+    VIEW,
+    Peer,
+)
 from gslb.health.tracker import Tracker
 from gslb.health.uptimes import Uptimes
 from gslb.model import RegionStatus, State
 
 BODY_MAX_BYTES = 4096
-PEERS_MAX = 256
 # `failures` lists at most this many reasons.
 FAILURES_MAX = 3
-# Views and self-reports that are older than this don't count.
-FRESH_S = 3.0
 # A region's last report counts for this time, even if probes see the region down.
 LAST_REPORT_S = 2.0
 # An isolated node sees all regions go down within this time.
@@ -43,9 +48,9 @@ ISOLATION_MIN_S = 4.5
 RISE_AFTER_ISOLATION = 5
 # The longest time between two probes, as a multiple of their interval.
 ROUND = 1.1
-# This is a sort key. It works because State declares its members from best to worst.
+# These are sort keys. They work because the enums declare their members from best to worst.
 _BEST_FIRST = tuple(State).index
-T = TypeVar("T")
+_BEST_REPORT_FIRST = tuple(SelfReportState).index
 
 
 @dataclass(slots=True)
@@ -63,6 +68,7 @@ class RegionObservation:
             network works.
         last: When the region last passed a probe, and since when it has been failing.
         durations: How long the last successful probes took.
+        self_report: The last one that came in the response to a probe.
     """
 
     tracker: Tracker
@@ -74,6 +80,7 @@ class RegionObservation:
     answered: bool = False
     last: LastProbes = field(default_factory=LastProbes)
     durations: RoundTrip = field(default_factory=RoundTrip)
+    self_report: SelfReport | None = None
 
     @property
     def usual_s(self) -> float:
@@ -96,22 +103,6 @@ class SelfReport:
     share: float = 1.0  # the share of its clients that the region can take
 
 
-@dataclass(frozen=True, slots=True)
-class View:
-    """The states of the regions by one observer's probes.
-
-    Attributes:
-        vantage: The observer's edge or region. The nodes of a region share a network and one vote.
-        at: When the view arrived.
-        failures: The last probe error of each region that the observer sees down.
-    """
-
-    vantage: str
-    states: Mapping[str, State]
-    at: float
-    failures: Mapping[str, str] = field(default_factory=dict)
-
-
 @dataclass(slots=True)
 class RegionHealth:
     """Collects the evidence about all regions, and derives the status of each one.
@@ -120,21 +111,20 @@ class RegionHealth:
     observes: an edge is a vantage of its own, and the nodes of a region share one. Each vantage has
     one vote.
 
-    Call `configure` with the regions to observe. Pass in evidence with `record_probe`,
-    `record_view` and `record_self_report`, and call `evaluate` for the statuses. The attributes
-    from `agreed` on are by-products of the last evaluation.
+    Call `configure` with the regions to observe. Pass in the results of probes with
+    `record_probe`, and call `evaluate` for the statuses. The attributes from `agreed` on are
+    by-products of the last evaluation.
 
     Attributes:
-        node: This observer's name. A view from the store under this name is ignored.
+        node: This observer's name.
         vantage: The region that this observer belongs to and doesn't probe, or "" at an edge.
+        peers: The table of the other nodes, which has their views and self-reports.
         observations: The results of this observer's probes, by region.
-        self_reports: The last self-reports, by region and then by source. The source is the node
-            that sent the report, or "probe" if it was the response to a probe.
-        views: The last view of each other observer, by node.
         last_good: The last known state of each region, which counts while there is no evidence.
         restored: The regions whose states were known before this node started.
         capacities: The capacity of each region, in requests per second.
         agreed: The regions that two or more vantages see down.
+        without_servers: The regions that report that they have no servers.
         evaluated: The state of each region before the mass failure guard held any.
         sees_nothing: Whether all probes fail without a response, and no other vantage sees a region
             up. The node's other checks then say nothing about their targets.
@@ -148,12 +138,12 @@ class RegionHealth:
     node: str
     options: ProbeOptions
     vantage: str = ""
+    peers: Mapping[str, Peer] = field(default_factory=dict)
     observations: dict[str, RegionObservation] = field(default_factory=dict)
-    self_reports: dict[str, dict[str, SelfReport]] = field(default_factory=dict)
-    views: dict[str, View] = field(default_factory=dict)
     last_good: dict[str, State] = field(default_factory=dict)
     restored: frozenset[str] = frozenset()
     agreed: set[str] = field(default_factory=set)
+    without_servers: set[str] = field(default_factory=set)
     evaluated: dict[str, State] = field(default_factory=dict)
     uptimes: Uptimes = field(default_factory=Uptimes)
     sees_nothing: bool = False
@@ -205,7 +195,7 @@ class RegionHealth:
             self.observations[name] = observation
 
         # Forget the regions that are no longer observed.
-        tables = self.self_reports, self.last_good, self.uptimes.up_since, self.uptimes.good_at
+        tables = self.last_good, self.uptimes.up_since, self.uptimes.good_at
         for table in tables:
             for name in table.keys() - set(names):
                 del table[name]
@@ -242,45 +232,26 @@ class RegionHealth:
 
         if ok and body and (report := parse_self_report(body)) is not None:
             state, share = report
-            _store_newest(
-                self.self_reports.setdefault(name, {}), "probe", SelfReport(state, now, share)
-            )
+            observation.self_report = SelfReport(state, now, share)
 
-    def record_self_report(self, node: str, report: RegionReport, now: float) -> None:
-        """Record a region node's report: its self-report, and its view of the other regions."""
-        region = report.region
-        if region is None or node == self.node:
-            return
+    def _fresh_peers(self, now: float) -> list[Peer]:
+        return [peer for peer in self.peers.values() if now - peer.heard_at <= FRESH_S]
 
-        # A region's view of itself doesn't count as a vote.
-        if report.view is not None:
-            others = {name: state for name, state in report.view.items() if name != region}
-            self._add_view(node, region, others, report.failures, now)
+    def votes_on(self, name: str, now: float) -> set[State]:
+        """Return the states in which other nodes see a region."""
+        views = (peer.get(VIEW) for peer in self._fresh_peers(now))
+        return {view[name] for view in views if name in view}
 
-        if region in self.observations and report.state is not None:
-            self_report = SelfReport(report.state, now, report.share)
-            _store_newest(self.self_reports.setdefault(region, {}), node, self_report)
-
-    def record_view(self, node: str, report: RegionReport, now: float) -> None:
-        """Record the report of an edge."""
-        if node != self.node and report.view is not None:
-            self._add_view(node, node, report.view, report.failures, now)
-
-    def _add_view(
-        self,
-        node: str,
-        vantage: str,
-        states: Mapping[str, State],
-        failures: Mapping[str, str],
-        now: float,
-    ) -> None:
-        observed = {name: reason for name, reason in failures.items() if name in self.observations}
-        _store_newest(self.views, node, View(vantage, states, now, observed))
-
-    def view_of(self, node: str) -> list[State | None]:
-        """Return the state that another observer reports for each observed region."""
-        view = self.views.get(node)
-        return [None if view is None else view.states.get(name) for name in self.observations]
+    def _self_reports(self, peers: Iterable[Peer]) -> dict[str, dict[str, SelfReport]]:
+        """Return the last self-reports, by region and then by source: a node, or OWN_PROBE."""
+        reports: dict[str, dict[str, SelfReport]] = defaultdict(dict)
+        for name, observation in self.observations.items():
+            if observation.self_report is not None:
+                reports[name][OWN_PROBE] = observation.self_report
+        for peer in peers:
+            if (state := peer.get(REGION_STATE)) is not None:
+                reports[peer.region][peer.node] = SelfReport(state, peer.heard_at, peer.get(SHARE))
+        return reports
 
     # Evaluation
 
@@ -303,9 +274,9 @@ class RegionHealth:
     def reasons(self, name: str) -> dict[str, str]:
         """Return why each vantage sees this region down."""
         reasons = {
-            view.vantage: view.failures[name]
-            for view in self.views.values()
-            if name in view.failures
+            peer.region or peer.node: peer.get(FAILURES)[name]
+            for peer in self.peers.values()
+            if name in peer.get(FAILURES)
         }
         own_failures = self.own_failures()
         if name in own_failures:
@@ -324,6 +295,12 @@ class RegionHealth:
         )
 
     def self_report(self, name: str, now: float) -> SelfReportState | None:
+        """Return the state that a region reports; None without a fresh report."""
+        return self._best_state(name, self._self_reports(self._fresh_peers(now))[name], now)
+
+    def _best_state(
+        self, name: str, reports: Mapping[str, SelfReport], now: float
+    ) -> SelfReportState | None:
         """Return the best state in a region's fresh self-reports: one node is enough to serve.
 
         Once the probes see the region down, a report that came with a probe doesn't count, because
@@ -336,24 +313,25 @@ class RegionHealth:
 
         states = [
             report.state
-            for source, report in self.self_reports.get(name, {}).items()
-            if now - report.at <= fresh_s and not (is_down and source == "probe")
+            for source, report in reports.items()
+            if now - report.at <= fresh_s and not (is_down and source == OWN_PROBE)
         ]
-        return min(states, key=tuple(SelfReportState).index, default=None)
+        return min(states, key=_BEST_REPORT_FIRST, default=None)
 
-    def share(self, name: str, now: float) -> float:
+    def _share(self, reports: Mapping[str, SelfReport], now: float) -> float:
         """Return the share of its clients that a region can take, at least SHARE_MIN.
 
         It is the mean of the fresh reports of its nodes, or else what the last probe returned.
         """
-        reports = self.self_reports.get(name, {})
         fresh = {
             source: report.share for source, report in reports.items() if now - report.at <= FRESH_S
         }
         if not fresh:
             return 1.0
 
-        shares = [share for source, share in fresh.items() if source != "probe"] or [fresh["probe"]]
+        shares = [share for source, share in fresh.items() if source != OWN_PROBE] or [
+            fresh[OWN_PROBE]
+        ]
         return max(SHARE_MIN, 1.0 - self.options.spill, sum(shares) / len(shares))
 
     def evaluate(
@@ -365,10 +343,15 @@ class RegionHealth:
             now: The time on the monotonic clock.
             overrides: The state and the reason of each region that has an override.
         """
+        reports = self._self_reports(self._fresh_peers(now))
+        reported = {name: self._best_state(name, reports[name], now) for name in self.observations}
+        # This explains failed probes: the regions of a new cluster have no certificates yet.
+        all_drain = all(reported[name] is SelfReportState.DRAINING for name in self.observations)
+
         # The end of an isolation may reset this observer's trackers, so collect the views again.
         vantages = self._views_by_vantage(now)
         self.sees_nothing = self._sees_nothing(vantages)
-        isolated = self.sees_nothing and not self._all_drain(now)
+        isolated = self.sees_nothing and not all_drain
         if self._update_isolation(isolated, now):
             vantages = self._views_by_vantage(now)
 
@@ -386,7 +369,7 @@ class RegionHealth:
                 self.split[name] = views
 
             # Without any fresh evidence, the status rests on the last known good state.
-            report = self.self_report(name, now)
+            report = reported[name]
             silent = report is None and all(state is State.UNKNOWN for state in views.values())
             if silent and name in self.last_good:
                 self.stale = True
@@ -421,7 +404,7 @@ class RegionHealth:
             if not status.forced and report is not SelfReportState.NO_SERVERS:
                 status = _with_probe_result(status, observation, self.node)
 
-            share = 1.0 if status.forced else self.share(name, now)
+            share = 1.0 if status.forced else self._share(reports[name], now)
             if share < 1.0 and status.state is not State.DOWN:
                 reason = f"{status.reason}; it can serve {share:.0%} of its clients"
                 status = replace(status, share=share, reason=reason)
@@ -437,15 +420,15 @@ class RegionHealth:
         self.mass_failure.together_s = max(rounds_s, default=0.0)
 
         # Let the guard hold regions in service if too many of them have failed at once.
-        without_servers = {
-            name for name in statuses if self.self_report(name, now) is SelfReportState.NO_SERVERS
+        self.without_servers = {
+            name for name in statuses if reported[name] is SelfReportState.NO_SERVERS
         }
         statuses = self.mass_failure.hold(
             statuses,
             self.capacities,
             self._last_probes(vantages, now),
             now,
-            reported=without_servers,
+            reported=self.without_servers,
             agreed=self.agreed,
         )
 
@@ -470,14 +453,6 @@ class RegionHealth:
             for vantage, states in vantages.items()
             if vantage != own_vantage
         )
-
-    def _all_drain(self, now: float) -> bool:
-        """Whether all regions report that they drain.
-
-        That explains failed probes: the regions of a new cluster have no certificates yet.
-        """
-        reports = (self.self_report(name, now) for name in self.observations)
-        return all(report is SelfReportState.DRAINING for report in reports)
 
     def _update_isolation(self, isolated: bool, now: float) -> bool:
         """Record whether this node is isolated, and return True if an isolation has just ended.
@@ -509,14 +484,15 @@ class RegionHealth:
         """
         vantages: dict[str, dict[str, State]] = {}
         regions = self.observations.keys() | {self.vantage}
-        own = View(self.vantage or self.node, self.own_view(), now)
-        fresh_views = [view for view in self.views.values() if now - view.at <= FRESH_S]
+        views = [(self.vantage or self.node, self.own_view())]
+        views += [(peer.region or peer.node, _view_of(peer)) for peer in self._fresh_peers(now)]
 
-        for view in (own, *fresh_views):
-            merged = vantages.setdefault(view.vantage, {})
-            for name, state in view.states.items():
-                if state is not State.UNKNOWN and name in regions:
-                    merged[name] = min(merged.get(name, state), state, key=_BEST_FIRST)
+        for vantage, view in views:
+            merged = vantages.setdefault(vantage, {})
+            for name, state in view.items():
+                if state is merged.get(name) or state is State.UNKNOWN or name not in regions:
+                    continue
+                merged[name] = min(merged.get(name, state), state, key=_BEST_FIRST)
 
         self.suspects = _find_suspects(vantages)
         return {
@@ -538,36 +514,35 @@ class RegionHealth:
 
     def evidence(self, now: float) -> dict[str, dict[str, Evidence]]:
         """Return the evidence behind each region's status, by region and source."""
+        peers = [self.peers[node] for node in sorted(self.peers)]
+        reports = self._self_reports(peers)
         evidence = {}
         for name, observation in self.observations.items():
             message = f"{observation.tracker.state.value}: {observation.reason}"
             age_s = None if observation.ok is None else round(now - observation.at, 3)
             by_source = {OWN_PROBE: Evidence(message, age_s)}
 
-            for source, report in sorted(self.self_reports.get(name, {}).items()):
+            for source, report in sorted(reports[name].items()):
                 age_s = round(now - report.at, 3)
                 by_source[f"self-report ({source})"] = Evidence(report.state.value, age_s)
-
-            for node, view in sorted(self.views.items()):
-                if name not in view.states:
-                    continue
-                message = view.states[name].value
-                if view.vantage in self.suspects:
-                    message += " (suspect observer: not counted)"
-                elif now - view.at > FRESH_S:
-                    message += " (stale)"
-                by_source[f"view of {node}"] = Evidence(message, round(now - view.at, 3))
             evidence[name] = by_source
+
+        for peer in peers:
+            age_s = round(now - peer.heard_at, 3)
+            note = " (stale)" if age_s > FRESH_S else ""
+            if (peer.region or peer.node) in self.suspects:
+                note = " (suspect observer: not counted)"
+            for name, state in _view_of(peer).items():
+                if name in evidence:
+                    evidence[name][f"view of {peer.node}"] = Evidence(state.value + note, age_s)
         return evidence
 
 
-def _store_newest(table: dict[str, T], key: str, value: T) -> None:
-    """Store the newest value. If the table is full, drop the oldest."""
-    # Remove the key first, so that the entries stay in the order of their age.
-    table.pop(key, None)
-    if len(table) >= PEERS_MAX:
-        del table[next(iter(table))]
-    table[key] = value
+def _view_of(peer: Peer) -> dict[str, State]:
+    """Return a node's votes. Its view of its own region isn't one."""
+    view = dict(peer.get(VIEW))
+    view.pop(peer.region, None)
+    return view
 
 
 def _seen_up(views: Mapping[str, Mapping[str, State]]) -> set[str]:

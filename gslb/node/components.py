@@ -232,8 +232,10 @@ class Components:
         plans = self.plans
         probe = self.prober.probe
 
-        self.regions = RegionMonitor(context, plans, publisher, self._on_view_changed, probe)
-        self.services = ServiceMonitor(context, plans, self.regions, self.store.sync.hurry, probe)
+        self.regions = RegionMonitor(
+            context, plans, publisher, self.members, self.view_changed.send, probe
+        )
+        self.services = ServiceMonitor(context, plans, self.regions, self.members, probe)
         self.claims = ClaimSync(
             context, plans, self.store, lambda: publisher.status, self.evidence_changed.send
         )
@@ -243,7 +245,7 @@ class Components:
         self.capacity = CapacityMonitor(context, plans)
         self.breakers = BreakerControl(restarts, publisher, self.evidence_changed.send)
         self._name_servers = NameServerMonitor(
-            context, plans, lambda: self.regions.health.isolated, probe
+            context, plans, self.members, lambda: self.regions.health.isolated, probe
         )
 
         monitors = (self.regions, self.services, self.servers, self.agents, self._name_servers)
@@ -251,12 +253,6 @@ class Components:
 
     def _server_stats(self, key: ServerKey) -> ServerStats:
         return NOTHING if self._registry is None else self._registry.traffic.of(key)
-
-    def _on_view_changed(self, is_own: bool) -> None:
-        """Request an evaluation. If this node's own view has changed, also report it at once."""
-        self.view_changed.send()
-        if is_own:
-            self.store.sync.hurry()
 
     def _build_operations(self) -> None:
         """Build the components for overrides, reloads, certificates, zones and servers."""

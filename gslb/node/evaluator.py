@@ -125,7 +125,10 @@ class StatusEvaluator:
             emit(log, "node", node, "draining", f"draining: {drain_reason}")
         elif old.draining and not new.draining:
             emit(log, "node", node, "serving", "no longer draining", level=logging.INFO)
+        self_report = self._components.servers.report()
         self._publish(new)
+        if self._components.servers.report() != self_report:
+            self._components.members.own_changed.send()
         if force or new.servers != old.servers:
             self.save_servers()
 
@@ -187,7 +190,7 @@ class StatusEvaluator:
         is_edge = self._context.role == "edge"
 
         regions = components.regions.evaluate(now, overrides.regions())
-        if is_edge and overrides.delay_failback(components.regions.recovered(regions, now)):
+        if is_edge and overrides.delay_failback(components.regions.recovered(regions)):
             regions = components.regions.evaluate(now, overrides.regions())
         regions = overrides.with_session_shares(regions)
 

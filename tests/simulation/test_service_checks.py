@@ -5,7 +5,6 @@ Dublin has gslb's balancer, and virginia has another one.
 
 import pytest
 
-from gslb.health.services import reports
 from gslb.tools.demo.clients import get
 from tests.simulation.applications import VirtualHosts
 from tests.simulation.cluster import address, admin_url
@@ -213,8 +212,7 @@ def test_a_check_passes_access_rules_that_refuse_its_node(new_cluster):
     assert answers(cluster) == {WEBSITE: "dublin", API: "dublin"}
 
 
-def test_edges_and_region_nodes_read_each_others_packed_results(new_cluster, monkeypatch):
-    monkeypatch.setattr(reports, "STATES_MAX_BYTES", 0)
+def test_edges_and_region_nodes_read_each_others_results(new_cluster):
     cluster, _, virginia = prepare(new_cluster, edge_count=2)
     start(cluster)
     virginia.statuses[API] = 503

@@ -13,7 +13,7 @@ from gslb.health.last_resort import last_resort
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
 from gslb.model import Location, Region, Service, State, Status, WhenAllDown
-from tests.support.reports import region_report
+from tests.support.votes import hear_votes
 
 LOST = "r1"  # the largest region, if they are unequal
 MOVED_S = 3.0  # in which a region that is lost leaves the answers
@@ -144,10 +144,9 @@ class Simulation:
         for reader in self.health if changed != payload else (node,):
             for writer, (number, report) in self.reports.items():
                 health = self.health[reader]
-                take = health.record_self_report if "region" in report else health.record_view
                 if self.heard.get((reader, writer), 0) < number:  # as StoreSync
                     self.heard[reader, writer] = number
-                    take(writer, region_report(report), self.now)
+                    hear_votes(health, writer, report, self.now)
             if changed != payload:
                 self.evaluate_at(reader)
 

@@ -7,14 +7,11 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from gslb.common.json_documents import to_json
-from gslb.control.health import region_monitor
 from gslb.control.status.server_table import ServerRow, pack, table_of
 from gslb.edge.dns.transfers.agreement import Agreement
 from gslb.edge.dns.transfers.serials import ZoneSerials
 from gslb.edge.dns.updates import reports as dns_reports
 from gslb.edge.dns.updates.records import DynamicRecord
-from gslb.health.region_reports import RegionReport
-from gslb.health.services.reports import short_name
 from gslb.store.store import Report
 
 Path = tuple[str | int, ...]
@@ -22,11 +19,6 @@ Path = tuple[str | int, ...]
 
 def report_with(payload: dict[str, Any]) -> Report:
     return Report("view", "edge-9", 1, 1, payload)
-
-
-def region_report(payload: dict[str, Any]) -> RegionReport:
-    """What a payload says about regions."""
-    return region_monitor.region_report(report_with(payload))
 
 
 def nested(depth: int) -> list[Any]:
@@ -65,7 +57,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
     """The payload of a region node with every field, and one entry in each list."""
     now_ms = int(unix_s * 1000)
     stamp = [now_ms, 0, f"{region}/a"]
-    service = short_name("www.example.com")
+    service = "www.example.com"
     server = ServerRow(
         "web",
         "web-1",

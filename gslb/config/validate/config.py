@@ -29,7 +29,7 @@ from gslb.config.validate.routes import check_routes, parts_with_access_rules
 from gslb.config.validate.services import check_services
 from gslb.config.validate.urls import has_front_door
 from gslb.config.validate.zones import check_aliases, check_zones, key_as_written
-from gslb.health.services.reports import STATES_MAX_BYTES, packed_bytes
+from gslb.health.services.reports import CHECKS_MAX
 from gslb.model import UNIX, Policy, SharedBytes
 from gslb.model.server_address import server_address
 from gslb.model.units import split_host_port
@@ -553,7 +553,7 @@ def _check_chain(
 def _check_service_checks(
     document: Document, cluster: ClusterFile, regions: Sequence[Source[RegionFile]]
 ) -> None:
-    """Report checks that use one region's URL for all, and more checks than fit in a report."""
+    """Report checks that use one region's URL for all, and more checks than an edge can run."""
     checks = {
         key_as_written(document, "services", name): service.check
         for name, service in cluster.services.items()
@@ -572,11 +572,10 @@ def _check_service_checks(
                 "leave it out, or write the service's own URL",
             )
 
-    names = [source.region for source in regions]
-    if checks and packed_bytes(len(checks), names) > STATES_MAX_BYTES:
+    if len(checks) * len(regions) > CHECKS_MAX:
         message = (
-            f"{len(checks)} services have a check: their results in {len(names)} regions are too "
-            "many to share"
+            f"{len(checks)} services have a check: in {len(regions)} regions, that is more than "
+            f"{CHECKS_MAX} checks"
         )
         document.add_at(
             ("services", [*checks][-1], "check"), message, "leave out the check of some services"

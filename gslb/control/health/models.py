@@ -35,6 +35,7 @@ NAME_SERVERS: ReportField[tuple[NameServerRow, ...]] = declare_field(
     Annotated[tuple[Row[NameServerRow], ...], Entries(ADDRESSES_MAX * len(TRANSPORTS))],
     default=(),
     from_any_region=True,
+    is_urgent=False,
 )
 
 

@@ -11,6 +11,7 @@ from ipaddress import ip_address, ip_network
 from typing import cast
 
 from gslb.config.files.zone_names import nameservers
+from gslb.control.cluster.members import Members
 from gslb.control.health.models import ADDRESSES_MAX, NAME_SERVERS, REASON_MAX, NameServerRow
 from gslb.control.health.probes import Probes, SendProbe
 from gslb.control.health.problems.name_servers import (
@@ -20,7 +21,6 @@ from gslb.control.health.problems.name_servers import (
     silent_name_servers,
 )
 from gslb.control.plans.component import Plans
-from gslb.control.problems.component import REPORT_TIMEOUT_S
 from gslb.health.name_server_check import NameServerCheck
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.tracker import Tracker
@@ -29,7 +29,6 @@ from gslb.model.problems import Problem
 from gslb.model.units import host_port
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
-from gslb.store.store import Report
 
 INTERVAL_S = 10.0
 FAST_INTERVAL_S = 1.0
@@ -47,6 +46,7 @@ class NameServerMonitor(Component):
     Args:
         context: The identity of the node.
         plans: Provides the configured zones.
+        members: Has the views of the other nodes.
         isolated: Returns whether this node's own network seems to be broken.
         probe: Sends one probe; by default, from this process.
     """
@@ -55,11 +55,13 @@ class NameServerMonitor(Component):
         self,
         context: NodeContext,
         plans: Plans,
+        members: Members,
         isolated: Callable[[], bool],
         probe: SendProbe | None = None,
     ) -> None:
         self._context = context
         self._plans = plans
+        self._members = members
         self._isolated = isolated
         self.probes = Probes(
             self._record_result,
@@ -68,8 +70,6 @@ class NameServerMonitor(Component):
         )
         self._trackers: dict[NameServerAddress, Tracker] = {}
         self._own_views: dict[NameServerAddress, NameServerView] = {}
-        # By node: the time and the rows of its last report.
-        self._peer_reports: dict[str, tuple[float, Sequence[NameServerRow]]] = {}
 
     def configure(self, plan: Plan) -> None:
         zones = self._plans.config.zones
@@ -118,12 +118,8 @@ class NameServerMonitor(Component):
             self._own_views[server] = NameServerView(reason[:REASON_MAX], previous.node)
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterable[Problem]:
-        now = snapshot.now
-        views = {
-            node: self._views_in(rows)
-            for node, (at, rows) in self._peer_reports.items()
-            if now - at <= REPORT_TIMEOUT_S
-        }
+        reported = self._members.values(NAME_SERVERS, snapshot.now)
+        views = {node: self._views_in(rows) for node, rows in reported.items()}
         if not self._isolated():
             views[self._context.node] = self._own_views
         return silent_name_servers(views)
@@ -131,20 +127,10 @@ class NameServerMonitor(Component):
     # Reports between nodes
 
     def report(self) -> Mapping[str, Sequence[NameServerRow]]:
-        if self._isolated():
+        if self._isolated() or not self._own_views:
             return {}
         rows = [NameServerRow(*server, *view) for server, view in self._own_views.items()]
         return {NAME_SERVERS.name: rows}
-
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        for report in reports:
-            if report.node != self._context.node:
-                self._peer_reports[report.node] = now, report.get(NAME_SERVERS)
-        self._peer_reports = {
-            node: (at, rows)
-            for node, (at, rows) in self._peer_reports.items()
-            if now - at <= REPORT_TIMEOUT_S
-        }
 
     def _views_in(self, rows: Iterable[NameServerRow]) -> dict[NameServerAddress, NameServerView]:
         """Return another node's views of the name servers that this node checks, too."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import replace
 
 from gslb.common.events import emit
@@ -18,6 +18,7 @@ from gslb.config.compile.certificate_names import automatic_regions
 from gslb.config.compile.region_names import direct_addresses
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import TARGETS_MAX
+from gslb.control.cluster.members import Members
 from gslb.control.health.models import SavedRegions
 from gslb.control.health.probes import Probes, SendProbe
 from gslb.control.health.problems.observers import observers_differ
@@ -39,16 +40,11 @@ from gslb.health.evidence import OWN_PROBE, Evidence
 from gslb.health.last_resort import Fences, last_resort
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.probes import ProbeTarget
-from gslb.health.quorum import SelfReportState
 from gslb.health.region_check import RegionCheck
 from gslb.health.region_reports import (
     FAILURES,
-    REGION,
-    REGION_STATE,
     ROUND_TRIPS,
-    SHARE,
     VIEW,
-    RegionReport,
 )
 from gslb.health.region_view import RegionHealth
 from gslb.health.targets import Targets, options_of
@@ -59,12 +55,11 @@ from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
 from gslb.steering.restrictions import follows_leader, groups_by_key
-from gslb.store.store import Report
 
 # How long a region counts as new at most. The limit is for a node that has lost its disk, and can't
 # tell an outage from an installation.
 INSTALLATION_MAX_S = 3600.0
-# Smaller changes of a round trip aren't reported: each change makes all nodes read the reports.
+# Smaller changes of a round trip aren't reported: each change is sent to all nodes.
 ROUND_TRIP_STEP_SHARE = 0.1
 ROUND_TRIP_STEP_S = 0.003
 
@@ -82,8 +77,8 @@ class RegionMonitor(Component):
         context: The identity of the node.
         plans: Provides the current Plan and configuration.
         publisher: Provides the current Status.
-        view_changed: Called when an observer's view of the regions has changed. The argument is
-            True if the observer is this node.
+        members: Has the views and self-reports of the other nodes.
+        view_changed: Called when an observer's view of the regions has changed.
         probe: Sends one probe; by default, from this process.
 
     Attributes:
@@ -96,14 +91,17 @@ class RegionMonitor(Component):
         context: NodeContext,
         plans: Plans,
         publisher: Publisher,
-        view_changed: Callable[[bool], None],
+        members: Members,
+        view_changed: Callable[[], None],
         probe: SendProbe | None = None,
     ) -> None:
         self._plans = plans
         self._publisher = publisher
+        self._members = members
         self._view_changed = view_changed
+        members.watch(lambda _: view_changed(), VIEW)
         self._context = context
-        self.health = RegionHealth(context.node, ProbeOptions(), context.region)
+        self.health = RegionHealth(context.node, ProbeOptions(), context.region, members.known)
         self.probes = Probes(self.record_probe, self._is_changing, probe=probe)
         self._outages = LostRegions()
         self._losses = RegionLosses()
@@ -182,7 +180,7 @@ class RegionMonitor(Component):
                 for _ in range(self.health.observations[name].options.fall):
                     self._record_result(name, False, reason, None, now, 0.0)
             elif old_addresses[name] != [*self.targets[name].trackers]:
-                self._view_changed(False)
+                self._view_changed()
 
     # Evidence
 
@@ -228,7 +226,8 @@ class RegionMonitor(Component):
         before = observation.ok is None, observation.tracker.state
         self.health.record_probe(name, ok, reason, body, now, took_s)
         if (observation.ok is None, observation.tracker.state) != before:
-            self._view_changed(True)
+            self._view_changed()
+            self._members.own_changed.send()
 
     def _is_changing(self, key: Hashable) -> bool:
         name = _region_of(key)
@@ -238,17 +237,6 @@ class RegionMonitor(Component):
     def complete(self) -> bool:
         """Return whether every region has been probed."""
         return all(observation.ok is not None for observation in self.health.observations.values())
-
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        """Record the self-reports of region nodes, or the views of edges."""
-        record = self.health.record_self_report if kind == "region" else self.health.record_view
-        changed = False
-        for report in reports:
-            old_view = self.health.view_of(report.node)
-            record(report.node, region_report(report), now)
-            changed = changed or self.health.view_of(report.node) != old_view
-        if changed:
-            self._view_changed(False)
 
     def report(self) -> Mapping[str, object]:
         """Return the results of this node's own probes."""
@@ -337,7 +325,7 @@ class RegionMonitor(Component):
                 usable |= {name: replace(usable[name], lost=0) for name in lost}
         return usable if len(static_only) == len(plan.regions) else usable | static_only
 
-    def recovered(self, regions: Mapping[str, RegionStatus], now: float) -> list[str]:
+    def recovered(self, regions: Mapping[str, RegionStatus]) -> list[str]:
         """Return the regions that have recovered from an outage.
 
         For a region with an override, this node's own probes decide.
@@ -352,9 +340,9 @@ class RegionMonitor(Component):
             name
             for name, status in regions.items()
             if status.forced
-            or not health.views
+            or not health.peers
             or name in health.agreed
-            or health.self_report(name, now) is SelfReportState.NO_SERVERS
+            or name in health.without_servers
         }
         return self._outages.observe(states, agreed)
 
@@ -474,7 +462,6 @@ class RegionMonitor(Component):
         put("gslb_isolated", health.isolated)
         put("gslb_regions_held", len(health.mass_failure.held))
         put("gslb_suspect_observers", len(health.suspects))
-        evidence = health.evidence(time.monotonic())
         for name, region_status in regions.items():
             put("gslb_region_up", region_status.state is State.UP, region=name)
             put("gslb_region_capacity_ratio", region_status.share, region=name)
@@ -485,8 +472,9 @@ class RegionMonitor(Component):
                     region=name,
                     state=state.value,
                 )
-            age_s = evidence[name][OWN_PROBE].age_s if name in evidence else None
-            if age_s is not None:
+            observation = health.observations.get(name)
+            if observation is not None and observation.ok is not None:
+                age_s = round(time.monotonic() - observation.at, 3)
                 put("gslb_region_state_age_seconds", age_s, region=name)
         if not regions:
             return
@@ -504,17 +492,6 @@ class RegionMonitor(Component):
             results = [status.of(service.name, region.name) for region in service.regions]
             up = [result for result in results if result is not None and result.state is State.UP]
             put("gslb_service_regions_up", len(up), service=service.name)
-
-
-def region_report(report: Report) -> RegionReport:
-    """Extract the fields about regions from a node's report."""
-    return RegionReport(
-        view=report.get(VIEW),
-        failures=report.get(FAILURES),
-        region=report.get(REGION),
-        state=report.get(REGION_STATE),
-        share=report.get(SHARE),
-    )
 
 
 def _region_of(key: Hashable) -> str:

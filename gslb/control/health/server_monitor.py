@@ -5,13 +5,12 @@ This module passes the results of the checks to health/tracker.py, which decides
 
 from __future__ import annotations
 
-import json
 import logging
 import time
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from gslb.balancer.self_report import has_servers, healthy_capacity, self_report
+from gslb.balancer.self_report import has_servers, healthy_capacity, reported_state
 from gslb.balancer.server_stats import NOTHING, ServerStats
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject
@@ -25,6 +24,7 @@ from gslb.control.health.responses import MonitoredServer, ServerHealthSection
 from gslb.health.checks.http import HttpCheck
 from gslb.health.connection_burst import ConnectionBurst
 from gslb.health.probing.probes import ProbeTarget
+from gslb.health.region_reports import REGION, REGION_STATE, SHARE
 from gslb.health.tracker import Tracker, server_state
 from gslb.http.request import host_name
 from gslb.model import Balancer, HealthCheck, Plan, Pool, Server, State
@@ -108,7 +108,6 @@ class ServerMonitor(Component):
         self._draining_servers: list[str] = []
         self._overrides: Mapping[str, tuple[State, str]] = {}
         self._balancer: Balancer | None = None
-        self._generation = 0
         self._state_changes = StateChanges()
 
     def restore(self, saved: SavedServers, *, is_recent: bool) -> None:
@@ -136,7 +135,6 @@ class ServerMonitor(Component):
         """Start to check the servers of a Plan. Servers without a health check count as up."""
         is_first_plan = self._balancer is None
         self._balancer = plan.balancer
-        self._generation = plan.generation
         if plan.balancer is None:
             return
         previous = self._watched
@@ -249,13 +247,15 @@ class ServerMonitor(Component):
         return states
 
     def report(self) -> JsonObject:
-        """Return the region's self-report, as a worker serves it at `/.well-known/gslb`."""
+        """Return the fields of the region's self-report that other nodes read."""
         if self._balancer is None:
             return {}
-        report: JsonObject = json.loads(
-            self_report(self._balancer, self._publisher.status, self._generation)
-        )
-        return report
+        status = self._publisher.status
+        return {
+            REGION.name: self._balancer.region,
+            REGION_STATE.name: reported_state(self._balancer, status),
+            SHARE.name: status.share,
+        }
 
     def log_changes(self, old: Mapping[str, State], new: Mapping[str, State]) -> None:
         """Log the servers whose state has changed. `old` and `new` are `Status.servers`."""

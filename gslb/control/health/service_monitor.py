@@ -8,7 +8,8 @@ delay the probes of regions. If there are more checks, their interval grows.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+import time
+from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import replace
 from typing import cast
 
@@ -16,6 +17,7 @@ from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject
 from gslb.common.text import some_names
 from gslb.config.compile.region_names import direct_addresses
+from gslb.control.cluster.members import Members
 from gslb.control.health.models import SavedServices
 from gslb.control.health.probes import Probes, SendProbe
 from gslb.control.health.problems.services import services_down
@@ -23,9 +25,8 @@ from gslb.control.health.region_monitor import RegionMonitor, token_for
 from gslb.control.health.responses import ServiceChecksSection, ServiceCheckSummary
 from gslb.control.plans.component import Plans
 from gslb.health.probing.probes import ProbeTarget
-from gslb.health.region_reports import REGION
 from gslb.health.services.probes import Pair, ServiceProbe, service_probe, shared
-from gslb.health.services.reports import SERVICE_CHECKS, groups_of
+from gslb.health.services.reports import SERVICE_CHECKS
 from gslb.health.services.service_view import ServiceHealth
 from gslb.health.uptimes import LostRegions
 from gslb.model import Plan, RegionStatus, ServerTls, Service, State
@@ -34,7 +35,6 @@ from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.steering.restrictions import follows_leader
-from gslb.store.store import Report
 
 RATE_MAX = 100.0  # checks a second: 4 % of a core, and up to 40 % with TLS
 RATE = 80.0  # checks a second in a steady state; the rest is for services whose state is changing
@@ -55,13 +55,13 @@ class ServiceMonitor(Component):
         context: NodeContext,
         plans: Plans,
         regions: RegionMonitor,
-        hurry: Callable[[], None],
+        members: Members,
         probe: SendProbe | None = None,
     ) -> None:
-        """`hurry` sends this node's report to the others at once."""
         self._plans = plans
         self._regions = regions
-        self._report_now = hurry
+        self._members = members
+        members.watch(lambda _: self._read_votes(time.monotonic()), SERVICE_CHECKS)
         self._is_edge = context.role == "edge"
         self.health = ServiceHealth(context.node, regions.health.vantage)
         self.probes = Probes(self._record_result, self._is_changing, RATE_MAX, probe)
@@ -94,7 +94,6 @@ class ServiceMonitor(Component):
             for region in plan.services[name].regions
             if region.name != self.health.vantage
         }
-        self.health.groups = groups_of(name for name, each in config.services.items() if each.check)
         self.health.configure(
             shared(self._configured_probes),
             {pair: probe.options for pair, probe in self._configured_probes.items()},
@@ -148,15 +147,9 @@ class ServiceMonitor(Component):
     def _is_changing(self, key: Hashable) -> bool:
         return self.health.observations[cast("Pair", key)].tracker.changing
 
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        """Record the results of other nodes, and run at once the checks that they put in doubt."""
-        suspect: set[Pair] = set()
-        for report in reports:
-            vantage = report.get(REGION) if kind == "region" else report.node
-            checks = report.get(SERVICE_CHECKS)
-            if vantage is not None and checks is not None:
-                suspect |= self.health.record_report(report.node, vantage, checks, now)
-        if suspect:
+    def _read_votes(self, now: float) -> None:
+        """Read the results of other nodes, and run at once the checks that they put in doubt."""
+        if suspect := self.health.read_votes(self._members.known.values(), now):
             self.probes.runner.hurry(suspect)
 
     def report(self) -> Mapping[str, JsonObject]:
@@ -170,8 +163,9 @@ class ServiceMonitor(Component):
             return {}
         if self._has_new_results:  # one report for all changes: a failing region may cause hundreds
             self._has_new_results = False
-            self._report_now()
-        observers_changed = self.health.choose(now)
+            self._members.own_changed.send()
+        self._read_votes(now)
+        observers_changed = self.health.choose()
         usable = self._find_usable_addresses()
         if observers_changed or usable != self._usable_addresses:
             self._usable_addresses = usable
@@ -232,7 +226,7 @@ class ServiceMonitor(Component):
         """Return the services with `failback` that have just recovered, as `service@region`."""
         states = {}
         agreed = []
-        is_only_observer = not self._regions.health.views
+        is_only_observer = not self._members.known
         for name, service in self._plans.plan.services.items():
             if not service.failback_s or not self.health.options:
                 continue

@@ -238,7 +238,7 @@ class ClusterMonitor(Component):
         if reported == SelfReportState.NO_SERVERS:  # its nodes still answer probes
             return NO_SERVERS
         if is_own:
-            observed = {view.states.get(region) for view in health.views.values()}
+            observed = health.votes_on(region, time.monotonic())
             for state in State:
                 if state in observed:
                     return state, "no other node reaches it"

@@ -20,14 +20,13 @@ from gslb.common.json_documents import JsonObject
 from gslb.common.text import quoted
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.quorum import decide_status
-from gslb.health.region_view import FRESH_S, PEERS_MAX
+from gslb.health.region_reports import FRESH_S, Peer
 from gslb.health.services.probes import Pair
 from gslb.health.services.reports import (
-    Groups,
+    SERVICE_CHECKS,
     ServiceReport,
     ServiceView,
     read_report,
-    short_name,
     write_report,
 )
 from gslb.health.tracker import Tracker
@@ -41,6 +40,7 @@ OBSERVERS = 5
 RESPONSES_AFTER_SILENCE = 6
 # This is a sort key. It works because State declares its members from best to worst.
 _BEST_FIRST = tuple(State).index
+_NO_VIEW = ServiceView("", ServiceReport())
 
 
 @dataclass(slots=True)
@@ -68,7 +68,7 @@ class ServiceHealth:
 
     A "pair" is a service together with one of its regions. Only a few nodes check each pair, and
     they share their results. Call `configure` for each Plan, and `choose` periodically to update
-    which pairs this node checks. Pass in evidence with `record_probe` and `record_report`, and call
+    which pairs this node checks. Pass in evidence with `record_probe` and `read_votes`, and call
     `evaluate` for the result.
 
     Attributes:
@@ -78,9 +78,8 @@ class ServiceHealth:
             share one. See `shared` in probes.py.
         options: The probe options of each pair that any node checks.
         observations: The results for the pairs that this node checks.
-        views: The last results of each other observer, by node.
+        views: The decoded results of the other observers that are fresh, by node.
         down: The pairs that were down in the last evaluation.
-        groups: Of all services with a check, also in this node's region. Set it before `configure`.
     """
 
     node: str
@@ -90,9 +89,6 @@ class ServiceHealth:
     observations: dict[Pair, ServiceObservation] = field(default_factory=dict)
     views: dict[str, ServiceView] = field(default_factory=dict)
     down: frozenset[Pair] = frozenset()
-    groups: Groups = field(default_factory=dict)
-    _received_at: dict[str, float] = field(default_factory=dict)  # by node
-    _services_by_short_name: Mapping[str, str] = field(default_factory=dict)
     # The observers among which `observations` were chosen.
     _observers: Mapping[str, str] = field(default_factory=dict)
     # The cached result of `report`, or None if it is out of date.
@@ -109,24 +105,12 @@ class ServiceHealth:
         self.shared = shared
         self.options = {pair: options[pair] for pair in {*shared.values()}}
         self.down = self.down.intersection(self.options)
-        self._services_by_short_name = {short_name(service): service for service, _ in self.options}
-
-        # Decode the stored reports again, because they refer to services by their short names.
-        self.views = {
-            node: read_report(view.vantage, view.report, self._services_by_short_name, self.groups)
-            for node, view in self.views.items()
-        }
         self._assign_checks()
 
     # Assignment of checks
 
-    def choose(self, now: float) -> bool:
+    def choose(self) -> bool:
         """Choose this node's checks again if observers have joined or left; return True if so."""
-        # Forget the observers that have stopped reporting.
-        for node in [node for node in self.views if now - self._received_at[node] > FRESH_S]:
-            del self.views[node]
-            del self._received_at[node]
-
         if self._current_observers() == self._observers:
             return False
         self._assign_checks()
@@ -194,33 +178,31 @@ class ServiceHealth:
             self._changed_pairs.add(pair)
         return changed
 
-    def record_report(
-        self, node: str, vantage: str, report: ServiceReport, now: float
-    ) -> set[Pair]:
-        """Record another observer's report.
+    def read_votes(self, peers: Iterable[Peer], now: float) -> set[Pair]:
+        """Bring `views` up to date. Only the reports that have changed are decoded.
 
         Returns:
-            The pairs that it newly sees down, and that this node should check at once.
+            The pairs that others newly see down, and that this node should check at once.
         """
-        if node == self.node:
-            return set()
-        if node not in self.views and len(self.views) >= PEERS_MAX:
-            return set()
+        previous = self.views
+        self.views = {}
+        newly_down: set[Pair] = set()
+        for peer in sorted(peers, key=lambda peer: peer.node):  # so that reasons are stable
+            report = peer.get(SERVICE_CHECKS)
+            if report is None or now - peer.heard_at > FRESH_S:
+                continue
+            old = previous.get(peer.node, _NO_VIEW)
+            if old.report is report:
+                self.views[peer.node] = old
+                continue
+            new = read_report(peer.region or peer.node, report)
+            self.views[peer.node] = new
 
-        self._received_at[node] = now
-        old = self.views.get(node)
-        if old is None:
-            old = ServiceView(vantage, ServiceReport())
-        elif (old.vantage, old.report) == (vantage, report):
-            return set()
-
-        new = read_report(vantage, report, self._services_by_short_name, self.groups)
-        self.views[node] = new
-
-        # Only the pairs on which the two reports differ have to be evaluated again.
-        self._changed_pairs |= old.up ^ new.up
-        self._changed_pairs.update(pair for pair, _ in old.down.items() ^ new.down.items())
-        return (new.down.keys() - old.down.keys()) & self.observations.keys()
+            # Only the pairs on which the two reports differ have to be evaluated again.
+            self._changed_pairs |= old.up ^ new.up
+            self._changed_pairs.update(pair for pair, _ in old.down.items() ^ new.down.items())
+            newly_down |= new.down.keys() - old.down.keys()
+        return {pair for pair in newly_down if pair in self.observations}
 
     def report(self) -> JsonObject:
         """Return the results of this node's checks, for other observers."""
@@ -229,8 +211,8 @@ class ServiceHealth:
                 (pair, observation.tracker.state, observation.failure)
                 for pair, observation in sorted(self.observations.items())
             )
-            regions = {region for _, region in self.options}
-            self._report = write_report(results, regions, self.groups)
+            regions = {region for _, region in self.observations}
+            self._report = write_report(results, regions)
         return self._report
 
     # Evaluation

@@ -63,7 +63,7 @@ GUARDS = [
     Guard(
         3,
         "gslb/health/region_view.py",
-        "if now - view.at <= FRESH_S",
+        "if now - peer.heard_at <= FRESH_S",
         "if True",
         "tests/unit/health/test_region_view.py",
         simulated="test_3_old_reports",

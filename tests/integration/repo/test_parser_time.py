@@ -26,8 +26,8 @@ from gslb.model.regions import REGIONS_MAX
 from tests.support import cpu_time
 from tests.support.cpu_time import LIMIT_S, grows_too_fast
 from tests.support.message_readers import READERS, Reader, attempt
-from tests.support.reports import region_report
 from tests.support.source_files import behaves, dotted, held_as_core, source
+from tests.support.votes import hear_votes
 
 # of CPU time for a quarter of the largest input: only then it is measured how the time grows
 SLOW_S = 0.001
@@ -180,10 +180,8 @@ def test_views_of_regions_are_compared_in_linear_time() -> None:
         health = RegionHealth("edge", ProbeOptions())
         health.configure(names, ProbeOptions())
         for number in range(16):
-            health.record_view(
-                f"edge-{number}", region_report({"regions": dict.fromkeys(names, "down")}), 1.0
-            )
-        health.record_view("another", region_report({"regions": dict.fromkeys(names, "up")}), 1.0)
+            hear_votes(health, f"edge-{number}", {"regions": dict.fromkeys(names, "down")}, 1.0)
+        hear_votes(health, "another", {"regions": dict.fromkeys(names, "up")}, 1.0)
         return health
 
     assert not grows_too_fast(make, lambda health: health.evaluate(1.0), REGIONS_MAX // 8)

@@ -960,20 +960,20 @@ def test_a_mistake_is_told_with_file_line_and_remedy(case, tmp_path):
     assert remedy in found[0].remedy
 
 
-def test_reports_have_room_for_the_checks_of_so_many_services(tmp_path):
+def test_an_edge_must_be_able_to_run_all_service_checks(tmp_path):
     checked = "".join(
         f"  s{n}.example.com: {{regions: [east], check: {{type: tcp}}}}\n" for n in range(2000)
     )
     files = {G: changed(G, "services:\n", f"services:\n{checked}")}
     assert problems(tmp_path, files) == []
-    for n in range(1, 23):
+    for n in range(1, 25):
         files[f"r{n}.yaml"] = (
             f"region: r{n}\nlocation: {{latitude: 0, longitude: 0}}\ntargets: [203.0.113.{n}]\n"
             f"url: http://r{n}.test\ncheck: {{type: tcp}}\n"
         )
     (found,) = problems(tmp_path, files)
     assert found.message.startswith(
-        "2000 services have a check: their results in 24 regions are too many"
+        "2000 services have a check: in 26 regions, that is more than 50000"
     )
     assert "s1999.example.com" in found.path
 

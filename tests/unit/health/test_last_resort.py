@@ -47,6 +47,7 @@ def test_regions_that_still_answer_are_better_than_those_that_were_up_last(healt
     assert last_resort_of(health, 112.0, WhenAllDown.PRIMARY) == ("us",)
     assert last_resort_of(health, 112.0, WhenAllDown.FALLBACK) == ()
     health.record_probe("ap", True, "", b'{"state": "no_servers"}', 112.0)
+    health.evaluate(112.0)
     assert last_resort_of(health, 112.0) == ("us",)
     health.record_probe("eu", True, "", None, 110.1 + BEHIND_S)
     assert last_resort_of(health, 114.0) == ("eu",), "us is dead"

@@ -11,7 +11,7 @@ from collections import Counter
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
 from gslb.model import State
-from tests.support.reports import region_report
+from tests.support.votes import hear_votes
 
 NAMES = ("eu", "us", "ap")
 STEP_S = 0.1
@@ -52,11 +52,9 @@ def transitions(observers: int, seed: int, loss: float = 0.5) -> list[int]:
         views = {node: {"regions": health.own_view()} for node, health in healths.items()}
         for node, health in healths.items():
             for peer, view in views.items():
-                health.record_view(peer, region_report(view), now)
+                hear_votes(health, peer, view, now)
             for name in NAMES:
-                health.record_self_report(
-                    f"{name}/a", region_report({"region": name, "state": "up"}), now
-                )
+                hear_votes(health, f"{name}/a", {"region": name, "state": "up"}, now)
             for name, status in health.evaluate(now).items():
                 if status.state is not last[node, name]:
                     last[node, name], count[node, name] = status.state, count[node, name] + 1

@@ -50,7 +50,6 @@ from gslb.control.cluster.sync.component import ReportSync
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.plans.component import Plans
 from gslb.errors import TlsError
-from gslb.health.region_view import FRESH_S
 from gslb.http.tls.material import CertifiedKey
 from gslb.model import KeyPair, NodeId, Plan, RegionStatus, State, service_key
 from gslb.model.problems import Problem
@@ -442,11 +441,7 @@ class AutomaticCertificates(Component):
         elif self._is_waiting and any(at_edges[name] for name in missing):
             self._was_incomplete_at = now
         elif self._is_waiting:
-            is_seen_down = any(
-                view.states.get(self._context.region) is State.DOWN
-                for view in self._regions.health.views.values()
-                if now - view.at <= FRESH_S
-            )
+            is_seen_down = State.DOWN in self._regions.health.votes_on(self._context.region, now)
             self._is_waiting = is_seen_down and now - self._was_incomplete_at < RECOVERY_MAX_S
 
     @property

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from gslb.control.cluster.members import Members
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.service_monitor import ServiceMonitor
 from gslb.health.probing.prober import Prober
@@ -44,9 +45,10 @@ def probe_targets(folder):
     context = SimpleNamespace(
         role="edge", name="edge-1", region="", node="edge-1", directory=directory
     )
-    regions = RegionMonitor(context, plans, None, lambda _: None)
+    members = Members(context.node, has_store=True)
+    regions = RegionMonitor(context, plans, None, members, lambda: None)
     regions.configure(files.plan)
-    services = ServiceMonitor(context, plans, regions, lambda: None)
+    services = ServiceMonitor(context, plans, regions, members)
     services.configure(files.plan)
     groups = [
         group for monitor in (regions, services) for group in monitor.probes.runner._groups.values()

@@ -1,5 +1,6 @@
 """From the results of checks to DNS answers, redirects and alerts of a service with the policy `leader`."""
 
+import time
 from dataclasses import replace
 from ipaddress import ip_address
 from types import SimpleNamespace
@@ -10,6 +11,7 @@ import pytest
 
 from gslb.common.json_documents import to_json
 from gslb.config.compile.plan import compile_plan
+from gslb.control.cluster.members import Members
 from gslb.control.health.leader_monitor import LeaderMonitor
 from gslb.control.health.problems.restrictions import unclear_leaders
 from gslb.control.health.region_monitor import RegionMonitor
@@ -25,9 +27,9 @@ from gslb.model import RegionStatus, State, Status, World
 from gslb.steering.engine import steering_key
 from gslb.steering.geo.locate import Locator
 from gslb.store.directory import StateDirectory
-from gslb.store.store import Report
 from tests.support.config_files import changed, loaded
 from tests.support.counters import local_counters
+from tests.support.members import hear
 from tests.support.node_clock import clock_fields
 
 DB = "www.example.com"
@@ -54,8 +56,9 @@ class Edge:
             **clock_fields(),
         )
         plans = SimpleNamespace(config=config, plan=self.plan, own_addresses=())
-        regions = RegionMonitor(context, plans, None, lambda _: None)
-        self.checks = ServiceMonitor(context, plans, regions, lambda: None)
+        members = Members(context.node, has_store=True)
+        regions = RegionMonitor(context, plans, None, members, lambda: None)
+        self.checks = ServiceMonitor(context, plans, regions, members)
         self.leaders = LeaderMonitor(context, self.checks)
         self.publisher = SimpleNamespace(status=Status())
         control = OverrideControl(context, plans, self.publisher, lambda: None, dict)
@@ -183,11 +186,8 @@ def test_an_edge_that_cant_reach_the_leader_follows_the_majority(start):
     report = write_report(
         [((DB, "west"), State.UP, ""), ((DB, "east"), State.DOWN, "status 503")], ("west", "east")
     )
-    edge.checks.receive(
-        "view",
-        [Report("view", node, 1, 1, {"service_checks": report}) for node in ("edge-2", "edge-3")],
-        1.0,
-    )
+    for node in ("edge-2", "edge-3"):
+        hear(edge.checks._members, node, {"service_checks": report}, time.monotonic())
     assert (edge.sees(west=False, east=False).answer, edge.alerts) == ("west", [])
 
 
@@ -263,5 +263,5 @@ def test_a_region_node_learns_from_other_observers_whether_its_own_region_leads(
     report = write_report(
         [((DB, "west"), state, ""), ((DB, "east"), State.DOWN, "")], ("west", "east")
     )
-    node.checks.receive("view", [Report("view", "edge-2", 1, 1, {"service_checks": report})], 1.0)
+    hear(node.checks._members, "edge-2", {"service_checks": report}, time.monotonic())
     assert node.rule_against("drain", "west") == rule

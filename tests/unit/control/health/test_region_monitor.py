@@ -2,11 +2,12 @@
 
 from types import SimpleNamespace
 
+from gslb.control.cluster.members import Members
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.targets import Targets
 from gslb.model import RegionAddresses, RegionStatus, State, Status
-from gslb.store.store import Report
+from tests.support.members import hear
 
 DIRECTORY = SimpleNamespace(restore=lambda *_: None)
 CONTEXT = SimpleNamespace(role="edge", name="edge-1", region="", node="edge-1", directory=DIRECTORY)
@@ -14,7 +15,9 @@ CONTEXT = SimpleNamespace(role="edge", name="edge-1", region="", node="edge-1", 
 
 def test_a_changed_view_is_evaluated_at_once_and_only_a_changed_one():
     changes = []
-    monitor = RegionMonitor(CONTEXT, None, None, changes.append)
+    members = Members("edge-1", has_store=True)
+    members.own_changed.connect(lambda: changes.append("sent"))
+    monitor = RegionMonitor(CONTEXT, None, None, members, lambda: changes.append("evaluated"))
     monitor.health.configure(("eu", "us"), ProbeOptions(fall=3))
 
     def probe(ok):
@@ -25,25 +28,27 @@ def test_a_changed_view_is_evaluated_at_once_and_only_a_changed_one():
         return found
 
     assert [probe(ok) for ok in (True, True, False, False, False, False)] == [
-        [True],
+        ["evaluated", "sent"],
         [],
         [],
         [],
-        [True],
+        ["evaluated", "sent"],
         [],
     ]
-    for number, state in enumerate(("up", "up", "down"), 1):
-        monitor.receive(
-            "view", [Report("view", "edge-2", 1, number, {"regions": {"eu": state}})], 1.0
-        )
-    assert changes == [False, False]
+    for state in ("up", "up", "down"):
+        hear(members, "edge-2", {"regions": {"eu": state}}, 1.0)
+    assert changes == ["evaluated", "evaluated"]
 
 
 def test_an_address_that_is_left_out_is_named_with_the_reason():
     """Else the region would look simply "up"."""
     up = {name: RegionStatus(State.UP, "2 of 2 see it up") for name in ("eu", "us")}
     monitor = RegionMonitor(
-        CONTEXT, None, SimpleNamespace(status=Status(regions=up)), lambda _: None
+        CONTEXT,
+        None,
+        SimpleNamespace(status=Status(regions=up)),
+        Members("edge-1", has_store=True),
+        lambda: None,
     )
     monitor.health.configure(("eu", "us"), ProbeOptions())
     targets = monitor.targets["eu"] = Targets()

@@ -7,13 +7,14 @@ import pytest
 
 from gslb.common.json_documents import from_json, to_json
 from gslb.config.compile.plan import compile_plan
+from gslb.control.cluster.members import Members
 from gslb.control.health import service_monitor
 from gslb.control.health.models import SavedServices
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.service_monitor import ServiceMonitor
 from gslb.model import RegionStatus, Service, State
-from gslb.store.store import Report
 from tests.support.config_files import changed, loaded
+from tests.support.members import hear
 
 EAST = """\
 region: east
@@ -41,10 +42,12 @@ def monitor(tmp_path):
         directory=SimpleNamespace(restore=lambda *_: None),
     )
     plans.own_addresses = ()
-    regions = RegionMonitor(context, plans, None, lambda _: None)
+    members = Members(context.node, has_store=True)
+    regions = RegionMonitor(context, plans, None, members, lambda: None)
     regions.configure(plans.plan)
     hurried = []
-    made = ServiceMonitor(context, plans, regions, lambda: hurried.append(1))
+    members.own_changed.connect(lambda: hurried.append(1))
+    made = ServiceMonitor(context, plans, regions, members)
     made.configure(plans.plan)
     made.regions, made.hurried = regions, hurried
     return made
@@ -122,16 +125,13 @@ def test_other_nodes_hear_of_changes_at_once_but_once_for_all(monitor):
 
 def test_the_views_of_others_come_with_their_reports(monitor):
     report = monitor.report()
-    for kind, node, payload in (
-        ("view", "edge-2", report),
-        ("region", "west-1", {"region": "west", **report}),
-    ):
-        monitor.receive(kind, [Report(kind, node, 1, 1, payload)], 1.0)
-    # It checks no services.
-    monitor.receive("view", [Report("view", "edge-3", 1, 1, {"regions": {}})], 1.0)
+    for node in ("edge-2", "west/a"):
+        hear(monitor._members, node, report, 1.0)
+    hear(monitor._members, "edge-3", {"regions": {}}, 1.0)  # it checks no services
+    monitor.evaluate(UP, 1.0)
     assert {node: view.vantage for node, view in monitor.health.views.items()} == {
         "edge-2": "edge-2",
-        "west-1": "west",
+        "west/a": "west",
     }
 
 

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from gslb.common.resolver.names import ResolvedName
+from gslb.control.cluster.members import Members
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.targets import Targets
@@ -28,7 +29,8 @@ def monitor(monkeypatch, *regions, problem="", **known):
     context = SimpleNamespace(
         role="edge", name="edge-1", region="", node="edge-1", directory=directory
     )
-    made = RegionMonitor(context, plans, None, lambda _: None)
+    members = Members(context.node, has_store=True)
+    made = RegionMonitor(context, plans, None, members, lambda: None)
     made.names.known = {HOST: ResolvedName(at=999.0, ttl_s=30, problem=problem, **known)}
     for one in regions:
         made.targets[one.name] = Targets()

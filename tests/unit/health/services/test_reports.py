@@ -4,20 +4,17 @@ import json
 
 import pytest
 
+from gslb.health.probing.runner import TARGETS_MAX
 from gslb.health.services.reports import (
+    CHECKS_MAX,
     SERVICE_CHECKS,
-    STATES_MAX_BYTES,
-    groups_of,
-    packed_bytes,
+    SERVICES_MAX,
     read_report,
-    short_name,
-    states_bytes,
     write_report,
 )
 from gslb.model import State
 
-API = short_name("api")
-NAMES = {API: "api", short_name("www"): "www"}
+API = "api"
 
 
 def test_a_view_survives_its_report():
@@ -27,25 +24,12 @@ def test_a_view_survives_its_report():
         (("www", "us"), State.UP, ""),
     ]
     report = json.loads(json.dumps(write_report(seen, ["us", "eu"])))
-    view = read_report("edge-1", SERVICE_CHECKS.parse(report), NAMES)
+    view = read_report("edge-1", SERVICE_CHECKS.parse(report))
     assert (view.vantage, view.up, view.down) == (
         "edge-1",
         {("www", "us")},
         {("api", "eu"): "status 503"},
     )
-    # services that this node doesn't know
-    assert read_report("edge-1", SERVICE_CHECKS.parse(report), {}).up == frozenset()
-
-
-def test_300_services_in_24_regions_have_room_whatever_their_names_are():
-    regions = [f"region-{number}" for number in range(24)]
-    names = [f"{number}.{'long.' * 40}example.com" for number in range(300)]
-    report = write_report(
-        [((name, region), State.DOWN, "x" * 999) for name in names for region in regions], regions
-    )
-    states = json.dumps(report["states"], separators=(",", ":"))
-    assert len(states) <= states_bytes(300, regions) + len("{}") <= STATES_MAX_BYTES
-    assert len(json.dumps(report)) < 20_000
 
 
 @pytest.mark.parametrize(
@@ -59,11 +43,11 @@ def test_300_services_in_24_regions_have_room_whatever_their_names_are():
             "states": {API: "x"},
             "failures": [[API, "eu"], 1, [API, "eu", 5], [API, "eu", "x"]],
         },
-        {"regions": ["eu"], "states": {"other": "d"}, "failures": "x"},
+        {"regions": ["eu"], "states": {"": "d"}, "failures": "x"},
     ],
 )
 def test_what_is_invalid_in_a_report_is_left_out(report):
-    view = read_report("edge-2", SERVICE_CHECKS.parse(report), NAMES)
+    view = read_report("edge-2", SERVICE_CHECKS.parse(report))
     assert not view.up
     assert not view.down
 
@@ -73,22 +57,11 @@ def test_letters_are_never_assigned_to_the_wrong_region(regions):
     assert SERVICE_CHECKS.parse({"regions": regions, "states": {API: "du"}}) is None
 
 
-def test_10_000_services_are_packed_and_a_new_one_hides_only_its_group():
-    regions = ["a", "b", "c", "d"]
-    services = [f"s{number}" for number in range(10_000)]
-    pairs = [(service, region) for service in services for region in regions]
-    down = set(pairs[::7])
-    up = set(pairs[8:]) - down
-    results = [(pair, State.DOWN if pair in down else State.UP, "") for pair in up | down]
-    report = write_report(results, regions, groups_of(services))
-    size = len(json.dumps([report["states"], report["packed"]], separators=(",", ":")))
-    assert size <= packed_bytes(10_000, regions) <= STATES_MAX_BYTES
-
-    names = {short_name(service): service for service in services}
-    received = SERVICE_CHECKS.parse(json.loads(json.dumps(report)))
-    view = read_report("edge-1", received, names, groups_of(services))
-    assert (view.up, set(view.down)) == (up, down)
-    view = read_report("edge-1", received, names, groups_of([*services, "new"]))
-    assert view.up < up
-    assert set(view.down) < down
-    assert len(view.up) > 0.97 * len(up)
+@pytest.mark.parametrize(("regions", "read"), [("abcde", CHECKS_MAX), ("abcdef", CHECKS_MAX - 2)])
+def test_the_largest_configuration_fits_in_a_value_and_more_is_not_read(regions, read):
+    services = [f"s{number}".ljust(253, "x") for number in range(SERVICES_MAX)]
+    results = [((name, region), State.DOWN, "x" * 999) for name in services for region in regions]
+    text = json.dumps(write_report(results, regions))
+    assert len(text) < 4 * 2**20
+    view = read_report("edge-1", SERVICE_CHECKS.parse(json.loads(text)))
+    assert len(view.down) == read <= TARGETS_MAX

@@ -4,11 +4,13 @@ import json
 
 import pytest
 
+from gslb.control.cluster.members import Members
 from gslb.health.probe_options import ProbeOptions
-from gslb.health.region_view import FRESH_S
+from gslb.health.region_reports import FRESH_S
 from gslb.health.services.reports import SERVICE_CHECKS
 from gslb.health.services.service_view import ServiceHealth
 from gslb.model import Location, Region, RegionStatus, Service, State
+from tests.support.members import hear
 
 OPTIONS = ProbeOptions(rise=2, fall=3)
 EU = ("api", "eu")
@@ -29,13 +31,13 @@ def probe(health, pair, *results):
         health.record_probe(pair, ok, "status 200" if ok else "status 503", 1.0)
 
 
-def deliver_reports(health, *others, number=1, now=1.0):
-    """`health` gets the reports of the others, as they come from the store."""
-    for other in others:
-        report = json.loads(json.dumps(other.report()))
-        health.record_report(
-            other.node, other.vantage or other.node, SERVICE_CHECKS.parse(report), now
-        )
+def peer(node, report):
+    return hear(Members("edge-1", has_store=True), node, {SERVICE_CHECKS.name: report}, 1.0)
+
+
+def deliver_reports(health, *others, now=1.0):
+    """`health` reads the reports that the others have sent at the time 1.0."""
+    return health.read_votes([peer(other.node, other.report()) for other in others], now)
 
 
 def down(health, regions=UP, services=(API,), **evidence):
@@ -72,7 +74,7 @@ def test_one_observer_never_takes_a_service_down_that_others_see_up():
     deliver_reports(health, second, third)
     assert down(health) == {}
     probe(second, EU, False, False, False)
-    deliver_reports(health, second, third, number=2)
+    deliver_reports(health, second, third)
     assert down(health) == {
         "api@eu": "2 of 3 observers see it down; last probe from edge-1: status 503"
     }
@@ -89,11 +91,12 @@ def test_the_views_of_others_are_enough_and_end_with_their_reports():
         # as with two addresses of which one fails
         probe(node_health, EU, False, False, False, True)
     deliver_reports(health, *others)
-    assert health.choose(1.0)
+    assert health.choose()
     assert down(health) == {
         "api@eu": '2 of 2 observers see it down; last probe from edge-2: "status 503"'
     }
-    assert health.choose(1.0 + FRESH_S + 0.1)
+    deliver_reports(health, *others, now=1.0 + FRESH_S + 0.1)
+    assert health.choose()
     # silence changes nothing
     assert down(health)["api@eu"].startswith(
         "no recent probe or report; using the last known state"
@@ -107,11 +110,8 @@ def test_failure_newly_reported_by_a_peer_triggers_one_local_recheck():
     second = observer("edge-2")
     probe(second, EU, False, False, False)
     probe(second, US, False, False, False)
-    report = second.report()
-    assert health.record_report("edge-2", "edge-2", SERVICE_CHECKS.parse(report), 1.0) == {EU}, (
-        "it doesn't check the other one"
-    )
-    assert health.record_report("edge-2", "edge-2", SERVICE_CHECKS.parse(report), 2.0) == set()
+    assert deliver_reports(health, second) == {EU}, "it doesn't check the other one"
+    assert deliver_reports(health, second) == set()
 
 
 def test_a_node_that_is_cut_off_changes_nothing():
@@ -149,18 +149,17 @@ def test_services_with_equal_checks_share_the_result():
 
 @pytest.mark.parametrize("observers", [1, 2, 5, 30])
 def test_300_services_in_24_regions(observers):
-    """Each node checks its part, and its report leaves room for everything else in it."""
+    """Each node checks its part, and its report is small."""
     pairs = [
         (f"service-{service}.example.com", f"region-{region}")
         for service in range(300)
         for region in range(24)
     ]
     nodes = [observer(f"edge-{number}", pairs) for number in range(min(observers, 2))]
-    for other in range(observers):
-        for node in nodes:
-            node.record_report(f"edge-{other}", f"edge-{other}", SERVICE_CHECKS.parse({}), 1.0)
+    peers = [peer(f"edge-{number}", {}) for number in range(observers)]
     for node in nodes:
-        assert node.choose(1.0) is (observers > 1)
+        node.read_votes([other for other in peers if other.node != node.node], 1.0)
+        assert node.choose() is (observers > 1)
         expected = 7200 * min(1, 5 / observers)
         assert 0.6 * expected <= len(node.observations) <= 1.5 * expected
         for pair in node.observations:

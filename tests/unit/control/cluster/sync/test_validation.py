@@ -11,7 +11,7 @@ from gslb.common.logs import LOG_INTERVAL_S
 from gslb.common.report_fields import DECLARED_FIELDS, Count, Entries, ReportField
 from gslb.control.cluster.sync import validation
 from gslb.control.cluster.sync.validation import CACHE_S, LOGGED_NODES_MAX, ReportValidator
-from gslb.health.services.reports import short_name, write_report
+from gslb.health.services.reports import write_report
 from gslb.model import State
 from gslb.store.store import Report
 from tests.support.reports import full_payload, nested
@@ -84,4 +84,4 @@ def test_nothing_is_dropped_at_ten_times_the_target_size():
     validator = ReportValidator(DECLARED_FIELDS)
     report = validator.validate(Report("region", "n", 1, 1, json.loads(json.dumps(payload))), 0.0)
     assert not validator.dropped
-    assert short_name(services[-1]) in report.fields["service_checks"].value.states
+    assert services[-1] in report.fields["service_checks"].value.states
