@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -119,7 +119,8 @@ class RegionHealth:
         node: This observer's name.
         vantage: The region that this observer belongs to and doesn't probe, or "" at an edge.
         peers: The table of the other nodes, which has their views and self-reports.
-        observations: The results of this observer's probes, by region.
+        names: The regions that get a status.
+        observations: The results of this observer's probes, for those of them that it probes.
         last_good: The last known state of each region, which counts while there is no evidence.
         restored: The regions whose states were known before this node started.
         capacities: The capacity of each region, in requests per second.
@@ -139,6 +140,7 @@ class RegionHealth:
     options: ProbeOptions
     vantage: str = ""
     peers: Mapping[str, Peer] = field(default_factory=dict)
+    names: Sequence[str] = ()
     observations: dict[str, RegionObservation] = field(default_factory=dict)
     last_good: dict[str, State] = field(default_factory=dict)
     restored: frozenset[str] = frozenset()
@@ -159,9 +161,7 @@ class RegionHealth:
 
     def restore(self, states: Mapping[str, State]) -> None:
         """Restore the last known good states after a restart. They count until evidence arrives."""
-        self.last_good = {
-            name: state for name, state in states.items() if name in self.observations
-        }
+        self.last_good = {name: state for name, state in states.items() if name in self.names}
         self.restored = frozenset(self.last_good)
 
     def configure(
@@ -170,6 +170,7 @@ class RegionHealth:
         options: ProbeOptions,
         capacities: Mapping[str, float] | None = None,
         own: Mapping[str, ProbeOptions] | None = None,
+        unprobed: Collection[str] = (),
     ) -> None:
         """Set the regions to observe. The evidence about those that remain is kept.
 
@@ -178,7 +179,9 @@ class RegionHealth:
             options: The default options of their probes.
             capacities: By region, in requests a second.
             own: The options of the regions that have their own.
+            unprobed: The regions that only other nodes probe.
         """
+        self.names = names
         self.options = options
         self.capacities = capacities or {}
         self.mass_failure.hold_s = options.hold_s
@@ -187,6 +190,8 @@ class RegionHealth:
         previous = self.observations
         self.observations = {}
         for name in names:
+            if name in unprobed:
+                continue
             region_options = (own or {}).get(name, options)
             observation = previous.get(name)
             if observation is None or observation.options.limits != region_options.limits:
@@ -344,7 +349,7 @@ class RegionHealth:
             overrides: The state and the reason of each region that has an override.
         """
         reports = self._self_reports(self._fresh_peers(now))
-        reported = {name: self._best_state(name, reports[name], now) for name in self.observations}
+        reported = {name: self._best_state(name, reports[name], now) for name in self.names}
         # This explains failed probes: the regions of a new cluster have no certificates yet.
         all_drain = all(reported[name] is SelfReportState.DRAINING for name in self.observations)
 
@@ -361,7 +366,8 @@ class RegionHealth:
         statuses: dict[str, RegionStatus] = {}
         up: dict[str, bool] = {}
 
-        for name, observation in self.observations.items():
+        for name in self.names:
+            observation = self.observations.get(name)
             views = {
                 vantage: states[name] for vantage, states in vantages.items() if name in states
             }
@@ -371,25 +377,11 @@ class RegionHealth:
             # Without any fresh evidence, the status rests on the last known good state.
             report = reported[name]
             silent = report is None and all(state is State.UNKNOWN for state in views.values())
-            if silent and name in self.last_good:
+            if silent and observation is not None and name in self.last_good:
                 self.stale = True
 
-            # When the network returns, one region is the first to respond. The failures of the
-            # others mean nothing until they have been probed again.
-            is_outdated = observation.ok is False and observation.sent_at < self._reconnected_at
-
             # For a region with an override, also compute the status that it would have without it.
-            decide = partial(
-                decide_status,
-                self_report=report,
-                views=views,
-                isolated=self.isolated or is_outdated,
-                last_good=self.last_good.get(name),
-                changes_in_s=observation.tracker.changes_in(observation.options.fast_interval_s),
-                before=self.evaluated.get(name),
-                recovering=observation.tracker.recovering,
-                sees_up=observation.tracker.state is State.UP,
-            )
+            decide = partial(self._decide, name, report, views)
             status = decide(override=(overrides or {}).get(name))
             if status.forced:
                 self.unforced[name] = _with_probe_result(
@@ -438,6 +430,36 @@ class RegionHealth:
                 self.last_good[name] = status.state
         return statuses
 
+    def _decide(
+        self,
+        name: str,
+        report: SelfReportState | None,
+        views: Mapping[str, State],
+        override: tuple[State, str] | None,
+    ) -> RegionStatus:
+        decide = partial(
+            decide_status,
+            override=override,
+            self_report=report,
+            views=views,
+            before=self.evaluated.get(name),
+        )
+        observation = self.observations.get(name)
+        if observation is None:
+            # No probe would ever correct its last known state, so it is unknown without votes.
+            return decide(isolated=False, last_good=None)
+
+        # When the network returns, one region is the first to respond. The failures of the others
+        # mean nothing until they have been probed again.
+        is_outdated = observation.ok is False and observation.sent_at < self._reconnected_at
+        return decide(
+            isolated=self.isolated or is_outdated,
+            last_good=self.last_good.get(name),
+            changes_in_s=observation.tracker.changes_in(observation.options.fast_interval_s),
+            recovering=observation.tracker.recovering,
+            sees_up=observation.tracker.state is State.UP,
+        )
+
     def _reaches_no_region(self) -> bool:
         """Whether the last probe of each region has failed without a response."""
         return bool(self.observations) and all(
@@ -483,7 +505,7 @@ class RegionHealth:
         Among the observers at one vantage the best state counts, because they share a network path.
         """
         vantages: dict[str, dict[str, State]] = {}
-        regions = self.observations.keys() | {self.vantage}
+        regions = {*self.names, self.vantage}
         views = [(self.vantage or self.node, self.own_view())]
         views += [(peer.region or peer.node, _view_of(peer)) for peer in self._fresh_peers(now)]
 
@@ -504,28 +526,30 @@ class RegionHealth:
     ) -> dict[str, LastProbes]:
         """Return when each region last answered, and since when it fails.
 
-        If this node is a suspect, the views of the others count instead, which arrive later.
+        If this node is a suspect or doesn't probe a region, the views of the others count instead,
+        which arrive later.
         """
-        if (self.vantage or self.node) not in self.suspects:
-            return {name: observation.last for name, observation in self.observations.items()}
         up = _seen_up(vantages)
         answered_at = now - self.mass_failure.together_s
-        return {name: LastProbes(answered_at if name in up else None) for name in self.observations}
+        probes = {name: LastProbes(answered_at if name in up else None) for name in self.names}
+        if (self.vantage or self.node) not in self.suspects:
+            probes |= {name: observation.last for name, observation in self.observations.items()}
+        return probes
 
     def evidence(self, now: float) -> dict[str, dict[str, Evidence]]:
         """Return the evidence behind each region's status, by region and source."""
         peers = [self.peers[node] for node in sorted(self.peers)]
         reports = self._self_reports(peers)
-        evidence = {}
+        evidence: dict[str, dict[str, Evidence]] = {name: {} for name in self.names}
         for name, observation in self.observations.items():
             message = f"{observation.tracker.state.value}: {observation.reason}"
             age_s = None if observation.ok is None else round(now - observation.at, 3)
-            by_source = {OWN_PROBE: Evidence(message, age_s)}
+            evidence[name][OWN_PROBE] = Evidence(message, age_s)
 
+        for name, by_source in evidence.items():
             for source, report in sorted(reports[name].items()):
                 age_s = round(now - report.at, 3)
                 by_source[f"self-report ({source})"] = Evidence(report.state.value, age_s)
-            evidence[name] = by_source
 
         for peer in peers:
             age_s = round(now - peer.heard_at, 3)
@@ -567,10 +591,12 @@ def _agreed_down(views: Mapping[str, Mapping[str, State]], names: Iterable[str])
 
 
 def _with_probe_result(
-    status: RegionStatus, observation: RegionObservation, node: str
+    status: RegionStatus, observation: RegionObservation | None, node: str
 ) -> RegionStatus:
     """Add the result of the last probe, if the status or this observer sees the region down."""
-    if observation.ok is None or State.DOWN not in (status.state, observation.tracker.state):
+    if observation is None or observation.ok is None:
+        return status
+    if State.DOWN not in (status.state, observation.tracker.state):
         return status
     result = describe_result(observation.reason, observation.tracker, ok=observation.ok)
     return replace(status, reason=f"{status.reason}; last probe from {node}: {result}")
@@ -589,7 +615,8 @@ def _find_suspects(views: Mapping[str, Mapping[str, State]]) -> tuple[str, ...]:
 
     The other vantage must see at least half of its regions up. If most vantages see nothing up, it
     must see all of their regions up, except its own: anything less may be chance in a network that
-    loses many packets.
+    loses many packets. A vantage may probe only a few regions, which can fail together, so one of
+    these must be seen up.
     """
     blind = sorted(
         vantage
@@ -605,7 +632,8 @@ def _find_suspects(views: Mapping[str, Mapping[str, State]]) -> tuple[str, ...]:
         sees_half_up = 2 * len(up) >= len(states) > 0
         contradicts = sees_all_of_theirs_up if most_are_blind else sees_half_up
         if contradicts:
-            return tuple(blind)
+            seen_up = _seen_up(views)
+            return tuple(name for name in blind if not seen_up.isdisjoint(views[name]))
     return ()
 
 

@@ -135,7 +135,7 @@ class RegionFailover:
         else:
             self._decisions.update(world.status)
 
-        # Stop failing over to regions that aren't up. The pool for sessions is exempt, because a
+        # Stop failing over to unavailable regions. The pool for sessions is exempt, because a
         # draining region still serves its sessions.
         states = self._unavailable_regions(world)
         now = self._runtime.clock()
@@ -161,13 +161,24 @@ class RegionFailover:
         self._decisions = DecisionCache(self._rule.steered, status, locator.find, _first_region)
 
     def _unavailable_regions(self, world: World) -> Mapping[str, State]:
-        """Return the regions that are not up, in the form of `Status.servers`."""
+        """Return the regions that are down or drain, in the form of `Status.servers`."""
         return {
             f"{pool}/{name}": status.state
             for pool in self.pools
             for name, status in world.status.regions.items()
-            if status.state is not State.UP
+            if status.state not in (State.UP, State.UNKNOWN)
         }
+
+    def _lacks_evidence(self, region: str) -> bool:
+        """Whether health checks would never mark a region down, so that only requests can tell.
+
+        Either this node is isolated, as with two regions and no store, or it neither probes the
+        region nor has votes on it.
+        """
+        assert self._world is not None
+        status = self._world.status
+        health = status.regions.get(region)
+        return status.stale or (health is not None and health.state is State.UNKNOWN)
 
     def tunnel_unit(self, session: bytes) -> float:
         """Return the number that decides when a new tunnel is closed in a drain.
@@ -302,6 +313,10 @@ class RegionFailover:
             url = url.replace("*", self._world.plan.below(host_name(host)), 1)
             return _redirect(region, url, request)
 
+        # Go at once where a retry would go. The pool tests its suspects in the background.
+        if server.id in pool.state.suspects and self._lacks_evidence(server.id):
+            server = pool.state.pick(None, self._runtime.clock()) or server
+
         # Forward the request. If its Host names this region, replace it with a name that the other
         # region knows.
         self._count("proxied")
@@ -362,9 +377,7 @@ class RegionFailover:
         server = pool.state.only(region)
         if region and server is None:
             self._count("busy")
-            # A stale status means that this node is isolated, as with two regions and no store.
-            # Then health checks will never mark the other region down.
-            return MOVES if self._world is not None and self._world.status.stale else STAYS
+            return MOVES if self._lacks_evidence(region) else STAYS
 
         # Forward the request, unless that would take a request with TLS over a plain connection.
         if server is not None and (client.scheme != b"https" or server.protocol == "https"):

@@ -22,6 +22,7 @@ from gslb.control.health.problems.name_servers import (
 )
 from gslb.control.plans.component import Plans
 from gslb.health.name_server_check import NameServerCheck
+from gslb.health.observers import name_server_observers
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.tracker import Tracker
 from gslb.model import Plan, State
@@ -96,6 +97,9 @@ class NameServerMonitor(Component):
         self._trackers = {
             server: self._trackers.get(server) or Tracker(RISE, FALL, ok=1) for server in servers
         }
+        observers = name_server_observers(plan.regions.values(), self._plans.config.balancers)
+        if self._context.region and self._context.region not in observers:
+            targets = {}
         self._own_views = {
             server: view for server, view in self._own_views.items() if server in targets
         }
@@ -133,7 +137,7 @@ class NameServerMonitor(Component):
         return {NAME_SERVERS.name: rows}
 
     def _views_in(self, rows: Iterable[NameServerRow]) -> dict[NameServerAddress, NameServerView]:
-        """Return another node's views of the name servers that this node checks, too."""
+        """Return another node's views of the name servers in this node's configuration."""
         views = {}
         for row in rows:
             server = NameServerAddress(row.host, row.address, row.transport)

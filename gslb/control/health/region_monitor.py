@@ -1,4 +1,4 @@
-"""Monitors regions: an edge monitors all of them, a region node all others.
+"""Monitors regions: an edge probes all of them, a region node those of health/observers.py.
 
 This module passes the results of probes and the reports of other nodes to health/region_view.py,
 which evaluates them. Region nodes of gslb are probed at `/.well-known/gslb`. A region with another
@@ -38,6 +38,7 @@ from gslb.control.plans.component import Plans
 from gslb.health.check import CheckRule
 from gslb.health.evidence import OWN_PROBE, Evidence
 from gslb.health.last_resort import Fences, last_resort
+from gslb.health.observers import region_observers
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.region_check import RegionCheck
@@ -84,6 +85,7 @@ class RegionMonitor(Component):
     Attributes:
         new: The regions with `certificates: auto` that this node has never seen up, and since when
             it observes them. They can't be up before the edges run, so their problems don't page.
+        observers: The regions that probe each region.
     """
 
     def __init__(
@@ -108,6 +110,7 @@ class RegionMonitor(Component):
         self._unserved = UnservedServices()
         self._round_trips_s: dict[str, float] = {}
         self.new: dict[str, float] = {}
+        self.observers: Mapping[str, frozenset[str]] = {}
         self._state_changes = StateChanges()
         self._fences: Fences = {}
         # The addresses of each region whose addresses are probed one by one.
@@ -127,10 +130,13 @@ class RegionMonitor(Component):
             name: section.check for name, section in sections.items() if section.check is not None
         }
         region_options = {name: options_of(rule, probe) for name, rule in rules.items()}
-        added = regions.keys() - self.health.observations.keys()
+        added = regions.keys() - self.health.names
         automatic = added.intersection(automatic_regions(self._plans.config))
         self.new |= dict.fromkeys(automatic, time.monotonic())
-        self.health.configure(tuple(regions), probe, capacities, region_options)
+        self.observers = region_observers(plan.regions.values(), self._plans.config.balancers)
+        home = self._context.region
+        unprobed = {name for name in regions if home and home not in self.observers[name]}
+        self.health.configure(tuple(regions), probe, capacities, region_options, unprobed)
         probed_by_address = {
             name
             for name, region in regions.items()
@@ -139,7 +145,7 @@ class RegionMonitor(Component):
         }
         self.targets = {
             name: self.targets.get(name) or Targets()
-            for name in regions
+            for name in self.health.observations
             if name in probed_by_address
         }
         self._set_targets(plan)
@@ -305,7 +311,11 @@ class RegionMonitor(Component):
         same address family, the fault is probably at this node, and is ignored.
         """
         plan = self._plans.plan
-        usable = {}
+        usable = {
+            name: self.names.addresses(plan.regions[name])
+            for name in self.health.names
+            if plan.regions[name].names and name not in self.health.observations
+        }
         static_only = {}
         for name, targets in self.targets.items():
             region = plan.regions[name]
@@ -431,10 +441,10 @@ class RegionMonitor(Component):
     def evidence(self) -> dict[str, dict[str, Evidence]]:
         """Return the evidence for each region's status, and the addresses omitted from answers."""
         evidence = self.health.evidence(time.monotonic())
-        for name, by_source in evidence.items():
-            probe = by_source[OWN_PROBE]
+        for name in self.targets:
+            probe = evidence[name][OWN_PROBE]
             message = probe.message + self._excluded_addresses_text(name)
-            by_source[OWN_PROBE] = replace(probe, message=message)
+            evidence[name][OWN_PROBE] = replace(probe, message=message)
         return evidence
 
     def describe(self) -> RegionHealthSection:

@@ -1,8 +1,8 @@
 """Runs the checks of services in regions (`services.HOST.check`).
 
-An edge checks all regions, a region node all others. health/services/ decides which node runs which
-checks, and evaluates the results. At most RATE_MAX checks start in a second, so that they never
-delay the probes of regions. If there are more checks, their interval grows.
+A node checks only the regions that it probes. health/services/ decides which node runs which checks,
+and evaluates the results. At most RATE_MAX checks start in a second, so that they never delay the
+probes of regions. If there are more checks, their interval grows.
 """
 
 from __future__ import annotations
@@ -97,6 +97,7 @@ class ServiceMonitor(Component):
         self.health.configure(
             shared(self._configured_probes),
             {pair: probe.options for pair, probe in self._configured_probes.items()},
+            self._regions.observers,
         )
         self._usable_addresses = self._find_usable_addresses()
         self._set_targets()

@@ -31,7 +31,7 @@ from gslb.health.services.reports import (
 )
 from gslb.health.tracker import Tracker
 from gslb.model import RegionStatus, Service, State
-from gslb.model.identifiers import service_key
+from gslb.model.identifiers import is_region_node, service_key
 
 # At most this many nodes check a service in one region.
 OBSERVERS = 5
@@ -89,6 +89,7 @@ class ServiceHealth:
     observations: dict[Pair, ServiceObservation] = field(default_factory=dict)
     views: dict[str, ServiceView] = field(default_factory=dict)
     down: frozenset[Pair] = frozenset()
+    _region_observers: Mapping[str, Collection[str]] = field(default_factory=dict)
     # The observers among which `observations` were chosen.
     _observers: Mapping[str, str] = field(default_factory=dict)
     # The cached result of `report`, or None if it is out of date.
@@ -100,8 +101,17 @@ class ServiceHealth:
     # isolated, and the regions that were evaluated. If they change, nothing is reused.
     _last_inputs: tuple[set[str], bool, set[str]] | None = None
 
-    def configure(self, shared: Mapping[Pair, Pair], options: Mapping[Pair, ProbeOptions]) -> None:
-        """Set the services that have a check. The evidence about those that remain is kept."""
+    def configure(
+        self,
+        shared: Mapping[Pair, Pair],
+        options: Mapping[Pair, ProbeOptions],
+        region_observers: Mapping[str, Collection[str]],
+    ) -> None:
+        """Set the services that have a check. The evidence about those that remain is kept.
+
+        `region_observers` has the regions that probe each region.
+        """
+        self._region_observers = region_observers
         self.shared = shared
         self.options = {pair: options[pair] for pair in {*shared.values()}}
         self.down = self.down.intersection(self.options)
@@ -124,9 +134,9 @@ class ServiceHealth:
 
     def _assign_checks(self) -> None:
         """Work out which pairs this node checks. Those that it already checks keep their state."""
-        regions: dict[str, list[str]] = {}
+        regions: dict[str, dict[str, Collection[str]]] = {}
         for service, region in self.options:
-            regions.setdefault(service, []).append(region)
+            regions.setdefault(service, {})[region] = self._region_observers[region]
 
         self._observers = self._current_observers()
         chosen = {
@@ -291,13 +301,17 @@ class ServiceHealth:
             self_report=None,
             views=states,
             isolated=isolated,
-            last_good=before,
+            # Without votes, nothing would correct the state of a pair that this node doesn't check.
+            last_good=None if self._is_unprobed(pair[1]) else before,
             before=before,
             changes_in_s=0.0 if is_changing else None,
             recovering=observation is not None and observation.tracker.recovering,
             sees_up=observation is not None and observation.tracker.state is State.UP,
         )
         return replace(status, reason=status.reason + reason)
+
+    def _is_unprobed(self, region: str) -> bool:
+        return bool(self.vantage) and self.vantage not in self._region_observers[region]
 
     def result(self, pair: Pair, suspects: Collection[str], before: State | None) -> RegionStatus:
         """Return whether a check passes (UP) or fails (DOWN) by vote; UNKNOWN without any votes.
@@ -417,7 +431,7 @@ class ServiceHealth:
 
 
 def choose(
-    check: str, regions: Collection[str], observers: Mapping[str, str]
+    check: str, regions: Mapping[str, Collection[str]], observers: Mapping[str, str]
 ) -> dict[str, tuple[str, ...]]:
     """Choose the nodes that run a check in each region, so that not every node runs every check.
 
@@ -427,7 +441,7 @@ def choose(
 
     Args:
         check: The name of the service.
-        regions: Its regions. The nodes of a region don't check it.
+        regions: Its regions, each with the regions that probe it. Edges probe all of them.
         observers: The vantage of each node. A vantage has one vote, so one of its nodes is enough.
     """
     # At each vantage, the node with the highest score runs the check.
@@ -437,12 +451,12 @@ def choose(
         best[vantage] = max(best.get(vantage, scored_node), scored_node)
     node_at = {vantage: node for vantage, (_, node) in best.items()}
 
-    # One spare vantage replaces the region that is being checked.
     ranked = sorted(node_at, key=lambda vantage: _rendezvous_score(check, vantage), reverse=True)
-    ranked = ranked[: OBSERVERS + 1]
+    edges = [node_at[vantage] for vantage in ranked if not is_region_node(node_at[vantage])]
     chosen = {}
-    for region in regions:
-        nodes = [node_at[vantage] for vantage in ranked if vantage != region]
+    for region, probed_by in regions.items():
+        # Regions come first: each probes only a few others, so it has time for frequent checks.
+        nodes = [node_at[vantage] for vantage in ranked if vantage in probed_by] + edges
         chosen[region] = tuple(nodes[:OBSERVERS])
     return chosen
 

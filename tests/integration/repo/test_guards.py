@@ -126,7 +126,7 @@ GUARDS = [
     Guard(
         9,
         "gslb/health/region_view.py",
-        "for name, state in states.items() if name in self.observations",
+        "for name, state in states.items() if name in self.names",
         "for name, state in ()",
         "tests/unit/health/test_region_view.py",
         simulated="test_9_an_edge_that_starts",

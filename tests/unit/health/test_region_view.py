@@ -322,6 +322,27 @@ def test_the_reports_of_a_region_whose_nodes_get_new_names_still_count():
     assert states(regions, now + 10)["eu"] == "draining"
 
 
+def test_a_region_whose_few_targets_all_fail_keeps_its_vote():
+    regions = RegionHealth("home/a", ProbeOptions(), "home")
+    regions.configure((*NAMES, *"wxyz"), ProbeOptions(), unprobed={*"wxyz"})
+    votes = dict.fromkeys(NAMES, "down") | dict.fromkeys("wxyz", "up")
+    for tick in range(10):
+        probe(regions, tick, eu=False, us=False, ap=False)
+        hear_votes(regions, "edge-1", {"regions": votes}, tick)
+        found = states(regions, tick)
+    assert found == votes
+    assert (regions.suspects, regions.isolated) == ((), False)
+
+
+def test_an_unprobed_region_follows_its_self_report_but_not_its_saved_state():
+    regions = RegionHealth("home/a", ProbeOptions(), "home")
+    regions.configure(NAMES, ProbeOptions(), unprobed={"eu"})
+    regions.restore({"eu": State.DOWN})
+    assert (states(regions, 0)["eu"], regions.stale) == ("unknown", False)
+    region_says(regions, "eu/a", "eu", 1, state="draining")
+    assert states(regions, 1)["eu"] == "draining"
+
+
 # The share of its clients
 
 

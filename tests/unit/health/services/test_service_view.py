@@ -22,7 +22,11 @@ API = Service("api", REGIONS, ())
 
 def observer(node="edge-1", pairs=(EU, US), vantage=""):
     health = ServiceHealth(node, vantage)
-    health.configure({pair: pair for pair in pairs}, dict.fromkeys(pairs, OPTIONS))
+    health.configure(
+        {pair: pair for pair in pairs},
+        dict.fromkeys(pairs, OPTIONS),
+        {region: () for _, region in pairs},
+    )
     return health
 
 
@@ -105,6 +109,17 @@ def test_the_views_of_others_are_enough_and_end_with_their_reports():
     assert down(health) == {}
 
 
+def test_a_service_in_a_region_that_only_others_probe_is_tried_again_without_votes():
+    health = observer("ap/a", vantage="ap")
+    edge = observer()
+    probe(edge, EU, False, False, False)
+    for now, expected in ((1.0, {"api@eu"}), (1.1 + FRESH_S, set())):
+        deliver_reports(health, edge, now=now)
+        health.choose()
+        assert down(health).keys() == expected
+        assert not health.observations
+
+
 def test_failure_newly_reported_by_a_peer_triggers_one_local_recheck():
     health = observer(pairs=(EU,))
     second = observer("edge-2")
@@ -141,7 +156,7 @@ def test_a_region_name_follows_the_services_behind_it_if_they_agree():
 
 def test_services_with_equal_checks_share_the_result():
     health = ServiceHealth("edge-1")
-    health.configure({EU: EU, ("www", "eu"): EU}, {EU: OPTIONS, ("www", "eu"): OPTIONS})
+    health.configure({EU: EU, ("www", "eu"): EU}, {EU: OPTIONS, ("www", "eu"): OPTIONS}, {"eu": ()})
     assert list(health.observations) == [EU]
     probe(health, EU, False, False, False)
     assert down(health, services=(API, Service("www", REGIONS, ()))).keys() == {"api@eu", "www@eu"}
