@@ -5,6 +5,7 @@ docs/concepts/cluster.md has the design. In all methods, `now` is on the monoton
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Annotated, Any, TypeVar, cast
@@ -14,7 +15,7 @@ from gslb.common.signals import Signal
 from gslb.common.tasks import Contained
 from gslb.model.identifiers import is_region_node, region_of_node
 
-ALIVE_S = 10.0  # a member without a new heartbeat for this time has failed
+ALIVE_S = 10.0  # a member without a new heartbeat for this time is silent
 FORGET_S = 3600.0  # then it counts as removed, or as replaced under another name
 DISCOVERY_S = 5.0  # a node that has connected to Redis hears all others within this time
 MEMBERS_MAX = 2048
@@ -76,6 +77,8 @@ class Members:
         has_store: Whether a Redis is configured.
         connected_at: Since when this node has been exchanging heartbeats; None while it isn't.
         known: The members that were heard within FORGET_S, by name.
+        rejected: The nodes whose current heartbeats are ignored because of their signatures.
+        own: The values that this node has last published, as JSON, even if no Redis has them.
         wanted: The name and the region of each `on_demand` value that this node fetches now.
         heard: Sent for each new heartbeat. Only health votes need this; others use `watch`.
         own_changed: Send it when a value of this node has changed, and others must know at once.
@@ -86,6 +89,10 @@ class Members:
         self.has_store = has_store
         self.connected_at: float | None = None
         self.known: dict[str, Member] = {}
+        self.rejected: set[str] = set()
+        self.own: Mapping[str, object] = {}
+        self._connected_until = math.inf  # if this time has passed, this process was frozen
+        self._judged_at = -math.inf  # when this node could last tell who has failed
         self.wanted: set[tuple[str, str]] = set()
         self.heard: Signal[[Member]] = Signal()
         self.own_changed: Signal[[]] = Signal()
@@ -99,9 +106,26 @@ class Members:
 
     def knows_enough(self, now: float) -> bool:
         """Whether the silence of another node means anything."""
-        if self.connected_at is None:
-            return not self.has_store
-        return now - self.connected_at >= DISCOVERY_S
+        return not self.has_store or self.connected_s(now) >= DISCOVERY_S
+
+    def connected_s(self, now: float) -> float:
+        """Return for how long this node has been exchanging heartbeats without a break."""
+        if self.connected_at is None or now > self._connected_until:
+            return 0.0
+        return now - self.connected_at
+
+    def failed(self, now: float) -> list[Member]:
+        """Return the members that were silent while this node listened, and haven't left.
+
+        An outage of Redis adds none, and removes none.
+        """
+        if self.connected_s(now) >= ALIVE_S:
+            self._judged_at = now
+        return [
+            member
+            for member in self.known.values()
+            if not member.is_alive(self._judged_at) and not member.has_left
+        ]
 
     def alive(self, now: float) -> list[Member]:
         return [member for member in self.known.values() if member.is_alive(now)]
@@ -119,6 +143,14 @@ class Members:
         self._watches.append((keys, on_change))
 
     # Input from the transport
+
+    def record_connection(self, now: float, *, is_connected: bool) -> None:
+        """Record whether any Redis works. Call it about once a second."""
+        if not is_connected:
+            self.connected_at = None
+        elif self.connected_at is None or now > self._connected_until:
+            self.connected_at = now
+        self._connected_until = now + DISCOVERY_S
 
     def record_heartbeat(self, node: str, now: float, *, ahead_ms: int, is_signed: bool) -> Member:
         """Record a new heartbeat. Then call `record_values`, and send `heard`."""

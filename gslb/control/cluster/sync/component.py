@@ -137,9 +137,8 @@ class ReportSync(Component):
         self._compare_clocks()  # at least once a second, even while the store is down
         now = time.monotonic()
         self.members.expire(now)
-        self.members.connected_at = (
-            (self.members.connected_at or now) if self.sync.is_shared else None
-        )
+        self.members.record_connection(now, is_connected=self.sync.is_shared)
+        self.members.rejected = self.sync.rejected_nodes(now)
         payload: dict[str, object] = {}
         for component in self._components:
             with Contained(f"the report of {type(component).__name__}"):
@@ -148,6 +147,7 @@ class ReportSync(Component):
             if name in payload and _size(payload) > PAYLOAD_MAX_BYTES:
                 del payload[name]
         self._drop_optional_fields(payload)
+        self.members.own = payload
         return payload
 
     def _drop_optional_fields(self, payload: dict[str, object]) -> None:
