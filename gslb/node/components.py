@@ -144,7 +144,7 @@ class Components:
             # This node, problems and alerts
             self.workers,
             self._host,
-            NodeMonitor(context, plans, self._host, self.store.sync.lost.since),
+            NodeMonitor(context, plans, self._host, self.members),
             self._traffic,
             self._problems,
             self._alerts,
@@ -215,7 +215,7 @@ class Components:
         self.workers = WorkerMonitor(context)
         self._publisher.on(FailedTasks, self.workers.take_failures)
         self._host = HostMonitor(context, self.plans)
-        self.presence = NodePresence(context, self.plans, self.store.sync)
+        self.presence = NodePresence(self.plans, self.members)
         self.prober: Prober | RemoteProber
 
         # A node without workers is a single process, so it sends its probes itself.
@@ -318,7 +318,7 @@ class Components:
         context = self._context
         publisher = self._publisher
         plans = self.plans
-        sync = self.store.sync
+        members = self.members
         registry = self._registry
 
         self._traffic = TrafficMonitor(
@@ -333,30 +333,29 @@ class Components:
             plans,
             publisher,
             self.all,
-            sync.lost,
+            members,
             out_of_service=lambda: self.overrides.taken_out() | self.presence.stopped(),
             overrides=lambda: self.overrides.overrides.active(context.now_ms()),
             being_installed=lambda: {*self.regions.new, *self.automatic_certificates.waiting},
         )
-        self._alerts = AlertManager(context, plans, self._problems, lambda: sync.is_shared)
+        self._alerts = AlertManager(context, plans, self._problems, members)
 
-        self._history = History(context, is_shared=bool(plans.config.state.redis))
+        self._history = History(context, members)
         self._cluster = ClusterMonitor(
             context,
             plans,
             publisher,
             self.regions,
             self.servers,
-            sync,
+            members,
             self.overrides.overrides,
             self._problems,
             self._history,
-            self.presence,
         )
         self._alerts.known_impact = self._cluster.known_impact
-        self._client_map = ClientMap(context, plans, publisher, self.leaders.known)
+        self._client_map = ClientMap(context, plans, publisher, members, self.leaders.known)
         self._server_tables = ServerTables(
-            context, plans, self.regions, registry, sync, self._cluster.is_reporting
+            context, plans, self.regions, registry, members, self._cluster.is_reporting
         )
 
         self._drain_costs = DrainCosts(plans, publisher)

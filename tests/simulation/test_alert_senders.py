@@ -57,3 +57,20 @@ def test_an_expiring_certificate_that_all_nodes_see_is_sent_once(new_cluster, tm
     assert [status for status, _ in cluster.notified("certificate_renewal")] == ["firing"]
     for node in ("edge-2", "dublin"):
         assert "certificate_renewal" in [rule for rule, _ in cluster.alerts(node)]
+
+
+def test_the_end_of_an_outage_of_redis_is_sent_soon_although_its_sender_has_died(new_cluster):
+    """Without Redis, each node waits ten minutes longer than the previous one."""
+    cluster = new_cluster(servers_per_region=1)
+    rules = {"store_unreachable": {"for": "1s", "keep": "8s"}}
+    cluster.file("gslb.yaml").update("alerts", rules=rules)
+    cluster.start()
+    cluster.wait_ready()
+    cluster.kill("redis")
+    cluster.until(lambda: cluster.notified("store_unreachable"), within_s=15)
+    cluster.wait(3)
+    cluster.start("redis")
+    cluster.wait(6)
+    cluster.kill("edge-1")
+    cluster.wait(15)
+    assert [status for status, _ in cluster.notified("store_unreachable")] == ["firing", "resolved"]

@@ -2,11 +2,9 @@
 
 import pytest
 
-from gslb.control.alerts.models import NOTIFICATIONS_MAX
-from gslb.control.problems.reports import ROWS_MAX
 from tests.simulation.cluster import address
 
-POOLS = NOTIFICATIONS_MAX + 50
+POOLS = 150
 
 
 @pytest.mark.slow
@@ -29,11 +27,11 @@ def test_each_of_many_failed_pools_is_notified_once(new_cluster):
     cluster.wait(20)
     expected = sorted(("firing", f"dublin/{name}") for name in pools)
     assert sorted(cluster.notified("servers_down")) == expected
-    assert cluster.logged("dublin-a", "tells other nodes only of its worst problems")
+    assert {("servers_down", pool) for _, pool in expected} <= set(cluster.problems("edge-1"))
 
 
 @pytest.mark.slow
-def test_a_problem_that_pages_displace_from_the_report_is_resolved_only_at_its_end(new_cluster):
+def test_a_ticket_among_many_pages_is_resolved_only_at_its_end(new_cluster):
     cluster = new_cluster(servers_per_region=3)
     rules = {"servers_down": {"for": "1s", "keep": "1s"}, "capacity_short": {"enabled": False}}
     cluster.file("gslb.yaml").update("alerts", rules=rules)
@@ -42,7 +40,7 @@ def test_a_problem_that_pages_displace_from_the_report_is_resolved_only_at_its_e
         "servers": [{"id": "a", "host": address("dublin-web-2"), "port": 80}],
         "health": {"type": "tcp"},
     }
-    pools = {f"pool-{number}": pool for number in range(ROWS_MAX)}
+    pools = {f"pool-{number}": pool for number in range(20)}
     file = cluster.file("dublin.yaml")
     file.set("balancer/pools/web/servers", file.get("balancer/pools/web/servers")[::2])
     file.update("balancer/pools", **pools)
@@ -55,10 +53,36 @@ def test_a_problem_that_pages_displace_from_the_report_is_resolved_only_at_its_e
     cluster.kill("dublin-web-1")
     cluster.until(sent, within_s=15)
     cluster.kill("dublin-web-2")
-    cluster.until(lambda: ("servers_down", "dublin/web") not in cluster.problems(), 15, poll_s=1)
+    cluster.until(lambda: len(cluster.problems()) > len(pools), 15, poll_s=1)
     cluster.wait(8)
     assert sent() == ["firing"]
     cluster.start("dublin-web-1")
     cluster.until(lambda: len(sent()) > 1, within_s=15)
     cluster.wait(5)
     assert sent() == ["firing", "resolved"]
+
+
+@pytest.mark.slow
+def test_all_alerts_of_many_problems_are_resolved_after_their_node_was_replaced(new_cluster):
+    """If only that node knew some of the problems, nobody would resolve their alerts."""
+    cluster = new_cluster(nodes_per_region=2, region_count=1)
+    rules = {"servers_down": {"for": "1s", "keep": "1s"}, "capacity_short": {"enabled": False}}
+    cluster.file("gslb.yaml").update("alerts", rules=rules)
+    cluster.file("gslb.yaml").update("probe", spill="0%")
+    cluster.file("gslb.yaml").set("services", {"www.example.com": {"regions": ["dublin"]}})
+    pool = {
+        "servers": [{"id": "a", "host": address("dublin-web-2"), "port": 80}],
+        "health": {"type": "tcp"},
+    }
+    pools = {f"pool-{number}": pool for number in range(21)}
+    cluster.file("dublin.yaml").update("balancer/pools", **pools)
+
+    def count(wanted):
+        return sum(status == wanted for status, _ in cluster.notified("servers_down"))
+
+    cluster.start(*(name for name in cluster.programs if name not in {"dublin-b", "dublin-web-2"}))
+    cluster.until(lambda: count("firing") == len(pools) + 1, within_s=30)
+    cluster.start("dublin-web-2", "dublin-b")
+    cluster.stop("dublin-a")
+    cluster.wait(20)
+    assert count("resolved") == count("firing")

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from gslb.control.cluster.sync.store_sync import PEER_DISCOVERY_S
+from gslb.control.cluster.members import DISCOVERY_S
 from gslb.tools.demo.clients import query_dns
 from tests.simulation.cluster import address, admin_url
 from tests.simulation.config_edits import set_steering, use_geo_database
@@ -20,7 +20,7 @@ DRAIN = "drain", "dublin", "--reason", "new disks", "--author", "ada"
 def test_an_override_and_the_new_state_of_its_region_are_events(new_cluster):
     cluster = new_cluster()
     cluster.start()
-    cluster.wait(PEER_DISCOVERY_S)  # until then, a node distrusts its clock and stores no events
+    cluster.wait(DISCOVERY_S)  # until then, a node distrusts its clock and stores no events
     drained_at = time.time()
     cluster.output(*DRAIN)
     cluster.wait(2)  # a distant node writes its events, and the edge polls once a second
@@ -41,7 +41,7 @@ def test_a_drain_is_remembered_after_its_edge_has_died_and_redis_has_lost_it(new
     cluster = new_cluster(edge_count=2, servers_per_region=1)
     network.hosts["edge-2"].clock_error_s = 3600
     cluster.start()
-    cluster.wait(PEER_DISCOVERY_S)
+    cluster.wait(DISCOVERY_S)
     assert ("node_differs", "edge-2 clock") in cluster.problems("edge-2")
     cluster.output(*DRAIN, on="edge-2")
     cluster.wait(2)

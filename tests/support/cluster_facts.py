@@ -12,7 +12,6 @@ from gslb.control.status.component import node_report
 from gslb.control.status.history.models import EventResponse
 from gslb.model import Location, Region, Service, State, Status
 from gslb.model.alerts import AlertLevel
-from tests.support.reports import report_with
 
 NOW_S = 1_798_085_577.0  # 2026-12-24 04:12:57 UTC
 FAILS = ["www", 100.0, 0.04, NOW_S - 4200, [["GB", 0.7], ["IE", 0.2]]]
@@ -21,11 +20,12 @@ FAILS = ["www", 100.0, 0.04, NOW_S - 4200, [["GB", 0.7], ["IE", 0.2]]]
 def node(region: str = "", state: str = "up", *, at_s: float = NOW_S, **report: Any) -> NodeFacts:
     """A region node reports its requests unless `traffic` is None."""
     traffic = report.pop("traffic", {"requests_per_s": 100.0, "failing": []})
+    report["traffic"] = traffic if region else None
     return NodeFacts(
         region,
         at_s,
         ClusterNodeState(state),
-        node_report(report_with(report | {"traffic": traffic if region else None})),
+        node_report(lambda key: key.read(report)),
     )
 
 

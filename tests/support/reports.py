@@ -8,7 +8,7 @@ from typing import Any
 
 from gslb.common.json_documents import to_json
 from gslb.control.health import region_monitor
-from gslb.control.status.server_table import ServerRow, pack, table_of
+from gslb.control.status.server_table import ServerRow
 from gslb.edge.dns.transfers.agreement import Agreement
 from gslb.edge.dns.transfers.serials import ZoneSerials
 from gslb.edge.dns.updates import reports as dns_reports
@@ -115,7 +115,6 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "4 % of the requests fail",
             ]
         ],
-        "displaced_problems": [3_735_928_559],
         "notifications": [["ops 0123456789abcdef", "page", unix_s]],
         "silences": [
             {
@@ -171,11 +170,12 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "details": {"reason": "new disks"},
             }
         ],
+        "earlier_events": [],
         "queries_per_s": 12.5,
         "round_trips_s": {"eu-west": 0.3},
         "clients": [[0x510245, 40]],
         "wanted_tables": [regions[0]],
-        "server_table": pack(table_of([server])),
+        "server_table": [1, [list(server)], {"web": 1}],
         "scaling": {
             "web": {
                 "load": [2.0, 30.0],

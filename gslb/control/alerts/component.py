@@ -40,6 +40,7 @@ from gslb.control.alerts.models import (
 from gslb.control.alerts.notifications import AlertReceiver
 from gslb.control.alerts.rules import Alerts, headline
 from gslb.control.alerts.silences import Silences
+from gslb.control.cluster.members import Member, Members
 from gslb.control.plans.component import Plans
 from gslb.control.problems.component import ProblemList
 from gslb.control.problems.merge import Key
@@ -48,18 +49,17 @@ from gslb.model.alerts import AlertRule
 from gslb.model.units import iso_time
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
-from gslb.store.store import Report
 
 TICK_S = 1.0
 REMIND_S = 60.0  # Alertmanager forgets an alert after its `resolve_timeout`, 5 min
 # A node that has just started, or was frozen for this time, waits as long to learn what the others
 # see and have sent.
 CATCH_UP_S = 5.0
+CATCH_UP_MAX_S = 20.0  # while the values of a member are still on their way
 # A resolved alert is kept for this time, and longer if a receiver hasn't been notified.
 ENDING_S = 3600.0
 SAVE_EVERY_TICKS = 60  # ticks between two saves of the alerts, which keep their ages
 ENDED_MAX = 1000
-SILENCES_MAX_BYTES = 8192  # size of the silences in one report
 
 _SAVED_EVENTS = ReportType[tuple[AlertEvent, ...]](
     Annotated[tuple[AlertEvent, ...], Entries(ENDED_MAX)], default=()
@@ -75,7 +75,7 @@ class AlertManager(Component):
         context: The node.
         plans: Provides the rules and the receivers.
         problems: The problems of the cluster.
-        has_store: Returns whether a shared store is up.
+        members: The other nodes, with their silences and what they have sent.
     """
 
     def __init__(
@@ -83,24 +83,25 @@ class AlertManager(Component):
         context: NodeContext,
         plans: Plans,
         problems: ProblemList,
-        has_store: Callable[[], bool],
+        members: Members,
     ) -> None:
-        self._has_store = has_store
+        self._members = members
         self._context = context
         self._plans = plans
         self._problems = problems
         self._alerts = Alerts(plans.config.cluster, context.node)
         self._silences = Silences(context.node)
-        self._active_elsewhere: set[str] = set()  # silences received since this node's last report
-        self._deduplicator = AlertDeduplicator(context.node, lambda: plans.config.alerts.receivers)
+        self._deduplicator = AlertDeduplicator(members, lambda: plans.config.alerts.receivers)
         # Resolved alerts of which some receivers may not have been notified, by fingerprint.
         self._ended: dict[str, AlertEvent] = {}
         self._receivers: dict[str, AlertReceiver] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._ticks = 0
         self._ticked_at = -math.inf
-        self._notifies_from = 0.0
+        self._resumed_at = 0.0
         context.directory.restore("alerts", self._restore)
+        members.watch(self._merge_notifications, NOTIFICATIONS)
+        members.watch(self._merge_silences, SILENCES)
         # Returns how clients are affected. The status provides it, and is created later.
         self.known_impact: Callable[[], str] = lambda: ""
 
@@ -128,10 +129,10 @@ class AlertManager(Component):
         rules = alert_rules(self._plans.config)
         unix_s = self._context.unix_s()
         problems = self._problems.update(now)
-        is_cut_off = bool(self._plans.config.state.redis) and not self._has_store()
-        reported = {} if is_cut_off else self._problems.digests_by_region(now)
-        silent = {"", *self._plans.config.regions} - reported.keys()
-        events = self._alerts.update(problems, rules, now, unix_s, silent, reported)
+        silent = {"", *self._plans.config.regions}
+        if self._members.is_connected or not self._members.has_store:
+            silent -= self._problems.reporting_regions(now)
+        events = self._alerts.update(problems, rules, now, unix_s, silent)
         if self._alerts.ignored and not is_repeat("the limit of alerts"):
             log.error(
                 "the limit of alerts is reached: this node sends none for %d problems",
@@ -164,13 +165,20 @@ class AlertManager(Component):
             if unix_s - event.ended_unix_s < ENDING_S or self._deduplicator.awaits_resolution(event)
         }
         if now - self._ticked_at > CATCH_UP_S:
-            self._notifies_from = now + CATCH_UP_S
+            self._resumed_at = now
         self._ticked_at = now
-        if now >= self._notifies_from or not self._plans.config.state.redis:
+        if self._has_caught_up(now):
             self._notify(firing, rules, now, unix_s)
         self._ticks += 1
         if events or self._ticks % SAVE_EVERY_TICKS == 0:
+            self._deduplicator.expire(now, unix_s)
             self._save()
+
+    def _has_caught_up(self, now: float) -> bool:
+        waited_s = now - self._resumed_at
+        if not self._members.has_store or waited_s >= CATCH_UP_MAX_S:
+            return True
+        return waited_s >= CATCH_UP_S and all(one.has_values for one in self._members.alive(now))
 
     def end_times(self) -> Mapping[Key, float | None]:
         """Return the alerts that have fired, each with the Unix time of its end, or None."""
@@ -239,31 +247,20 @@ class AlertManager(Component):
     def _on_sent(self, receiver: str, notification: Notification) -> None:
         """Record that a receiver has accepted a notification."""
         self._deduplicator.mark_sent(receiver, notification.alerts, self._context.unix_s())
+        self._members.own_changed.send()
         self._save()
 
     def report(self) -> Mapping[str, object]:
-        sent = self._deduplicator.report(time.monotonic(), self._context.unix_s())
-        now_ms = self._context.now_ms()
-        silences = self._silences.report_rows(SILENCES_MAX_BYTES, now_ms, self._active_elsewhere)
-        self._active_elsewhere.clear()
-        parts = {SILENCES.name: silences, NOTIFICATIONS.name: sent}
+        sent = self._deduplicator.report(time.monotonic())
+        parts = {SILENCES.name: self._silences.rows(), NOTIFICATIONS.name: sent}
         return {name: part for name, part in parts.items() if part}
 
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        changed = False
+    def _merge_notifications(self, member: Member) -> None:
+        self._deduplicator.merge(member.get(NOTIFICATIONS), self._context.unix_s())
+
+    def _merge_silences(self, member: Member) -> None:
         now_ms = self._context.now_ms()
-        unix_s = self._context.unix_s()
-        for report in reports:
-            if report.node == self._context.node:
-                continue
-            self._deduplicator.receive_report(report.node, report.get(NOTIFICATIONS), now, unix_s)
-            if silences := report.get(SILENCES):
-                sent_ms = self._context.sent_ms(report)
-                self._active_elsewhere |= {
-                    silence.key for silence in silences if silence.is_active(sent_ms)
-                }
-                changed |= self._silences.merge_entries(silences, now_ms, sent_ms)
-        if changed:
+        if self._silences.merge_entries(member.get(SILENCES), now_ms, now_ms + member.ahead_ms):
             active = self._silences.active(now_ms)
             log.info("new silences from other nodes: %d are active", len(active))
             self._save()
@@ -277,6 +274,7 @@ class AlertManager(Component):
         text = f"alerts {body.rule} are {change} by {body.author}"
         state = "silenced" if body.for_s else "ended"
         emit(log, "silence", body.rule, state, text, author=body.author, reason=body.reason)
+        self._members.own_changed.send()
         self._save()
         return response
 

@@ -13,38 +13,29 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, replace
-from typing import Annotated, Final
+from functools import cache, partial
+from typing import Final
 
-from gslb.common.report_fields import Entries, ReportType, Row
 from gslb.control.alerts.models import (
-    NOTIFICATIONS_MAX,
+    NOTIFICATIONS,
+    SENT_MAX,
     AlertEvent,
     NotifiedState,
     SentNotification,
 )
+from gslb.control.cluster.members import Member, Members, ranked
 from gslb.control.problems.merge import LEVELS
-from gslb.model.alerts import RECEIVERS_MAX
-from gslb.model.identifiers import NodeId, is_region_node
-from gslb.store.unreachable_nodes import remember
+from gslb.model.identifiers import region_of_node
 
 # Each node waits this much longer than the previous one: a notification and two rounds of reports.
 STEP_S = 3.0
-FRESH_S = 10.0  # a node that has sent no report for this time is ignored
 # If the store is lost, all nodes detect it, but no reports arrive. So they wait longer for each
 # other.
 WITHOUT_STORE_STEP_S = 600.0
-PEER_RETENTION_S = 3600.0
 RETRY_S = 600.0  # the time until this node resends a notification that has failed
 SENT_RETENTION_S = 3 * 86_400.0  # longer than `alerts.repeat`
 LATE_S = 10.0  # a notification may arrive this long after the end of its problem
-# Notifications that don't fit into one report are listed in turns, each for this time.
-TURN_S = 1.0
-SENT_MAX = 2000  # for each receiver; a firing alert that is forgotten here is sent again
 RESOLVED: Final = "resolved"
-
-_SAVED_NOTIFICATIONS = ReportType[tuple[SentNotification, ...]](
-    Annotated[tuple[Row[SentNotification], ...], Entries(SENT_MAX * RECEIVERS_MAX)], default=()
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,24 +53,18 @@ class AlertDeduplicator:
     `now` is seconds on a monotonic clock, and `unix_s` is Unix time.
     """
 
-    def __init__(self, node: str, receivers: Callable[[], Collection[str]]) -> None:
-        self._node = node
+    def __init__(self, members: Members, receivers: Callable[[], Collection[str]]) -> None:
+        self._members = members
         self._receivers = receivers
-        self._peers: dict[str, tuple[float, None]] = {}  # when each reported last
-        self._sent: dict[str, _Sent] = {}  # by receiver and fingerprint; the last are listed next
+        self._sent: dict[str, _Sent] = {}  # by receiver and fingerprint, oldest first
         # By receiver: the notifications that it lacks, and since when.
         self._waiting: dict[str, dict[str, float]] = {}
         self._tried: dict[str, float] = {}  # this node's attempts that aren't confirmed yet
-        self._listed: list[SentNotification] = []  # in the current turn
-        self._turn_ends_at = -math.inf
-        # The time in which others have listed what this node waited for. It doesn't count as waiting.
-        self._listing_s = 0.0
+        # The results of `report` since the last change, by whether this node is the first.
+        self._reports: dict[bool, list[SentNotification]] = {}
 
-    def receive_report(
-        self, node: str, rows: Iterable[SentNotification], now: float, unix_s: float
-    ) -> None:
-        """Record a new report of another node; `rows` are the notifications that it lists."""
-        remember(self._peers, node, now, None)
+    def merge(self, rows: Iterable[SentNotification], unix_s: float) -> None:
+        """Record the notifications that another node lists."""
         for row in rows:
             self._record(row.key, _Sent(row.state, min(row.at_s, unix_s), own=False))
 
@@ -88,22 +73,31 @@ class AlertDeduplicator:
         if previous is None or previous.at_s < sent.at_s:
             self._sent.pop(key, None)
             self._sent[key] = sent
-            if len(self._sent) > SENT_MAX * len(self._receivers()):
+            self._reports.clear()
+            # A reload may have given other nodes their first receiver already.
+            if len(self._sent) > SENT_MAX * max(1, len(self._receivers())):
                 resolved = (key for key, sent in self._sent.items() if sent.state == RESOLVED)
                 del self._sent[next(resolved, next(iter(self._sent)))]
 
     # Sending
 
-    def _rank(self, now: float, fresh_s: float = FRESH_S) -> int:
+    def _rank(self, others: Iterable[Member]) -> int:
         """Return the number of nodes that come before this one. Another region counts as one."""
-        own_key = is_region_node(self._node), self._node  # sorts edges first
-        own_site = NodeId.parse(self._node).name
-        earlier = set()
-        for peer, (at, _) in self._peers.items():
-            if now - at <= fresh_s and (is_region_node(peer), peer) < own_key:
-                site = NodeId.parse(peer).name
-                earlier.add((is_region_node(peer), peer if site == own_site else site))
-        return len(earlier)
+        own_node = self._members.node
+        own_region = region_of_node(own_node)
+        order = ranked([own_node, *(member.node for member in others)])
+        earlier = [region_of_node(node) for node in order[: order.index(own_node)]]
+        other_regions = set(earlier) - {"", own_region}
+        return len(other_regions) + sum(region not in other_regions for region in earlier)
+
+    def _wait_s(self, now: float, is_store_lost: bool) -> float:
+        """Return how long this node waits for the nodes before it to send a notification."""
+        members = self._members
+        alive = members.alive(now)
+        if is_store_lost and not (alive and members.knows_enough(now)):
+            may_run = (member for member in members.known.values() if not member.has_left)
+            return self._rank(may_run) * WITHOUT_STORE_STEP_S
+        return self._rank(alive) * STEP_S
 
     def due(
         self,
@@ -123,9 +117,7 @@ class AlertDeduplicator:
             now: The time on the monotonic clock.
             unix_s: The same moment as Unix time.
         """
-        # This node waits for the nodes before it to send an alert.
-        usual_s = self._rank(now) * STEP_S
-        without_store_s = self._rank(now, PEER_RETENTION_S) * WITHOUT_STORE_STEP_S
+        wait_s = cache(partial(self._wait_s, now))
         was_waiting = self._waiting.get(receiver, {})
         waiting: dict[str, float] = {}
         due = []
@@ -136,15 +128,14 @@ class AlertDeduplicator:
             if not _needs_notification(event, last, repeat_s, unix_s):
                 continue
             notification = f"{key} {state}"
-            since = was_waiting.get(notification, now - self._listing_s)
+            since = was_waiting.get(notification, now)
             waiting[notification] = since
-            wait_s = without_store_s if event.rule == "store_unreachable" else usual_s
+            is_store_lost = event.rule == "store_unreachable" and state != RESOLVED
             tried_at = self._tried.get(notification, -math.inf)
-            if now - self._listing_s - since >= wait_s and now - tried_at >= RETRY_S:
+            if now - since >= wait_s(is_store_lost) and now - tried_at >= RETRY_S:
                 self._tried[notification] = now
                 due.append(replace(event, repeated=last is not None and last.state == state))
         self._waiting[receiver] = waiting
-        self._listing_s += len(was_waiting.keys() - waiting.keys()) / NOTIFICATIONS_MAX * TURN_S
         return due
 
     def mark_sent(self, receiver: str, alerts: Iterable[AlertEvent], unix_s: float) -> None:
@@ -165,23 +156,26 @@ class AlertDeduplicator:
 
     # Reports and persistence
 
-    def report(self, now: float, unix_s: float) -> list[SentNotification]:
-        """Drop expired entries, and return the notifications that this node has sent.
-
-        The first node reports those of all nodes, for nodes that start later.
-        """
+    def expire(self, now: float, unix_s: float) -> None:
+        """Forget old notifications and attempts."""
         expired_s = unix_s - SENT_RETENTION_S
         self._sent = {key: sent for key, sent in self._sent.items() if sent.at_s >= expired_s}
         self._tried = {key: at for key, at in self._tried.items() if now - at <= RETRY_S}
-        is_first = not self._rank(now)
-        rows = [row for row in self.dump() if is_first or self._sent[row.key].own]
-        if len(rows) <= NOTIFICATIONS_MAX:
-            return rows
-        if now >= self._turn_ends_at:
-            self._turn_ends_at = now + 0.75 * TURN_S  # reports are made every half second
-            self._listed = rows[-NOTIFICATIONS_MAX:]
-            self._sent = {row.key: self._sent[row.key] for row in self._listed} | self._sent
-        return self._listed
+        self._reports.clear()
+
+    def report(self, now: float) -> list[SentNotification]:
+        """Return the notifications that this node has sent.
+
+        The first node reports those of all nodes, for nodes that start later.
+        """
+        if not self._sent:
+            return []
+        members = self._members
+        is_first = members.knows_enough(now) and not self._rank(members.alive(now))
+        if is_first not in self._reports:
+            rows = [row for row in self.dump() if is_first or self._sent[row.key].own]
+            self._reports[is_first] = rows
+        return self._reports[is_first]
 
     def dump(self) -> list[SentNotification]:
         """Return all known notifications, for `restore` after a restart."""
@@ -189,7 +183,7 @@ class AlertDeduplicator:
 
     def restore(self, rows: object) -> None:
         """Restore the rows of `dump`. Invalid rows are skipped."""
-        for row in _SAVED_NOTIFICATIONS.parse(rows):
+        for row in NOTIFICATIONS.parse(rows):
             self._record(row.key, _Sent(row.state, row.at_s, own=True))
 
 

@@ -13,10 +13,10 @@ from pydantic import Strict
 from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
 from gslb.common.report_fields import Entries, Quantity, ReportField, Row, declare_field
 from gslb.control.alerts.silences import SILENCES_MAX, Silence
-from gslb.model.alerts import AlertLevel
+from gslb.model.alerts import RECEIVERS_MAX, AlertLevel
 from gslb.model.keys import doc
 
-NOTIFICATIONS_MAX = 100  # in one report
+SENT_MAX = 2000  # for each receiver; a firing alert that is forgotten is sent again
 KEY_MAX = 100
 NOTIFICATION_VERSION = 1
 
@@ -163,7 +163,7 @@ class SentNotification(NamedTuple):
 
 NOTIFICATIONS: ReportField[tuple[SentNotification, ...]] = declare_field(
     "notifications",
-    Annotated[tuple[Row[SentNotification], ...], Entries(NOTIFICATIONS_MAX)],
+    Annotated[tuple[Row[SentNotification], ...], Entries(SENT_MAX * RECEIVERS_MAX)],
     default=(),
     from_any_region=True,
 )

@@ -16,8 +16,8 @@ fired, that problem fires instead, with the symptom's level. If the symptom outl
 fires after another `for_s`.
 
 A problem is also missing if nobody can see it. An alert therefore ends only while this node hears
-from those that have reported its problem, and not because a limit has displaced the problem. Alerts
-that were firing when the node stopped are still firing when it starts.
+from those that have reported its problem. Alerts that were firing when the node stopped are still
+firing when it starts.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from typing import Annotated
 from gslb.common.report_fields import Displayed, Entries, Quantity, ReportType
 from gslb.common.text import one_line, quoted
 from gslb.control.alerts.models import AlertEvent, AlertState, AlertSummary, EventStatus
-from gslb.control.problems.merge import ClusterProblem, Key, digest, worst_level
+from gslb.control.problems.merge import ClusterProblem, Key, worst_level
 from gslb.model.alerts import AlertLevel, AlertRule
 from gslb.model.identifiers import region_of_node
 from gslb.model.units import iso_time, rough_duration
@@ -137,7 +137,6 @@ class Alerts:
         now: float,
         unix_s: float = 0.0,
         silent: Collection[str] = (),
-        reported: Mapping[str, Collection[int]] | None = None,
     ) -> list[AlertEvent]:
         """Update the alerts, and return an event for each change.
 
@@ -147,7 +146,6 @@ class Alerts:
             now: The time on the monotonic clock.
             unix_s: The same moment as Unix time.
             silent: The regions from which this node gets no reports; "" stands for the edges.
-            reported: By region, the digests of its problems, including the displaced ones.
         """
         self._updated_at = now
         for key in [key for key in self._alerts if key[0] not in rules]:
@@ -186,7 +184,7 @@ class Alerts:
                 continue
             alert.level = level
             events.append(self._event("firing", key, alert, now, unix_s))
-        return events + self._resolve(active, rules, silent, reported or {}, now, unix_s)
+        return events + self._resolve(active, rules, silent, now, unix_s)
 
     def _admit(
         self, problems: Collection[ClusterProblem], now: float, unix_s: float
@@ -234,7 +232,6 @@ class Alerts:
         active: Collection[Key],
         rules: Mapping[str, AlertRule],
         silent: Collection[str],
-        reported: Mapping[str, Collection[int]],
         now: float,
         unix_s: float,
     ) -> list[AlertEvent]:
@@ -246,10 +243,7 @@ class Alerts:
             if alert.state is AlertState.PENDING:
                 del self._alerts[key]
                 continue
-            is_displaced = any(digest(key) in reported.get(one, ()) for one in alert.observers)
-            if is_displaced:
-                alert.seen_at = now
-            if is_displaced or (SUCCESSORS.get(rule), subject) in active:
+            if (SUCCESSORS.get(rule), subject) in active:
                 alert.state = AlertState.FIRING
                 continue
             if now < self._resolves_after or _is_unobserved(alert, silent, now):

@@ -114,18 +114,17 @@ class Members:
             return 0.0
         return now - self.connected_at
 
-    def failed(self, now: float) -> list[Member]:
-        """Return the members that were silent while this node listened, and haven't left.
+    def has_failed(self, member: Member, now: float) -> bool:
+        """Whether a member was silent while this node listened, and hasn't left.
 
-        An outage of Redis adds none, and removes none.
+        An outage of Redis neither begins nor ends a failure.
         """
         if self.connected_s(now) >= ALIVE_S:
             self._judged_at = now
-        return [
-            member
-            for member in self.known.values()
-            if not member.is_alive(self._judged_at) and not member.has_left
-        ]
+        return not member.is_alive(self._judged_at) and not member.has_left
+
+    def failed(self, now: float) -> list[Member]:
+        return [member for member in self.known.values() if self.has_failed(member, now)]
 
     def alive(self, now: float) -> list[Member]:
         return [member for member in self.known.values() if member.is_alive(now)]

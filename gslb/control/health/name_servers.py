@@ -11,6 +11,7 @@ from ipaddress import ip_address, ip_network
 from typing import cast
 
 from gslb.config.files.zone_names import nameservers
+from gslb.control.cluster.members import ALIVE_S
 from gslb.control.health.models import ADDRESSES_MAX, NAME_SERVERS, REASON_MAX, NameServerRow
 from gslb.control.health.probes import Probes, SendProbe
 from gslb.control.health.problems.name_servers import (
@@ -20,7 +21,6 @@ from gslb.control.health.problems.name_servers import (
     silent_name_servers,
 )
 from gslb.control.plans.component import Plans
-from gslb.control.problems.component import REPORT_TIMEOUT_S
 from gslb.health.name_server_check import NameServerCheck
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.tracker import Tracker
@@ -122,7 +122,7 @@ class NameServerMonitor(Component):
         views = {
             node: self._views_in(rows)
             for node, (at, rows) in self._peer_reports.items()
-            if now - at <= REPORT_TIMEOUT_S
+            if now - at <= ALIVE_S
         }
         if not self._isolated():
             views[self._context.node] = self._own_views
@@ -143,7 +143,7 @@ class NameServerMonitor(Component):
         self._peer_reports = {
             node: (at, rows)
             for node, (at, rows) in self._peer_reports.items()
-            if now - at <= REPORT_TIMEOUT_S
+            if now - at <= ALIVE_S
         }
 
     def _views_in(self, rows: Iterable[NameServerRow]) -> dict[NameServerAddress, NameServerView]:

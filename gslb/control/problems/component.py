@@ -14,19 +14,24 @@ from gslb.common.logs import is_repeat
 from gslb.common.tasks import Contained
 from gslb.common.text import one_line
 from gslb.config.compile.plan import alert_rules
+from gslb.control.cluster.members import Member, Members
 from gslb.control.plans.component import Plans
 from gslb.control.problems.commands import CommandBuilder
 from gslb.control.problems.merge import (
     ClusterProblem,
     Key,
     NodeProblems,
-    digest,
     from_rows,
     merge,
     site_of,
     to_rows,
 )
-from gslb.control.problems.reports import DISPLACED, DISPLACED_MAX, PROBLEMS, TEXT_MAX, ProblemRow
+from gslb.control.problems.reports import (
+    PROBLEMS,
+    ROWS_MAX,
+    TEXT_MAX,
+    ProblemRow,
+)
 from gslb.control.problems.symptoms import link_symptoms, without_symptoms
 from gslb.health.overrides import Override
 from gslb.model.alerts import AlertLevel, AlertRule
@@ -35,12 +40,8 @@ from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
-from gslb.store.store import Report
-from gslb.store.unreachable_nodes import UnreachableNodes
 
-REPORT_TIMEOUT_S = 10.0  # a node without a new report for this time counts as unreachable
-KEPT_S = 3600.0  # how long the problems of an unreachable node are kept
-# Texts with numbers change all the time, and each change of a report wakes all nodes.
+# Texts with numbers change all the time, and all nodes fetch each change.
 RENEW_S = 30.0
 FRESH_S = 0.1
 GAP_MAX_S = 30.0  # a problem that returns within this time keeps its start time
@@ -48,18 +49,15 @@ START_S = 10.0  # see NodeSnapshot.is_starting
 SHOWN_MAX = 200
 RULE_PROBLEMS_MAX = 1000  # own problems of one rule and level; no node has more alerts than that
 OWN_TEXT_MAX = 600  # has room for the remedy at the end of an error with long paths
-NODES_MAX = 4096
 
 log = logging.getLogger("gslb.alerts")
 
 
-class _Received(NamedTuple):
-    """The last report of another node."""
+class _Converted(NamedTuple):
+    """The result of `from_rows`. It is reused, or a start time in the future would keep moving."""
 
-    at: float
     rows: Sequence[ProblemRow]
     problems: Sequence[ClusterProblem]
-    digests: Collection[int]  # of its problems, including the displaced ones
 
 
 class _Seen(NamedTuple):
@@ -75,6 +73,10 @@ class ProblemStart(NamedTuple):
     rule: str
     component: str
     since_unix_s: float
+
+
+def _is_reporting(member: Member, now: float) -> bool:
+    return member.is_alive(now) and (member.has_values or PROBLEMS.name in member.values)
 
 
 def _log_omission(text: str, site: str) -> None:
@@ -95,7 +97,7 @@ class ProblemList(Component):
         plans: Plans,
         publisher: Publisher,
         components: Sequence[Component],
-        lost: UnreachableNodes,
+        members: Members,
         out_of_service: Callable[[], Collection[str]],
         overrides: Callable[[], Sequence[Override]] = tuple,
         being_installed: Callable[[], Collection[str]] = tuple,
@@ -107,7 +109,7 @@ class ProblemList(Component):
             plans: Provides the configuration and the Plan.
             publisher: Provides the Status.
             components: Detect the problems of this node. The list may grow until `run`.
-            lost: Tracks the nodes whose reports have ended.
+            members: Provides the problems of the other nodes.
             out_of_service: Returns the regions that an operator has drained, forced down or
                 stopped. Their problems never page.
             overrides: Returns the active overrides, for the commands that end them.
@@ -119,18 +121,17 @@ class ProblemList(Component):
         self._publisher = publisher
         self._components = components
         self._started_at = time.monotonic()
-        self._lost = lost
+        self._members = members
         self._out_of_service = out_of_service
         self._overrides = overrides
         self._being_installed = being_installed
         self._own: list[ClusterProblem] = []
         self._seen: dict[Key, _Seen] = {}
-        self._received: dict[str, _Received] = {}  # by node
+        self._converted: dict[str, _Converted] = {}  # by node
         # The fields of this node's report, when they were made, and from which keys and levels.
         self._report: dict[str, object] = {}
         self._report_made_at = 0.0
         self._report_made_from: dict[Key, AlertLevel] = {}
-        self._reported: list[Key] = []  # in this or in an earlier report, the latest first
         self.problems: list[ClusterProblem] = []
         self._updated_at = 0.0
 
@@ -148,6 +149,7 @@ class ProblemList(Component):
         rules = alert_rules(self._plans.config)
         regions = self._plans.config.regions
         self._own = self._detect(rules, now, self._context.unix_s())
+        self._publish(now)
 
         def may_inhibit(problem: str, symptom: str) -> bool:
             receivers = rules[problem].receivers
@@ -172,25 +174,28 @@ class ProblemList(Component):
             problems[root.key] = replace(problems[root.key], command=root.command)
         return list(problems.values())
 
-    def digests_by_region(self, now: float) -> dict[str, set[int]]:
-        """Return the problems of each region with recent reports. "" stands for the edges."""
-        digests: dict[str, set[int]] = {region_of_node(self._context.node): set()}
-        for node, received in self._received.items():
-            if now - received.at <= REPORT_TIMEOUT_S:
-                digests.setdefault(region_of_node(node), set()).update(received.digests)
-        return digests
+    def reporting_regions(self, now: float) -> set[str]:
+        """Return the regions whose current problems this node knows. "" stands for the edges."""
+        members = self._members.known.values()
+        others = {member.region for member in members if _is_reporting(member, now)}
+        return {region_of_node(self._context.node), *others}
 
     def _problems_by_node(self, now: float) -> dict[str, NodeProblems]:
-        """Return the problems of each node, and forget nodes that have stopped or expired."""
+        """Return the problems of each node that may be running."""
         own_node = self._context.node
         by_node = {own_node: NodeProblems(region_of_node(own_node), True, self._own)}
-        may_run = self._lost.may_run(now)
-        for node, received in list(self._received.items()):
-            is_recent = now - received.at <= REPORT_TIMEOUT_S
-            if is_recent or (now - received.at <= KEPT_S and node in may_run):
-                by_node[node] = NodeProblems(region_of_node(node), is_recent, received.problems)
-            else:
-                del self._received[node]
+        previous = self._converted
+        self._converted = {}
+        for node, member in self._members.known.items():
+            if member.has_left and not member.is_alive(now):
+                continue
+            rows = member.get(PROBLEMS)
+            converted = previous.get(node)
+            if converted is None or converted.rows is not rows:
+                converted = _Converted(rows, from_rows(rows, self._context.unix_s()))
+            self._converted[node] = converted
+            is_recent = _is_reporting(member, now)
+            by_node[node] = NodeProblems(member.region, is_recent, converted.problems)
         return by_node
 
     def _query_components(self, now: float) -> dict[Key, Problem]:
@@ -256,36 +261,29 @@ class ProblemList(Component):
             (row.rule, row.component): _Seen(row.since_unix_s, now)
             for row in from_json(list[ProblemStart], rows or [])
         }
-        self._reported = list(self._seen)
 
     # Among nodes
 
     def report(self) -> Mapping[str, object]:
-        now = time.monotonic()
-        levels = {problem.key: problem.level for problem in self._own}
-        newest_unix_s = max((problem.since_unix_s for problem in self._own), default=0.0)
+        return self._report
+
+    def _publish(self, now: float) -> None:
+        """Share a new or ended problem at once, and a new text after a while."""
+        region = region_of_node(self._context.node)
+        # `merge` ignores what a region says about another one.
+        ignored = self._plans.config.regions.keys() - {region} if region else set()
+        problems = [problem for problem in self._own if site_of(problem.component) not in ignored]
+        levels = {problem.key: problem.level for problem in problems}
+        has_changed = levels != self._report_made_from
+        newest_unix_s = max((problem.since_unix_s for problem in problems), default=0.0)
         # The text of a new problem soon gains detail, and that is when people read it.
         renew_s = min(RENEW_S, (self._context.unix_s() - newest_unix_s) / 2)
-        if levels != self._report_made_from or now - self._report_made_at > renew_s:
-            rows = to_rows(self._own)
-            if len(rows) < len(self._own):
-                _log_omission("%s tells other nodes only of its worst problems", self._context.node)
-            listed = [(row.rule, row.component) for row in rows]
-            earlier = [key for key in self._reported if key in self._seen and key not in listed]
-            self._reported = listed + earlier[:DISPLACED_MAX]
-            displaced = [digest(key) for key in earlier[:DISPLACED_MAX] if key in levels]
-            self._report = {PROBLEMS.name: rows, DISPLACED.name: displaced}
-            self._report_made_at = now
-            self._report_made_from = levels
-        return {name: field for name, field in self._report.items() if field}
-
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        unix_s = self._context.unix_s()
-        for report in reports:
-            last = self._received.get(report.node)
-            if report.node == self._context.node or (not last and len(self._received) >= NODES_MAX):
-                continue
-            rows = report.get(PROBLEMS)
-            problems = last.problems if last and last.rows == rows else from_rows(rows, unix_s)
-            digests = [*report.get(DISPLACED), *(digest(problem.key) for problem in problems)]
-            self._received[report.node] = _Received(now, rows, problems, digests)
+        if not has_changed and now - self._report_made_at <= renew_s:
+            return
+        if len(problems) > ROWS_MAX:
+            _log_omission("%s tells other nodes only of its worst problems", self._context.node)
+        self._report = {PROBLEMS.name: to_rows(problems)} if problems else {}
+        self._report_made_at = now
+        self._report_made_from = levels
+        if has_changed:
+            self._members.own_changed.send()

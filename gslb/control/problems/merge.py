@@ -5,9 +5,7 @@ Each node reports its own problems, the worst first.
 
 from __future__ import annotations
 
-import json
 import re
-import zlib
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -21,8 +19,6 @@ from gslb.model.alerts import AlertLevel
 from gslb.model.identifiers import OverrideTarget, is_region_node
 from gslb.model.keys import doc
 
-BYTES_MAX = 4096  # of the problems in one report
-COMPLETE_MAX = 8  # a report with more problems may have had no room for all of them
 OLDEST_S = 30 * 86_400.0
 LEVELS = ("page", "ticket")
 Key = tuple[str, str]  # a rule and a component
@@ -83,23 +79,12 @@ def worst_first(problems: Iterable[ClusterProblem]) -> list[ClusterProblem]:
 # In reports
 
 
-def digest(key: Key) -> int:
-    """Return a number that stands for a problem in a report."""
-    return zlib.crc32(" ".join(key).encode())
-
-
 def to_rows(problems: Iterable[ClusterProblem]) -> list[ProblemRow]:
-    """Return as many problems as fit into this node's report."""
-    rows: list[ProblemRow] = []
-    size = 0
-    for problem in worst_first(problems)[:ROWS_MAX]:
-        since_unix_s = round(problem.since_unix_s)
-        row = ProblemRow(*problem.key, problem.level, since_unix_s, problem.text[:TEXT_MAX])
-        size += len(json.dumps(row))
-        if size > BYTES_MAX:
-            break
-        rows.append(row)
-    return rows
+    """Return problems as other nodes get them."""
+    return [
+        ProblemRow(*one.key, one.level, round(one.since_unix_s), one.text[:TEXT_MAX])
+        for one in worst_first(problems)[:ROWS_MAX]
+    ]
 
 
 def from_rows(rows: Iterable[ProblemRow], unix_s: float) -> list[ClusterProblem]:
@@ -141,6 +126,8 @@ def merge(
     by_key = {problem.key: {own_node: problem} for problem in reports[own_node].problems}
     for node in sorted(reports.keys() - {own_node}):
         report = reports[node]
+        if not report.problems:
+            continue
         # A region that has lost its link to another site must not make all nodes blame that site.
         other_sites = {*regions, *reporting_edges} - {report.region}
         for problem in report.problems:
@@ -149,10 +136,9 @@ def merge(
             if _is_current(node, report, problem, reporting_regions):
                 by_key.setdefault(problem.key, {})[node] = problem
 
-    complete: dict[str, list[str]] = {}  # by region, the nodes that report all their problems
+    by_region: dict[str, list[str]] = {}
     for node, region in recent.items():
-        if len(reports[node].problems) <= COMPLETE_MAX:
-            complete.setdefault(region, []).append(node)
+        by_region.setdefault(region, []).append(node)
 
     merged = {}
     for key, by_node in by_key.items():
@@ -161,7 +147,7 @@ def merge(
             *key,
             level=worst_level(*(problem.level for problem in by_node.values())),
             since_unix_s=_start(by_node),
-            text=_cut_off_text(by_node, complete) or _text(own_node, by_node, recent),
+            text=_cut_off_text(by_node, by_region) or _text(own_node, by_node, recent),
             nodes=tuple(nodes),
             stale=recent.keys().isdisjoint(nodes),
         )
@@ -199,14 +185,14 @@ def _text(own_node: str, by_node: Mapping[str, ClusterProblem], recent: Collecti
 
 
 def _cut_off_text(
-    by_node: Mapping[str, ClusterProblem], complete: Mapping[str, Sequence[str]]
+    by_node: Mapping[str, ClusterProblem], by_region: Mapping[str, Sequence[str]]
 ) -> str:
     """Blame the reporting nodes for `servers_down` if the checks of their peers pass, else ""."""
     first = next(iter(by_node.values()))
     if first.rule != "servers_down":
         return ""
     target = OverrideTarget.parse(first.component)
-    peers = [node for node in complete.get(target.region, ()) if node not in by_node]
+    peers = [node for node in by_region.get(target.region, ()) if node not in by_node]
     if not peers:
         return ""
     _, _, errors = first.text.partition(": ")

@@ -9,7 +9,6 @@ from pydantic import Strict
 
 from gslb.common.report_fields import (
     PRINTABLE,
-    Count,
     Entries,
     ReportField,
     Row,
@@ -18,8 +17,7 @@ from gslb.common.report_fields import (
 )
 from gslb.model.alerts import AlertLevel
 
-ROWS_MAX = 20  # problems in one report
-DISPLACED_MAX = 200
+ROWS_MAX = 5000  # problems of one node; five times as many as there can be alerts
 TEXT_MAX = 300  # characters in a report
 
 Text = Annotated[str, Strict(), MaxLen(TEXT_MAX), PRINTABLE]
@@ -38,13 +36,6 @@ class ProblemRow(NamedTuple):
 PROBLEMS: ReportField[tuple[ProblemRow, ...]] = declare_field(
     "problems",
     Annotated[tuple[Row[ProblemRow], ...], Entries(ROWS_MAX)],
-    default=(),
-    from_any_region=True,
-)
-# The digests of problems that were in an earlier report and still last. Their alerts must not end.
-DISPLACED: ReportField[tuple[int, ...]] = declare_field(
-    "displaced_problems",
-    Annotated[tuple[Count, ...], Entries(DISPLACED_MAX)],
     default=(),
     from_any_region=True,
 )

@@ -14,6 +14,7 @@ from dataclasses import replace
 
 from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import ClientsQuery
+from gslb.control.cluster.members import Members
 from gslb.control.plans.comparison.answers import steered_by
 from gslb.control.plans.comparison.statuses import destinations, with_known_regions, with_own_region
 from gslb.control.plans.component import Plans
@@ -35,7 +36,6 @@ from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
 from gslb.steering.restrictions import fenced_groups, group_key
-from gslb.store.store import Report
 
 TICK_S = 1.0
 GATHER_S = 60.0  # the interval at which an edge groups its recent client subnets
@@ -43,7 +43,6 @@ FIRST_S = 5.0  # the same, while fewer than NETWORKS_MIN are known
 NETWORKS_MIN = 30  # fewer subnets don't show where the clients are
 BEFORE_S = 3600.0  # the age of the Status that the map compares with
 CHANGES_MAX = 200  # Statuses that are kept for that time
-REPORT_TTL_S = 600.0  # how long the clients of an edge count after its last report
 CACHED_MAX = 16  # cached maps; services that are steered alike share one
 
 
@@ -59,15 +58,15 @@ class ClientMap(Component):
         context: NodeContext,
         plans: Plans,
         publisher: Publisher,
+        members: Members,
         leaders: Callable[[], Mapping[str, Leadership]],
     ) -> None:
         self._context = context
         self._plans = plans
         self._publisher = publisher
+        self._members = members
         self._leaders = leaders
         self._own: dict[int, int] = {}  # the result of `group_by_location` for this edge
-        # By edge: the time of its last report, and its locations.
-        self._others: dict[str, tuple[float, dict[int, int]]] = {}
         self._past = deque[tuple[float, Status]](maxlen=CHANGES_MAX)
         # By `_cache_key`: the inputs of a map, and the map.
         self._cache: dict[Hashable, tuple[object, list[ClientGroup]]] = {}
@@ -95,18 +94,6 @@ class ClientMap(Component):
     def report(self) -> Mapping[str, Sequence[tuple[int, int]]]:
         return {CLIENTS.name: list(self._own.items())} if self._own else {}
 
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        if kind == "view":
-            for report in reports:
-                locations = report.get(CLIENTS)
-                if report.node != self._context.node and locations is not None:
-                    self._others[report.node] = (now, dict(locations))
-        self._others = {
-            node: (received_at, networks)
-            for node, (received_at, networks) in self._others.items()
-            if now - received_at < REPORT_TTL_S
-        }
-
     # Queries
 
     @property
@@ -119,8 +106,8 @@ class ClientMap(Component):
     def _networks(self) -> Counter[int]:
         """Return the recent client subnets of all edges."""
         networks = Counter(self._own)
-        for _, reported in self._others.values():
-            networks.update(reported)
+        for member in self._members.known.values():  # clients outlast the failure of their edge
+            networks.update(dict(member.get(CLIENTS) or ()))
         return networks
 
     async def find(self, service: str = "", after: Status | None = None) -> list[ClientGroup]:

@@ -1,4 +1,4 @@
-"""Keeps the last report of every node, and serves `GET /cluster` and `GET /nodes`.
+"""Serves `GET /cluster` and `GET /nodes`.
 
 The responses are built in cluster_view.py.
 """
@@ -7,18 +7,19 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
 
 from gslb.admin.handlers import Operations
+from gslb.common.report_fields import ReportField
 from gslb.common.text import quoted
+from gslb.control.cluster.members import ALIVE_S, Member, Members
 from gslb.control.cluster.nodes.models import SUMMARY
-from gslb.control.cluster.nodes.presence import NodePresence
-from gslb.control.cluster.sync.store_sync import StoreSync
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.plans.comparison.statuses import with_own_region
 from gslb.control.plans.component import Plans
-from gslb.control.problems.component import REPORT_TIMEOUT_S, ProblemList
+from gslb.control.problems.component import ProblemList
 from gslb.control.problems.traffic.models import TRAFFIC
 from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, NodeReport, RegionFacts
 from gslb.control.status.cluster_responses import (
@@ -42,16 +43,14 @@ from gslb.health.overrides import Override, Overrides
 from gslb.health.quorum import SelfReportState
 from gslb.health.region_reports import REGION_STATE, ROUND_TRIPS
 from gslb.model import State
-from gslb.model.identifiers import OverrideTarget, region_of_node
+from gslb.model.identifiers import OverrideTarget
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
-from gslb.store.store import Report
-from gslb.store.unreachable_nodes import LOST_S, remember
 
 HEALTHY = "healthy"
 NO_SERVERS = (State.DOWN, "no servers left")
-# Applies if the node's region fails its health checks. Nodes report twice a second.
+# Applies if the node's region fails its health checks. Its nodes then report twice a second.
 REPORT_TIMEOUT_IF_DOWN_S = 3.0
 EVENTS_READ = 1000  # many nodes may report the same change
 EVENTS_TIMEOUT_S = 0.5  # a slow disk must not delay the response
@@ -67,29 +66,21 @@ class ClusterMonitor(Component):
         publisher: Publisher,
         regions: RegionMonitor,
         servers: ServerMonitor,
-        sync: StoreSync,
+        members: Members,
         overrides: Overrides,
         problems: ProblemList,
         history: History,
-        presence: NodePresence,
     ) -> None:
         self._context = context
         self._plans = plans
         self._publisher = publisher
-        self._sync = sync
+        self._members = members
         self._regions = regions
         self._servers = servers
         self._overrides = overrides
         self._problems = problems
         self._history = history
-        self._presence = presence
         self.last_moment: Moment | None = None
-        # By node, oldest first: when the last report was received, and its fields.
-        self._reports: dict[str, tuple[float, NodeReport]] = {}
-
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        for report in reports:
-            remember(self._reports, report.node, now, node_report(report))
 
     async def run(self) -> None:
         """Record the traffic for the history."""
@@ -156,7 +147,7 @@ class ClusterMonitor(Component):
 
     def _isolation_reason(self) -> str:
         """Return why this node receives no reports, or "" if it does."""
-        if self._sync.is_shared:
+        if self._members.is_connected:
             return ""
         if "state.redis" in self._plans.needs_restart:
             return "the configured Redis is used only after a restart"
@@ -168,39 +159,38 @@ class ClusterMonitor(Component):
         """Return the nodes that have reported recently, and this node, which needs no store."""
         unix_s = self._context.unix_s()
         nodes = {}
-        health = self._regions.health
-        may_run = self._sync.lost.may_run(now)
-        rejected = self._sync.rejected_nodes(now)
-        for node, (received_at, report) in self._reports.items():
-            age_s = now - received_at
-            region = region_of_node(node)
-            # If all probes fail, the regions keep their last state.
-            if health.evaluated.get(region) is State.DOWN or (region and health.isolated):
-                timeout_s = REPORT_TIMEOUT_IF_DOWN_S
-            else:
-                timeout_s = REPORT_TIMEOUT_S
-            if self._presence.has_left(node):
-                state = ClusterNodeState.STOPPED
-            elif node in rejected:
-                state = ClusterNodeState.REJECTED
-            elif age_s <= timeout_s:
-                state = ClusterNodeState.UP
-            elif node in may_run:
-                state = ClusterNodeState.UNREACHABLE
-            else:
-                state = ClusterNodeState.UNKNOWN
-            if age_s < LOST_S:
-                nodes[node] = NodeFacts(region, unix_s - age_s, state, report)
-        own = node_report(Report("", self._context.node, 0, 0, self._sync.last_payload))
+        for node, member in self._members.known.items():
+            heard_unix_s = unix_s - (now - member.heard_at)
+            state = self._state_of(member, now)
+            nodes[node] = NodeFacts(member.region, heard_unix_s, state, node_report(member.get))
+        own = node_report(lambda key: key.read(self._members.own))
         nodes[self._context.node] = NodeFacts(
             self._context.region, unix_s, ClusterNodeState.UP, own
         )
         return nodes
 
+    def _state_of(self, member: Member, now: float) -> ClusterNodeState:
+        if member.node in self._members.rejected:
+            return ClusterNodeState.REJECTED
+        if member.has_left:
+            return ClusterNodeState.STOPPED
+        health = self._regions.health
+        region = member.region
+        # If all probes fail, the regions keep their last state.
+        is_down = health.evaluated.get(region) is State.DOWN or (region and health.isolated)
+        if now - member.heard_at <= (REPORT_TIMEOUT_IF_DOWN_S if is_down else ALIVE_S):
+            return ClusterNodeState.UP
+        if is_down or self._members.has_failed(member, now):
+            return ClusterNodeState.UNREACHABLE
+        return ClusterNodeState.UNKNOWN
+
     def is_reporting(self, region: str) -> bool:
-        """Return whether any node of a region is reporting."""
-        nodes = self._nodes(time.monotonic()).values()
-        return any(node.region == region and node.is_reporting for node in nodes)
+        """Return whether any other node of a region is reporting."""
+        now = time.monotonic()
+        return any(
+            member.region == region and self._state_of(member, now) is ClusterNodeState.UP
+            for member in self._members.known.values()
+        )
 
     # Health
 
@@ -232,7 +222,7 @@ class ClusterMonitor(Component):
         health = self._regions.health
         is_own = region == self._context.region
         if is_own:
-            reported = REGION_STATE.read(self._sync.last_payload)
+            reported = REGION_STATE.read(self._members.own)
         else:
             reported = health.self_report(region, time.monotonic())
         if reported == SelfReportState.NO_SERVERS:  # its nodes still answer probes
@@ -276,11 +266,9 @@ class ClusterMonitor(Component):
         checked = self._by_health(target)
         if checked is not None and checked[0] is not State.UP:
             return _health_text(*checked)
-        own = OVERRIDDEN_HEALTH.read(self._sync.last_payload)
-        texts = [own[target]] if target in own else []
-        for received_at, report in self._reports.values():
-            if now - received_at <= REPORT_TIMEOUT_S and target in report.overridden_health:
-                texts.append(report.overridden_health[target])
+        own = OVERRIDDEN_HEALTH.read(self._members.own)
+        others = self._members.values(OVERRIDDEN_HEALTH, now).values()
+        texts = [health[target] for health in (own, *others) if target in health]
         if checked is None:
             return texts[0] if texts else ""
         if texts:
@@ -290,14 +278,14 @@ class ClusterMonitor(Component):
         return "it answers probes" if is_draining else HEALTHY
 
 
-def node_report(report: Report) -> NodeReport:
-    """Return the fields of a report that the status of the cluster needs."""
+def node_report(get: Callable[[ReportField[Any]], Any]) -> NodeReport:
+    """Return the values of a node that the status of the cluster needs."""
     return NodeReport(
-        version=report.get(SUMMARY).get("version"),
-        queries_per_s=report.get(QUERY_RATE),
-        traffic=report.get(TRAFFIC),
-        overridden_health=report.get(OVERRIDDEN_HEALTH),
-        round_trips_s=report.get(ROUND_TRIPS),
+        version=get(SUMMARY).get("version"),
+        queries_per_s=get(QUERY_RATE),
+        traffic=get(TRAFFIC),
+        overridden_health=get(OVERRIDDEN_HEALTH),
+        round_trips_s=get(ROUND_TRIPS),
     )
 
 

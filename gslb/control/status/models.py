@@ -18,7 +18,7 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.control.status.client_map import LOCATIONS_MAX
-from gslb.control.status.server_table import PACKED_MAX_BYTES
+from gslb.control.status.server_table import ServerRows
 from gslb.health.overrides import OVERRIDES_MAX, TARGET_MAX
 from gslb.model.regions import REGIONS_MAX
 from gslb.steering.hashing import is_unit
@@ -41,7 +41,7 @@ class ReportedLocation(NamedTuple):
 
 # The DNS queries per second of an edge.
 QUERY_RATE: ReportField[float | None] = declare_field(
-    "queries_per_s", Quantity, default=None, from_any_region=False
+    "queries_per_s", Quantity, default=None, from_any_region=False, is_urgent=False
 )
 
 CLIENTS: ReportField[tuple[ReportedLocation, ...] | None] = declare_field(
@@ -49,6 +49,7 @@ CLIENTS: ReportField[tuple[ReportedLocation, ...] | None] = declare_field(
     Annotated[tuple[Row[ReportedLocation], ...], Entries(LOCATIONS_MAX)],
     default=None,
     from_any_region=False,
+    is_urgent=False,
 )
 
 # By the target of an override in the sender's region: the result of its health check.
@@ -62,6 +63,7 @@ OVERRIDDEN_HEALTH: ReportField[Mapping[str, str]] = declare_field(
     ],
     default={},
     from_any_region=True,
+    is_urgent=False,
 )
 
 # The regions whose server tables the sender wants, because somebody is viewing them.
@@ -72,10 +74,11 @@ WANTED_TABLES: ReportField[tuple[str, ...]] = declare_field(
     from_any_region=True,
 )
 
-# A packed table. `unpack` in server_table.py validates its rows in a thread, when they are needed.
-SERVER_TABLE: ReportField[str | None] = declare_field(
+SERVER_TABLE: ReportField[ServerRows | None] = declare_field(
     "server_table",
-    Annotated[str, Strict(), MaxLen(PACKED_MAX_BYTES)],
+    Row[ServerRows],
     default=None,
     from_any_region=True,
+    readers="on_demand",
+    is_urgent=False,
 )

@@ -11,7 +11,7 @@ from gslb.control.status.models import QUERY_RATE
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 
-# The same interval as for the requests of a region. A new value makes all nodes read the reports.
+# The same interval as for the requests of a region. All nodes fetch each new value.
 INTERVAL_S = 10.0
 
 

@@ -2,24 +2,18 @@
 
 from __future__ import annotations
 
-import json
-import zlib
-from base64 import b64decode, b64encode
-from binascii import Error as Base64Error
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from itertools import islice
 from typing import Annotated, NamedTuple
 
-from gslb.common.report_fields import Count, Displayed, Entries, Quantity, ReportType, Row
+from gslb.common.report_fields import Count, Displayed, Entries, Quantity, Row
 from gslb.control.status.region_responses import RegionServer
 
 ROWS_MAX = 1000  # for each region; unhealthy servers come first
 NODE_STATES_MAX = 16  # the nodes that are listed if they disagree about a server
 TEXT_MAX = 200
 STATE_MAX = 20  # characters
-PACKED_MAX_BYTES = 32_768
-JSON_MAX_BYTES = 1 << 20
 
 Cell = Annotated[str, Displayed(TEXT_MAX)]
 
@@ -62,56 +56,20 @@ class ServerRows(NamedTuple):
         pools: The number of servers in each pool, including those without a row.
     """
 
-    total: int
-    rows: Sequence[ServerRow]
-    pools: Mapping[str, int] = {}
-
-
-# The fields of ServerRows, as `pack` writes them.
-_TABLE = ReportType[tuple[int, Sequence[ServerRow], Mapping[str, int]] | None](
-    tuple[
-        Count,
-        Annotated[tuple[Row[ServerRow], ...], Entries(ROWS_MAX)],
-        Annotated[Mapping[Cell, Count], Entries(ROWS_MAX)],
-    ],
-    default=None,
-)
+    total: Count
+    rows: Annotated[tuple[Row[ServerRow], ...], Entries(ROWS_MAX)]
+    pools: Annotated[Mapping[Cell, Count], Entries(ROWS_MAX)] = {}
 
 
 def table_of(rows: Iterable[ServerRow]) -> ServerRows:
     """Return a table with at most ROWS_MAX of these rows, unhealthy servers first."""
     ordered = sorted(rows, key=_is_healthy)
-    return ServerRows(len(ordered), ordered[:ROWS_MAX], Counter(row.pool for row in ordered))
-
-
-def pack(table: ServerRows) -> str:
-    """Compress a table for a report, dropping rows and pools until it fits PACKED_MAX_BYTES."""
-    rows = table.rows
-    pools = list(table.pools.items())
-    while True:
-        text = json.dumps([table.total, rows, dict(pools)], separators=(",", ":"))
-        packed = b64encode(zlib.compress(text.encode())).decode()
-        if len(packed) <= PACKED_MAX_BYTES:
-            return packed
-        if len(rows) >= len(pools):
-            rows = rows[: len(rows) * 3 // 4]
-        else:
-            pools = pools[: len(pools) * 3 // 4]
+    pools = Counter(row.pool for row in ordered)
+    return ServerRows(len(ordered), tuple(ordered[:ROWS_MAX]), dict(pools))
 
 
 def _is_healthy(row: ServerRow) -> bool:
     return row.state == "up" and not row.failed_share
-
-
-def unpack(packed: str) -> ServerRows | None:
-    """Return the table that another node has packed, without invalid rows; None if it is broken."""
-    decompressor = zlib.decompressobj()
-    try:
-        text = decompressor.decompress(b64decode(packed, validate=True), JSON_MAX_BYTES)
-        table = _TABLE.parse(json.loads(text))
-    except (zlib.error, Base64Error, ValueError, RecursionError):
-        return None
-    return None if table is None else ServerRows(*table)
 
 
 def merge(region: str, tables: Mapping[str, ServerRows]) -> list[RegionServer]:

@@ -20,7 +20,7 @@ from gslb.balancer.server_stats import PoolCounters
 from gslb.common.tasks import keep_running
 from gslb.common.telemetry import MICROSECONDS, SERVER_TIMES, Cells
 from gslb.control.balancing.servers.component import ServerRegistry
-from gslb.control.cluster.sync.store_sync import StoreSync
+from gslb.control.cluster.members import Members
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.plans.component import Plans
 from gslb.control.problems.traffic.latency import percentile
@@ -36,27 +36,25 @@ from gslb.control.status.server_table import (
     ServerRow,
     ServerRows,
     merge,
-    pack,
     pool_sizes,
     search,
     table_of,
-    unpack,
 )
 from gslb.errors import ChangeRefused
-from gslb.model import NodeId, OverrideTarget, Plan, ServerKey
+from gslb.model import OverrideTarget, Plan, ServerKey
 from gslb.model.server_address import server_address
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
-from gslb.store.store import Report
 
 SUBSCRIPTION_S = 15.0  # how long a region's tables are requested after the last API request
-RENEW_S = 2.0  # the interval between two tables in reports
+RENEW_S = 2.0  # the shortest interval between two shared tables
+ROWS_PER_S = 100  # a large table is shared less often, because each reader validates all its rows
 # A table is reused for this multiple of the time that it took to build. 3,000 servers take 0.2 s.
 REUSE_FACTOR = 10
 ROWS_PER_TURN = 100  # rows that are built in one iteration of the event loop
 WAIT_S = 3.0  # how long the first request waits for the region's nodes
 POLL_S = 0.1
-OLD_S = 10.0  # an older table isn't shown
+OLD_S = 10.0  # an older table isn't reused
 WINDOW_S = 60.0  # the time over which rates are calculated
 STEP_S = 5.0  # the interval between two samples of the servers' counters
 COPY_S = 30.0  # the interval between two copies of all counters, for the p95
@@ -78,35 +76,32 @@ class ServerTables(Component):
         plans: Plans,
         regions: RegionMonitor,
         registry: ServerRegistry | None,
-        sync: StoreSync,
+        members: Members,
         is_reporting: Callable[[str], bool],
     ) -> None:
         self._context = context
         self._plans = plans
         self._regions = regions
         self._registry = registry
-        self._sync = sync
+        self._members = members
         self._is_reporting = is_reporting
         # By region: the tables that were shown last.
         self._listed: dict[str, Mapping[str, ServerRows]] = {}
         # By region: the time of the last API request for it at this node.
         self._subscriptions: dict[str, float] = {}
-        self._wanted_until = 0.0  # a node wants this region's tables until then
         self._samples = deque[tuple[float, Mapping[str, PoolCounters]]](
             maxlen=int(WINDOW_S / STEP_S) + 1
         )
         self._copies = deque[tuple[float, Sequence[Cells]]](maxlen=2)  # of the counters
-        self._is_wanted = asyncio.Event()
+        self._check_demand = asyncio.Event()
         self._own = ServerRows(0, ())
         self._own_expires_at = 0.0
         self._build_lock = asyncio.Lock()
-        self._packed = ""  # this node's table for its reports, while it is wanted
-        # By node: when its table was received, and the packed table.
-        self._received: dict[str, tuple[float, str]] = {}
-        self._unpacked: dict[str, ServerRows | None] = {}  # by packed table
+        self._shared: ServerRows | None = None  # this node's table, while another node wants it
         # Only one thread runs at a time: several would take the CPU from the event loop.
         self._thread_lock = asyncio.Lock()
         self._route_tables: dict[str, RegionRoutes] = {}  # by region
+        members.watch(lambda _: self._check_demand.set(), WANTED_TABLES)
 
     def configure(self, plan: Plan) -> None:
         del plan
@@ -126,56 +121,42 @@ class ServerTables(Component):
                 self._samples.append((time.monotonic(), self._registry.traffic.servers()))
             if not self._copies or time.monotonic() - self._copies[-1][0] >= COPY_S:
                 self._copies.append((time.monotonic(), self._registry.traffic.copy()))
+            self._check_demand.set()  # a member may return from a silence with the same values
             await asyncio.sleep(STEP_S)
 
     # Reports
 
     def report(self) -> Mapping[str, object]:
         now = time.monotonic()
-        self._subscriptions = {
-            region: requested_at
-            for region, requested_at in self._subscriptions.items()
-            if now - requested_at < SUBSCRIPTION_S
-        }
+        for region, requested_at in list(self._subscriptions.items()):
+            if now - requested_at >= SUBSCRIPTION_S:
+                del self._subscriptions[region]
+                self._members.wanted.discard((SERVER_TABLE.name, region))
         fields: dict[str, object] = {}
         if self._subscriptions:
             fields[WANTED_TABLES.name] = sorted(self._subscriptions)
-        if self._packed:
-            fields[SERVER_TABLE.name] = self._packed
+        if self._shared:
+            fields[SERVER_TABLE.name] = self._shared
         return fields
 
     async def _share(self) -> None:
         """Keep a recent table in this node's reports while another node wants it."""
         while True:
-            await self._is_wanted.wait()
+            await self._check_demand.wait()
             try:
-                while time.monotonic() < self._wanted_until:
-                    is_first = not self._packed
-                    self._packed = await self._in_thread(partial(pack, await self._own_table()))
+                while self._is_wanted():
+                    is_first = not self._shared
+                    self._shared = await self._own_table()
                     if is_first:
-                        self._sync.hurry()
-                    await asyncio.sleep(RENEW_S)
+                        self._members.own_changed.send()
+                    await asyncio.sleep(max(RENEW_S, len(self._shared.rows) / ROWS_PER_S))
             finally:
-                self._packed = ""
-                self._is_wanted.clear()
+                self._shared = None
+                self._check_demand.clear()
 
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        for report in reports:
-            if self._context.region in report.get(WANTED_TABLES):
-                self._wanted_until = now + SUBSCRIPTION_S
-                self._is_wanted.set()
-            region = NodeId.parse(report.node).name if kind == "region" else ""
-            packed = report.get(SERVER_TABLE)
-            # Don't unpack here: each table may take 20 ms.
-            if region in self._subscriptions and packed is not None:
-                self._received[report.node] = (now, packed)
-        self._received = {
-            node: (received_at, table)
-            for node, (received_at, table) in self._received.items()
-            if now - received_at < OLD_S
-        }
-        if not self._received:
-            self._unpacked = {}
+    def _is_wanted(self) -> bool:
+        wanted = self._members.values(WANTED_TABLES, time.monotonic())
+        return any(self._context.region in regions for regions in wanted.values())
 
     # This node's servers
 
@@ -254,7 +235,7 @@ class ServerTables(Component):
             The configured servers, and the discovered or added ones that this node listed last.
             None if an override from this node wouldn't reach them.
         """
-        if not self._sync.is_shared:
+        if not self._members.is_connected:
             return None
         targets: list[str] = []
         for region, balancer in self._plans.config.balancers.items():
@@ -296,7 +277,7 @@ class ServerTables(Component):
         total = sum(_total(tables) for tables in regions.values())
         return ClusterServers(
             total=total,
-            # A node sends a limited number of rows: see `table_of` and `pack`.
+            # A node sends a limited number of rows: see `table_of`.
             not_searched=max(0, total - searched),
             matching=len(matches),
             servers=matches[: query.limit],
@@ -328,44 +309,27 @@ class ServerTables(Component):
         now = time.monotonic()
         is_new = region not in self._subscriptions and region in self._plans.config.balancers
         self._subscriptions[region] = now
-        if region == self._context.region:  # the other nodes of this region share their tables, too
-            return await self._tables_of(region) | {self._context.node: await self._own_table()}
+        self._members.wanted.add((SERVER_TABLE.name, region))
         if is_new:
-            self._sync.hurry()
+            self._members.own_changed.send()
+        if region == self._context.region:  # the other nodes of this region share their tables, too
+            return self._tables_of(region) | {self._context.node: await self._own_table()}
+        if is_new:
             while (
-                not self._recent(region)
+                not self._tables_of(region)
                 and self._is_reporting(region)
                 and time.monotonic() < now + WAIT_S
             ):
                 await asyncio.sleep(POLL_S)
-        return await self._tables_of(region)
+        return self._tables_of(region)
 
-    def _recent(self, region: str) -> dict[str, str]:
-        """Return the recent packed tables of a region, by node.
-
-        The age is checked here, too, because `receive` isn't called while Redis is unreachable.
-        """
-        oldest = time.monotonic() - OLD_S
-        return {
-            node: table
-            for node, (received_at, table) in self._received.items()
-            if NodeId.parse(node).name == region and received_at > oldest
+    def _tables_of(self, region: str) -> dict[str, ServerRows]:
+        """Return the tables of a region's live members, by node."""
+        tables = {
+            member.node: table
+            for member in self._members.alive(time.monotonic())
+            if (table := member.get(SERVER_TABLE)) and member.region == region
         }
-
-    async def _tables_of(self, region: str) -> dict[str, ServerRows]:
-        """Return the valid recent tables of a region, by node. Each is unpacked only once."""
-        tables = {}
-        for node, packed in self._recent(region).items():
-            async with self._thread_lock:
-                if packed not in self._unpacked:
-                    in_use = {key for _, key in self._received.values()}
-                    self._unpacked = {
-                        key: table for key, table in self._unpacked.items() if key in in_use
-                    }
-                    table = await asyncio.to_thread(unpack, packed)
-                    self._unpacked[packed] = table
-                if (table := self._unpacked[packed]) is not None:
-                    tables[node] = table
         if tables:
             self._listed[region] = tables
         return tables
@@ -378,19 +342,19 @@ class ServerTables(Component):
     def _unknown_reason(self, region: str) -> str:
         if region not in self._plans.config.balancers:
             return f"another balancer serves {region}"
-        if not self._sync.is_shared:
+        if not self._members.is_connected:
             return f"no Redis connects {self._context.node} with the nodes of {region}"
         return f"no node of {region} is reporting"
 
 
-async def _in_turns(rows: Iterator[ServerRow]) -> list[ServerRow]:
+async def _in_turns(rows: Iterator[ServerRow]) -> tuple[ServerRow, ...]:
     """Collect rows, yielding to the event loop after every ROWS_PER_TURN."""
     collected: list[ServerRow] = []
     for row in rows:
         collected.append(row)
         if len(collected) % ROWS_PER_TURN == 0:
             await asyncio.sleep(0)
-    return collected
+    return tuple(collected)
 
 
 def _total(tables: Mapping[str, ServerRows]) -> int:

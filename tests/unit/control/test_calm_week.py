@@ -21,6 +21,7 @@ from gslb.common.metrics import TIMES
 from gslb.config.compile.plan import alert_rules
 from gslb.config.schema.alerts import AlertsSection
 from gslb.control.alerts.rules import Alerts
+from gslb.control.cluster.members import Members
 from gslb.control.cluster.nodes.problems import lost_nodes
 from gslb.control.health.agents import AgentMonitor
 from gslb.control.health.problems.checks import servers_down
@@ -35,8 +36,7 @@ from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
 from gslb.model import Balancer, Location, Plan, Pool, Region, Route, Server, Service, State, Status
 from gslb.steering.geo.locate import Locator
-from gslb.store.store import Report
-from gslb.store.unreachable_nodes import UnreachableNodes
+from tests.support.members import hear
 from tests.support.reports import region_report
 
 STEP = 10
@@ -189,7 +189,7 @@ class RegionNode:
         self.servers = ServerMonitor(self.publisher, AgentMonitor())
         self.configure(replaced=False)
         self.problems = problem_list.ProblemList(
-            context, self.plans, self.publisher, [self], UnreachableNodes(15.0), set
+            context, self.plans, self.publisher, [self], Members(context.node, has_store=True), set
         )
 
     def summary(self, within_s):
@@ -335,7 +335,8 @@ class Shop:
         self.nodes = [RegionNode(self, name) for name in REGIONS]
         self.health = RegionHealth("edge-1", ProbeOptions())
         self.health.configure([*REGIONS], ProbeOptions())
-        self.lost = UnreachableNodes(15.0)
+        self.members = Members("edge-1", has_store=True)
+        self.members.connected_at = self.now
         self.orders = Overrides("edge-1")
         self.out = {}
         self.publisher = SimpleNamespace(status=Status())
@@ -352,7 +353,7 @@ class Shop:
         self.regions = RegionMonitor(context, plans, self.publisher, None)
         self.regions.health = self.health
         self.problems = problem_list.ProblemList(
-            context, plans, self.publisher, [self], self.lost, lambda: self.out
+            context, plans, self.publisher, [self], self.members, lambda: self.out
         )
         self.alerts = Alerts("shop")
 
@@ -361,8 +362,8 @@ class Shop:
         now = snapshot.now
         yield from self.regions.find_problems(replace(snapshot, now=self.at))
         yield from lost_nodes(
-            self.lost.since(now),
-            self.lost.present() | {"edge-1"},
+            {member.node: member.heard_at for member in self.members.failed(now)},
+            {member.node for member in self.members.alive(now)} | {"edge-1"},
             region_count=len(REGIONS),
             has_store=True,
             now=now,
@@ -389,8 +390,7 @@ class Shop:
             if node.name != dead:
                 node.live(at, (fault or {}) if node.name == "eu-west" else {})
                 node.problems.update(self.now)
-                report = Report("region", f"{node.name}/a", 1, 1, node.problems.report())
-                self.problems.receive("region", [report], self.now)
+                hear(self.members, f"{node.name}/a", node.problems.report(), self.now)
         events = self.alerts.update(self.problems.update(self.now), RULES, self.now, self.now)
         return [
             (event.level, event.rule, event.subject, event.text, at)
@@ -414,17 +414,16 @@ class Shop:
                 health.record_probe(name, state == "up", "no connection", body, now - second)
         for edge in ("edge-2", "edge-3"):
             if edge == "edge-2" and restarts:  # it says that it stops
-                self.lost.compare("view", {"edge-1", "edge-3"}, now - STEP)
+                hear(self.members, edge, {"stopped_by": ""}, now - STEP)
             else:
                 health.record_view(edge, region_report({"regions": view(edge)}), now)
-                self.lost.record("view", edge, now)
+                hear(self.members, edge, {}, now)
         for name in REGIONS.keys() - {dead}:
             health.record_self_report(
                 f"{name}/a",
                 region_report({"region": name, "state": "up", "regions": view(name)}),
                 now,
             )
-            self.lost.record("region", f"{name}/a", now)
         self.publisher.status = Status(regions=health.evaluate(now, self.out))
 
 

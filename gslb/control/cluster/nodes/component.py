@@ -7,28 +7,26 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from gslb import __version__
 from gslb.config.compile.fingerprints import fingerprints
 from gslb.config.schema.config import Config
+from gslb.control.cluster.members import Members
 from gslb.control.cluster.nodes.differences import Difference, NodeComparison, comparable_entries
 from gslb.control.cluster.nodes.host_resources import HostMonitor
 from gslb.control.cluster.nodes.models import SUMMARY, NodeMonitorStatus
 from gslb.control.cluster.nodes.problems import node_differences, resource_shortages
 from gslb.control.plans.component import Plans
-from gslb.control.problems.reports import TEXT_MAX
 from gslb.health.resources import describe
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.steering.geo.database import GeoFile
-from gslb.store.store import Report
 
 COMPARE_S = 5.0
-LIVE_S = 10.0  # a node that has sent no new report for this time is silent
-LEFT_S = 30.0  # a node that is silent for this time, but not lost, was stopped
+TEXT_MAX = 300
 
 
 class NodeMonitor(Component):
@@ -40,23 +38,16 @@ class NodeMonitor(Component):
     """
 
     def __init__(
-        self,
-        context: NodeContext,
-        plans: Plans,
-        host: HostMonitor,
-        lost: Callable[[float], Collection[str]],
+        self, context: NodeContext, plans: Plans, host: HostMonitor, members: Members
     ) -> None:
-        """`lost(now)` returns the nodes that died or lost their network."""
         self._context = context
         self._plans = plans
         self._host = host
-        self._lost = lost
+        self._members = members
         self._comparison = NodeComparison()
         self._config: Config | None = None  # the source of the fingerprints
         self._fingerprints: dict[str, str] = {}
         self._summary: dict[str, str] = {}
-        # By node: the time of its last report, and its summary.
-        self._peer_summaries: dict[str, tuple[float, Mapping[str, str]]] = {}
         self.differences: list[Difference] = []
         self.shortages: dict[str, str] = {}
 
@@ -80,16 +71,13 @@ class NodeMonitor(Component):
         self._summary = {**self._fingerprints, **databases, "version": __version__}
 
     def compare(self, now: float) -> None:
-        """Compare the last reports of all nodes."""
-        lost = self._lost(now)
-        regions = self._plans.plan.regions
-        for node, (at, *_) in list(self._peer_summaries.items()):
-            if now - at > LEFT_S and node not in lost:
-                del self._peer_summaries[node]
-        silent = {node for node, (at, *_) in self._peer_summaries.items() if now - at > LIVE_S}
+        """Compare the summaries of all nodes that haven't left."""
+        known = self._members.known
+        silent = {node for node, member in known.items() if not member.is_alive(now)}
         summaries = {
-            node: comparable_entries(summary, regions)
-            for node, (_, summary) in self._peer_summaries.items()
+            node: comparable_entries(member.get(SUMMARY), self._plans.plan.regions)
+            for node, member in known.items()
+            if not member.has_left
         }
         summaries[self._context.node] = self._summary
         self.differences = self._comparison.update(
@@ -104,11 +92,6 @@ class NodeMonitor(Component):
         old one.
         """
         return {SUMMARY.name: self._summary} if self._config is self._plans.config else {}
-
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        for report in reports:
-            if report.node != self._context.node:
-                self._peer_summaries[report.node] = now, report.get(SUMMARY)
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         yield from node_differences(self.differences)

@@ -26,6 +26,7 @@ SUMMARY: ReportField[Mapping[str, str]] = declare_field(
     Annotated[Mapping[Name, SummaryValue], Entries(SUMMARY_ENTRIES_MAX)],
     default={},
     from_any_region=True,
+    is_urgent=False,
 )
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
+from gslb.control.cluster.counters import CounterChanges
 from gslb.control.cluster.nodes.models import FailedTask
-from gslb.control.problems.counters import CounterChanges
 from gslb.model.problems import Problem
 
 FAILURE_WINDOW_S = 600.0  # a replaced process or a failed task is reported for this time

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
+from gslb.control.cluster.counters import CounterChanges
 from gslb.control.cluster.sync.models import StoreEndpointStatus
-from gslb.control.problems.counters import CounterChanges
 from gslb.model.problems import Problem
 
 NODES_MAX = 5  # nodes that have a problem of their own

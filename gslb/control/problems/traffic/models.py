@@ -121,5 +121,5 @@ def _as_arrays(value: object) -> object:
 
 
 TRAFFIC: ReportField[TrafficReport | None] = declare_field(
-    "traffic", TrafficReport, default=None, from_any_region=True
+    "traffic", TrafficReport, default=None, from_any_region=True, is_urgent=False
 )

@@ -10,24 +10,26 @@ import contextlib
 import logging
 import time
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from itertools import takewhile
 from pathlib import Path
 from typing import Any, TypeVar
 
 from gslb.common.events import Event
-from gslb.common.json_documents import json_fields
 from gslb.common.logs import is_repeat
+from gslb.common.report_fields import ReportField
 from gslb.common.tasks import SerialExecutor
-from gslb.control.cluster.sync.store_sync import PEER_DISCOVERY_S
+from gslb.control.cluster.members import DISCOVERY_S, Member, Members
 from gslb.control.status.history.database import FILE, HistoryDatabase
 from gslb.control.status.history.entries import (
+    EARLIER_EVENTS,
     EVENTS,
     Entry,
     EventFilter,
     EventKey,
-    Outbox,
+    RecentEvents,
     entry_of,
 )
 from gslb.control.status.history.models import EventResponse
@@ -35,10 +37,9 @@ from gslb.control.status.history.timeline import POINTS_MAX, Moment
 from gslb.errors import DatabaseUnavailable
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
-from gslb.store.store import Report
 
-UNSAVED_MAX = 5000  # events that wait for the disk: a full report from each of 100 nodes
-SAVE_INTERVAL_S = 0.5
+UNSAVED_MAX = 20_000  # events that wait for the disk: 200 from each of 100 nodes
+SAVE_INTERVAL_S = 1.0
 RETRY_S = 10.0  # the same, after the database has failed
 CLOSE_TIMEOUT_S = 1.0
 
@@ -54,18 +55,21 @@ class History(Component):
         storage_error: Why the database can't be used, or None.
     """
 
-    def __init__(self, context: NodeContext, *, is_shared: bool) -> None:
+    def __init__(self, context: NodeContext, members: Members) -> None:
         self._context = context
-        self.is_shared = is_shared
+        self._members = members
+        self.is_shared = members.has_store
         self.storage_error: str | None = None
         self._database = HistoryDatabase(Path(context.directory.path) / FILE)
         self._thread = SerialExecutor("history")
-        self._outbox = Outbox()
+        self._recent = RecentEvents()
         self._unsaved_events: dict[EventKey, EventResponse] = {}
         self._unsaved_moments = deque[Moment](maxlen=POINTS_MAX)
         # Only the reports of other nodes show whether this host's clock is wrong.
-        self._collect_from = time.monotonic() + (PEER_DISCOVERY_S if is_shared else 0.0)
+        self._collect_from = time.monotonic() + (DISCOVERY_S if self.is_shared else 0.0)
         self._last_collected: Event | None = None
+        for key in (EVENTS, EARLIER_EVENTS):
+            members.watch(partial(self._add_events_of, key), key)
 
     async def run(self) -> None:
         while True:
@@ -85,18 +89,14 @@ class History(Component):
 
     def report(self) -> Mapping[str, object]:
         self._collect()
-        entries = [json_fields(entry) for entry in self._outbox.batch()]
-        return {EVENTS.name: entries} if entries else {}
+        now = time.monotonic()
+        return self._recent.report(now, self._members.connected_s(now))
 
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        for report in reports:
-            if report.node == self._context.node:
-                self._outbox.confirm(report.get(EVENTS), now)
-                continue
-            for entry in report.get(EVENTS):
-                # Queries end at the current time, and the sender's clock may be ahead.
-                at = min(entry.at, self._context.unix_s())
-                self._add_event(report.node, replace(entry, at=at))
+    def _add_events_of(self, key: ReportField[tuple[Entry, ...]], member: Member) -> None:
+        for entry in member.get(key):
+            # Queries end at the current time, and the sender's clock may be ahead.
+            at = min(entry.at, self._context.unix_s())
+            self._add_event(member.node, replace(entry, at=at))
 
     def add_moment(self, moment: Moment) -> None:
         self._unsaved_moments.append(moment)
@@ -114,9 +114,9 @@ class History(Component):
             self._add_event(self._context.node, entry)
             if not self.is_shared:
                 continue
-            if self._outbox.is_full and not is_repeat("too many events"):
-                log.warning("too many events wait for Redis: other nodes will miss the oldest")
-            self._outbox.add(entry)
+            if self._recent.is_full and not is_repeat("too many events"):
+                log.warning("too many recent events: other nodes may miss the oldest")
+            self._recent.add(entry)
 
     def _add_event(self, node: str, entry: Entry) -> None:
         self._unsaved_events.setdefault((node, entry.tick_us), entry.to_response(node))

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import math
 import re
-from collections import deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Annotated
 
 from gslb.common.events import EVENTS_MAX, TEXT_MAX_CHARACTERS, Event
-from gslb.common.json_documents import dumps, json_fields
+from gslb.common.json_documents import JsonObject, json_fields
 from gslb.common.report_fields import (
     NAME_MAX,
     Count,
@@ -23,9 +22,8 @@ from gslb.common.report_fields import (
 from gslb.control.status.history.models import EventResponse
 from gslb.model.identifiers import NodeId
 
-BATCH_BYTES = 8192  # of the events in one report; the last event may exceed it
-BATCH_EVENTS_MAX = 100  # more than fit into BATCH_BYTES
-REPORTED_S = 5.0  # an event stays in the store for this time, in which all nodes read it
+NEWEST_MAX = 20  # events that are sent again with each new one
+SHARED_S = 30.0  # all nodes fetch an event within this time
 DETAILS_MAX = 16  # details of one event
 DETAIL_MAX = 300  # characters of one detail
 SAME_CHANGE_S = 30.0  # all nodes see the same change within this time
@@ -84,11 +82,12 @@ class Entry:
         )
 
 
+_Entries = Annotated[tuple[Entry, ...], Entries(EVENTS_MAX)]
 EVENTS: ReportField[tuple[Entry, ...]] = declare_field(
-    "events",
-    Annotated[tuple[Entry, ...], Entries(BATCH_EVENTS_MAX)],
-    default=(),
-    from_any_region=True,
+    "events", _Entries, default=(), from_any_region=True, is_urgent=False
+)
+EARLIER_EVENTS: ReportField[tuple[Entry, ...]] = declare_field(
+    "earlier_events", _Entries, default=(), from_any_region=True, is_urgent=False
 )
 
 
@@ -99,37 +98,33 @@ def entry_of(event: Event, epoch_s: float) -> Entry:
     return entry
 
 
-class Outbox:
-    """The events that a node has yet to report. They wait while the store is unreachable."""
+class RecentEvents:
+    """The events that a node shares. They are two values, so a new one resends no long list."""
 
     def __init__(self) -> None:
-        self._entries = deque[Entry](maxlen=EVENTS_MAX)
-        self._stored_since: dict[int, float] = {}  # by `tick_us`
+        self._newest: list[JsonObject] = []
+        self._earlier: list[JsonObject] = []
+        self._expired_us = -1.0
 
     @property
     def is_full(self) -> bool:
-        return len(self._entries) == EVENTS_MAX
+        return len(self._earlier) == EVENTS_MAX and self._is_recent(self._earlier[0])
 
     def add(self, entry: Entry) -> None:
-        self._entries.append(entry)
+        self._newest = [*filter(self._is_recent, self._newest), json_fields(entry)]
+        if len(self._newest) > NEWEST_MAX:
+            self._earlier = [*filter(self._is_recent, self._earlier), *self._newest][-EVENTS_MAX:]
+            self._newest = []
 
-    def batch(self) -> list[Entry]:
-        """Return the oldest events, as many as fit into a report."""
-        batch = []
-        size_bytes = 0
-        for entry in self._entries:
-            batch.append(entry)
-            size_bytes += len(dumps(entry))
-            if size_bytes > BATCH_BYTES:
-                break
-        return batch
+    def report(self, now: float, connected_s: float) -> dict[str, list[JsonObject]]:
+        """Return the values that have a recent event. None expires during an outage of Redis."""
+        if connected_s >= SHARED_S:
+            self._expired_us = (now - SHARED_S) * 1_000_000
+        values = {EVENTS.name: self._newest, EARLIER_EVENTS.name: self._earlier}
+        return {name: rows for name, rows in values.items() if rows and self._is_recent(rows[-1])}
 
-    def confirm(self, stored: Iterable[Entry], now: float) -> None:
-        """Record which events the store has, and drop those that have been there long enough."""
-        since = {entry.tick_us: self._stored_since.get(entry.tick_us, now) for entry in stored}
-        self._stored_since = since
-        while self._entries and now - since.get(self._entries[0].tick_us, now) >= REPORTED_S:
-            self._entries.popleft()
+    def _is_recent(self, row: JsonObject) -> bool:
+        return bool(row["tick_us"] > self._expired_us)
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,16 +7,15 @@ import pytest
 
 from gslb.config.load import load
 from gslb.control.alerts.api import SilenceRequest
-from gslb.control.alerts.component import REMIND_S, AlertManager
+from gslb.control.alerts.component import CATCH_UP_MAX_S, REMIND_S, AlertManager
 from gslb.control.alerts.models import AlertEvent
 from gslb.control.alerts.rules import ALERTS_MAX
+from gslb.control.cluster.members import Members
 from gslb.control.problems.component import RULE_PROBLEMS_MAX, ProblemList
-from gslb.control.problems.merge import digest
 from gslb.model.problems import Problem
 from gslb.store.directory import StateDirectory
-from gslb.store.store import Report
-from gslb.store.unreachable_nodes import UnreachableNodes
 from tests.support.alert_services import Alertmanager
+from tests.support.members import hear
 from tests.support.node_clock import clock_fields
 from tests.support.proxy_harness import until
 from tests.support.sandbox import Sandbox
@@ -47,6 +46,7 @@ class Node:
         self.start()
 
     def start(self):
+        self.members = Members("edge-1", has_store=False)
         self.problems = ProblemList(
             self.context,
             self.plans,
@@ -55,17 +55,16 @@ class Node:
                 SimpleNamespace(find_problems=lambda _: 1 / 0),  # it must not hide the next one
                 SimpleNamespace(find_problems=lambda _: self.found),
             ],
-            UnreachableNodes(15.0),
+            self.members,
             lambda: self.out_of_service,
         )
-        self.alerts = AlertManager(self.context, self.plans, self.problems, lambda: True)
+        self.alerts = AlertManager(self.context, self.plans, self.problems, self.members)
 
     def reload(self):
         self.plans.config = load(self.box.config, environment={})
 
-    def hear(self, node, now, kind="view", **payload):
-        for part in (self.problems, self.alerts):
-            part.receive(kind, [Report(kind, node, 1, 1, payload)], self.began + now)
+    def hear(self, node, now, **payload):
+        return hear(self.members, node, payload, self.began + now)
 
     def tick(self, now):
         """What it sends so many seconds after its start, all of which is received."""
@@ -174,11 +173,9 @@ async def test_a_problem_stays_while_the_node_that_saw_it_restarts_or_is_lost(ma
     node = make()
     node.found = []
     row = ["error_rate", "eu web", "page", 1.0, "8 % fail at {nodes}", "", ""]
-    lost = node.problems._lost
-    lost.record("region", "eu/a", node.began)
 
     def say(now, rows):
-        node.hear("eu/a", now, "region", problems=rows)
+        node.hear("eu/a", now, problems=rows)
         return node.tick(now)
 
     assert say(0.0, [row]) == []
@@ -190,7 +187,6 @@ async def test_a_problem_stays_while_the_node_that_saw_it_restarts_or_is_lost(ma
         False,
     )
     assert say(40.0, []) == say(60.0, [row]) == [], "it has started again"
-    lost.compare("region", set(), node.began + 90)
     assert node.tick(90.0) == node.tick(3000.0) == []
     assert node.problems.problems[0].stale
     assert say(3001.0, []) == []
@@ -244,40 +240,29 @@ async def test_only_a_page_that_fires_carries_the_impact_on_clients(make):
 
 
 TICKET = ["config_refused", "configuration", "ticket", 1.0, "refused"]
-DISPLACED = [digest(("config_refused", "configuration"))]
 
 
-@pytest.mark.parametrize(("sender", "is_resolved"), [("eu-west/a", False), ("us-east/a", True)])
-async def test_only_an_observer_keeps_the_alert_of_a_displaced_problem(make, sender, is_resolved):
+async def test_a_member_whose_values_have_not_arrived_resolves_nothing(make):
     node = make()
     node.found = []
-    node.hear("eu-west/a", 0.0, "region", problems=[TICKET])
+    node.hear("eu-west/a", 0.0, problems=[TICKET])
     assert node.tick(0.0) == [("ops", "firing", *TICKET[:2])]
     for now in (20.0, 60.0):
-        node.hear("eu-west/a", now, "region")
-        node.hear(sender, now, "region", displaced_problems=DISPLACED)
-        node.tick(now)
-    assert node.sent == [("ops", "resolved", *TICKET[:2])] * is_resolved
+        node.hear("eu-west/a", now).has_values = False
+        assert node.tick(now) == []
+
+
+async def test_a_starting_node_waits_a_limited_time_to_learn_what_was_sent(make):
+    node = make()
+    node.members.has_store = True
+    for now in range(int(CATCH_UP_MAX_S)):
+        node.hear("edge-2", now).has_values = False
+        assert node.tick(now) == []
+    assert node.tick(CATCH_UP_MAX_S) == [("ops", "firing", "region_down", "eu")]
 
 
 def pages(count):
     return [Problem("service_down", f"s{number}@eu", "", "page") for number in range(count)]
-
-
-async def test_a_displaced_problem_is_reported_until_it_ends_also_after_a_restart(make):
-    node = make()
-    refused = Problem(*TICKET[:2], "refused")
-
-    def displaced(now, *problems):
-        node.found = problems
-        node.tick(now)
-        return node.problems.report().get("displaced_problems", [])
-
-    assert displaced(0.0, refused) == []
-    assert displaced(1.0, refused, *pages(50)) == DISPLACED
-    node.start()
-    assert DISPLACED[0] in displaced(2.0, *pages(50), refused)
-    assert DISPLACED[0] not in displaced(3.0, *pages(50))
 
 
 async def test_one_rule_has_a_limit_that_displaces_no_known_problem_and_no_other_rule(make, caplog):
@@ -293,15 +278,8 @@ async def test_one_rule_has_a_limit_that_displaces_no_known_problem_and_no_other
 async def test_the_end_of_an_old_silence_reaches_a_node_that_was_away(make):
     node = make()
     node.silence(3600.0)
-    outdated = node.alerts.report()["silences"]
     node.silence(0.0)
     now_ms = node.context.now_ms()
     for number in range(200):
         node.alerts._silences.set(f"rule{number}", 0, reason="", author="", now_ms=now_ms)
-
-    def reported():
-        return [row["rule"] for row in node.alerts.report()["silences"]]
-
-    assert "region_down" not in reported()
-    node.hear("edge-2", 0.0, silences=outdated)
-    assert "region_down" in reported()
+    assert "region_down" in [row["rule"] for row in node.alerts.report()["silences"]]

@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 
 from gslb.common.json_documents import to_json
 from gslb.control.alerts.deduplication import (
-    FRESH_S,
     RETRY_S,
     SENT_MAX,
     STEP_S,
@@ -18,7 +17,8 @@ from gslb.control.alerts.deduplication import (
 )
 from gslb.control.alerts.models import NOTIFICATIONS, AlertEvent
 from gslb.control.alerts.rules import ALERTS_MAX
-from gslb.store.unreachable_nodes import REMEMBERED_MAX
+from gslb.control.cluster.members import ALIVE_S, DISCOVERY_S, Members
+from tests.support.members import hear
 
 LOST = AlertEvent("firing", "region_down", "eu", "region eu is down", "page", "f00d", 1.0)
 RESOLVED = replace(LOST, status="resolved", ended_unix_s=5.0)
@@ -26,7 +26,14 @@ NAMES = ("edge-1", "edge-2", "eu/a")
 
 
 def deduplicator(node, receivers=("ops",)):
-    return AlertDeduplicator(node, lambda: receivers)
+    members = Members(node, has_store=True)
+    members.connected_at = -DISCOVERY_S
+    return AlertDeduplicator(members, lambda: receivers)
+
+
+def receive(reader, node, rows, now, unix_s):
+    hear(reader._members, node, {}, now)
+    reader.merge(rows, unix_s)
 
 
 class Cluster:
@@ -42,8 +49,8 @@ class Cluster:
         for name, node in self.nodes.items():
             for other, heard in self.nodes.items():
                 if name != other and not self.cut & {name, other}:
-                    rows = [list(row) for row in node.report(self.now, self.now)]
-                    heard.receive_report(name, NOTIFICATIONS.parse(rows), self.now, self.now)
+                    rows = [list(row) for row in node.report(self.now)]
+                    receive(heard, name, NOTIFICATIONS.parse(rows), self.now, self.now)
 
     def run(self, seen, event=LOST, lasts_s=20.0, repeat_s=1e6):
         """Who sends `event`, which each node knows `seen` seconds after the first one."""
@@ -86,6 +93,8 @@ def test_separated_nodes_send_each_and_agree_afterwards():
 def test_the_loss_of_the_store_itself_is_sent_once_though_no_reports_arrive():
     cluster = Cluster()
     cluster.cut.update(NAMES)
+    for node in cluster.nodes.values():
+        node._members.connected_at = None
     store = replace(LOST, rule="store_unreachable", fingerprint="beef")
     assert cluster.run(ALL, store, lasts_s=60.0) == ["edge-1"]
     assert cluster.run(ALL, lasts_s=60.0) == ["edge-1", "edge-2", "eu/a"], "each sends what it sees"
@@ -147,7 +156,7 @@ def test_receiver_gets_only_new_escalated_repeated_or_resolved_alerts():
 def test_the_end_of_an_old_incident_does_not_resolve_a_new_one():
     node = deduplicator("edge-1")
     rows = NOTIFICATIONS.parse([["ops f00d", "page", 100.0]])
-    node.receive_report("edge-2", rows, 100.0, 100.0)
+    receive(node, "edge-2", rows, 100.0, 100.0)
     assert node.due("ops", [RESOLVED], 1e6, 101.0, 101.0) == []
     ended = replace(RESOLVED, ended_unix_s=102.0)
     assert node.due("ops", [ended], 1e6, 132.0, 132.0) == [ended]
@@ -173,9 +182,9 @@ def test_a_receiver_that_fails_gets_it_again_after_a_while():
 @pytest.mark.parametrize("name", ["edge-2", "eu/a"])
 def test_an_alert_that_a_region_has_sent_is_not_sent_again(name):
     other = deduplicator(name)
-    other.receive_report("us/a", NOTIFICATIONS.parse([["ops f00d", "page", 1e9]]), 0.0, 0.0)
+    receive(other, "us/a", NOTIFICATIONS.parse([["ops f00d", "page", 1e9]]), 0.0, 0.0)
     assert other.due("ops", [LOST], 1e6, 0.0, 0.0) == []
-    assert other.due("ops", [RESOLVED], 1e6, FRESH_S + 1, 11.0) == [RESOLVED], (
+    assert other.due("ops", [RESOLVED], 1e6, ALIVE_S + 1, 11.0) == [RESOLVED], (
         "its clock counts for nothing"
     )
 
@@ -197,20 +206,20 @@ def test_an_alert_that_a_region_has_sent_is_not_sent_again(name):
 )
 def test_malformed_peer_report_does_not_suppress_an_alert(rows):
     node = deduplicator("edge-2")
-    node.receive_report("edge-1", NOTIFICATIONS.parse(rows), -FRESH_S - 1, 0.0)
+    receive(node, "edge-1", NOTIFICATIONS.parse(rows), -ALIVE_S - 1, 0.0)
     assert node.due("ops", [LOST], 1e6, 0.0, 0.0) == [LOST]
 
 
 def test_all_tables_are_bounded():
     node = deduplicator("z")
-    for number in range(REMEMBERED_MAX + 10):
-        node.receive_report(
+    for number in range(SENT_MAX + 10):
+        receive(
+            node,
             f"edge-{number}",
             NOTIFICATIONS.parse([[f"ops {number}", "page", float(number)]]),
             float(number),
             1e9,
         )
-    assert len(node._peers) == REMEMBERED_MAX
     assert len(node.dump()) == SENT_MAX
 
 
@@ -219,7 +228,7 @@ def test_as_many_alerts_as_there_can_be_are_sent_once(receivers):
     cluster = Cluster(receivers=receivers)
     events = [replace(LOST, fingerprint=str(number)) for number in range(ALERTS_MAX)]
     senders = Counter()
-    for _ in range(30):
+    for _ in range(10):
         for (name, node), receiver in product(cluster.nodes.items(), receivers):
             due = node.due(receiver, events, 1e6, cluster.now, cluster.now)
             node.mark_sent(receiver, due, cluster.now)

@@ -8,8 +8,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.control.problems.merge import (
-    BYTES_MAX,
-    COMPLETE_MAX,
     OLDEST_S,
     ClusterProblem,
     NodeProblems,
@@ -72,17 +70,15 @@ def test_a_node_of_a_region_says_nothing_about_others():
     assert len(merged("eu/a", eu_a=problems)) == len(problems), "its own list is its own"
 
 
-def test_a_report_has_the_worst_problems_and_is_small():
+def test_a_report_has_the_worst_problems_up_to_its_limit():
     problems = [
         replace(REDIS, component=str(number), since_unix_s=float(number), text="é" * 60)
-        for number in range(99)
+        for number in range(ROWS_MAX)
     ]
     worst = replace(REDIS, level="page", since_unix_s=5e9)
     rows = to_rows([*problems, worst])
     assert [row[1] for row in rows[:3]] == ["redis-1", "0", "1"]
-    assert len(rows) < ROWS_MAX
-    assert len(json.dumps(rows)) < 1.1 * BYTES_MAX
-    assert len(to_rows([replace(one, text="") for one in problems])) == ROWS_MAX
+    assert len(PROBLEMS.parse(rows)) == len(rows) == ROWS_MAX
 
 
 def read_rows(rows, unix_s):
@@ -123,10 +119,10 @@ def test_a_text_names_its_nodes_only_once():
 
 
 def test_the_same_problems_at_all_nodes_of_a_region_count_once():
-    problems = [replace(REDIS, component=f"eu/{number}") for number in range(ROWS_MAX)]
+    problems = [replace(REDIS, component=f"eu/{number}") for number in range(20)]
     nodes = {f"eu_{number}": problems for number in range(64)}
     known = merged("edge1", edge1=[], **nodes)
-    assert [len(one.nodes) for one in known.values()] == [64] * ROWS_MAX
+    assert [len(one.nodes) for one in known.values()] == [64] * 20
 
 
 def test_the_text_of_this_node_is_preferred_and_then_that_of_an_edge():
@@ -144,7 +140,7 @@ DOWN = ClusterProblem("servers_down", "eu/web", "page", 0.0, "1 is down: a: lost
         ({"eu_a": []}, True),
         ({"late_eu_a": []}, False),
         ({"us_a": []}, False),
-        ({"eu_a": [REDIS] * (COMPLETE_MAX + 1)}, False),
+        ({"eu_a": [REDIS] * 50}, True),
     ],
 )
 def test_a_node_is_blamed_only_if_a_peer_is_known_to_reach_the_servers(peer, is_cut_off):

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from types import SimpleNamespace
 
+from gslb.control.cluster.members import Members
 from gslb.control.status import client_map_api as client_map
 from gslb.control.status.client_map import ClientGroup
 from gslb.model import Leadership, Location, Plan, Region, RegionStatus, Service, State, Status
@@ -33,7 +34,9 @@ async def test_services_that_are_steered_alike_share_one_result(monkeypatch):
         last_resort={"s9": ("us",), group_key("f2", ["eu"]): ("eu",)},
     )
     plans = SimpleNamespace(plan=Plan("c", 1, REGIONS, services, {}))
-    clients = client_map.ClientMap(None, plans, SimpleNamespace(status=status), dict)
+    clients = client_map.ClientMap(
+        None, plans, SimpleNamespace(status=status), Members("edge-1", has_store=False), dict
+    )
     for name in services:
         await clients.find()
         await clients.find(name)
@@ -46,6 +49,7 @@ def test_a_region_node_shows_clients_at_the_leader_that_its_checks_find():
         None,
         SimpleNamespace(plan=plan),
         SimpleNamespace(status=Status()),
+        Members("eu/a", has_store=False),
         lambda: {"db": Leadership("us")},
     )
     assert clients.status.leaders["db"].region == "us"

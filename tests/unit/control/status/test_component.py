@@ -6,13 +6,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from gslb.control.cluster.members import Members
 from gslb.control.status.component import ClusterMonitor
 from gslb.health.overrides import Overrides
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
 from gslb.model import State
-from gslb.store.store import Report
-from gslb.store.unreachable_nodes import UnreachableNodes
+from tests.support.members import hear
 from tests.support.reports import region_report
 
 
@@ -26,23 +26,22 @@ from tests.support.reports import region_report
     ],
 )
 def test_a_node_is_unreachable_sooner_if_its_region_is_down(state, age_s, node_state):
-    lost = UnreachableNodes(15.0)
+    members = Members("edge-1", has_store=True)
+    members.connected_at = 0.0
     monitor = ClusterMonitor(
         context=SimpleNamespace(node="edge-1", region="", unix_s=lambda: 1e9),
         plans=SimpleNamespace(),
         regions=SimpleNamespace(
             health=SimpleNamespace(evaluated={"eu-west": state}, isolated=False)
         ),
-        sync=SimpleNamespace(lost=lost, rejected_nodes=lambda _: set(), last_payload={}),
-        presence=SimpleNamespace(has_left=lambda _: False),
+        members=members,
         publisher=None,
         servers=None,
         overrides=None,
         problems=None,
         history=None,
     )
-    lost.record("region", "eu-west/a", 0.0)
-    monitor.receive("region", [Report("region", "eu-west/a", 1, 1, {})], 0.0)
+    hear(members, "eu-west/a", {}, 0.0)
     assert monitor._nodes(age_s)["eu-west/a"].state == node_state
 
 
@@ -60,12 +59,13 @@ def test_a_region_that_answers_probes_is_healthy_only_if_it_has_servers(
     health.record_view("edge-2", region_report({"regions": {"eu-west": "up"}}), 100.0)
     for at in range(90, 101):
         health.record_probe("eu-west", True, "status 200", json.dumps(report).encode(), at)
+    members = Members("here", has_store=True)
+    members.own = report if own_region else {}
     monitor = ClusterMonitor(
         context=SimpleNamespace(region=own_region),
         regions=SimpleNamespace(health=health),
-        sync=SimpleNamespace(last_payload=report if own_region else {}),
+        members=members,
         plans=None,
-        presence=None,
         publisher=None,
         servers=None,
         overrides=None,
@@ -103,23 +103,18 @@ def test_the_nodes_of_a_region_that_is_forced_down_say_whether_it_has_servers(
         return ClusterMonitor(
             context=SimpleNamespace(region=region, now_ms=lambda: 2000),
             regions=SimpleNamespace(health=health),
-            sync=SimpleNamespace(last_payload={}),
+            members=Members("here", has_store=True),
             servers=servers,
             overrides=overrides,
             plans=None,
-            presence=None,
             publisher=None,
             problems=None,
             history=None,
         )
 
     edge = monitor("")
-    edge.receive(
-        "region",
-        [Report("region", "eu-west/gone", 1, 1, {"overridden_health": {"eu-west": "healthy"}})],
-        0.0,
-    )
+    hear(edge._members, "eu-west/gone", {"overridden_health": {"eu-west": "healthy"}}, 0.0)
     for number, has in enumerate(has_servers):
         report = monitor("eu-west", SimpleNamespace(has_servers=lambda has=has: has)).report()
-        edge.receive("region", [Report("region", f"eu-west/{number}", 1, 1, report)], 100.0)
+        hear(edge._members, f"eu-west/{number}", report, 100.0)
     assert edge._describe_health("eu-west") == text

@@ -1,22 +1,16 @@
-import base64
-import hashlib
 import json
-import zlib
 
 import pytest
 
 from gslb.control.status.models import SERVER_TABLE
 from gslb.control.status.server_table import (
     NODE_STATES_MAX,
-    PACKED_MAX_BYTES,
     ROWS_MAX,
     ServerRow,
     merge,
-    pack,
     pool_sizes,
     search,
     table_of,
-    unpack,
 )
 
 ROW = ServerRow(
@@ -24,13 +18,13 @@ ROW = ServerRow(
 )
 
 
-def packed(value):
-    return base64.b64encode(zlib.compress(json.dumps(value).encode())).decode()
+def received(value):
+    return SERVER_TABLE.parse(json.loads(json.dumps(value)))
 
 
-def test_server_table_round_trips_through_pack_and_unpack():
+def test_a_table_arrives_unchanged():
     table = table_of([ROW, ROW._replace(server="web-2", check_age_s=None)])
-    assert unpack(pack(table)) == table._replace(rows=tuple(table.rows))
+    assert received(table) == table
 
 
 def test_of_many_servers_those_that_are_not_as_usual_are_sent():
@@ -39,11 +33,9 @@ def test_of_many_servers_those_that_are_not_as_usual_are_sent():
         for number in range(3000)
     ]
     bad = ROW._replace(server="bad", state="down")
-    sent = pack(table_of([*many, bad]))
-    assert len(sent) <= PACKED_MAX_BYTES
-    count, rows, _ = unpack(sent)
+    count, rows, _ = received(table_of([*many, bad]))
     assert (count, rows[0]) == (3001, bad)
-    assert len(rows) <= ROWS_MAX
+    assert len(rows) == ROWS_MAX
 
 
 @pytest.mark.parametrize("down", [3, ROWS_MAX + 1])
@@ -52,49 +44,26 @@ def test_the_sizes_of_pools_include_the_omitted_servers(down):
         ROW._replace(pool=f"p{number // 100}", state="down" if number < down else "up")
         for number in range(3000)
     ]
-    table = unpack(pack(table_of(reversed(rows))))
+    table = received(table_of(reversed(rows)))
     assert table.pools == {f"p{number}": 100 for number in range(30)}
 
 
-def test_a_table_fits_even_if_the_names_of_its_pools_do_not():
-    rows = [ROW._replace(pool=hashlib.sha256(b"%d" % number).hexdigest()) for number in range(1000)]
-    table = unpack(pack(table_of(rows)))
-    assert table.rows
-    assert table.pools
-
-
-@pytest.mark.parametrize(
-    "said",
-    [
-        None,
-        7,
-        "",
-        "§",
-        "AAAA",
-        packed(7),
-        packed([7]),
-        packed([7, 8, {}]),
-        packed(["x", [], {}]),
-        packed([7, [], []]),
-        packed("x" * 2_000_000),
-        "x" * (PACKED_MAX_BYTES + 1),
-    ],
-)
+@pytest.mark.parametrize("said", [None, 7, "AAAA", [7], [7, 8, {}], ["x", [], {}], [7, [], []]])
 def test_what_is_no_table_is_ignored(said):
-    assert unpack(SERVER_TABLE.parse(said) or "") is None
+    assert received(said) is None
 
 
 @pytest.mark.parametrize(
     "row", [7, [*ROW[:-1]], [*ROW[:-1], "fast"], [*ROW[:-1], -1], [*ROW[:-1], True]]
 )
-def test_unpack_drops_malformed_rows(row):
-    assert unpack(packed([2, [row, ROW], {"web": 2, "api": "x"}])) == (2, (ROW,), {"web": 2})
+def test_malformed_rows_are_dropped(row):
+    assert received([2, [row, ROW], {"web": 2, "api": "x"}]) == (2, (ROW,), {"web": 2})
 
 
 def test_text_of_others_has_no_control_characters():
     assert (
         "\x1b"
-        not in unpack(packed([1, [ROW._replace(reason="\x1b[31m" + "x" * 500)], {}])).rows[0].reason
+        not in received([1, [ROW._replace(reason="\x1b[31m" + "x" * 500)], {}]).rows[0].reason
     )
 
 

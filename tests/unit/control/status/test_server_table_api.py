@@ -1,18 +1,18 @@
 """What an edge answers about the servers of a region, by the tables that its nodes have sent."""
 
 import asyncio
-import threading
 import time
 from itertools import pairwise
 from types import SimpleNamespace
 
 from gslb.admin.request_schema import ClusterServersQuery
 from gslb.config.load import load
+from gslb.control.cluster.members import ALIVE_S, Members
 from gslb.control.status import server_table_api as server_tables
 from gslb.control.status.models import SERVER_TABLE
-from gslb.control.status.server_table import ROWS_MAX, ServerRow, pack, table_of, unpack
+from gslb.control.status.server_table import ROWS_MAX, ServerRow, table_of
 from gslb.control.status.server_table_api import OLD_S, ServerTables
-from gslb.store.store import Report
+from tests.support.members import hear
 from tests.support.sandbox import ROOT
 
 
@@ -23,14 +23,15 @@ class Edge:
         monkeypatch.setattr(server_tables, "WAIT_S", 0.0)
         monkeypatch.setattr(server_tables, "time", SimpleNamespace(monotonic=lambda: self.now))
         self.now, regions = time.monotonic(), {"eu-west": None}
-        self.sync = SimpleNamespace(is_shared=True, hurry=lambda: None)
+        self.members = Members("edge-1", has_store=True)
+        self.members.connected_at = self.now
         plans = SimpleNamespace(
             plan=SimpleNamespace(regions=regions), config=SimpleNamespace(balancers=regions)
         )
         self.reporting = {"eu-west"}
         context, monitor = SimpleNamespace(node="edge-1", region=""), SimpleNamespace(evidence=dict)
         self.tables = ServerTables(
-            context, plans, monitor, None, self.sync, self.reporting.__contains__
+            context, plans, monitor, None, self.members, self.reporting.__contains__
         )
 
     async def ask(self, search=""):
@@ -57,18 +58,14 @@ class Edge:
             )
             for number in range(servers)
         )
-        self.tables.receive(
-            "region",
-            [Report("region", "eu-west/a", 1, 1, {SERVER_TABLE.name: pack(table_of(rows))})],
-            self.now,
-        )
+        hear(self.members, "eu-west/a", {SERVER_TABLE.name: table_of(rows)}, self.now)
 
 
 async def test_a_table_expires_while_redis_is_away(monkeypatch):
     edge = Edge(monkeypatch)
     await edge.hear(servers=3)
-    edge.sync.is_shared = False
-    edge.now += OLD_S - 1
+    edge.members.connected_at = None
+    edge.now += ALIVE_S - 1
     assert len((await edge.ask()).servers) == 3
     edge.now += 2
     found = await edge.ask()
@@ -97,7 +94,7 @@ async def test_overrides_can_name_configured_servers_and_those_that_were_listed(
     assert (await edge.tables._region("eu-west")).pools == {"web": 10}
     edge.now += 10 * OLD_S  # the operator takes time to type a reason
     assert "eu-west/web/web-9" in edge.tables.servers_elsewhere()
-    edge.sync.is_shared = False
+    edge.members.connected_at = None
     assert edge.tables.servers_elsewhere() is None
 
 
@@ -111,22 +108,14 @@ async def test_the_answer_says_how_many_servers_were_not_searched(monkeypatch):
     assert (found.total, found.matching, found.not_searched) == (5000, 0, 5000 - ROWS_MAX)
 
 
-async def test_a_table_is_unpacked_once_and_never_on_the_event_loop(monkeypatch):
-    """A table of 1 KB may inflate to 1 MB, and comes with every report."""
-    threads = []
-
-    def noting(packed):
-        threads.append(threading.current_thread())
-        return unpack(packed)
-
-    monkeypatch.setattr(server_tables, "unpack", noting)
+async def test_tables_are_wanted_only_while_somebody_looks(monkeypatch):
     edge = Edge(monkeypatch)
-    await edge.hear(servers=3)
-    await edge.hear(servers=3)
-    answers = await asyncio.gather(*(edge.ask() for _ in range(30)))
-    assert [one.total for one in answers] == [3] * 30
-    assert len(threads) == 1
-    assert threading.current_thread() not in threads
+    await edge.ask()
+    assert edge.tables.report() == {"wanted_tables": ["eu-west"]}
+    assert edge.members.wanted == {("server_table", "eu-west")}
+    edge.now += server_tables.SUBSCRIPTION_S + 1
+    assert not edge.tables.report()
+    assert not edge.members.wanted
 
 
 def test_routes_are_compiled_once_for_each_configuration(monkeypatch):

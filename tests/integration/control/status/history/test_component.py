@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from gslb.common.events import Event
+from gslb.control.cluster.members import Members
 from gslb.control.status.history import component, database
 from gslb.control.status.history.component import History
 from gslb.control.status.history.entries import EventFilter
@@ -21,7 +22,7 @@ def context(tmp_path):
 
 @pytest.fixture
 async def history(context):
-    history = History(context, is_shared=False)
+    history = History(context, Members("edge-1", has_store=False))
     yield history
     await history.stop()
 
@@ -37,7 +38,7 @@ async def subjects(history, limit=10, **wanted):
 
 async def test_events_survive_a_restart_and_inherited_ones_count_once(context, history):
     drain(context, "eu", "us")
-    await History(context, is_shared=True).stop()
+    await History(context, Members("edge-1", has_store=True)).stop()
     context.events.pop()
     await history._save()
     assert await subjects(history) == ["us", "eu"]

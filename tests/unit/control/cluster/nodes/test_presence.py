@@ -5,10 +5,10 @@ from types import SimpleNamespace
 import pytest
 
 from gslb.config.load import load
+from gslb.control.cluster.members import ALIVE_S, FORGET_S, Members
 from gslb.control.cluster.nodes import presence as node_presence
-from gslb.control.cluster.nodes.presence import SETTLED_S, SURE_S, NodePresence
-from gslb.store.store import Report
-from gslb.store.unreachable_nodes import UnreachableNodes
+from gslb.control.cluster.nodes.presence import NodePresence
+from tests.support.members import hear
 from tests.support.sandbox import Sandbox
 from tests.support.snapshots import snapshot
 
@@ -21,21 +21,18 @@ class Edge:
     def __init__(self, folder, monkeypatch):
         box = Sandbox(folder)
         box.add_edge("edge-2")
-        self.now, self.lost = 0.0, UnreachableNodes(15.0)
-        self.sync = SimpleNamespace(
-            lost=self.lost, is_shared=True, hurry=lambda: None, rejected_nodes=lambda _: set()
-        )
+        self.now = 0.0
+        self.members = Members("edge-1", has_store=True)
+        self.members.connected_at = 0.0
         plans = SimpleNamespace(config=load(box.config, environment={}))
-        self.presence = NodePresence(SimpleNamespace(node="edge-1"), plans, self.sync)
+        self.presence = NodePresence(plans, self.members)
         monkeypatch.setattr(node_presence.time, "monotonic", lambda: self.now)
         self.receive("edge-2")
         for region in REGIONS:
             self.receive(f"{region}/a")
 
     def receive(self, node, **payload):
-        kind = "region" if "/" in node else "view"
-        self.lost.record(kind, node, self.now)
-        self.presence.receive(kind, [Report(kind, node, 1, 1, payload)], self.now)
+        hear(self.members, node, payload, self.now)
 
     def missing(self, now):
         self.now = now
@@ -66,16 +63,21 @@ def test_a_node_that_says_that_it_stops_is_missing_at_once_until_it_starts(edge)
     assert edge.missing(1.2) == {}
 
 
-def test_a_report_that_is_missing_for_a_moment_is_no_problem(edge):
-    late = SETTLED_S + SURE_S
-    assert edge.missing(1.0) == edge.missing(late) == {}
-    edge.receive("edge-2")
-    edge.lost.compare("view", set(), late)  # one of several Redis servers has lost it
-    assert edge.missing(late) == edge.missing(late + SURE_S - 0.1) == {}
-    assert edge.missing(late + SURE_S).keys() == {"edge-2"}
+def test_an_edge_that_was_never_heard_is_missing_after_a_while(edge):
+    del edge.members.known["edge-2"]
+    assert edge.missing(1.0) == edge.missing(ALIVE_S - 0.1) == {}
+    assert edge.missing(ALIVE_S).keys() == {"edge-2"}
+
+
+def test_an_edge_stays_stopped_after_it_is_forgotten(edge):
+    edge.receive("edge-2", stopped_by="")
+    edge.missing(1.0)
+    edge.members.expire(FORGET_S)
+    assert edge.missing(FORGET_S) == {"edge-2": "edge-2 was stopped"}
+    assert edge.presence.stopped() == {"edge-2"}
 
 
 def test_without_redis_nobody_is_missing(edge):
     edge.receive("edge-2", stopped_by="")
-    edge.sync.is_shared = False
+    edge.members.connected_at = None
     assert edge.missing(100.0) == {}

@@ -3,12 +3,12 @@
 import pytest
 
 from gslb.common.events import EVENTS_MAX, Event
-from gslb.common.json_documents import dumps, to_json
 from gslb.control.status.history.entries import (
-    BATCH_BYTES,
+    EARLIER_EVENTS,
     EVENTS,
-    REPORTED_S,
-    Outbox,
+    NEWEST_MAX,
+    SHARED_S,
+    RecentEvents,
     concerns,
     entry_of,
     grouped,
@@ -31,29 +31,26 @@ def entry(node, **more):
     return entry_of(event(**more), 0.0).to_response(node)
 
 
-def test_event_is_reported_until_it_has_been_in_the_store_long_enough():
-    outbox = Outbox()
-    outbox.add(entry_of(event(), 0.0))
-    outbox.confirm([], 0.0)  # the report had no room for it
-    outbox.confirm(outbox.batch(), 100.0)
-    outbox.confirm(outbox.batch(), 99.9 + REPORTED_S)
-    assert outbox.batch()
-    outbox.confirm(outbox.batch(), 100.0 + REPORTED_S)
-    assert not outbox.batch()
+def test_an_event_is_shared_until_redis_has_worked_long_enough():
+    recent = RecentEvents()
+    recent.add(entry_of(event(), 0.0))
+    assert recent.report(SHARED_S, connected_s=900.0)
+    assert recent.report(900.0, connected_s=SHARED_S - 1)
+    assert not recent.report(901.0, connected_s=SHARED_S)
+    assert not recent.report(902.0, connected_s=0.0)
 
 
-def test_burst_is_reported_in_small_batches_and_only_the_excess_is_dropped():
-    outbox = Outbox()
-    sent = [entry_of(event(at_s, subject="", text=""), 0.0) for at_s in range(EVENTS_MAX + 1)]
-    for one in sent:
-        outbox.add(one)
-    received = []
-    while batch := outbox.batch():
-        assert len(dumps(batch)) < 1.1 * BATCH_BYTES
-        received += EVENTS.parse(to_json(batch))
-        outbox.confirm(batch, 0.0)
-        outbox.confirm(batch, REPORTED_S)
-    assert received == sent[1:]
+def test_a_burst_loses_only_its_excess_and_is_not_sent_again_with_the_next_event():
+    recent = RecentEvents()
+    *burst, last = (entry_of(event(at_s), 0.0) for at_s in range(50 * (NEWEST_MAX + 1) + 1))
+    for one in burst:
+        recent.add(one)
+    assert recent.is_full
+    before = recent.report(0.0, 0.0)
+    recent.add(last)
+    after = recent.report(0.0, 0.0)
+    assert after["earlier_events"] is before["earlier_events"]
+    assert EARLIER_EVENTS.read(after) + EVENTS.read(after) == (*burst[-EVENTS_MAX:], last)
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,6 @@
 """A counter counts as changed for a time after each change."""
 
-from gslb.control.problems.counters import CounterChanges
+from gslb.control.cluster.counters import CounterChanges
 
 
 def test_each_counter_has_its_own_window():
