@@ -10,7 +10,7 @@ export PATH := $(PATH):/usr/sbin:/sbin
 unexport PYTHONDONTWRITEBYTECODE
 
 .NOTPARALLEL:
-.PHONY: help .venv fresh guards image screenshots compare-failures sessions clients drill-report attack combinations differential failover-load deployment apps testssl acme-faults kubernetes fuzz fuzz-codec fuzz-udp soak newest oldest
+.PHONY: help .venv fresh guards image screenshots compare-failures sessions cluster clients drill-report attack combinations differential failover-load deployment apps testssl acme-faults kubernetes fuzz fuzz-codec fuzz-udp soak newest oldest
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' tests/lab/Makefile | sed -E 's/:[^#]*## */\t/' | expand -t 18
@@ -48,6 +48,10 @@ sessions: .venv  ## count the sessions that users of a shop lose in each event; 
 	.ci/apt redis-server:redis-server chromium:chromium
 	$(BIN)/pytest -m browser tests/lab/bench/sessions
 	$(BIN)/python -m tests.lab.bench.sessions $(SESSIONS)
+
+cluster: .venv  ## measure the traffic and the CPU time of nodes in clusters of 5 to 102; CLUSTER=--help lists the options
+	.ci/apt ip:iproute2 nft:nftables redis-server:redis-server
+	$(BIN)/python -m tests.lab.bench.cluster_cost $(CLUSTER)
 
 clients: .venv  ## measure when clients of a failed region are served again, with gslb and other products; CLIENTS=--help lists the options
 	.ci/apt ip:iproute2 nft:nftables nginx:nginx unbound:unbound curl:curl go:golang-go java:default-jdk-headless \
