@@ -30,8 +30,8 @@ from typing import BinaryIO, Literal
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject
 from gslb.errors import StateError, StateLocked
-from gslb.store.store import NUMBER_MAX
 
+INCARNATION_MAX = 2**53 - 1  # JSON has exact integers up to this
 FILE_MAX_BYTES = 16 << 20
 FORMAT = 1
 SECRET_BYTES = 32
@@ -157,12 +157,12 @@ class StateDirectory:
     def raise_incarnation(self, at_least: int = 0) -> int:
         """Save and return a number that is greater than all earlier ones and than `at_least`.
 
-        Other nodes ignore reports with a lower number than they have seen under this node's name.
+        Other nodes ignore heartbeats with a lower number than they have seen under this node's name.
         The saved number may be missing or too old, as after a start with a full disk, so the first
         number of a process is also greater than the Unix time.
         """
         saved = self.load("incarnation").get("incarnation")
-        if type(saved) is not int or not 0 <= saved < NUMBER_MAX:
+        if type(saved) is not int or not 0 <= saved < INCARNATION_MAX:
             saved = 0
         self._incarnation = max(saved, at_least, self._incarnation or int(time.time())) + 1
         self.save("incarnation", {"incarnation": self._incarnation})

@@ -1,126 +1,115 @@
-"""The shared store in Redis (5 or later), with one key per report and one index per kind.
+"""The keys and scripts for heartbeats and values in Redis (5 or later). All keys expire.
 
-`gslb:CLUSTER:KIND:NODE` holds a report as JSON, with an expiry. `gslb:CLUSTER:KIND` is a sorted set
-of the nodes that have a report, scored by its expiry, so reading needs no SCAN. A message on the
-channel `gslb:CLUSTER:hint` announces that a report has changed (except in a Redis Cluster).
+    gslb:CLUSTER:node            the senders, scored by their expiry, so that reading needs no SCAN
+    gslb:CLUSTER:node:NODE       a heartbeat
+    gslb:CLUSTER:node:NODE#NAME  the latest version of a value
+
+The channel `gslb:CLUSTER:node` carries urgent heartbeats, each after its sender and a space.
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import math
 import time
-from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
-from typing import Any
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from itertools import chain
+from typing import Any, NamedTuple
 
-from redis.asyncio import Redis
 from redis.exceptions import OutOfMemoryError
 
 from gslb.errors import StoreUnavailable
-from gslb.store.redis_client import CLOSE_TIMEOUT_S, CONNECT_TIMEOUT_S, SESSIONS, RedisEndpoint
-from gslb.store.signatures import Signer
-from gslb.store.store import (
+from gslb.store.encoding import (
+    HEARTBEAT_MAX_BYTES,
     NODE_MAX,
-    NODE_NAME,
     NODES_MAX,
-    NUMBER_MAX,
-    REPORT_MAX_BYTES,
-    SCHEMA,
-    Order,
-    Report,
-    decode,
-    encode,
+    VALUE_MAX_BYTES,
+    ValueKey,
+    cursor,
 )
+from gslb.store.redis_client import CLOSE_TIMEOUT_S, CONNECT_TIMEOUT_S, SESSIONS, RedisEndpoint
 
-LISTEN_S = 5.0
-TIMEOUT_S = 1.5  # per exchange, plus the distance; TCP repeats a packet three times in 1.4 s
-# The size of the reports of one kind that an exchange returns. The last report may exceed it.
-READ_BYTES = 1 << 20
-# The size of the reports that are decoded in one batch. Each counts as at least DECODE_MIN_BYTES.
-DECODE_BYTES = 65_536
-DECODE_MIN_BYTES = 2048
-SHED_MAX = 5000  # session records removed at once to make room for a report: about 2 MB
-HINT = "hint"
+TIMEOUT_S = 1.5  # per round, plus the distance; TCP repeats a packet three times in 1.4 s
+TRANSFER_TIMEOUT_S = 30.0  # the largest value at 2 Mbit/s
+LISTEN_S = 5.0  # a subscription that is silent for this time gets a PING
+TTL_MS = 15_000
+ROUND_HEARTBEATS_BYTES = 256 << 10  # in one reply; the next round gets the rest
+# Of the values in one round, each way. That is about TCP's initial window, so they delay no vote.
+ROUND_VALUES_BYTES = 12 << 10
+SHED_MAX = 5000  # session records removed at once to make room for a heartbeat: about 2 MB
+# In place of a value: it needs a transfer of its own, or it must wait for the next round.
+TOO_LARGE = 1
+NO_ROOM = 2
 
-# Publishes a report. If the stored one looks newer, the script returns it instead, and the node
-# verifies it. Any other value under the key is replaced, whatever its type. The script uses the
-# clock of Redis, not those of the nodes.
-_PUBLISH = f"""
-local value, index = KEYS[1], KEYS[2]
-local data, kind, node, ttl_ms = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
-local incarnation, sequence, replace = tonumber(ARGV[5]), tonumber(ARGV[6]), ARGV[7]
-local channel = ARGV[8]
-local function number(field)
-    return type(field) == 'number' and field >= 0 and field <= {NUMBER_MAX} and field % 1 == 0
+# See Round and Reply. A key of another type counts as missing. The heartbeat is the first write,
+# because a full Redis refuses only the first write of a script.
+_ROUND_SCRIPT = f"""
+local index = KEYS[1]
+local node, heartbeat, notify, expected, cursors, renewals, write_count = unpack(ARGV, 1, 7)
+local own = index .. ':' .. node
+local first_read = 8 + 2 * tonumber(write_count)
+local function head(key, size)
+    local data = redis.pcall('GETRANGE', key, 0, size - 1)
+    return type(data) == 'string' and data or ''
 end
-if replace == '' and redis.call('TYPE', value).ok == 'string'
-    and redis.call('STRLEN', value) <= {REPORT_MAX_BYTES} then
-    local stored = redis.call('GET', value)
-    local readable, old = pcall(cjson.decode, stored)
-    if readable and type(old) == 'table' and old.schema == {SCHEMA}
-        and old.kind == kind and old.node == node
-        and number(old.incarnation) and number(old.sequence) then
-        if old.incarnation > incarnation or
-            (old.incarnation == incarnation and old.sequence > sequence) then
-            return stored
+local function sequence(data)
+    local a, b, c, d = string.byte(data, 5, 8)
+    return d and ((a * 256 + b) * 256 + c) * 256 + d or 0
+end
+
+local previous = head(own, {HEARTBEAT_MAX_BYTES})
+if string.sub(previous, 1, 8) == expected then previous = expected end
+if heartbeat ~= '' then
+    redis.call('SET', own, heartbeat, 'PX', {TTL_MS})
+    if redis.call('TYPE', index).ok ~= 'zset' then redis.call('DEL', index) end
+    local now_s = tonumber(redis.call('TIME')[1])
+    redis.call('ZREMRANGEBYSCORE', index, '-inf', now_s)
+    redis.call('ZADD', index, now_s + {TTL_MS // 1000}, node)
+    redis.call('PEXPIRE', index, {TTL_MS})
+    if notify == '1' then redis.call('PUBLISH', index, node .. ' ' .. heartbeat) end
+end
+
+for at = 8, first_read - 1, 2 do
+    local key, data = index .. ':' .. ARGV[at], ARGV[at + 1]
+    if data == '' then redis.call('DEL', key) else redis.call('SET', key, data, 'PX', {TTL_MS}) end
+end
+local renewed = {{}}
+for name in string.gmatch(renewals, '%S+') do
+    redis.call('PEXPIRE', own .. '#' .. name, {TTL_MS})
+    renewed[#renewed + 1] = head(own .. '#' .. name, 8)
+end
+
+local wanted = {{}}
+for at = 1, #cursors, 8 do
+    wanted[string.sub(cursors, at, at + 3)] = sequence(string.sub(cursors, at, at + 7))
+end
+local heartbeats, room = {{}}, {ROUND_HEARTBEATS_BYTES}
+for _, name in ipairs(redis.call('ZREVRANGE', index, 0, {NODES_MAX - 1})) do
+    if name ~= node and #name <= {NODE_MAX} and room > 0 then
+        local data = head(index .. ':' .. name, {HEARTBEAT_MAX_BYTES + 1})
+        if data ~= '' and sequence(data) >= (wanted[string.sub(data, 1, 4)] or 0) then
+            heartbeats[#heartbeats + 1] = name .. ' ' .. data
+            room = room - #data
         end
     end
 end
-redis.call('SET', value, data, 'PX', ttl_ms)
-if redis.call('TYPE', index).ok ~= 'zset' then redis.call('DEL', index) end
-local clock = redis.call('TIME')
-local now_ms = clock[1] * 1000 + math.floor(clock[2] / 1000)
-redis.call('ZREMRANGEBYSCORE', index, '-inf', now_ms)
-redis.call('ZADD', index, now_ms + ttl_ms, node)
-if redis.call('PTTL', index) < ttl_ms then redis.call('PEXPIRE', index, ttl_ms) end
-if channel ~= '' then redis.call('PUBLISH', channel, '') end
-return ''
-"""
 
-# Returns whether there are more reports, and the names after `after` with their values, up to
-# READ_BYTES. A value that is too long is replaced by 1, and a value of another type by 0.
-_READ = f"""
-local kind = redis.call('TYPE', index).ok
-if kind ~= 'zset' then return {{0, kind == 'none' and {{}} or {{'', 0}}}} end
-local names = redis.call('ZREVRANGE', index, 0, {NODES_MAX - 1})
-local rows = {{}}
-local size = 0
-table.sort(names)
-for _, name in ipairs(names) do
-    if name > after and #name <= {NODE_MAX} then
-        if size > {READ_BYTES} then return {{1, rows}} end
-        local key, value = index .. ':' .. name, 0
-        local kind = redis.call('TYPE', key).ok
-        if kind == 'none' then
-            value = ''
-        elseif kind == 'string' then
-            value = redis.call('STRLEN', key) > {REPORT_MAX_BYTES} and 1 or redis.call('GET', key)
-        end
-        if value ~= '' then
-            rows[#rows + 1] = name
-            rows[#rows + 1] = value
-            size = size + (type(value) == 'string' and #value or 0)
-        end
+local values, room = {{}}, {ROUND_VALUES_BYTES}
+for at = first_read, #ARGV, 2 do
+    local data, cursor = head(index .. ':' .. ARGV[at], {ROUND_VALUES_BYTES + 1}), ARGV[at + 1]
+    if string.sub(data, 1, 4) ~= string.sub(cursor, 1, 4) or sequence(data) < sequence(cursor) then
+        data = ''
+    elseif #data > room then
+        data = #data > {ROUND_VALUES_BYTES} and {TOO_LARGE} or {NO_ROOM}
+    else
+        room = room - #data
     end
+    values[#values + 1] = data
 end
-return {{0, rows}}
-"""
-_READ_SCRIPT = f"local index, after = KEYS[1], ARGV[1] {_READ}"
-
-# Publishes a report, and reads a page of each further index, in one round trip.
-_PUBLISH_SCRIPT = f"""
-local function publish() {_PUBLISH} end
-local function read(index, after) {_READ} end
-local replies = {{publish()}}
-for number = 1, #KEYS - 2 do
-    replies[1 + number] = read(KEYS[2 + number], ARGV[8 + number])
-end
-return replies
+return {{previous, renewed, heartbeats, values}}
 """
 
-# Makes room in a full Redis, because health reports matter most. It removes session records.
+# Makes room in a full Redis, because heartbeats matter most. It removes session records.
 _SHED_SCRIPT = f"""
 if redis.call('TYPE', KEYS[1]).ok ~= 'zset' then return 0 end
 local keys = redis.call('ZREVRANGE', KEYS[1], 0, {SHED_MAX - 1})
@@ -131,172 +120,136 @@ end
 return #keys
 """
 
-# Maps the numbers that the read script returns in place of a value to the reason for ignoring it.
-_OMITTED_VALUE_REASONS = {0: "type", 1: "size"}
+
+class Round(NamedTuple):
+    """What a node writes and asks for in one round trip.
+
+    Attributes:
+        heartbeat: Its own; b"" if the server has it already.
+        notify: Whether the subscribers get it, too.
+        expected: The cursor of the heartbeat that it has last written to this server.
+        cursors: The oldest heartbeat that it wants of each sender. Of others, it wants any.
+        renewals: The names of its own values whose expiry is renewed.
+        writes: Values to store; b"" deletes one.
+        reads: The values that it wants, each with the oldest version that is of use.
+    """
+
+    node: str
+    heartbeat: bytes = b""
+    notify: bool = False
+    expected: bytes = b""
+    cursors: bytes = b""
+    renewals: Sequence[str] = ()
+    writes: Mapping[ValueKey, bytes] = {}
+    reads: Mapping[ValueKey, int] = {}
 
 
-# Whether more reports follow, and the names of nodes with their values.
-_Page = tuple[bool, list[tuple[bytes, bytes | int]]]
+class Reply(NamedTuple):
+    """The reply to a Round. Nothing in it is verified.
 
+    Attributes:
+        previous: What was stored as the node's own heartbeat; only its cursor if that was expected.
+        renewed: The cursor of each renewed value; b"" if it is missing.
+        heartbeats: Each with its sender.
+        values: Each is data, TOO_LARGE, NO_ROOM, or b"" if it is missing or outdated.
+    """
 
-def _parse_page(reply: Any) -> _Page:
-    more, flat = reply
-    rows = list(zip(flat[::2], flat[1::2], strict=True))
-    for node, value in rows:
-        is_value = isinstance(value, bytes) or value in _OMITTED_VALUE_REASONS
-        if not (isinstance(node, bytes) and is_value):
-            raise TypeError("the reply is not what the script returns")
-    return bool(more and rows), rows
+    previous: bytes
+    renewed: Mapping[str, bytes]
+    heartbeats: Sequence[tuple[str, bytes]]
+    values: Mapping[ValueKey, bytes | int]
 
 
 class RedisStore(RedisEndpoint):
-    """The `Store` that nodes share through Redis: a single server, a Sentinel group or a Cluster.
+    """A client for one server, Sentinel group or Cluster. Every failure raises StoreUnavailable.
 
-    See `Store` for the methods. Publishing and reading run as Lua scripts, so that each is atomic
-    and the size of a reply is limited.
-
-    Args:
-        url: The address of Redis; see docs/concepts/state.md.
-        signer: Signs this node's reports, and verifies those of other nodes.
-        timeout_s: The time limit of one exchange; by default TIMEOUT_S.
-        client: Replaces the client for `url`, in tests.
+    Attributes:
+        full_at: When sessions were last removed to make room, on the monotonic clock.
     """
 
-    def __init__(
-        self,
-        url: str,
-        signer: Signer,
-        *,
-        timeout_s: float | None = None,
-        client: Redis | None = None,
-    ) -> None:
-        super().__init__(url, signer.cluster, timeout_s or TIMEOUT_S, client)
-        self.ignored: Counter[str] = Counter()
-        self.unsigned: dict[str, float] = {}
+    def __init__(self, url: str, cluster: str) -> None:
+        super().__init__(url, cluster, TIMEOUT_S)
         self.full_at = -math.inf
-        self._signer = signer
-        # By kind: the last node that `read` returned, if its caller stopped early.
-        self._resume_after: dict[str, bytes] = {}
-        self._prefetched: dict[str, _Page] = {}  # by kind
-        self._publish_script = self._client.register_script(_PUBLISH_SCRIPT)
-        self._read_script = self._client.register_script(_READ_SCRIPT)
+        self._index = f"{self._prefix}:node"
+        self._round_script = self._client.register_script(_ROUND_SCRIPT)
         self._shed_script = self._client.register_script(_SHED_SCRIPT)
 
-    async def publish(
-        self, report: Report, ttl_s: float, *, hint: bool = False, prefetch: Sequence[str] = ()
-    ) -> Order:
-        data = encode(report, self._signer)
-        ttl_ms = max(1, round(ttl_s * 1000))
-        channel = f"{self._prefix}:{HINT}" if hint else ""
-        return await self._with_timeout(self._publish(report, data, ttl_ms, channel, prefetch))
+    async def exchange(self, request: Round) -> Reply:
+        """Run one round, making room if Redis is full."""
+        return await self._with_timeout(self._exchange(request))
 
-    async def _publish(
-        self, report: Report, data: bytes, ttl_ms: int, channel: str, prefetch: Sequence[str]
-    ) -> Order:
-        """Write a report, making room if Redis is full. Return the order of the stored report.
-
-        A stored value that claims to be newer is kept only if it passes verification.
-        """
-        index = f"{self._prefix}:{report.kind}"
-        keys = [f"{index}:{report.node}", index, *(f"{self._prefix}:{kind}" for kind in prefetch)]
-        positions = [self._resume_after.get(kind, b"") for kind in prefetch]
-        arguments: list[bytes | str | int] = [data, report.kind, report.node, ttl_ms, *report.order]
-
-        async def write(mode: str = "") -> Any:
-            stored, *pages = await self._publish_script(
-                keys, [*arguments, mode, channel, *positions]
-            )
-            self._prefetched = dict(zip(prefetch, map(_parse_page, pages), strict=True))
-            return stored
-
+    async def _exchange(self, request: Round) -> Reply:
+        arguments: list[bytes | str | int] = [
+            request.node,
+            request.heartbeat,
+            int(request.notify),
+            request.expected,
+            request.cursors,
+            " ".join(request.renewals),
+            len(request.writes),
+        ]
+        for key, data in request.writes.items():
+            arguments += _suffix(key), data
+        for key, version in request.reads.items():
+            arguments += _suffix(key), cursor(key.node, key.incarnation, version)
         try:
-            stored = await write()
+            reply = await self._round_script([self._index], arguments)
         except OutOfMemoryError:
             if not await self._shed_script([f"{self._prefix}:{SESSIONS}"]):
                 raise
             self.full_at = time.monotonic()
-            stored = await write()
-        if stored:
-            newer = decode(stored, report.kind, report.node, self._signer)
-            if isinstance(newer, Report):
-                return newer.order
-            self.ignored[newer] += 1
-            await write("replace")
-        return report.order
+            reply = await self._round_script([self._index], arguments)
+        return _parse_reply(request, reply)
 
-    async def read(self, kind: str) -> AsyncGenerator[tuple[Report, ...]]:
-        more = True
-        while more:
-            page = self._prefetched.pop(kind, None)
-            if page is None:
-                page = await self._with_timeout(self._fetch_page(kind))
-            more, rows = page
-            while rows:
-                began = time.monotonic()
-                reports = self._decode_batch(kind, rows)
-                # Values with wrong signatures may take at most half of control's time.
-                await asyncio.sleep(time.monotonic() - began)
-                yield reports
-        self._resume_after[kind] = b""
+    async def upload(self, key: ValueKey, data: bytes) -> None:
+        """Store a value that is too large for a round."""
+        write = self._client.set(f"{self._index}:{_suffix(key)}", data, px=TTL_MS)
+        await self._within(TRANSFER_TIMEOUT_S, "transfer timeout", write)
 
-    async def _fetch_page(self, kind: str) -> _Page:
-        after = self._resume_after.get(kind, b"")
-        return _parse_page(await self._read_script([f"{self._prefix}:{kind}"], [after]))
+    async def download(self, key: ValueKey) -> bytes:
+        """Return a value that is too large for a round; b"" if it is missing."""
+        read = self._client.getrange(f"{self._index}:{_suffix(key)}", 0, VALUE_MAX_BYTES)
+        data = await self._within(TRANSFER_TIMEOUT_S, "transfer timeout", read)
+        return data if isinstance(data, bytes) else b""
 
-    def _decode_batch(self, kind: str, rows: list[tuple[bytes, bytes | int]]) -> tuple[Report, ...]:
-        """Remove a batch from `rows`, small enough not to delay control; return its reports."""
-        reports = []
-        size = 0
-        while rows and size < DECODE_BYTES:
-            name, value = rows.pop(0)
-            self._resume_after[kind] = name
-            node = name.decode("utf-8", "replace")
-            if isinstance(value, bytes):
-                size += max(len(value), DECODE_MIN_BYTES)
-                report = decode(value, kind, node, self._signer)
-            else:
-                report = _OMITTED_VALUE_REASONS[value]
-            self._track_unsigned(node, report)
-            if isinstance(report, str):
-                self.ignored[report] += 1
-            else:
-                reports.append(report)
-        return tuple(reports)
+    async def notifications(self) -> AsyncGenerator[list[tuple[str, bytes]]]:
+        """Yield each urgent heartbeat, and no heartbeat for any other sign of life."""
+        subscription = self._client.pubsub()
 
-    def _track_unsigned(self, node: str, report: Report | str) -> None:
-        """Update `unsigned` with the result of decoding a node's report."""
-        is_unsigned = report == "signature" or (isinstance(report, Report) and not report.signed)
-        # People read these names, and an attacker may have chosen them.
-        if is_unsigned and NODE_NAME.fullmatch(node):
-            if len(self.unsigned) >= NODES_MAX and node not in self.unsigned:
-                del self.unsigned[next(iter(self.unsigned))]
-            self.unsigned[node] = time.monotonic()
-        else:
-            self.unsigned.pop(node, None)
+        async def listen() -> list[tuple[str, bytes]]:
+            message = await subscription.get_message(timeout=LISTEN_S)
+            if message is None:
+                await subscription.ping()
+                message = await subscription.get_message(timeout=None)
+            return [_split(message["data"])] if message and message["type"] == "message" else []
 
-    async def remove(self, kind: str, node: str) -> None:
-        self._prefetched.pop(kind, None)
-        index = f"{self._prefix}:{kind}"
-        await self._with_timeout(self._client.delete(f"{index}:{node}"))
-        await self._with_timeout(self._client.zrem(index, node))
-
-    async def hints(self) -> AsyncIterator[None]:
-        """Yield for each hint. The Redis Cluster client can't subscribe, so there nodes poll."""
-        if self.kind == "cluster":
-            return
-        subscription = self._client.pubsub(ignore_subscribe_messages=True)
         try:
-            await self._within(
-                CONNECT_TIMEOUT_S,
-                "connect timeout",
-                subscription.subscribe(f"{self._prefix}:{HINT}"),
-            )
+            subscribe = subscription.subscribe(self._index)
+            await self._within(CONNECT_TIMEOUT_S, "connect timeout", subscribe)
             while True:
-                message = await self._within(
-                    2 * LISTEN_S, "response timeout", subscription.get_message(timeout=LISTEN_S)
-                )
-                if message is not None:
-                    yield
+                yield await self._within(2 * LISTEN_S, "response timeout", listen())
         finally:
             with contextlib.suppress(StoreUnavailable):
                 await self._within(CLOSE_TIMEOUT_S, "close timeout", subscription.aclose())
+
+
+def _suffix(key: ValueKey) -> str:
+    return f"{key.node}#{key.name}"
+
+
+def _split(message: bytes) -> tuple[str, bytes]:
+    node, _, data = message.partition(b" ")
+    return node[: NODE_MAX + 1].decode("ascii", "replace"), data
+
+
+def _parse_reply(request: Round, reply: Any) -> Reply:
+    previous, renewed, heartbeats, values = reply
+    found = (value for value in values if value not in (TOO_LARGE, NO_ROOM))
+    if not all(isinstance(data, bytes) for data in chain([previous], renewed, heartbeats, found)):
+        raise TypeError("the reply is not what the script returns")
+    return Reply(
+        previous,
+        dict(zip(request.renewals, renewed, strict=True)),
+        [_split(message) for message in heartbeats[:NODES_MAX]],
+        dict(zip(request.reads, values, strict=True)),
+    )

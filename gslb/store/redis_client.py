@@ -129,7 +129,7 @@ def _connection_options() -> _ConnectionOptions:
 
 
 def _no_retry() -> Retry:
-    return Retry(NoBackoff(), 0)  # control/cluster/sync/store_sync.py retries
+    return Retry(NoBackoff(), 0)  # control/cluster/sync/endpoint.py retries
 
 
 def _single_client(url: str) -> Redis:

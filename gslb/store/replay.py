@@ -1,13 +1,12 @@
-"""Distinguishes new reports from replayed ones, trusting only this node's own clock.
+"""Distinguishes new heartbeats from replayed ones, trusting only this node's own clock.
 
-A signature shows who wrote a report, but not when: anyone who can write to the store could insert
-an old one again. So each node puts a random *challenge* into its reports, and the others answer it
-in theirs. A report that answers a recent challenge is new. From then on, the sequence number and
-the sender's monotonic clock show that the next reports are new, too. A sender that has restarted,
-or whose reports arrive later and later, has to answer again. This takes two rounds (0.2 s).
+A signature shows who wrote a heartbeat, but not when: anyone who can write to the store could insert
+an old one again. So a node puts a random *challenge* into its heartbeats, with the names of the
+senders that are new to it, and those answer in theirs. From then on, the sequence number and the
+sender's monotonic clock show that the next heartbeats are new, too. A sender that has restarted, or
+whose heartbeats arrive later and later, has to answer again.
 
-The wall clocks in the reports are compared as well. A wrong clock causes an alert, but is no reason
-to ignore a report. The times in a report refer to the sender's NodeClock: see `sender_time_ms`.
+The wall clocks are compared as well. A wrong clock causes an alert, but is no reason to ignore a node.
 """
 
 from __future__ import annotations
@@ -15,58 +14,25 @@ from __future__ import annotations
 import math
 import statistics
 from collections.abc import Callable
-from dataclasses import dataclass
-from typing import Annotated, NamedTuple, TypeVar
+from dataclasses import replace
+from typing import NamedTuple, TypeVar
 
-from annotated_types import Gt, Len, Lt, MaxLen
-from pydantic import Strict
-
-from gslb.common.report_fields import OrDefault, ReportField, UnixMilliseconds, declare_field
 from gslb.model.identifiers import NodeId
-from gslb.store.store import NODES_MAX, WATCHER, Report
+from gslb.store.encoding import NODES_MAX, Heartbeat
+from gslb.store.senders import WATCHER
 
 CHALLENGE_MAX_S = 10.0  # an answer to an older challenge proves nothing
-ANSWER_S = 5.0  # how long a challenge is answered
-ANSWERS_MAX = 512  # answers in one report
-# A report needs a new answer if it is delayed by this much more than the sender's other reports.
+REPEAT_S = 3.0  # a challenge or an answer is repeated for this time after its last cause
+# A heartbeat needs a new answer if it is delayed by this much more than the one that has answered.
 LAG_MAX_S = 5.0
-TOKEN_MAX = 32
-SENDER_S = 15.0  # the clock of a sender without new reports for this time is ignored
-CLOCK_MAX_S = 1e12
+TOKEN_MAX = 16
+SENDER_S = 15.0  # the clock of a sender without new heartbeats for this time is ignored
+EVERYBODY = "*"  # challenged by a node that has just started
 
 T = TypeVar("T")
-Token = Annotated[str, Strict(), Len(1, TOKEN_MAX)]
-ClockReading = Annotated[float, Strict(), Gt(-CLOCK_MAX_S), Lt(CLOCK_MAX_S)]
 
 
-@dataclass(frozen=True, slots=True)
-class Freshness:
-    """The field of a report that shows that it is new.
-
-    Attributes:
-        at_s: The sender's monotonic clock.
-        clock_s: The sender's wall clock.
-        challenge: The token that the sender wants other nodes to answer.
-        answers: The recent challenges of other nodes.
-        now_ms: The sender's NodeClock, to which the times in the report refer; 0 if unknown.
-    """
-
-    at_s: ClockReading
-    clock_s: ClockReading
-    challenge: Token
-    answers: Annotated[tuple[Token, ...], MaxLen(ANSWERS_MAX)]
-    now_ms: OrDefault[UnixMilliseconds] = 0
-
-
-FRESHNESS: ReportField[Freshness | None] = declare_field(
-    "freshness", Freshness, default=None, from_any_region=True
-)
-
-
-@dataclass(slots=True)
-class _Sender:
-    """A sender whose last report was new."""
-
+class _Sender(NamedTuple):
     order: tuple[int, int]
     offset_s: float  # its monotonic clock minus ours
     epoch_s: float  # its wall clock minus our monotonic clock
@@ -74,100 +40,102 @@ class _Sender:
 
 
 class _Challenge(NamedTuple):
+    order: tuple[int, int]
     token: str
     received_at: float
 
 
 class ReplayGuard:
-    """Decides whether each report from another node is new, or may be a replay.
-
-    Put the result of `freshness` into each of this node's reports, and pass each received report to
-    `accept`.
+    """Decides whether each heartbeat from another node is new, or may be a replay.
 
     In all methods, `now` is this node's monotonic clock and `clock_s` is its wall clock.
+
+    Args:
+        node: The name of this node.
+        make_token: Returns a new random string of at most TOKEN_MAX letters and digits.
 
     Attributes:
         hurry: Whether there is a new challenge or answer, which should be sent at once.
     """
 
-    def __init__(self, make_token: Callable[[], str]) -> None:
-        """`make_token` returns a new random string of at most TOKEN_MAX letters and digits."""
+    def __init__(self, node: str, make_token: Callable[[], str]) -> None:
+        self._node = node
         self._make_token = make_token
-        self._challenge = make_token()
-        self._challenged_at = -math.inf
-        # The key of both tables is the kind of a report and its node.
-        self._senders: dict[tuple[str, str], _Sender] = {}
-        self._challenges: dict[tuple[str, str], _Challenge] = {}
+        self._token = ""
+        self._token_at = -math.inf
+        self._senders: dict[str, _Sender] = {}
+        self._unproven_at: dict[str, float] = {}
+        self._challenges: dict[str, _Challenge] = {}
         self.hurry = False
 
-    def freshness(self, now: float, clock_s: float, now_ms: int = 0) -> Freshness:
-        """Return the field for this node's next report. `now_ms` is its NodeClock."""
-        if self._challenged_at == -math.inf:
-            self._challenged_at = now
+    def with_proofs(self, heartbeat: Heartbeat, now: float) -> Heartbeat:
+        """Add the challenge and the answers to a heartbeat of this node."""
         self.hurry = False
-        answers = [
-            challenge.token
-            for challenge in self._challenges.values()
-            if now - challenge.received_at <= ANSWER_S
-        ]
-        return Freshness(
-            at_s=round(now, 3),
-            clock_s=round(clock_s, 3),
-            challenge=self._challenge,
-            answers=tuple(answers[:ANSWERS_MAX]),
-            now_ms=now_ms,
-        )
+        self._unproven_at = {
+            node: at for node, at in self._unproven_at.items() if now - at <= REPEAT_S
+        }
+        challenged = list(self._unproven_at) if self._senders else [EVERYBODY]
+        if challenged and now - self._token_at > CHALLENGE_MAX_S:
+            self._token = self._make_token()
+            self._token_at = now
+        answers = [token for _, token, at in self._challenges.values() if now - at <= REPEAT_S]
+        token = self._token if challenged else ""
+        return replace(heartbeat, challenge=token, challenged=challenged, answers=answers)
 
-    def accept(self, report: Report, now: float) -> bool | None:
-        """Check a report. This node's challenge is renewed only while a sender has to answer it.
-
-        Returns:
-            True if the report is new, None if it was seen before, False if it may be a replay.
-        """
-        freshness = report.get(FRESHNESS)
-        if freshness is None:
+    def is_outdated(self, node: str, order: tuple[int, int], now: float) -> bool:
+        """Whether this heartbeat or a newer one was accepted. Then it needs no verification."""
+        sender = self._senders.get(node)
+        if sender is None or order > sender.order:
             return False
-        key = report.kind, report.node
-        offset_s = freshness.at_s - now
-        epoch_s = freshness.clock_s - now
-        self._record_challenge(key, freshness.challenge, now)
+        # A node that has lost its state may return with a lower incarnation. It can prove that
+        # once all challenges have expired that an earlier process may have answered.
+        return order[0] == sender.order[0] or now - sender.received_at <= CHALLENGE_MAX_S
 
-        sender = self._senders.get(key)
-        if sender is not None and sender.order[0] == report.incarnation:
-            if report.order <= sender.order:
-                return None
-            if abs(offset_s - sender.offset_s) <= LAG_MAX_S:
-                sender.order = report.order
-                sender.epoch_s = epoch_s
-                sender.received_at = now
-                return True
+    def accept(self, heartbeat: Heartbeat, now: float) -> bool:
+        """Return whether a verified heartbeat is new. If that is unknown, challenge its sender."""
+        node = heartbeat.node
+        if self.is_outdated(node, heartbeat.order, now):
+            return False
+        # Also if it is unproven, or two nodes that start would wait for each other.
+        self._record_challenge(heartbeat, now)
 
-        is_recent = now - self._challenged_at <= CHALLENGE_MAX_S
-        if is_recent and self._challenge in freshness.answers:
-            _make_room(self._senders, key, lambda sender: sender.received_at)
-            self._senders[key] = _Sender(report.order, offset_s, epoch_s, now)
-            return True
-        if not is_recent:
-            self._challenge = self._make_token()
-            self._challenged_at = now
-            self.hurry = True
-        return False
+        offset_s = heartbeat.now_ms / 1000 - now
+        sender = self._senders.get(node)
+        has_expired = now - self._token_at > CHALLENGE_MAX_S
+        if (
+            sender is not None
+            and sender.order[0] == heartbeat.incarnation
+            and abs(offset_s - sender.offset_s) <= LAG_MAX_S
+        ):
+            offset_s = sender.offset_s
+        elif has_expired or self._token not in heartbeat.answers:
+            self.hurry |= has_expired or node not in self._unproven_at
+            _put(self._unproven_at, node, now)
+            return False
+        self._unproven_at.pop(node, None)
+        epoch_s = heartbeat.unix_ms / 1000 - now
+        _put(self._senders, node, _Sender(heartbeat.order, offset_s, epoch_s, now))
+        return True
 
-    def _record_challenge(self, key: tuple[str, str], token: str, now: float) -> None:
-        if not (token.isascii() and token.isalnum()):
-            return  # JSON escapes would let one sender fill the reports of all nodes that answer
-        previous = self._challenges.get(key)
-        if previous is None or previous.token != token:
-            _make_room(self._challenges, key, lambda challenge: challenge.received_at)
-            self._challenges[key] = _Challenge(token, now)
-            self.hurry = True
+    def _record_challenge(self, heartbeat: Heartbeat, now: float) -> None:
+        token = heartbeat.challenge
+        if not (len(token) <= TOKEN_MAX and token.isascii() and token.isalnum()):
+            return  # one faulty sender would fill the heartbeats of all nodes that answer
+        if self._node not in heartbeat.challenged and EVERYBODY not in heartbeat.challenged:
+            return
+        last = self._challenges.get(heartbeat.node, _Challenge((-1, -1), "", -math.inf))
+        age_s = now - last.received_at
+        if heartbeat.order <= last.order and (token == last.token or age_s <= CHALLENGE_MAX_S):
+            return  # a replay must not displace the current challenge
+        self.hurry |= token != last.token or age_s > REPEAT_S
+        _put(self._challenges, heartbeat.node, _Challenge(heartbeat.order, token, now))
 
     def recent_senders(self, now: float) -> set[str]:
-        """Return the other nodes that have recently sent a new report."""
+        """Return the other nodes that have recently sent a new heartbeat."""
         return {
             node
-            for (kind, node), sender in self._senders.items()
-            if kind != WATCHER and now - sender.received_at <= SENDER_S
+            for node, sender in self._senders.items()
+            if now - sender.received_at <= SENDER_S and not node.startswith(WATCHER)
         }
 
     def clock_ahead_s(self, now: float, clock_s: float) -> tuple[float, float]:
@@ -179,11 +147,10 @@ class ReplayGuard:
             How far the clock is ahead of the median, and by how much it is certainly wrong.
             Without a majority against it, as with only two clocks, it counts as right.
         """
-        votes: dict[tuple[str, str], list[float]] = {}
-        for (kind, node), sender in self._senders.items():
-            if kind != WATCHER and now - sender.received_at <= SENDER_S:
-                voter = kind, NodeId.parse(node).name
-                votes.setdefault(voter, []).append(sender.epoch_s - (clock_s - now))
+        votes: dict[str, list[float]] = {}
+        for node in self.recent_senders(now):
+            ahead_s = self._senders[node].epoch_s - (clock_s - now)
+            votes.setdefault(NodeId.parse(node).name, []).append(ahead_s)
         clocks = [0.0, *map(statistics.median, votes.values())]
         low = statistics.median_low(clocks)
         high = statistics.median_high(clocks)
@@ -193,17 +160,9 @@ class ReplayGuard:
         return -median_s, -nearest_plausible_s
 
 
-def sender_time_ms(report: Report) -> int | None:
-    """Return the time on the sender's NodeClock when it wrote the report; None if it is unknown."""
-    freshness = report.get(FRESHNESS)
-    if freshness is None:
-        return None
-    return freshness.now_ms or None
-
-
-def _make_room(
-    table: dict[tuple[str, str], T], key: tuple[str, str], received_at: Callable[[T], float]
-) -> None:
-    """Drop the oldest entry if the table is full and `key` is new."""
-    if key not in table and len(table) >= 2 * NODES_MAX:
-        del table[min(table, key=lambda other: received_at(table[other]))]
+def _put(table: dict[str, T], node: str, entry: T) -> None:
+    """Set an entry. A full table loses the one that was set longest ago."""
+    table.pop(node, None)
+    table[node] = entry
+    if len(table) > NODES_MAX:
+        del table[next(iter(table))]

@@ -1,4 +1,4 @@
-"""Decides which nodes may write reports to the shared store, and which fields count.
+"""Decides which nodes may write to the shared store, and which of their values count.
 
 Each node decides by its own configuration. An edge may set overrides for the whole cluster. A
 region node may report its view of other regions, but may set overrides only for its own. Components
@@ -10,9 +10,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from gslb.common.report_fields import DECLARED_FIELDS
+from gslb.common.report_fields import ReportField
 from gslb.health.overrides import region_of
-from gslb.model.identifiers import NodeId, is_region_node
+from gslb.model.identifiers import NodeId, is_region_node, region_of_node
+
+# Precedes the name of a Kubernetes watcher. A watcher is not a member: it has no vote on anything.
+WATCHER = "watcher:"
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,45 +36,38 @@ class Senders:
     home: str = ""
     watched: frozenset[str] = frozenset()
 
-    def lists(self, kind: str, node: str) -> bool:
-        """Whether the configuration has the edge or the region of a node that writes this kind."""
-        if kind == "watcher":
-            return is_region_node(node) and NodeId.parse(node).name in self.watched
-        names = self.regions if kind == "region" else self.edges
+    def lists(self, node: str) -> bool:
+        """Whether the configuration has the edge or the region of a sender."""
+        if node.startswith(WATCHER):
+            return region_of_node(node.removeprefix(WATCHER)) in self.watched
+        names = self.regions if is_region_node(node) else self.edges
         if names is None:
             # With keys, a region's key could otherwise sign for an edge of the same name.
             return not self.keys
-        if kind != "region":
-            return node in names
-        # Readers derive the role from the name: `eu-west` or `eu-west/` would pass as an edge.
-        return is_region_node(node) and NodeId.parse(node).name in names
+        return (region_of_node(node) or node) in names
 
-    def authorized(
-        self, kind: str, node: str, payload: Mapping[str, object]
-    ) -> Mapping[str, object]:
-        """Return the part of a payload that its sender is authorized to send.
+    def keys_of(self, node: str) -> frozenset[bytes]:
+        """Return the public keys that may sign for a sender."""
+        return self.keys.get(NodeId.parse(node.removeprefix(WATCHER)).name, frozenset())
 
-        While all nodes share one key, this is all of it, since any node could sign as an edge.
-        Otherwise a node of another region may send the fields that are declared with
-        `from_any_region`, and the overrides of its own region. The payload is not validated yet:
-        what is removed here never needs to be.
+    def may_send(self, node: str, key: ReportField[object]) -> bool:
+        """Whether this node accepts a value from a sender, as far as `authorized` leaves it.
+
+        While all nodes share one key, it accepts all, since any node could sign as an edge.
         """
-        if not self.keys or kind != "region":
-            return payload
-        region = NodeId.parse(node).name
-        authorized = {
-            name: value
-            for name, value in payload.items()
-            if region == self.home or _is_accepted_from_any_region(name)
-        }
-        rows = payload.get("overrides")
-        if not isinstance(rows, list):
-            rows = []
-        own_overrides = [
-            row for row in rows if isinstance(row, dict) and region_of(row.get("target")) == region
-        ]
-        return {**authorized, "region": region, "overrides": own_overrides}
+        if not self.keys or region_of_node(node) in {"", self.home}:
+            return True
+        return key.from_any_region or key.name == "overrides"
 
-
-def _is_accepted_from_any_region(name: str) -> bool:
-    return name in DECLARED_FIELDS and DECLARED_FIELDS[name].from_any_region
+    def authorized(self, node: str, name: str, document: object) -> object:
+        """Return the part of a value's JSON in which a region speaks only for itself."""
+        region = region_of_node(node)
+        if not self.keys or not region:
+            return document
+        if name == "region":
+            return region
+        if name == "overrides":
+            rows = document if isinstance(document, list) else []
+            objects = (row for row in rows if isinstance(row, dict))
+            return [row for row in objects if region_of(row.get("target")) == region]
+        return document

@@ -1,41 +1,35 @@
-"""Signs the values that go to the shared store, and verifies those that come back.
+"""Signs what goes to the shared store, and verifies what comes back.
 
-A signed value is a JSON object whose last field is the signature by the cluster key: a keyed
-BLAKE2b hash (RFC 7693) of the name under which the value is stored and of all bytes before the
-field. So a value is not valid under another name, and no canonical form of JSON is needed. A
-version or a program that doesn't know signatures reads the same JSON.
+The signature by the cluster key is a keyed BLAKE2b hash (RFC 7693) of the data and of its name, so
+data is not valid under another name. A session record has it as the last field of its JSON.
 
-The cluster key shows that a value comes from some node, but not from which. A report may therefore
-have another signature before that one, by its node's own key (Ed25519, RFC 8032). It is required
-if the configuration has `node_keys`.
+The cluster key shows that data comes from some node, but not from which. Heartbeats and values may
+therefore also be signed with their node's own key (Ed25519, RFC 8032), which is required if the
+configuration has `node_keys`. They keep the hash: it rejects a forgery a hundred times faster, and
+nodes that don't have `node_keys` yet depend on it.
 """
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Sequence
 from hashlib import blake2b
 from hmac import compare_digest
 from typing import TYPE_CHECKING
 
-from gslb.model.identifiers import NodeId
 from gslb.store.senders import Senders
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-# Results are cached, because a report is read several times and its signature costs 0.1 ms.
-VERIFIED_MAX = 4096
 _DIGEST_BYTES = 32
 # BLAKE2b's personalization: a secret that is also used elsewhere yields a different key here.
 _PERSONALIZATION = b"gslb-cluster"
 _SIGNATURE_PREFIX = b',"signature":"'
-_NODE_SIGNATURE_PREFIX = b',"node_signature":"'
 _SIGNATURE_SUFFIX = b'"}'
 # How much longer the cluster signature makes a value. It replaces the value's closing brace.
 SIGNATURE_BYTES = len(_SIGNATURE_PREFIX) + 2 * _DIGEST_BYTES + len(_SIGNATURE_SUFFIX) - 1
-_PUBLIC_KEY_BYTES = 32
-_NODE_SIGNATURE_BYTES = 128  # a public key and its signature, in base64
+_SEAL_MAC_BYTES = 16
+_KEY_HINT_BYTES = 2  # the beginning of a public key, so that a reader needn't try all of a region
 
 
 class Signer:
@@ -47,13 +41,12 @@ class Signer:
     Attributes:
         cluster: The name of the cluster, which every signature covers.
         required: Whether values without a valid signature must be rejected.
-        senders: The nodes that may write reports, and their public keys.
+        senders: The nodes that may write heartbeats, and their public keys.
         public_key: This node's own public key, or b"" if it has none.
     """
 
     def __init__(self, cluster: str, secrets: Sequence[str] = (), *, required: bool = True) -> None:
         self.cluster = cluster
-        self._verified: dict[bytes, bool] = {}  # by digest and signature, oldest first
         self.configure(secrets, required=required)
 
     def configure(
@@ -69,8 +62,8 @@ class Signer:
         Args:
             secrets: The cluster keys.
             required: Whether to reject values without a valid signature, if there is a key.
-            senders: The nodes that may write reports.
-            node_key: This node's private key in hexadecimal, which signs its reports.
+            senders: The nodes that may write heartbeats.
+            node_key: This node's private key in hexadecimal.
         """
         self._keys = [
             blake2b(secret.encode(), digest_size=_DIGEST_BYTES, person=_PERSONALIZATION).digest()
@@ -81,16 +74,10 @@ class Signer:
         self._node_key = _load_private_key(node_key) if node_key else None
         self.public_key = self._node_key.public_key().public_bytes_raw() if self._node_key else b""
 
+    # Session records
+
     def sign(self, name: str, body: bytes) -> bytes:
-        """Add the signatures that make `body`, a non-empty JSON object, valid under `name`."""
-        if self._node_key is not None:
-            signature = self._node_key.sign(self._node_digest(name, body[:-1]))
-            body = (
-                body[:-1]
-                + _NODE_SIGNATURE_PREFIX
-                + base64.b64encode(self.public_key + signature)
-                + _SIGNATURE_SUFFIX
-            )
+        """Add the signature that makes `body`, a non-empty JSON object, valid under `name`."""
         if not self._keys:
             return body
         return (
@@ -120,44 +107,43 @@ class Signer:
         mac.update(body)
         return mac.hexdigest().encode()
 
-    # Node keys
+    # Heartbeats and values
 
-    def is_signed_by_sender(self, name: str, data: bytes) -> bool:
-        """Whether `data` is signed with a key that the configuration lists for its sender.
+    def seal(self, node: str, subject: str, body: bytes) -> bytes:
+        """Append the node's signature, its length, and the cluster's signature."""
+        digest = self._digest(node, subject, body)
+        signature = b""
+        if self._node_key is not None:
+            signature = self.public_key[:_KEY_HINT_BYTES] + self._node_key.sign(digest)
+        mac = _seal_mac(self._keys[0] if self._keys else b"", digest + signature)
+        return b"".join((body, signature, bytes([len(signature)]), mac))
 
-        `data` must have passed `is_signed`. Without any node keys, the result is True.
-        """
-        if not self.senders.keys:
-            return True
-        end = len(data) - SIGNATURE_BYTES - len(_SIGNATURE_SUFFIX)
-        start = end - _NODE_SIGNATURE_BYTES
-        field_start = start - len(_NODE_SIGNATURE_PREFIX)
-        if field_start <= 0 or data[field_start:start] != _NODE_SIGNATURE_PREFIX:
-            return False
-        try:
-            key_and_signature = base64.b64decode(data[start:end], validate=True)
-        except ValueError:
-            return False
-        key = key_and_signature[:_PUBLIC_KEY_BYTES]
-        signature = key_and_signature[_PUBLIC_KEY_BYTES:]
-        sender = NodeId.parse(name.partition(":")[2])
-        if key not in self.senders.keys.get(sender.name, ()):
-            return False
-        digest = self._node_digest(name, data[:field_start])
-        cache_key = digest + key_and_signature
-        if cache_key not in self._verified:
-            if len(self._verified) >= VERIFIED_MAX:
-                del self._verified[next(iter(self._verified))]
-            self._verified[cache_key] = is_valid_signature(key, signature, digest)
-        return self._verified[cache_key]
-
-    def _node_digest(self, name: str, body: bytes) -> bytes:
-        """Return the digest that a node signs with its own key."""
-        digest = blake2b(
-            f"{self.cluster}:{name}\0".encode(), digest_size=_DIGEST_BYTES, person=b"gslb-node"
+    def unseal(self, node: str, subject: str, data: bytes) -> tuple[bytes, bool]:
+        """Return the body, and whether it has all the signatures that `node` must make."""
+        end = len(data) - _SEAL_MAC_BYTES - 1
+        if end < 0 or data[end] > end:
+            return b"", False
+        body = data[: end - data[end]]
+        signature = data[len(body) : end]
+        mac = data[-_SEAL_MAC_BYTES:]
+        digest = self._digest(node, subject, body)
+        if not any(compare_digest(_seal_mac(key, digest + signature), mac) for key in self._keys):
+            return body, False
+        return body, not self.senders.keys or any(
+            is_valid_signature(key, signature[_KEY_HINT_BYTES:], digest)
+            for key in self.senders.keys_of(node)
+            if signature.startswith(key[:_KEY_HINT_BYTES])
         )
+
+    def _digest(self, node: str, subject: str, body: bytes) -> bytes:
+        name = f"{self.cluster}\0{node}\0{subject}\0"
+        digest = blake2b(name.encode(), digest_size=_DIGEST_BYTES, person=b"gslb-node")
         digest.update(body)
         return digest.digest()
+
+
+def _seal_mac(key: bytes, message: bytes) -> bytes:
+    return blake2b(message, key=key, digest_size=_SEAL_MAC_BYTES).digest()
 
 
 def _load_private_key(key: str) -> Ed25519PrivateKey:
