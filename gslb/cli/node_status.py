@@ -271,6 +271,8 @@ def _process_rows(node: NodeStatus) -> _Rows:
 
 def _store_rows(section: StoreStatus) -> _Rows:
     """Yield the endpoints of the shared store."""
+    if not section.store:
+        yield "store", "none", "nothing is shared"
     for endpoint in section.store:
         markup = state("up" if endpoint.up else "down")
         yield f"store {endpoint.endpoint}", markup, _describe_store(endpoint)
@@ -278,8 +280,6 @@ def _store_rows(section: StoreStatus) -> _Rows:
 
 def _describe_store(endpoint: StoreEndpointStatus) -> str:
     """Describe the state of an endpoint of the shared store."""
-    if not endpoint.is_shared:
-        return "in this process: nothing is shared"
     parts = [endpoint.reason] if endpoint.reason else []
     if endpoint.age_s is not None:
         parts.append(f"last reply {endpoint.age_s:.1f} s ago")

@@ -32,7 +32,7 @@ from gslb.common.json_documents import json_fields
 from gslb.common.text import some_names
 from gslb.config.schema.config import Config
 from gslb.control.cluster.nodes.models import NodeStatus
-from gslb.control.cluster.sync.models import StoreStatus
+from gslb.control.cluster.sync.models import StoreEndpointStatus, StoreStatus
 from gslb.control.overrides.models import (
     DrainCost,
     DrainReport,
@@ -381,13 +381,12 @@ def _unreached_warning(config: Config | None, accepted: Iterable[AdminUrl]) -> s
         accepted: The admin URLs of the nodes that accepted the override.
     """
     nodes = []
-    shared = []
+    shared: list[StoreEndpointStatus] = []
     try:
         for url in accepted:
             status = client.request_json(url, "/status")
             nodes.append(client.parse(NodeStatus, status, url).node)
-            endpoints = client.parse(StoreStatus, status, url).store
-            shared += [endpoint for endpoint in endpoints if endpoint.is_shared]
+            shared += client.parse(StoreStatus, status, url).store
             if any(endpoint.up for endpoint in shared):
                 return ""
     except GslbError:

@@ -236,9 +236,7 @@ IGNORED = (
     "json",
     "schema",
     "name",
-    "number",
     "shape",
-    "type",
 )
 BREAKER_PHASES = ("closed", "open", "half_open", "ejected")
 

@@ -15,8 +15,8 @@ has been validated. A feature declares each of its fields once:
         from_any_region=True,
     )
 
-Its component writes JSON under `QUEUES.name`, and reads typed values with `report.get(QUEUES)`.
-control/cluster/sync/validation.py validates all declared fields when a report arrives.
+Its component writes JSON under `QUEUES.name`, and reads typed values with `member.get(QUEUES)`.
+control/cluster/sync/inbox.py validates each value once, when it arrives.
 
 Build models from the types below, because a bare `int`, `float` or `str` has no limits. Unknown
 keys of an object and additional columns of a row are ignored, so a later version can add some.
@@ -143,7 +143,7 @@ def declare_field(
     readers: Readers = "all",
     is_urgent: bool = True,
 ) -> ReportField[T]:
-    """Define a field that is validated in every incoming report.
+    """Define a shared value.
 
     Args:
         name: Its key in the payload.

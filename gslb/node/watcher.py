@@ -81,7 +81,7 @@ class ClusterWatcher:
         """Return why this replica can't replace another one, or ""."""
         if self._problem:
             return self._problem
-        return "" if self._publisher.sync.is_shared else "no Redis server is reachable"
+        return "" if self._publisher.members.is_connected else "no Redis server is reachable"
 
     def _log_change(self, problem: str) -> None:
         if problem and problem != self._problem:

@@ -1,7 +1,7 @@
 """The clock for the expiry of overrides, silences, dynamic DNS records and canaries.
 
 It shows Unix time when the node starts, and then follows the monotonic clock, so setting the host's
-clock ends nothing early. The clocks of two nodes may differ. Therefore reports (store/replay.py)
+clock ends nothing early. The clocks of two nodes may differ. Therefore heartbeats
 and files with times also contain the time of the writer's clock: the reader computes how much time
 is left, and counts that on its own clock.
 """

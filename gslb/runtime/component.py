@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
 from gslb.admin.handlers import Operations
 from gslb.config.schema.alerts import RulesSection
 from gslb.model import Plan, Status
 from gslb.model.problems import Problem
-from gslb.store.store import Report
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,11 +57,11 @@ class Component:
     # Among nodes
 
     def report(self) -> Mapping[str, object]:
-        """Return this component's fields of the node's report, as JSON."""
-        return {}
+        """Return the JSON of this component's shared values by name, about once a second.
 
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        """Receive all reports of one kind from the store; `now` on the monotonic clock."""
+        A value is sent if it differs from the last one, which therefore must never be modified.
+        """
+        return {}
 
     # For operators
 

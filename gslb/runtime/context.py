@@ -26,8 +26,6 @@ from gslb.runtime.clock import NodeClock
 from gslb.runtime.sealed_memory import SealedMemory
 from gslb.runtime.shared_memory import CLOCK_WRONG_MS, Scoreboard
 from gslb.store.directory import StateDirectory
-from gslb.store.replay import sender_time_ms
-from gslb.store.store import Report
 
 if TYPE_CHECKING:
     from gslb.http.tls.contexts import TlsTerminator
@@ -281,10 +279,6 @@ class NodeContext(NodeOptions):
         if at_ms is None:
             at_ms = self.now_ms()
         return (at_ms - self.scoreboard.rows[0].header[CLOCK_WRONG_MS]) / 1000
-
-    def sent_ms(self, report: Report) -> int:
-        """Return the sender's `clock` at the time of a report; the Unix time if it has none."""
-        return sender_time_ms(report) or int(self.unix_s() * 1000)
 
     @property
     def cache(self) -> Path:

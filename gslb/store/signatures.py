@@ -74,6 +74,11 @@ class Signer:
         self._node_key = _load_private_key(node_key) if node_key else None
         self.public_key = self._node_key.public_key().public_bytes_raw() if self._node_key else b""
 
+    @property
+    def signing_keys(self) -> tuple[bytes, ...]:
+        """Changes whenever the same data would get other signatures."""
+        return *self._keys[:1], self.public_key
+
     # Session records
 
     def sign(self, name: str, body: bytes) -> bytes:

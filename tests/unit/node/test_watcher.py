@@ -23,7 +23,7 @@ def test_claims_are_published_only_while_every_kind_is_current():
 
     watcher._publish()
     assert "Redis" in watcher.waiting_for()
-    publisher.sync.is_shared = True
+    publisher.members.is_connected = True
     assert watcher.waiting_for() == ""
 
     watcher.reflectors[0]._shared.problem = "status 403"

@@ -1,30 +1,22 @@
-"""Builds this node's report from all components, and passes them the reports of other nodes."""
+"""Publishes the values of all components, applies the keys, and shows the state of the store."""
 
 from __future__ import annotations
 
-import json
 import logging
 import math
 import time
 from base64 import b64decode
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
+from gslb.common.logs import LogThrottle
 from gslb.common.metrics import IGNORED
 from gslb.common.report_fields import DECLARED_FIELDS
-from gslb.common.signals import Signal
 from gslb.common.tasks import Contained
-from gslb.control.cluster.members import Members
+from gslb.control.cluster.members import DISCOVERY_S
 from gslb.control.cluster.sync.models import StoreStatus
 from gslb.control.cluster.sync.problems import StoreProblems, duplicate_name
-from gslb.control.cluster.sync.store_sync import (
-    DUPLICATE_S,
-    INTERVAL_S,
-    PEER_DISCOVERY_S,
-    LocalNode,
-    StoreSync,
-    open_store,
-)
-from gslb.control.cluster.sync.validation import ReportValidator
+from gslb.control.cluster.sync.store_sync import DUPLICATE_S, LocalNode, StoreSync
 from gslb.control.plans.component import Plans
 from gslb.model import Plan
 from gslb.model.problems import Problem
@@ -33,22 +25,15 @@ from gslb.runtime.context import NodeContext
 from gslb.runtime.shared_memory import CLOCK_WRONG_MS
 from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
-from gslb.store.store import REPORT_MAX_BYTES, WATCHER, Report
 
-STANDALONE_INTERVAL_S = 1.0  # without Redis, only the node itself reads its reports
 CLOCK_MAX_S = 10.0  # a clock that differs more from those of the other nodes is wrong
-# The rest is for the envelope, the signatures and the proof that a report is new.
-PAYLOAD_MAX_BYTES = REPORT_MAX_BYTES - 4096
-# Left out of a report that is too large, in this order. Failover needs the report, but not these.
-OPTIONAL_FIELDS = ("updates", "update_receipts")
-# These are left out before anything else. They wait until there is room again.
-DEFERRABLE_FIELDS = ("events", "certificate_deliveries", "certificate_orders", "certificates")
+LOGGED_NODES_MAX = 10  # with invalid values, in one minute
 
 log = logging.getLogger("gslb.state")
 
 
 class ReportSync(Component):
-    """Connects the components to the shared store. Each adds its fields to the report."""
+    """Connects the components to the shared store."""
 
     def __init__(self, context: NodeContext, plans: Plans, components: Sequence[Component]) -> None:
         """`components` may grow until `run`. Raises StateError for an invalid Redis URL."""
@@ -58,67 +43,35 @@ class ReportSync(Component):
         self._risk = ""  # the risk that was logged last
         self.own_key_problem = ""  # why other nodes ignore this one
         self._problems = StoreProblems(context.node)
-        self.watcher_reported: Signal[[Report, float]] = Signal()
-        self.farewell = True  # whether `stop` removes this node's report
-        self._was_too_large = False  # the last report
+        self.farewell = True  # whether `stop` sends a last heartbeat
+        self._dropped = Counter[str]()  # invalid entries, by the name of their value
+        self._throttle = LogThrottle(keys_max=LOGGED_NODES_MAX)
         # Until then, the previous control process's estimate of the clock error is kept.
-        self._known_until = time.monotonic() + PEER_DISCOVERY_S
+        self._known_until = time.monotonic() + DISCOVERY_S
         config = plans.config
         self.signer = Signer(
             config.cluster, config.secrets.cluster, required=config.state.require_signatures
         )
-        stores = open_store(config.state.redis, self.signer)
         node = LocalNode(
             name=context.node,
-            report_kind="view" if context.role == "edge" else "region",
             incarnation=context.directory.raise_incarnation(),
-            build_payload=self._report,
-            on_reports=self._receive,
+            report=self._report,
             raise_incarnation=context.directory.raise_incarnation,
             now_ms=context.now_ms,
         )
-        interval_s = INTERVAL_S if config.state.redis else STANDALONE_INTERVAL_S
-        self.sync = StoreSync(
-            stores, self.signer, node, clock=time.monotonic, interval_s=interval_s
-        )
-        self._validator = ReportValidator(DECLARED_FIELDS)
-        self.members = Members(context.node, has_store=bool(config.state.redis))
-        self.members.own_changed.connect(self.sync.hurry)
+        self.sync = StoreSync(config.state.redis, self.signer, node)
+        self.sync.inbox.invalid.connect(self._count_invalid)
+        self.members = self.sync.members
+        self.watchers = self.sync.inbox.watchers
 
-    def _receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        if kind == WATCHER:  # components would take a watcher for an edge
-            for report in reports:
-                with Contained(f"the report of the watcher {report.node}"):
-                    self.watcher_reported.send(report, now)
-            return
-        validated = []
-        for report in reports:
-            with Contained(f"the report of {report.node}"):
-                validated.append(self._validator.validate(report, now))
-        for report in validated:
-            if report.node != self._context.node:
-                self._record(report, now)
-        for component in self._components:
-            name = type(component).__name__
-            with Contained(f"reports in {name}"):
-                component.receive(kind, validated, now)
-                continue
-            for report in validated:  # retry one by one, so that a report fails alone
-                with Contained(f"the report of {report.node} in {name}"):
-                    component.receive(kind, (report,), now)
-
-    def _record(self, report: Report, now: float) -> None:
-        ahead_ms = self._context.sent_ms(report) - self._context.now_ms()
-        member = self.members.record_heartbeat(
-            report.node, now, ahead_ms=ahead_ms, is_signed=report.signed
-        )
-        member.has_values = True
-        self.members.record_values(member, {name: one.value for name, one in report.fields.items()})
-        with Contained(f"the heartbeat of {report.node}"):
-            self.members.heard.send(member)
+    def _count_invalid(self, node: str, name: str, entries: int) -> None:
+        self._dropped[name] += entries
+        if self._throttle.allows(node, time.monotonic()):
+            details = {"field": name, "entries": entries}
+            log.warning("ignoring invalid entries in the report of %s", node, extra=details)
 
     def _compare_clocks(self) -> None:
-        """Estimate the error of this host's clock from the reports, and publish it to workers."""
+        """Estimate the error of this host's clock from the others, and publish it to workers."""
         now = time.monotonic()
         clock_s = time.time()
         ahead_s, wrong_s = (
@@ -135,48 +88,17 @@ class ReportSync(Component):
 
     def _report(self) -> dict[str, object]:
         self._compare_clocks()  # at least once a second, even while the store is down
-        now = time.monotonic()
-        self.members.expire(now)
-        self.members.connected_at = (
-            (self.members.connected_at or now) if self.sync.is_shared else None
-        )
         payload: dict[str, object] = {}
         for component in self._components:
             with Contained(f"the report of {type(component).__name__}"):
                 payload |= component.report()
-        for name in DEFERRABLE_FIELDS:
-            if name in payload and _size(payload) > PAYLOAD_MAX_BYTES:
-                del payload[name]
-        self._drop_optional_fields(payload)
         return payload
-
-    def _drop_optional_fields(self, payload: dict[str, object]) -> None:
-        """Remove dynamic DNS records from a report that the store would refuse for its size."""
-        is_too_large = False
-        for name in OPTIONAL_FIELDS:
-            if name not in payload:
-                continue
-            if _size(payload) <= PAYLOAD_MAX_BYTES:
-                break
-            del payload[name]
-            is_too_large = True
-        if is_too_large and not self._was_too_large:
-            log.warning(
-                "this edge's report has no room for dynamic DNS records: updates may get SERVFAIL",
-                extra={"remedy": "remove overrides and silences that are no longer needed"},
-            )
-        self._was_too_large = is_too_large
 
     def configure(self, plan: Plan) -> None:
         """Apply the keys, which may have changed."""
         config = self._plans.config
         senders = self._senders()
-        self.signer.configure(
-            config.secrets.cluster,
-            required=config.state.require_signatures,
-            senders=senders,
-            node_key=config.secrets.node,
-        )
+        self.sync.configure(config, senders)
         self._log_risk(senders)
         self._check_own_key(senders)
 
@@ -248,11 +170,11 @@ class ReportSync(Component):
             yield Problem("node_differs", f"{node} clock", self._context.clock_problem)
 
     def describe(self) -> StoreStatus:
-        return StoreStatus(self.sync.incarnation, self.sync.endpoints())
+        return StoreStatus(self.sync.outbox.incarnation, self.sync.endpoints())
 
     def gauge(self, put: Callable[..., None]) -> None:
         for name in DECLARED_FIELDS:
-            put("gslb_report_entries_dropped_total", self._validator.dropped[name], field=name)
+            put("gslb_report_entries_dropped_total", self._dropped[name], field=name)
         for endpoint in self.sync.endpoints():
             labels = {"endpoint": endpoint.endpoint}
             put("gslb_store_up", endpoint.up, **labels)
@@ -263,10 +185,6 @@ class ReportSync(Component):
             for reason in IGNORED:
                 count = endpoint.ignored.get(reason, 0)
                 put("gslb_store_ignored_total", count, reason=reason, **labels)
-
-
-def _size(value: object) -> int:
-    return len(json.dumps(value, separators=(",", ":")))
 
 
 def _clock_problem(node: str, ahead_s: float, wrong_s: float) -> str:

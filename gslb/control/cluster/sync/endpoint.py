@@ -20,7 +20,7 @@ from gslb.common.events import emit
 from gslb.common.logs import is_repeat
 from gslb.control.cluster.sync.inbox import Inbox
 from gslb.control.cluster.sync.models import StoreEndpointStatus
-from gslb.control.cluster.sync.outbox import Outbox, is_urgent
+from gslb.control.cluster.sync.outbox import PRIORITIES, Outbox, priority
 from gslb.errors import StoreUnavailable
 from gslb.store.encoding import CURSOR, NODES_MAX, Rejected, ValueKey
 from gslb.store.redis import NO_ROOM, ROUND_VALUES_BYTES, TOO_LARGE, RedisStore, Reply, Round
@@ -85,7 +85,7 @@ class Endpoint:
         self._renew_at = 0.0
         self._invalid: list[ValueKey] = []  # to delete, so that their nodes write them again
         self._large: list[ValueKey] = []  # to download
-        self._transfer_wakeups = {urgent: asyncio.Event() for urgent in (True, False)}
+        self._transfer_wakeups = [asyncio.Event() for _ in PRIORITIES]
 
     def loops(self) -> dict[str, Callable[[], Coroutine[Any, Any, None]]]:
         """Return what must keep running, by name."""
@@ -93,8 +93,10 @@ class Endpoint:
         return {
             f"the rounds with {name}": self._poll,
             f"the notifications of {name}": self._listen,
-            f"urgent transfers with {name}": partial(self._transfer, urgent=True),
-            f"other transfers with {name}": partial(self._transfer, urgent=False),
+            **{
+                f"transfers {lane} with {name}": partial(self._transfer, lane)
+                for lane in PRIORITIES
+            },
         }
 
     def distance(self, now: float) -> tuple[bool, float]:
@@ -133,7 +135,7 @@ class Endpoint:
                 self._receive_value(key, data)
         self._large = [key for key, data in reply.values.items() if data == TOO_LARGE]
         for name in (*self._unstored(), *(key.name for key in self._large)):
-            self._transfer_wakeups[is_urgent(name)].set()
+            self._transfer_wakeups[priority(name)].set()
         await self._receive_heartbeats(reply.heartbeats, self._number)
         if NO_ROOM in reply.values.values() and self._sync.nearest() is self:
             self.wakeup.set()
@@ -144,7 +146,7 @@ class Endpoint:
         writes = dict.fromkeys(removed + self._invalid, b"")
         self._invalid = []
         room_bytes = ROUND_VALUES_BYTES
-        for name, data in sorted(self._unstored().items(), key=lambda item: not is_urgent(item[0])):
+        for name, data in sorted(self._unstored().items(), key=lambda item: priority(item[0])):
             if len(data) <= room_bytes:
                 writes[outbox.key(name)] = data
                 room_bytes -= len(data)
@@ -170,7 +172,9 @@ class Endpoint:
 
     def _record_stored(self, request: Round, reply: Reply, now: float) -> None:
         stored = self._stored_values | dict(reply.renewed)
-        stored |= {key.name: data for key, data in request.writes.items() if key.node == request.node}
+        stored |= {
+            key.name: data for key, data in request.writes.items() if key.node == request.node
+        }
         self._stored_values = {name: data[: CURSOR.size] for name, data in stored.items() if data}
         self._stored_heartbeat = (request.heartbeat or reply.previous)[: CURSOR.size]
         if request.renewals:
@@ -222,18 +226,18 @@ class Endpoint:
                             break  # the subscription may be with a former master
             await asyncio.sleep(RETRY_S)
 
-    async def _transfer(self, *, urgent: bool) -> None:
-        """Move the values for which the last round had no room."""
-        wakeup = self._transfer_wakeups[urgent]
+    async def _transfer(self, lane: int) -> None:
+        """Move the values of one priority for which the last round had no room."""
+        wakeup = self._transfer_wakeups[lane]
         while True:
             await wakeup.wait()
             wakeup.clear()
             try:
                 for name in self._unstored():
-                    if is_urgent(name) == urgent:
+                    if priority(name) == lane:
                         await self._upload(name)
                 for key in self._large:
-                    if is_urgent(key.name) == urgent:
+                    if priority(key.name) == lane:
                         await self._download(key)
             except StoreUnavailable as error:
                 if self.up_since is not None and not is_repeat("transfer", self._number):

@@ -14,7 +14,7 @@ from gslb.common.report_fields import ReportField
 from gslb.common.signals import Signal
 from gslb.common.tasks import Contained
 from gslb.control.cluster.members import Member, Members
-from gslb.control.cluster.sync.outbox import INLINE, LEAD
+from gslb.control.cluster.sync.outbox import INLINE, LEAD, priority
 from gslb.model.identifiers import region_of_node
 from gslb.store import encoding
 from gslb.store.encoding import Heartbeat, Rejected, ValueKey
@@ -146,8 +146,6 @@ class Inbox:
         peer = self._follow(table, member, heartbeat, now)
         if server is not None:
             peer.source = server
-        with Contained(f"the heartbeat of {node}"):
-            table.heard.send(member)
         return heartbeat
 
     def _follow(self, table: Members, member: Member, heartbeat: Heartbeat, now: float) -> _Peer:
@@ -171,7 +169,7 @@ class Inbox:
         """Return the values to ask a server for. Those that it has failed to supply come last."""
         candidates = [
             (
-                (missing.asked_at.get(server, -math.inf), not missing.key.is_urgent, missing.since),
+                (missing.asked_at.get(server, -math.inf), priority(name), missing.since),
                 ValueKey(node, peer.heartbeat.incarnation, name),
                 missing.version,
             )
@@ -242,6 +240,8 @@ class Inbox:
         member.has_values |= all(
             name in peer.versions or keys[name].readers == "on_demand" for name in missing
         )
+        urgent = (each.since for each in missing.values() if each.key.is_urgent)
+        member.behind_since = min(urgent, default=math.inf)
         values = {name: value for name, value in member.values.items() if name in keys}
         for name, document in documents.items():
             if name in keys:

@@ -14,24 +14,19 @@ class StoreEndpointStatus:
     """The health of one endpoint of the shared store."""
 
     endpoint: Annotated[str, doc("its URL, without credentials")] = ""
-    kind: Annotated[str, doc("`single`, `sentinel`, `cluster`, or `memory` without Redis")]
+    kind: Annotated[str, doc("`single`, `sentinel` or `cluster`")]
     up: bool
     reason: Annotated[str, doc("why it isn't up")] = ""
     age_s: Annotated[float | None, doc("the time since the last successful exchange")] = None
     round_trip_s: Annotated[float, doc("the duration of that exchange")] = 0.0
     failures: Annotated[int, doc("the number of failed exchanges")] = 0
-    full: Annotated[bool, doc("whether data was recently removed to make room for reports")] = False
+    full: Annotated[bool, doc("whether data was recently removed to make room")] = False
     ignored: Annotated[Mapping[str, int], doc("the number of ignored values, by reason")] = field(
         default_factory=dict
     )
     unsigned: Annotated[
-        Sequence[str], doc("the nodes whose last report had no valid signature")
+        Sequence[str], doc("the nodes whose last heartbeat had no valid signature")
     ] = ()
-
-    @property
-    def is_shared(self) -> bool:
-        """Whether other nodes can use it, too."""
-        return self.kind != "memory"
 
 
 @dataclass(frozen=True, slots=True)

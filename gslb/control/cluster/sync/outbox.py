@@ -18,6 +18,7 @@ INLINE = {key.name: key for key in (VIEW, REGION, REGION_STATE, SHARE, STOPPED_B
 # A distant server returns a heartbeat only if it is this far ahead of the reader (inbox.py). An
 # urgent one advances the sequence number by as much, so that every server returns it.
 LEAD = 2
+PRIORITIES = range(3)
 
 
 class OwnValue(NamedTuple):
@@ -30,6 +31,13 @@ class OwnValue(NamedTuple):
 def is_urgent(name: str) -> bool:
     """Whether a change of this value is announced at once."""
     return name in INLINE or (name in DECLARED_FIELDS and DECLARED_FIELDS[name].is_urgent)
+
+
+def priority(name: str) -> int:
+    """Return one of PRIORITIES. A value never waits behind one with a higher number."""
+    if name == "overrides":
+        return 0
+    return 1 if is_urgent(name) else 2
 
 
 class Outbox:

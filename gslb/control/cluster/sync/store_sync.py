@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING
 
 from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.common.tasks import keep_running
-from gslb.control.cluster.members import Members
+from gslb.config.schema.config import Config
+from gslb.control.cluster.members import DISCOVERY_S, Members
 from gslb.control.cluster.sync.inbox import Inbox
 from gslb.control.cluster.sync.models import StoreEndpointStatus
 from gslb.control.cluster.sync.outbox import Outbox
@@ -25,6 +26,7 @@ from gslb.model.identifiers import region_of_node
 from gslb.store.directory import INCARNATION_MAX
 from gslb.store.encoding import Rejected, decode_heartbeat
 from gslb.store.replay import SENDER_S, ReplayGuard
+from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
 
 if TYPE_CHECKING:
@@ -93,6 +95,21 @@ class StoreSync:
 
         return endpoint.Endpoint(number, url, self._signer.cluster, self)
 
+    def configure(self, config: Config, senders: Senders) -> None:
+        """Apply the keys of a configuration, and the senders that it lists."""
+        signer = self._signer
+        signing_keys = signer.signing_keys
+        if senders.keys != signer.senders.keys:
+            self.inbox.read_again()
+        signer.configure(
+            config.secrets.cluster,
+            required=config.state.require_signatures,
+            senders=senders,
+            node_key=config.secrets.node,
+        )
+        if signer.signing_keys != signing_keys:
+            self.outbox.sign_again()
+
     async def run(self) -> None:
         """Exchange heartbeats and values until this coroutine is cancelled."""
         loops = [loop for endpoint in self._endpoints for loop in endpoint.loops().items()]
@@ -118,6 +135,7 @@ class StoreSync:
     async def _beat(self) -> None:
         while True:
             self.inbox.refresh(time.monotonic())
+            self.members.rejected = self._rejected_nodes(time.monotonic())
             self._publish(self._node.report())
             await asyncio.sleep(INTERVAL_S / 2)
             if self._is_accused():
@@ -137,6 +155,7 @@ class StoreSync:
             await asyncio.sleep(HURRY_GAP_S)
 
     def _publish(self, report: Mapping[str, object]) -> None:
+        self.members.own = report
         if self._endpoints:
             self.outbox.publish(report, time.monotonic(), self.now_ms(), time.time())
         for endpoint in self._endpoints:
@@ -166,6 +185,8 @@ class StoreSync:
         ]
         self.members.connected_at = min((since for since, _ in periods), default=None)
         self.members.connected_until = max((until for _, until in periods), default=now)
+        settled = sum(now - since >= DISCOVERY_S for since, _ in periods)
+        self.members.hears_all = settled == len(self._endpoints)
         if self.replays.hurry:
             self._hurry.set()
 
@@ -194,7 +215,7 @@ class StoreSync:
 
     # For operators
 
-    def rejected_nodes(self, now: float) -> set[str]:
+    def _rejected_nodes(self, now: float) -> set[str]:
         """Return the nodes whose current heartbeats are ignored because of their signatures."""
         if not self._signer.required:
             return set()

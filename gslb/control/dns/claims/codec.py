@@ -88,5 +88,5 @@ def decode_claims(data: bytes) -> ClusterClaims | None:
 
 
 def digest_of(data: bytes) -> str:
-    """Return the name under which encoded claims are stored."""
+    """Return the hash by which encoded claims are compared."""
     return sha256(data).hexdigest()

@@ -1,16 +1,14 @@
-"""Fetches the claims that watchers announce, keeps them on disk, and offers them to the Status."""
+"""Chooses among the claims of the watchers, keeps them on disk, and offers them to the Status."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import math
 import time
-from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from base64 import b64decode
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING
 
 from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import ClaimsQuery
@@ -18,9 +16,9 @@ from gslb.common.json_documents import JsonObject
 from gslb.common.tasks import keep_running
 from gslb.common.text import some_names
 from gslb.config.schema.config import Config
-from gslb.control.cluster.sync.component import ReportSync
+from gslb.control.cluster.members import ALIVE_S, DISCOVERY_S, Members
 from gslb.control.dns.claims.admission import Admission, Admitted, merge_namespaces
-from gslb.control.dns.claims.codec import ENCODED_MAX_BYTES, ClusterClaims, decode_claims, digest_of
+from gslb.control.dns.claims.codec import ClusterClaims, decode_claims, digest_of
 from gslb.control.dns.claims.models import (
     KEPT_CLAIMS,
     WATCHER_REPORT,
@@ -37,21 +35,14 @@ from gslb.control.dns.claims.problems import (
     watcher_down,
     watchers_differ,
 )
-from gslb.control.dns.claims.watchers import SILENT_S, Watchers
+from gslb.control.dns.claims.watchers import Watchers
 from gslb.control.plans.component import Plans
-from gslb.errors import StoreUnavailable
 from gslb.model import Plan, Status
-from gslb.model.identifiers import NodeId, is_region_node
 from gslb.model.problems import Problem
 from gslb.model.steering import ClaimReadiness, Claims, NamespacesByName
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.store.directory import StateDirectory
-from gslb.store.replay import FRESHNESS
-from gslb.store.store import Report
-
-if TYPE_CHECKING:
-    from gslb.store.bundles import ClaimStore
 
 CHECK_INTERVAL_S = 0.25
 # After a change, a region waits this many times as long as it took to apply, so that it can't
@@ -59,7 +50,6 @@ CHECK_INTERVAL_S = 0.25
 PAUSE_RATIO = 4
 PAUSE_MAX_S = 1.0
 REFUSED_SHOWN_MAX = 20
-KEEP_INTERVAL_S = 1.0  # how often an edge checks that Redis has the claims of a silent region
 # A new node is ready after this time even without claims: Redis or a watcher may be down.
 FIRST_CLAIMS_S = 10.0
 
@@ -70,28 +60,25 @@ class _Cluster:
 
     Attributes:
         current_at: When they were last known to be the wanted ones.
-        offered: The digest of those that an edge keeps in Redis, or "".
     """
 
     watchers: Watchers = field(default_factory=Watchers)
-    encoded: bytes = b""
+    encoded: str = ""  # in Base64
     digest: str = ""
     claims: ClusterClaims = field(default_factory=lambda: ClusterClaims(()))
     admitted: Admitted = field(default_factory=Admitted)
     current_at: float = math.inf
-    offered: str = ""
 
-    def wanted(self, now: float) -> str:
-        """Return the digest of the claims to use; "" to keep the current ones."""
-        # Nothing shows whether the claims of an edge are newer, so they only replace none at all.
-        return self.watchers.wanted(now) or ("" if self.digest else self.offered)
-
-    def load(self, encoded: bytes) -> bool:
+    def load(self, encoded: str) -> bool:
         """Replace the claims, and return True, unless the new ones are unreadable."""
-        claims = decode_claims(encoded)
+        try:
+            data = b64decode(encoded)
+        except ValueError:
+            return False
+        claims = decode_claims(data)
         if claims is not None:
             self.encoded = encoded
-            self.digest = digest_of(encoded)
+            self.digest = digest_of(data)
             self.claims = claims
         return claims is not None
 
@@ -101,7 +88,7 @@ def _load_saved(directory: StateDirectory) -> dict[str, _Cluster]:
 
     def restore(saved: JsonObject) -> None:
         for region, text in saved.items():
-            clusters.setdefault(region, _Cluster()).load(b64decode(text))
+            clusters.setdefault(region, _Cluster()).load(text)
 
     directory.restore("claims", restore)
     return clusters
@@ -118,7 +105,8 @@ class ClaimSync(Component):
     Args:
         context: The node's context.
         plans: Provides the configuration.
-        store: Delivers the reports of watchers.
+        members: The other nodes.
+        watchers: The watchers of all regions.
         status: Returns the current Status.
         evaluate: Computes a new Status at once.
 
@@ -131,7 +119,8 @@ class ClaimSync(Component):
         self,
         context: NodeContext,
         plans: Plans,
-        store: ReportSync,
+        members: Members,
+        watchers: Members,
         status: Callable[[], Status],
         evaluate: Callable[[], None],
     ) -> None:
@@ -140,20 +129,18 @@ class ClaimSync(Component):
         self._name_problems: list[Problem] = []
         self._context = context
         self._plans = plans
-        self._sync = store.sync
+        self._members = members
+        self._watchers = watchers
         self._status = status
         self._evaluate = evaluate
         self._config: Config | None = None
         self._admission = Admission(Plan("", 0, {}, {}, {}), {})
         self._clusters = _load_saved(context.directory)  # by region
         self._tasks: dict[str, asyncio.Task[None]] = {}
-        self._stores: list[ClaimStore] = []
         self._started_at = time.monotonic()
-        self._store_down_at = self._started_at
-        store.watcher_reported.connect(self._receive_report)
 
     def _save(self) -> None:
-        saved = {name: b64encode(each.encoded).decode() for name, each in self._clusters.items()}
+        saved = {name: each.encoded for name, each in self._clusters.items()}
         self._context.directory.save("claims", saved)
 
     def configure(self, plan: Plan) -> None:
@@ -199,87 +186,61 @@ class ClaimSync(Component):
     async def stop(self) -> None:
         for task in self._tasks.values():
             task.cancel()
-        await asyncio.gather(*(store.close() for store in self._stores))
 
     # From the watchers
 
-    def _receive_report(self, report: Report, now: float) -> None:
-        region = NodeId.parse(report.node).name
-        cluster = self._clusters.get(region)
-        claims = report.get(WATCHER_REPORT)
-        freshness = report.get(FRESHNESS)
-        if cluster and claims and freshness:
-            cluster.watchers.record(report.node, claims, freshness.at_s, now)
-
     async def _follow(self, region: str, cluster: _Cluster) -> None:
-        """Fetch a region's claims whenever its watchers announce new ones."""
+        """Apply a region's claims whenever its watchers have new ones."""
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
-            wanted = cluster.wanted(time.monotonic())
-            if wanted in {"", cluster.digest}:
-                cluster.current_at = time.monotonic()
-                continue
-
-            encoded = await self._fetch(wanted)
-            started_at = time.monotonic()
-            if cluster.load(encoded):
-                cluster.current_at = started_at
+            now = time.monotonic()
+            encoded = self._from_watchers(region, cluster, now) or self._from_edges(region, now)
+            if encoded and cluster.load(encoded):
+                cluster.current_at = now
                 cluster.admitted = self._admission.admit(region, cluster.claims.claims)
                 self._merge()
                 self._evaluate()
                 self._save()
-            await asyncio.sleep(min(PAUSE_MAX_S, PAUSE_RATIO * (time.monotonic() - started_at)))
+            if encoded:
+                await asyncio.sleep(min(PAUSE_MAX_S, PAUSE_RATIO * (time.monotonic() - now)))
 
-    async def _fetch(self, digest: str) -> bytes:
-        """Return the encoded claims with this digest; b"" if no Redis has them."""
-        for store in self._stores_up():
-            with contextlib.suppress(StoreUnavailable):
-                encoded = await store.get(digest, ENCODED_MAX_BYTES)
-                if digest_of(encoded) == digest:
-                    return encoded
-                if encoded:
-                    await store.remove(digest)
-        return b""
-
-    def _stores_up(self) -> list[ClaimStore]:
-        if not self._stores:
-            from gslb.store.bundles import ClaimStore  # noqa: PLC0415 - 0.15 s, not always needed
-
-            config = self._context.config  # a change of `cluster` or `state.redis` needs a restart
-            self._stores = [ClaimStore(url, config.cluster) for url in config.state.redis]
-        up = {endpoint.endpoint for endpoint in self._sync.endpoints() if endpoint.up}
-        return [store for store in self._stores if store.endpoint in up]
+    def _from_watchers(self, region: str, cluster: _Cluster, now: float) -> str:
+        """Return the encoded claims that should replace the current ones, or ""."""
+        replicas = [each for each in self._watchers.of_region(region, now) if each.has_values]
+        by_digest = {}
+        for replica in replicas:
+            report = replica.get(WATCHER_REPORT)
+            by_digest[report.digest] = report.encoded
+            its_now_s = (self._context.now_ms() + replica.ahead_ms) / 1000
+            sent_at_s = its_now_s - (now - replica.heard_at)
+            cluster.watchers.record(replica.node, report, sent_at_s, replica.heard_at)
+        wanted = cluster.watchers.wanted(now)
+        if wanted not in {"", cluster.digest}:
+            return by_digest.get(wanted, "")
+        cluster.current_at = min([now, *(replica.behind_since for replica in replicas)])
+        return ""
 
     # From edges to new nodes, while a region has no working watcher
 
-    def _kept(self) -> dict[str, _Cluster]:
-        if self._context.role != "edge":
-            return {}
+    def _from_edges(self, region: str, now: float) -> str:
+        """Nothing shows whether the claims of an edge are newer, so they only replace none at all."""
+        missing = [name for name, cluster in self._clusters.items() if not cluster.digest]
+        self._members.want(KEPT_CLAIMS, [""] if missing else [])
+        if region not in missing:
+            return ""
+        offers = self._members.values(KEPT_CLAIMS, now).values()
+        return next((offer[region] for offer in offers if region in offer), "")
+
+    def report(self) -> Mapping[str, object]:
         now = time.monotonic()
-        return {
-            region: cluster
+        if self._context.role != "edge" or now - self._started_at < DISCOVERY_S:
+            return {}
+        kept = {
+            region: cluster.encoded
             for region, cluster in self._clusters.items()
             if cluster.digest and all(cluster.watchers.errors(now).values())
         }
-
-    async def run(self) -> None:
-        while True:
-            await asyncio.sleep(KEEP_INTERVAL_S)
-            for cluster in self._kept().values():
-                for store in self._stores_up():
-                    with contextlib.suppress(StoreUnavailable):
-                        await store.put(cluster.digest, cluster.encoded)
-
-    def report(self) -> Mapping[str, object]:
-        digests = {region: cluster.digest for region, cluster in self._kept().items()}
-        return {KEPT_CLAIMS.name: digests} if digests else {}
-
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        for report in reports:
-            if not is_region_node(report.node):
-                for region, digest in report.get(KEPT_CLAIMS).items():
-                    if region in self._clusters:
-                        self._clusters[region].offered = digest
+        return {KEPT_CLAIMS.name: kept} if kept else {}
 
     # For operators
 
@@ -287,10 +248,11 @@ class ClaimSync(Component):
         if self._context.role != "edge":
             return
         # While Redis is down, silence says nothing about a watcher.
-        if self._context.config.state.redis and not self._sync.is_shared:
-            self._store_down_at = snapshot.now
+        listened_s = snapshot.now - self._started_at
+        if self._members.has_store:
+            listened_s = self._members.connected_s(snapshot.now)
         for region, claims in self.describe().claims.items():
-            if snapshot.now - self._store_down_at > SILENT_S:
+            if listened_s > ALIVE_S:
                 yield from watcher_down(region, claims)
             yield from claims_refused(region, claims)
         for region, cluster in self._clusters.items():
@@ -348,7 +310,7 @@ def _describe(cluster: _Cluster, now: float) -> RegionClaims:
         unready=sum(claim.readiness is ClaimReadiness.NONE for claim in admitted.names.values()),
         watchers=cluster.watchers.errors(now),
         is_missing=not cluster.digest,
-        is_outdated=now - cluster.current_at > SILENT_S,
+        is_outdated=now - cluster.current_at > ALIVE_S,
         refused_count=len(admitted.refused),
         refused=admitted.refused[:REFUSED_SHOWN_MAX],
         full_namespaces=cluster.claims.full_namespaces,

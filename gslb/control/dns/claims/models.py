@@ -6,13 +6,20 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, NamedTuple
 
-from pydantic import StringConstraints
+from pydantic import StrictStr, StringConstraints
 
-from gslb.common.report_fields import Count, Displayed, Entries, Name, ReportField, declare_field
+from gslb.common.report_fields import (
+    Count,
+    Displayed,
+    Entries,
+    Name,
+    Quantity,
+    ReportField,
+    declare_field,
+)
 from gslb.model.keys import doc
 from gslb.model.regions import REGIONS_MAX
 from gslb.model.steering import ClaimReadiness, State
-from gslb.store.replay import ClockReading
 
 ERROR_MAX = 300  # characters
 
@@ -55,32 +62,34 @@ class ClaimSummary(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class WatcherReport:
-    """The report of one watcher. The claims don't fit into it, so it signs their digest.
+    """The shared value of one watcher.
 
     Attributes:
         digest: Of the encoded claims; "" until the watcher has read its cluster.
         changed_at_s: When they last changed, on the watcher's monotonic clock.
         error: Why the claims may be outdated, or "".
         authority: The digest of the API server's CA certificate, which identifies its cluster.
+        encoded: The claims. Nodes decode only those of the replica that they choose.
     """
 
     digest: Digest = ""
-    changed_at_s: ClockReading = 0.0
+    changed_at_s: Quantity = 0.0
     error: Annotated[str, Displayed(ERROR_MAX)] = ""
     authority: Digest = ""
+    encoded: StrictStr = ""
 
 
-# It isn't declared, because it is not a field of the reports of nodes.
-WATCHER_REPORT: ReportField[WatcherReport | None] = ReportField(
-    "claims", WatcherReport, default=None
+WATCHER_REPORT: ReportField[WatcherReport] = declare_field(
+    "claims", WatcherReport, default=WatcherReport(), from_any_region=True
 )
 
-# For each region without a working watcher, the claims that an edge keeps in Redis for new nodes.
+# For each region without a working watcher, the encoded claims that an edge offers to new nodes.
 KEPT_CLAIMS: ReportField[Mapping[str, str]] = declare_field(
     "kept_claims",
-    Annotated[Mapping[Name, Digest], Entries(REGIONS_MAX)],
+    Annotated[Mapping[Name, StrictStr], Entries(REGIONS_MAX)],
     default={},
     from_any_region=False,
+    readers="on_demand",
 )
 
 

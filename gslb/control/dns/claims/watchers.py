@@ -9,9 +9,9 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
+from gslb.control.cluster.members import ALIVE_S
 from gslb.control.dns.claims.models import WatcherReport
 
-SILENT_S = 10.0  # a replica without a report for this time has stopped
 # After a replica has failed, older claims of the others don't replace its own for this time. By
 # then they have caught up, or report an error.
 HOLD_S = 60.0
@@ -72,5 +72,5 @@ class Watchers:
         return {
             node: replica.error
             for node, replica in sorted(self._replicas.items())
-            if now - replica.received_at <= SILENT_S
+            if now - replica.received_at <= ALIVE_S
         }
