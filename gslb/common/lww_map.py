@@ -7,23 +7,18 @@ always newer, even if the other came from a clock that is years ahead.
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable, Container, Hashable, Iterable, Mapping
-from dataclasses import asdict, replace
-from itertools import chain
+from collections.abc import Callable, Hashable, Iterable, Mapping
+from dataclasses import replace
 from typing import Generic, Protocol, TypeVar
 
-from gslb.common.json_documents import JsonObject
+from gslb.common.json_documents import JsonObject, json_fields
 
 TOMBSTONES_PER_ENTRY = 10
-URGENT_TOMBSTONES = 10  # these come before the active entries in a report
 # No clock is this far ahead. Without a limit, a stamp that nobody can exceed would win forever.
 AHEAD_MAX_MS = 100 * 366 * 86_400_000
 COUNT_MAX = 2**53 - 1
 # The latest time in an entry, in the year 2286. Python and JavaScript can both show it as a date.
 TIME_MAX_MS = 10**13
-TEXT_LIMITS_BYTES = (300, 150, 75, 40)  # are tried in turn, if the rows don't fit into a report
-TEXTS = ("reason", "author")  # the fields of an entry that are only shown to people
 
 Stamp = tuple[int, int, str]  # Unix time in milliseconds, a counter within it, and the node
 
@@ -122,19 +117,15 @@ class LwwMap(Generic[T]):
 
     def _trim(self, now_ms: int) -> None:
         """Drop the entries beyond the capacity, in an order on which all nodes agree."""
-        active, tombstones = self._ranked(now_ms)
+        entries = self.newest_first()
+        active = [entry for entry in entries if entry.is_active(now_ms)]
+        tombstones = [entry for entry in entries if not entry.is_active(now_ms)]
         tombstones_max = self._capacity * TOMBSTONES_PER_ENTRY
         for entry in (*active[self._capacity :], *tombstones[tombstones_max:]):
             del self.entries[entry.key]
 
-    def _ranked(self, now_ms: int, first: Container[Hashable] = ()) -> tuple[list[T], list[T]]:
-        """Return the active entries and the tombstones: the keys in `first`, then the newest."""
-        entries = sorted(
-            self.entries.values(), key=lambda entry: (entry.key in first, entry.stamp), reverse=True
-        )
-        active = [entry for entry in entries if entry.is_active(now_ms)]
-        tombstones = [entry for entry in entries if not entry.is_active(now_ms)]
-        return active, tombstones
+    def newest_first(self) -> list[T]:
+        return sorted(self.entries.values(), key=lambda entry: entry.stamp, reverse=True)
 
     def tick(self, now_ms: int) -> Stamp:
         """Return a stamp that is newer than all that were issued or received so far."""
@@ -185,7 +176,8 @@ class LwwMap(Generic[T]):
             self.entries[entry.key] = self._to_local_clock(entry, ahead_ms)
             self._clock.receive(stamp_ms, stamp_count)
             merged.append(self.entries[entry.key])
-        self._trim(now_ms)
+        if merged:
+            self._trim(now_ms)
         return any(self.entries.get(entry.key) is entry for entry in merged)
 
     def _to_local_clock(self, entry: T, ahead_ms: int) -> T:
@@ -200,46 +192,4 @@ class LwwMap(Generic[T]):
 
     def rows(self) -> list[JsonObject]:
         """Return all entries as rows, the newest first."""
-        entries = sorted(self.entries.values(), key=lambda entry: entry.stamp, reverse=True)
-        return [_row(entry) for entry in entries]
-
-    def report_rows(
-        self, bytes_max: int, now_ms: int, active_elsewhere: Container[Hashable] = ()
-    ) -> list[JsonObject]:
-        """Return the rows that fit into ``bytes_max`` of JSON, the most important first.
-
-        The active entries and a few tombstones come first. Long texts are shortened, because it
-        matters more that an entry reaches the other nodes. Further tombstones fill the rest.
-
-        Args:
-            bytes_max: The size limit.
-            now_ms: The time on this node's clock.
-            active_elsewhere: The keys that other nodes report as active. Their tombstones come
-                before newer ones, or a node that was away would keep a deleted entry.
-        """
-        active, tombstones = self._ranked(now_ms, active_elsewhere)
-        entries = [*tombstones[:URGENT_TOMBSTONES], *active]
-        rows = [_row(entry) for entry in entries]
-        for text_max_bytes in TEXT_LIMITS_BYTES:
-            if len(json.dumps(rows)) <= bytes_max:
-                break
-            for row in rows:
-                row.update({name: _cut(row[name], text_max_bytes) for name in TEXTS if name in row})
-        fitting = []
-        for row in chain(rows, map(_row, tombstones[URGENT_TOMBSTONES:])):
-            bytes_max -= len(json.dumps(row))
-            if bytes_max < 0:
-                break
-            fitting.append(row)
-        return fitting
-
-
-def _row(entry: LwwEntry) -> JsonObject:
-    return asdict(entry)  # type: ignore[call-overload,no-any-return]  # see LwwEntry
-
-
-def _cut(text: str, bytes_max: int) -> str:
-    """Shorten a text until it fits into so many bytes of JSON, in which a character takes up to 12."""
-    while (size := len(json.dumps(text))) > bytes_max:
-        text = text[: len(text) * bytes_max // size]
-    return text
+        return [json_fields(entry) for entry in self.newest_first()]

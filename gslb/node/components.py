@@ -53,6 +53,7 @@ from gslb.control.plans.prefix_tables import PrefixTables
 from gslb.control.problems.component import ProblemList
 from gslb.control.rollout.bundles.api import BundleApi
 from gslb.control.rollout.bundles.component import BundleSync
+from gslb.control.rollout.bundles.transfers import BundleTransfers
 from gslb.control.rollout.component import Reloads
 from gslb.control.rollout.config_map import ConfigMapReloads
 from gslb.control.rollout.config_versions import ConfigVersions
@@ -113,7 +114,7 @@ class Components:
         self.plans = Plans(context, publisher, self.plan_changed.send)
         self.store = ReportSync(context, self.plans, self.all)
         self.members = self.store.members
-        self.dnssec_keys = DnssecKeys(context, self.plans)
+        self.dnssec_keys = DnssecKeys(context, self.plans, self.members)
         self._build_node_monitors()
         self._build_monitors(restarts)
         self._build_operations()
@@ -130,7 +131,8 @@ class Components:
             unpack(last_totals) if last_totals is not None else {},
             ReloadPreviews(context, plans, self._precheck, self.reloads.source),
         )
-        bundles = BundleSync(context, self.reloads, self._config_versions, self.store.sync)
+        transfers = partial(BundleTransfers, context, self.reloads.source, self.store.sync)
+        bundles = BundleSync(context, self.reloads, self.members, transfers)
 
         self.all += [
             # The configuration
@@ -139,7 +141,7 @@ class Components:
             ConfigMapReloads(context.config_directory, self.reloads),
             bundles,
             bundles.transfers,
-            BundleApi(context, self.reloads, bundles, self.store.sync),
+            BundleApi(context, self.reloads, bundles, self.members),
             GeoUpdates(context, plans, self._config_versions),
             # This node, problems and alerts
             self.workers,
@@ -179,7 +181,7 @@ class Components:
             *self._probes,
             self.breakers,
             # State that workers and nodes share
-            SharedLimits(context, plans, publisher),
+            SharedLimits(context, plans, publisher, self.members),
             SessionSync(context, plans, publisher),
             self.store,
             # Servers at a region node, zones at an edge
@@ -201,7 +203,7 @@ class Components:
                 CertificateIssuer(
                     self._context,
                     self.plans,
-                    self.store.sync,
+                    self.members,
                     self.automatic_certificates,
                     DnsChallenges(self._context, self.plans, self.updates),
                 ),
@@ -263,18 +265,19 @@ class Components:
         context = self._context
         publisher = self._publisher
         plans = self.plans
-        sync = self.store.sync
+        members = self.members
         evaluate = self.evidence_changed.send
 
         self.overrides = OverrideControl(
             context,
             plans,
             publisher,
+            members,
             evaluate,
             failing_checks=lambda: self.regions.failing() | self.servers.failing(),
         )
-        self.drain = DrainProgress(context, plans, publisher)
-        self._config_versions = ConfigVersions(context, sync.endpoints)
+        self.drain = DrainProgress(context, plans, publisher, members)
+        self._config_versions = ConfigVersions(context, members)
         self._precheck = ServerPreCheck(context, plans, publisher, self.prober)
         self.signing = ZoneSigning(
             context,
@@ -299,16 +302,16 @@ class Components:
             context.node, plans, (publisher.keys, self.prober.certify), self._probes
         )
         self.automatic_certificates = AutomaticCertificates(
-            context, plans, self.store, self.certificates, self.regions
+            context, plans, members, self.certificates, self.regions
         )
-        self.updates = UpdateControl(context, plans, publisher, evaluate, sync.hurry, self.signing)
+        self.updates = UpdateControl(context, plans, publisher, evaluate, members, self.signing)
 
         self._registry: ServerRegistry | None = None
         self._scaler: Autoscaler | None = None
         if context.role == "region":
             self._registry = ServerRegistry(context, plans, publisher, self.servers)
             views = PoolViews(plans, publisher, self._registry, self.overrides.servers)
-            self._scaler = Autoscaler(context, self._registry, views, sync.endpoints)
+            self._scaler = Autoscaler(context, self._registry, views, members)
 
     def _zone_updates(self) -> Mapping[str, ZoneUpdates]:
         return self.updates.zones()

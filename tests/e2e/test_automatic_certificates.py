@@ -57,7 +57,7 @@ def test_from_the_first_start_to_a_revocation_and_a_restart(tmp_path):
 def test_the_ca_and_the_edge_share_a_caching_resolver(tmp_path):
     """A name and its wildcard have the same record, which gets four texts in quick succession."""
     box = SmallSandbox(tmp_path / "cluster")
-    box.constants["control.certificates.acme.issuer.PEER_DISCOVERY_S"] = 0
+    box.constants["control.certificates.acme.issuer.DISCOVERY_S"] = 0
     port = free_port()
     stubs = {"example.com": f"127.0.0.1@{box.dns[1]}"}
     resolver = unbound(

@@ -28,7 +28,7 @@ def configuration(admin_url):
 
 @pytest.mark.needs("redis-server")
 def test_a_worker_that_dies_at_the_first_edge_stops_the_change(small, second_edge):
-    small.constants["control.rollout.config_versions.SETTLED_S"] = 0  # the test waits for reports
+    small.constants["control.cluster.members.DISCOVERY_S"] = 2  # the test waits for reports
     with RedisServer() as redis, running(small.cluster(redis.url, edges=EDGES), *EDGES) as cluster:
         wait_for_nodes(2, small.admin, second_edge)
         until(small.region_of, 20, "the first edge's worker")

@@ -17,11 +17,6 @@ from tests.support.sandbox import Sandbox, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("nsupdate")]
 NAME = "_acme-challenge.example.com"
-# no edge counts as dead because the machine is busy; a new one listens for 3 s
-PATIENT = PATIENT_UPDATES | {
-    "edge.dns.updates.reports.FRESH_S": 15.0,
-    "control.dns.zones.component.FRESH_S": 3.0,
-}
 
 
 def serial(port):
@@ -34,7 +29,7 @@ def test_one_edge_and_its_restart(tmp_path):
     box = Sandbox(tmp_path)
     take_updates(box)
     box.file("gslb.yaml").set("edge/workers", 2)
-    box.constants |= PATIENT
+    box.constants |= PATIENT_UPDATES
     cluster, port = box.cluster(), box.dns[1]
     with running(cluster, "edge-1"):
         until(lambda: bool(texts(port, "example.com")), 20, "the edge answers")
@@ -90,7 +85,7 @@ def test_large_updates_reach_both_edges_or_get_an_rcode(tmp_path):
     box = Sandbox(tmp_path)
     take_updates(box)
     ports, edges = (box.dns[1], box.add_edge("edge-2")["dns"]), ("edge-1", "edge-2")
-    box.constants |= PATIENT
+    box.constants |= PATIENT_UPDATES
 
     def served():
         return [texts(port) for port in ports]

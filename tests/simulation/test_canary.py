@@ -5,7 +5,7 @@ import time
 import pytest
 
 from gslb.admin.client import operator
-from gslb.control.rollout.config_versions import SETTLED_S
+from gslb.control.cluster.members import DISCOVERY_S
 from tests.simulation.cluster import admin_url
 from tests.simulation.config_edits import geo_database, send_all_clients_to, use_geo_database
 
@@ -22,7 +22,7 @@ def new_edges(new_cluster):
 
 def start(cluster):
     cluster.start()
-    cluster.wait(SETTLED_S + 2)  # until then, a node doesn't rely on the reports of the others
+    cluster.wait(DISCOVERY_S + 2)  # until then, a node doesn't rely on the reports of the others
     assert answers(cluster) == ["dublin", "dublin"]
     return cluster
 

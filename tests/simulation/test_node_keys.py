@@ -8,7 +8,6 @@ import pytest
 from gslb.cli.keys import generate_key_pair
 from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync, open_store
 from gslb.edge.dns.updates.records import Change, DynamicRecords
-from gslb.edge.dns.updates.reports import pack
 from gslb.edge.dns.wire import encode_name
 from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
@@ -133,7 +132,7 @@ def dynamic_records(*owners):
         assert records.change(
             ZONE, changes, lifetime_ms=600_000, signed_s=int(now), now_ms=int(now * 1000)
         )
-    return pack(records.rows())
+    return records.rows()
 
 
 def harmful_payload(**fields):

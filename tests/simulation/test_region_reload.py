@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from gslb.admin.client import operator
-from gslb.control.rollout.config_versions import SETTLED_S
+from gslb.control.cluster.members import DISCOVERY_S
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.programs import HTTP_PORT
@@ -32,7 +32,7 @@ def start_regions(new_cluster, canary_s=CANARY_S):
     """Start three nodes in two regions, and Redis. No edge runs."""
     cluster = new_regions(new_cluster, canary_s)
     cluster.start("redis", *cluster.servers, *NODES)
-    cluster.wait(SETTLED_S + 2)  # until then, a node doesn't rely on the reports of the others
+    cluster.wait(DISCOVERY_S + 2)  # until then, a node doesn't rely on the reports of the others
     return cluster
 
 

@@ -9,9 +9,6 @@ from typing import Any
 from gslb.common.json_documents import to_json
 from gslb.control.health import region_monitor
 from gslb.control.status.server_table import ServerRow, pack, table_of
-from gslb.edge.dns.transfers.agreement import Agreement
-from gslb.edge.dns.transfers.serials import ZoneSerials
-from gslb.edge.dns.updates import reports as dns_reports
 from gslb.edge.dns.updates.records import DynamicRecord
 from gslb.health.region_reports import RegionReport
 from gslb.health.services.reports import short_name
@@ -85,8 +82,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
     record = DynamicRecord(
         "example.com", "x.example.com.", 16, "AXg=", 60, now_ms, False, 1, 1, tuple(stamp)
     ).row
-    serials = ZoneSerials()
-    serials.own["example.com"] = 1, int(unix_s)
+    addresses = {"ipv4": ["192.0.2.1"], "ipv6": ["2001:db8::1"], "ttl_s": 60, "lost": 0}
     return {
         "region": region,
         "state": "up",
@@ -182,10 +178,16 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "draining": {"m1": True},
             }
         },
-        "updates": dns_reports.pack([record]),
-        "update_receipts": "AAAAAA==",
-        "serials": serials.report(unix_s),
-        "transfers": to_json(Agreement("edge-2", int(unix_s)).report(0.0)),
+        "updates": [to_json(record)],
+        "updates_snapshot": [to_json(record)],
+        "serials": {"example.com": [1, int(unix_s)]},
+        "transfers": {
+            "states": {region: "down"},
+            "addresses": {region: addresses},
+            "aliases": {"cdn.example.net": {"addresses": addresses, "is_stale": False}},
+            "is_isolated": False,
+            "started_s": int(unix_s),
+        },
         "certificates": {"public_key": "AAAA", "versions": {"abcdefgh": 1}},
         "certificate_deliveries": [
             {

@@ -243,8 +243,7 @@ class AlertManager(Component):
 
     def report(self) -> Mapping[str, object]:
         sent = self._deduplicator.report(time.monotonic(), self._context.unix_s())
-        now_ms = self._context.now_ms()
-        silences = self._silences.report_rows(SILENCES_MAX_BYTES, now_ms, self._active_elsewhere)
+        silences = self._silences.rows()
         self._active_elsewhere.clear()
         parts = {SILENCES.name: silences, NOTIFICATIONS.name: sent}
         return {name: part for name, part in parts.items() if part}

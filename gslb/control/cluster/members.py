@@ -34,6 +34,7 @@ class Member:
 
     Attributes:
         node: Its name.
+        region: Its region; "" for an edge.
         since: When this node first heard it after a silence.
         heard_at: When its last new heartbeat arrived.
         ahead_ms: Its NodeClock minus ours. The times in its values refer to its own.
@@ -44,6 +45,7 @@ class Member:
     """
 
     node: str
+    region: str = field(init=False)
     since: float
     heard_at: float
     ahead_ms: int = 0
@@ -51,10 +53,8 @@ class Member:
     has_values: bool = False
     values: Mapping[str, object] = field(default_factory=dict)
 
-    @property
-    def region(self) -> str:
-        """Its region; "" for an edge."""
-        return region_of_node(self.node)
+    def __post_init__(self) -> None:
+        self.region = region_of_node(self.node)
 
     @property
     def has_left(self) -> bool:
@@ -75,6 +75,7 @@ class Members:
     Attributes:
         node: The name of this node, which is not in the table.
         has_store: Whether a Redis is configured.
+        hears_all: Whether it reaches every Redis, so that a silent member reaches none.
         connected_at: Since when this node has been exchanging heartbeats; None while it isn't.
         known: The members that were heard within FORGET_S, by name.
         rejected: The nodes whose current heartbeats are ignored because of their signatures.
@@ -87,6 +88,7 @@ class Members:
     def __init__(self, node: str, *, has_store: bool) -> None:
         self.node = node
         self.has_store = has_store
+        self.hears_all = False
         self.connected_at: float | None = None
         self.known: dict[str, Member] = {}
         self.rejected: set[str] = set()
@@ -107,6 +109,10 @@ class Members:
     def knows_enough(self, now: float) -> bool:
         """Whether the silence of another node means anything."""
         return not self.has_store or self.connected_s(now) >= DISCOVERY_S
+
+    def is_discovering(self, started_at: float, now: float) -> bool:
+        """Whether it is worth waiting for `knows_enough`: Redis works, or wasn't tried for long."""
+        return not self.knows_enough(now) and (self.is_connected or now - started_at < DISCOVERY_S)
 
     def connected_s(self, now: float) -> float:
         """Return for how long this node has been exchanging heartbeats without a break."""
@@ -130,7 +136,16 @@ class Members:
     def alive(self, now: float) -> list[Member]:
         return [member for member in self.known.values() if member.is_alive(now)]
 
+    def of_region(self, region: str, now: float) -> list[Member]:
+        """Return the live members of a region; for "", the edges."""
+        return [member for member in self.alive(now) if member.region == region]
+
     # Shared values
+
+    def want(self, key: ReportField[Any], senders: Iterable[str]) -> None:
+        """Set from whom an `on_demand` value is fetched: see `wanted`."""
+        others = {(name, sender) for name, sender in self.wanted if name != key.name}
+        self.wanted = others | {(key.name, sender) for sender in senders}
 
     def values(self, key: ReportField[T], now: float) -> dict[str, T]:
         """Return one value of each live member that has it, by node."""

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from gslb.common.events import emit
-from gslb.common.json_documents import JsonObject
-from gslb.common.report_fields import Validated
+from gslb.common.json_documents import JsonObject, json_fields
+from gslb.control.cluster.members import Member, Members
 from gslb.control.overrides.effects import (
     apply_session_shares,
     apply_to_claims,
@@ -26,16 +26,15 @@ from gslb.control.overrides.models import OVERRIDES, OverrideChange, OverridesSt
 from gslb.control.overrides.problems import failback_pending, forced_up, forgotten_overrides
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import FAILBACK, STATES, Override, Overrides
+from gslb.health.overrides import FAILBACK, STATES, Override, Overrides, matches
 from gslb.model import OverrideTarget, RegionStatus, ServerKey, State
 from gslb.model.problems import Problem
 from gslb.model.steering import Claims
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
-from gslb.store.store import NODES_MAX, Report
 
-REPORT_MAX_BYTES = 32_768  # size of the overrides in one report
+RECENT_CHANGES = 20  # see `_shared`
 
 log = logging.getLogger("gslb.overrides")
 
@@ -51,6 +50,7 @@ class OverrideControl(Component):
         context: The identity, the clock and the state directory of the node.
         plans: Provides the current Plan.
         publisher: Provides the current Status.
+        members: The other nodes.
         evaluate: Makes a new Status at once.
         failing_checks: Returns the last error of each overridden region or server whose health
             check fails. The keys are region names, or `pool/server id` in this node's region.
@@ -61,12 +61,14 @@ class OverrideControl(Component):
         context: NodeContext,
         plans: Plans,
         publisher: Publisher,
+        members: Members,
         evaluate: Callable[[], None],
         failing_checks: Callable[[], Mapping[str, str]],
     ) -> None:
         self._context = context
         self._plans = plans
         self._publisher = publisher
+        self._members = members
         self._evaluate = evaluate
         self._failing_checks = failing_checks
         self.overrides = Overrides(context.node)
@@ -74,9 +76,8 @@ class OverrideControl(Component):
         # The results of `_by_server`, each with the inputs from which it was computed.
         self._server_cache: dict[str, tuple[object, Mapping[ServerKey, Override]]] = {}
         self._claims_cache: tuple[object, Mapping[str, Claims]] = None, {}  # likewise for `claims`
-        # The overrides in the last report of each node.
-        self._received: dict[str, Validated[tuple[Override, ...]]] = {}
-        self._active_elsewhere: dict[str, set[Hashable]] = {}  # the keys of the active ones
+        self._report_cache: tuple[object, list[JsonObject]] = None, []  # and for `report`
+        members.watch(self._merge, OVERRIDES)
 
     def _restore(self, saved: JsonObject) -> None:
         self.overrides.restore(saved.get("overrides", ()), *self._context.clock.resume(saved))
@@ -115,9 +116,6 @@ class OverrideControl(Component):
         except ValueError as error:
             raise ChangeRefused(str(error), 409, "target") from None
         self._emit_change(override, violation)
-        reported = {row["stamp"] for row in self.overrides.report_rows(REPORT_MAX_BYTES, now_ms)}
-        if any(active.stamp not in reported for active in self.overrides.active(now_ms)):
-            log.warning("not all overrides fit into the report for other nodes: remove some")
         self._save()
         self._evaluate()  # the operator's override counts at once
 
@@ -190,42 +188,45 @@ class OverrideControl(Component):
 
     # Reports between nodes
 
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        """Merge the overrides in the reports of other nodes, and apply any that are new."""
-        changed = False
+    def _merge(self, member: Member) -> None:
+        """Merge the overrides of another node, and apply any that are new."""
         now_ms = self._context.now_ms()
-        for report in reports:
-            received = report.validated(OVERRIDES)
-            if report.node == self._context.node or self._received.get(report.node) == received:
-                continue
-            if len(self._received) >= NODES_MAX:
-                self._received.clear()
-                self._active_elsewhere.clear()
-            self._received[report.node] = received
-            self._active_elsewhere[report.node] = {
-                override.key for override in received.value if override.is_active(now_ms)
-            }
-            self.overrides.refused += received.dropped
-            sent_ms = self._context.sent_ms(report)
-            if self.overrides.merge_entries(received.value, now_ms, sent_ms):
-                changed = True
-        if changed:
+        if self.overrides.merge_entries(member.get(OVERRIDES), now_ms, now_ms + member.ahead_ms):
             active = self.overrides.active(now_ms)
             log.info("new overrides from other nodes: %d are active", len(active))
             self._save()
             self._evaluate()
 
     def report(self) -> Mapping[str, object]:
-        """Return the overrides to send to other nodes, limited to REPORT_MAX_BYTES."""
-        now_ms = self._context.now_ms()
-        active = set().union(*self._active_elsewhere.values())
-        return {OVERRIDES.name: self.overrides.report_rows(REPORT_MAX_BYTES, now_ms, active)}
+        if self.overrides.entries != self._report_cache[0]:
+            self._report_cache = dict(self.overrides.entries), [*map(json_fields, self._shared())]
+        _, rows = self._report_cache
+        return {OVERRIDES.name: rows} if rows else {}
+
+    def _shared(self) -> Iterator[Override]:
+        """Yield the overrides that this node passes on.
+
+        Old removals are left to the edges, their region and their origin. Otherwise each change
+        would make every node fetch a week's removals from every other node.
+        """
+        context = self._context
+        now_ms = context.now_ms()
+        for position, override in enumerate(self.overrides.newest_first()):
+            _, _, origin = override.stamp
+            is_own = origin == context.node or matches(
+                override.parsed_target.region, context.region
+            )
+            is_current = position < RECENT_CHANGES or override.is_active(now_ms)
+            if context.role == "edge" or is_own or is_current:
+                yield override
 
     def _save(self) -> None:
+        """Save a change, and announce it to the other nodes."""
         self.overrides.purge(self._context.now_ms())
         self._context.directory.save(
             "overrides", {"overrides": self.overrides.rows(), **self._context.clock.mark()}
         )
+        self._members.own_changed.send()
 
     # Effects
 

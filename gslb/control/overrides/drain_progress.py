@@ -6,22 +6,20 @@ It consists of the clients and sessions that are left, and how long resolvers ma
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 
 from gslb.common.telemetry import total
+from gslb.control.cluster.members import Members
 from gslb.control.overrides.models import DRAINED, DrainReport, DrainStatus
 from gslb.control.plans.component import Plans
-from gslb.health.region_reports import REGION
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import UsedSessions
 from gslb.runtime.publisher import Publisher
-from gslb.store.store import Report
 
 SESSION_IDLE_S = 120.0  # a session that wasn't used for this time no longer counts
 SESSIONS_MAX = 100_000  # sessions that are counted
-REPORT_TIMEOUT_S = 30.0  # the last report of another node counts for this time
 # The values of the label `result` of the metric `gslb_region_failover_total`.
 FAILOVER_RESULTS = ("proxied", "redirected", "no_region", "second_hop")
 
@@ -33,12 +31,13 @@ class DrainProgress(Component):
     `/status`. The node also reports to the other nodes of its region whether it has finished.
     """
 
-    def __init__(self, context: NodeContext, plans: Plans, publisher: Publisher) -> None:
+    def __init__(
+        self, context: NodeContext, plans: Plans, publisher: Publisher, members: Members
+    ) -> None:
         self._context = context
         self._scoreboard = context.scoreboard
         self._plans = plans
-        # The region's other nodes that still have clients, with the time of their last report.
-        self._busy_nodes: dict[str, float] = {}
+        self._members = members
         # Maps the id of a session to the time when a worker last reported its use.
         self._session_used_at: dict[bytes, float] = {}
         self._sessions_end_in_s: float | None = None
@@ -87,16 +86,6 @@ class DrainProgress(Component):
         progress = self._progress(time.monotonic())
         return {} if progress is None else {DRAINED.name: _is_node_drained(progress)}
 
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        """Record which other nodes of the region are still busy. All of them must finish."""
-        if kind != "region":
-            return
-        for report in reports:
-            if report.get(REGION) == self._context.region and report.node != self._context.node:
-                self._busy_nodes.pop(report.node, None)
-                if report.get(DRAINED) is False:
-                    self._busy_nodes[report.node] = now
-
     def describe(self) -> DrainStatus:
         return DrainStatus(self._progress(time.monotonic()))
 
@@ -119,9 +108,8 @@ class DrainProgress(Component):
             + self._counter_total("gslb_http_tunnels")
             + old_connections
         )
-        busy_nodes = sorted(
-            name for name, seen_at in self._busy_nodes.items() if now - seen_at < REPORT_TIMEOUT_S
-        )
+        peers = self._members.of_region(self._context.region, now)
+        busy_nodes = sorted(peer.node for peer in peers if peer.get(DRAINED) is False)
         progress = DrainReport(
             reason=self._reason,
             elapsed_s=round(elapsed_s, 1),

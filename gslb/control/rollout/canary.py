@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from enum import Enum
 
 from gslb.common.text import quoted
+from gslb.control.cluster.members import ranked
 from gslb.model import NodeId
 
 # A node refuses a new configuration if its canary node hasn't applied it within this time.
@@ -214,7 +215,7 @@ def canary_node_for(node: str, order: Sequence[str], running: Collection[str] | 
         first = next(iter(order), group)
         return node if first == group else first
     first_of_group: dict[str, str] = {}
-    for name in sorted({node, *running}):
+    for name in ranked({node, *running}):
         first_of_group.setdefault(NodeId.parse(name).name, name)
     if first_of_group[group] != node:
         return first_of_group[group]

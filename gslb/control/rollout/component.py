@@ -52,13 +52,12 @@ from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.shared_memory import HUPS, HUPS_ANSWERED
-from gslb.store.store import Report
 
 CHECK_INTERVAL_S = 1.0
 # How long to wait for the canary's report: `gslb reload` reloads that node just before this one.
 REPORT_WAIT_MAX_S = 2.0
 REPORT_POLL_S = 0.05
-ANNOUNCE_S = 1.0  # a node publishes two reports in this time
+ANNOUNCE_S = 1.0  # an urgent value reaches a distant Redis in this time
 
 log = logging.getLogger("gslb.control")
 
@@ -111,6 +110,7 @@ class Reloads(Component):
         self._workers = workers
         self._regions = regions
         self._versions = versions
+        self._members = versions.members
         self._header = context.scoreboard.rows[0].header
         self._directory = str(context.config_directory)
         self.refused = ""
@@ -123,13 +123,11 @@ class Reloads(Component):
         self._pending: _PendingConfig | None = None
         # The refused version that other nodes must not wait for: see ConfigurationReport.
         self._refused_version = ""
-        self._announced_version = ""  # see `_apply_as_canary`
+        self._announced: ConfigurationReport | None = None  # see `_apply_as_canary`
         # Whether this process has yet to finish a reload that was due when it started.
         self._is_reload_due = self._needs_reload()
         # Whether this node reached no region when the active configuration was applied.
         self._was_isolated = False
-        # A rollback that another node has reported, and that this node hasn't carried out yet.
-        self._received_rollback: Rollback | None = None
 
     async def prepare(self) -> None:
         """Watch the servers as after a reload, if the node starts with a new configuration."""
@@ -143,10 +141,8 @@ class Reloads(Component):
         """Follow rollbacks at other nodes, end canaries, and watch the servers."""
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
-            self._versions.check_store()
             async with self.plans.reload_lock:
-                if self._received_rollback is not None:
-                    await self._follow_rollback(self._received_rollback)
+                await self._follow_rollback()
                 if self._pending is not None:
                     await self._check_pending(self._pending)
                 await self._roll_back_if_servers_lost()
@@ -216,13 +212,14 @@ class Reloads(Component):
             finally:
                 self._header[HUPS_ANSWERED] = hups
                 self._is_reload_due = False
+                self._members.own_changed.send()
 
     async def _reload(self, requests: Sequence[ReloadRequest]) -> ReloadResult:
         """Reload the files, or else the newest bundle."""
         self.source.read_keys()
         # A node that was cut off learns of a bundle and of its rollback at the same time.
-        if self.source.is_bundles and self._received_rollback is not None:
-            await self._follow_rollback(self._received_rollback)
+        if self.source.is_bundles:
+            await self._follow_rollback()
         bundle = self.source.texts()
         if bundle is None:
             return await self._roll_out(*await self.plans.read(), requests)
@@ -260,7 +257,7 @@ class Reloads(Component):
             if urgent is not None:
                 author = urgent.author or "an operator"
                 log.warning("%s applies the new configuration at once, without a canary", author)
-            elif decisions.needs_canary(config, role, has_shared_store=self._versions.shared):
+            elif decisions.needs_canary(config, role, has_shared_store=self._members.has_store):
                 return await self._reload_with_canary(config, texts, confirmed=confirmed)
         return await self._apply(config, texts, confirmed=confirmed)
 
@@ -365,12 +362,13 @@ class Reloads(Component):
         """
         order = decisions.canary_order(config, self._context.role)
         try:
-            if texts.manifest and self._versions.shared and self._versions.followers(order):
-                self._announced_version = texts.version
+            if texts.manifest and self._members.has_store and self._versions.followers(order):
+                self._announced = ConfigurationReport(self._context.now_ms(), texts.version)
+                self._members.own_changed.send()
                 await asyncio.sleep(ANNOUNCE_S)
             return await self._apply(config, texts, confirmed=confirmed)
         finally:
-            self._announced_version = ""
+            self._announced = None
 
     async def _await_canary_report(self, config: Config, canary: Canary) -> CanaryDecision:
         """Evaluate a canary, and wait up to REPORT_WAIT_MAX_S for it to begin.
@@ -449,7 +447,9 @@ class Reloads(Component):
         """
         async with self.plans.reload_lock:
             rollback = self._requested_rollback(author)
-            return replace(await self._apply_rollback(rollback), source=self._source_name)
+            result = await self._apply_rollback(rollback)
+            self._members.own_changed.send()
+            return replace(result, source=self._source_name)
 
     def _requested_rollback(self, author: str) -> Rollback:
         """Return the rollback that an operator requests now, or raise ConfigError."""
@@ -464,10 +464,12 @@ class Reloads(Component):
             raise ConfigError([decisions.no_previous_error(self._directory)])
         return rollback
 
-    async def _follow_rollback(self, rollback: Rollback) -> None:
+    async def _follow_rollback(self) -> None:
         """Carry out a rollback that an operator has requested at another node."""
-        self._received_rollback = None
         accepted = self.plans.accepted
+        rollback = self._latest_rollback()
+        if rollback == accepted.rollback:
+            return
         if self.source.is_bundles:
             must_roll_back = self.source.allows(rollback.version) and not self.source.is_rolled_back
         else:
@@ -588,24 +590,24 @@ class Reloads(Component):
             problem=next(self._canary_problems(), ""),
             refused=self._refused_version,
         )
-        if self._announced_version not in {"", accepted.current.version}:
-            configuration = ConfigurationReport(self._context.now_ms(), self._announced_version)
-        return {
-            CONFIGURATION.name: json_fields(configuration),
-            ROLLBACK.name: accepted.rollback.to_json(),
-        }
+        if self._announced and self._announced.version != accepted.current.version:
+            configuration = self._announced
+        report: dict[str, object] = {CONFIGURATION.name: json_fields(configuration)}
+        if accepted.rollback.at_ms:
+            report[ROLLBACK.name] = accepted.rollback.to_json()
+        return report
 
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        """Record the versions that other nodes use, and any rollback that is newer than ours."""
-        self._versions.receive(kind, reports, now)
-        latest = self._received_rollback or self.plans.accepted.rollback
-        for report in reports:
-            reported = report.get(ROLLBACK)
+    def _latest_rollback(self) -> Rollback:
+        """Return the rollback that supersedes all others, even if its node has failed since."""
+        latest = self.plans.accepted.rollback
+        for member in self._members.known.values():
+            reported = member.get(ROLLBACK)
             if reported is None or reported.at_ms >= self._context.now_ms() + AHEAD_MAX_MS:
                 continue
             rollback = Rollback(reported.version, reported.at_ms, reported.author)
             if decisions.supersedes(rollback, latest, self.source.newest.version):
-                latest = self._received_rollback = rollback
+                latest = rollback
+        return latest
 
     # Status and metrics
 

@@ -129,11 +129,3 @@ def test_tombstones_take_no_room_and_are_bounded_too():
         f"k{number}" for number in range(50 - 2 * TOMBSTONES_PER_ENTRY, 50)
     }
     assert lww_map.put(Entry("x", "there", (NOW, 9, "a")), NOW)
-
-
-def test_the_newest_are_sent_first_within_the_size_limit():
-    lww_map = table()
-    for number, key in enumerate("xyz"):
-        say(lww_map, key, "w" * 50, NOW + number)
-    assert [row["key"] for row in lww_map.report_rows(250, NOW)] == ["z", "y"]
-    assert lww_map.report_rows(10, NOW) == []

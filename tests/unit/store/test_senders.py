@@ -144,6 +144,6 @@ def test_a_region_cannot_send_privileged_fields_to_other_regions():
         "serials",
         "silences",
         "transfers",
-        "update_receipts",
+        "updates_snapshot",
         "updates",
     }

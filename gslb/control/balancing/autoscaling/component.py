@@ -13,7 +13,6 @@ import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import islice
 
 from gslb.admin.request_schema import read
 from gslb.common.events import emit
@@ -22,7 +21,6 @@ from gslb.common.logs import is_repeat
 from gslb.common.tasks import Contained, run_once
 from gslb.common.text import counted, some_names
 from gslb.control.balancing.autoscaling.models import (
-    REPORTED_ROWS_MAX,
     SCALING,
     ListedServer,
     PeerPool,
@@ -31,7 +29,7 @@ from gslb.control.balancing.autoscaling.models import (
 )
 from gslb.control.balancing.autoscaling.pool_views import PoolViews
 from gslb.control.balancing.autoscaling.reconciler import PoolView, Reconciler
-from gslb.control.balancing.autoscaling.region_peers import RegionPeers
+from gslb.control.balancing.autoscaling.region_peers import partition, remembered_peers, uncertainty
 from gslb.control.balancing.autoscaling.responses import (
     DriverCall,
     ScalingEvent,
@@ -39,7 +37,7 @@ from gslb.control.balancing.autoscaling.responses import (
 )
 from gslb.control.balancing.servers.component import ServerRegistry
 from gslb.control.balancing.servers.models import NewServer
-from gslb.control.cluster.sync.models import StoreEndpointStatus
+from gslb.control.cluster.members import Members, ranked
 from gslb.control.hooks import HookFailed, call
 from gslb.errors import ChangeRefused, GslbError
 from gslb.model import MAINTENANCE, Balancer, Plan, ServerKey
@@ -47,7 +45,6 @@ from gslb.model.problems import Problem
 from gslb.model.units import iso_time
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
-from gslb.store.store import Report
 
 TICK_S = 1.0
 EVENTS_MAX = 100
@@ -62,7 +59,7 @@ class Autoscaler(Component):
         context: The identity, the clock and the state directory of the node.
         registry: The registry to which new servers are added.
         views: Measures the pools.
-        endpoints: Returns the state of each endpoint of the shared store.
+        members: The other nodes.
     """
 
     def __init__(
@@ -70,12 +67,14 @@ class Autoscaler(Component):
         context: NodeContext,
         registry: ServerRegistry,
         views: PoolViews,
-        endpoints: Callable[[], list[StoreEndpointStatus]],
+        members: Members,
     ) -> None:
         self._context = context
         self._registry = registry
         self._views = views
-        self._peers = RegionPeers(context.node, context.region, endpoints)
+        self._members = members
+        self._peers: tuple[str, ...] = ()  # see SavedScaling
+        self._partition = ""
 
         # This node's active requests and requests per second, by pool.
         self._loads: dict[str, tuple[float, float]] = {}
@@ -110,10 +109,12 @@ class Autoscaler(Component):
             if self._balancer is None or not self._reconcilers:
                 continue
             now = time.monotonic()
-            store_problem = self._peers.problem(now)
+            self._peers = remembered_peers(self._members, self._peers, now)
+            self._partition = partition(self._members, self._peers, now)
+            problem = self._partition or uncertainty(self._members, self._peers, now)
             for pool, view in self._views.measure(self._balancer, self._reconcilers, now):
                 with Contained(f"the scaling of pool {pool}"):
-                    self._scale(pool, self._with_peers(pool, view, store_problem), now)
+                    self._scale(pool, self._with_peers(pool, view, problem, now), now)
             # Save first. After a crash, a draining server would look like an operator's change.
             self._save()
             for pool, reconciler in self._reconcilers.items():
@@ -159,18 +160,12 @@ class Autoscaler(Component):
 
     def report(self) -> Mapping[str, object]:
         pools = {}
-        rows_left = REPORTED_ROWS_MAX
         for name, reconciler in self._reconcilers.items():
-            draining = dict(islice(reconciler.draining(time.monotonic()).items(), rows_left))
-            rows_left -= len(draining)
+            draining = reconciler.draining(time.monotonic())
             pools[name] = json_fields(PeerPool(self._loads.get(name, (0.0, 0.0)), draining))
         return {SCALING.name: pools} if pools else {}
 
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        if kind == "region":
-            self._peers.receive(reports, now)
-
-    def _with_peers(self, name: str, view: PoolView, problem: str) -> PoolView:
+    def _with_peers(self, name: str, view: PoolView, problem: str, now: float) -> PoolView:
         """Return `view` with the reports of the region's other nodes added."""
         active = max(view.load.active, 1)
         connections = view.load.connections or 0.0
@@ -178,7 +173,12 @@ class Autoscaler(Component):
 
         # The load in a view is an average per active server, but nodes exchange totals.
         self._loads[name] = round(connections * active, 3), round(requests * active, 3)
-        peers = self._peers.of(name)
+        peers = {
+            member.node: member.get(SCALING)[name]
+            for member in self._members.of_region(self._context.region, now)
+            if name in member.get(SCALING)
+        }
+        leader = ranked([self._context.node, *peers])[0]
         for peer in peers.values():
             peer_connections, peer_requests = peer.load
             connections += peer_connections / active
@@ -188,7 +188,7 @@ class Autoscaler(Component):
             view,
             load=replace(view.load, connections=connections, requests=requests),
             peers=peers,
-            leader=min((node for node in peers if node < self._context.node), default=""),
+            leader=leader if leader in peers else "",
             problem=view.problem or problem,
         )
 
@@ -218,12 +218,12 @@ class Autoscaler(Component):
 
     def _restore(self, document: JsonObject) -> None:
         self._saved = from_json(SavedScaling, document)
-        self._peers.known = self._saved.peers
+        self._peers = self._saved.peers
 
     def _save(self) -> None:
         # A pool that has lost its rule stays in the file, because its servers may still run.
         pools = {name: reconciler.saved() for name, reconciler in self._reconcilers.items()}
-        state = SavedScaling({**self._saved.pools, **pools}, self._peers.known)
+        state = SavedScaling({**self._saved.pools, **pools}, self._peers)
         if state != self._saved:
             self._saved = state
             self._context.directory.save("scaling", to_json(state))
@@ -241,6 +241,8 @@ class Autoscaler(Component):
         region = self._context.region
         for name, reconciler in self._reconcilers.items():
             problems = reconciler.problems(snapshot.now)
+            if self._partition:
+                problems.append(self._partition)
             if problems:
                 text = f"pool {name} in {region} can't be scaled: {'; '.join(problems)}"
                 yield Problem("scaling_suspended", f"{region}/{name}", text)

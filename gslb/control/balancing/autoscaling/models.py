@@ -16,9 +16,9 @@ from gslb.common.report_fields import (
 )
 from gslb.control.balancing.servers.responses import PartialSettings
 from gslb.model import State
+from gslb.model.autoscaling import POOL_SERVERS_MAX
 
 REPORTED_POOLS_MAX = 1000  # as many as a region can have
-REPORTED_ROWS_MAX = 150  # draining servers in one report; further ones wait for their turn
 
 Address = tuple[str, int]
 
@@ -69,16 +69,18 @@ class PeerPool:
     """
 
     load: OrDefault[tuple[Quantity, Quantity]] = (0.0, 0.0)
-    draining: Annotated[Mapping[Name, bool], Entries(REPORTED_ROWS_MAX)] = field(
+    draining: Annotated[Mapping[Name, bool], Entries(POOL_SERVERS_MAX)] = field(
         default_factory=dict
     )
 
 
-SCALING: ReportField[Mapping[str, PeerPool] | None] = declare_field(
+SCALING: ReportField[Mapping[str, PeerPool]] = declare_field(
     "scaling",
     Annotated[Mapping[Name, PeerPool], Entries(REPORTED_POOLS_MAX)],
-    default=None,
+    default={},
     from_any_region=False,
+    readers="region",
+    is_urgent=False,
 )
 
 
@@ -95,7 +97,7 @@ class SavedScaling:
     """The file `scaling` in the state directory.
 
     Attributes:
-        peers: The region's other nodes when the store was last reachable.
+        peers: The region's other nodes that may be running.
     """
 
     pools: Mapping[str, SavedPool] = field(default_factory=dict)

@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING
@@ -21,16 +21,15 @@ from gslb.common.events import emit
 from gslb.common.logs import is_repeat
 from gslb.common.tasks import keep_running, run_once
 from gslb.control.balancing.limits.models import LimitsStatus, RateLimitStatus
+from gslb.control.cluster.members import Members
 from gslb.control.plans.component import Plans
 from gslb.errors import StateError, StoreUnavailable
-from gslb.health.region_reports import REGION
 from gslb.model import Plan, RateLimit
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import LimitUsage
 from gslb.runtime.publisher import Publisher
-from gslb.store.store import Report
 
 if TYPE_CHECKING:
     from gslb.control.balancing.limits.redis import RedisLimits
@@ -40,7 +39,6 @@ PENDING_MAX = 16_384  # counters that wait for Redis; further ones are only coun
 RETRY_S = 1.0  # how often an idle or unavailable Redis is tested
 # Beyond this round trip, a burst is over before the nodes hear of each other.
 DISTANT_S = 0.05
-PEER_TIMEOUT_S = 15.0  # a node that has sent no report for this time has no share of the limits
 
 log = logging.getLogger("gslb.control")
 
@@ -48,14 +46,15 @@ log = logging.getLogger("gslb.control")
 class SharedLimits(Component):
     """Exchanges the counts of a region node's shared rate limits. It is idle at an edge."""
 
-    def __init__(self, context: NodeContext, plans: Plans, publisher: Publisher) -> None:
+    def __init__(
+        self, context: NodeContext, plans: Plans, publisher: Publisher, members: Members
+    ) -> None:
         self._context = context
-        self._node = context.node
+        self._members = members
         self._plans = plans
         publisher.on(LimitUsage, self._receive_usage)
         self._limits: Mapping[str, RateLimit] = {}
         self._counters: dict[str, RateCounter] = {}  # of the shared limits, by name
-        self._peers: dict[str, float] = {}  # the region's other nodes, and when each last reported
         self._redis: RedisLimits | None = None
         self._redis_settings: tuple[str, str, str] | None = None
         self._pending: dict[bytes, Usage] = {}  # by the name of the counter, the oldest first
@@ -104,19 +103,6 @@ class SharedLimits(Component):
             return
         self._task = keep_running("sharing rate limits", partial(self._share, self._redis))
 
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        """Count the nodes of this region, which share its limits."""
-        senders = [
-            report.node
-            for report in reports
-            if kind == "region" and report.get(REGION) == self._context.region
-        ]
-        if not self._limits or not senders:
-            return
-        self._peers = {name: at for name, at in self._peers.items() if now - at <= PEER_TIMEOUT_S}
-        self._peers |= dict.fromkeys(senders, now)
-        self._peers.pop(self._node, None)
-
     # Counts
 
     def _receive_usage(self, slot: int, message: LimitUsage) -> None:
@@ -160,8 +146,8 @@ class SharedLimits(Component):
         if not batch:
             return
 
-        nodes = len(self._peers) + 1
         sent_at = time.monotonic()
+        nodes = len(self._members.of_region(self._context.region, sent_at)) + 1
         totals = await redis.add(batch, nodes, sent_at)
         for (limit, usage), total in zip(batch, totals, strict=True):
             counters[limit.name].charge_others(usage, total, nodes, sent_at)

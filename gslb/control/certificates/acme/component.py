@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import random
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import astuple, replace
@@ -19,7 +18,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from gslb.common.events import emit
-from gslb.common.json_documents import JsonObject, dumps, from_json, to_json
+from gslb.common.json_documents import JsonObject, from_json, to_json
 from gslb.common.text import some_names
 from gslb.config.compile.certificate_names import (
     NAMES_MAX,
@@ -46,24 +45,21 @@ from gslb.control.certificates.acme.models import (
 from gslb.control.certificates.acme.peers import CertificatePeer
 from gslb.control.certificates.acme.problems import unrenewed_certificates
 from gslb.control.certificates.component import CertificateWatcher
-from gslb.control.cluster.sync.component import ReportSync
+from gslb.control.cluster.members import Member, Members, ranked
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.plans.component import Plans
 from gslb.errors import TlsError
 from gslb.health.region_view import FRESH_S
 from gslb.http.tls.material import CertifiedKey
-from gslb.model import KeyPair, NodeId, Plan, RegionStatus, State, service_key
+from gslb.model import KeyPair, Plan, RegionStatus, State, service_key
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
-from gslb.store.store import Report
 
 if TYPE_CHECKING:
     from gslb.control.certificates.acme.envelopes import KeyExchange
 
 TICK_S = 0.5
-PEER_TIMEOUT_S = 10.0  # a node without a new report for this time counts as stopped
-DELIVERIES_MAX_BYTES = 16_000  # in one report; the first delivery may exceed it
 # Certificates of names that were removed are kept until they expire, for a rollback.
 REMOVED_MAX = NAMES_MAX
 # After its first certificates, a node or a service drains at most this long while its checks fail.
@@ -79,14 +75,14 @@ class AutomaticCertificates(Component):
     Args:
         context: The identity, the clock and the state directory of the node.
         plans: Provides the configuration.
-        store: The connection to the other nodes, and the keys of signatures.
+        members: The other nodes.
         watcher: Passes the certificates to the workers.
         regions: Knows how other nodes see this node's region.
 
     Attributes:
         names: All names of the cluster that get certificates.
         newest: The newest certificate of each name that this node holds.
-        peers: The other running nodes, by name.
+        peers: The live members that have automatic certificates.
         received_at: When a certificate last arrived from one of them.
     """
 
@@ -94,13 +90,13 @@ class AutomaticCertificates(Component):
         self,
         context: NodeContext,
         plans: Plans,
-        store: ReportSync,
+        members: Members,
         watcher: CertificateWatcher,
         regions: RegionMonitor,
     ) -> None:
         self._context = context
         self._plans = plans
-        self._store = store
+        self._members = members
         self._watcher = watcher
         self._regions = regions
         self._is_edge = context.role == "edge"
@@ -117,10 +113,12 @@ class AutomaticCertificates(Component):
         self._distrusted: dict[str, str] = {}  # why the newer one isn't used
         self._files: dict[str, tuple[KeyPair, ...]] = {}  # of the listeners, by address
 
-        self.peers: dict[str, CertificatePeer] = {}
+        self.peers: list[CertificatePeer] = []
         self.received_at = -math.inf
         self._versions: dict[str, int] = {}  # for this node's Inventory
         self._deliveries: list[JsonObject] = []
+        # Their keys, by name, version and the recipient's key. Encrypting again would change them.
+        self._encrypted: dict[tuple[str, int, str], str] = {}
         self._missing_in_regions: Mapping[str, set[str]] = {}
         # Until when a failing check may be due to a missing certificate, by its key in the Status.
         self._uncertified_until: dict[str, float] = {}
@@ -128,6 +126,7 @@ class AutomaticCertificates(Component):
         self._is_waiting = False  # for its first certificates
         self._was_incomplete_at = -math.inf
         context.directory.restore("certificates", self._restore)
+        members.watch(self._on_change, INVENTORY, DELIVERIES, ISSUER)
 
     @cached_property
     def _exchange(self) -> KeyExchange:
@@ -155,6 +154,8 @@ class AutomaticCertificates(Component):
         self._keep_previous(plan)
         self._serve()
         self._update(time.monotonic())
+        for peer in self.peers:  # it may have sent a name that has only now been configured
+            self._take_deliveries(peer)
 
     async def run(self) -> None:
         await self._has_names.wait()
@@ -166,24 +167,23 @@ class AutomaticCertificates(Component):
 
     def _update(self, now: float) -> None:
         """Recompute what this node reports, and what follows from the reports of the others."""
-        self.peers = {
-            node: peer
-            for node, peer in self.peers.items()
-            if now - peer.received_at <= PEER_TIMEOUT_S
-        }
-        edges = [peer for peer in self.peers.values() if not peer.region]
+        self.peers = peers.from_members(self._members.alive(now))
+        edges = [peer for peer in self.peers if not peer.region]
         at_edges = {name: peers.version_at_edges(name, edges) for name in self._held_names}
         versions = {
             digest_of(name): version
             for name in self._held_names
             if (version := self._reported_version(name)) < max(1, at_edges[name]) or self._is_edge
         }
-        deliveries = self._make_deliveries(list(self.peers.values()) if self._is_edge else edges)
-        if versions != self._versions or deliveries:
-            self._store.sync.hurry()
-        self._versions = versions
-        self._deliveries = deliveries
-        self._missing_in_regions = peers.missing_in_regions(self.peers.values())
+        partners = self.peers if self._is_edge else edges
+        deliveries = self._make_deliveries(partners)
+        if versions != self._versions or deliveries != self._deliveries:
+            self._versions = versions
+            self._deliveries = deliveries
+            self._members.own_changed.send()
+        senders = {peer.region for peer in partners} if versions else ()
+        self._members.want(DELIVERIES, senders)
+        self._missing_in_regions = peers.missing_in_regions(self.peers)
         if not self._is_edge:
             self._update_waiting(at_edges, now)
 
@@ -284,10 +284,8 @@ class AutomaticCertificates(Component):
 
     def _switch_delay_s(self, name: str) -> float:
         node = self._context.node
-        others = (
-            peers.serving_nodes(self.names[name], self.peers.values()) if name in self.names else []
-        )
-        nodes = sorted([node, *others])
+        others = peers.serving_nodes(self.names[name], self.peers) if name in self.names else []
+        nodes = ranked([node, *others])
         return schedule.switch_delay_s(
             nodes.index(node), len(nodes), self._plans.config.reload.canary
         )
@@ -358,48 +356,38 @@ class AutomaticCertificates(Component):
 
     def _make_deliveries(self, recipients: Sequence[CertificatePeer]) -> list[JsonObject]:
         versions = {name: held.version for name, held in self.newest.items()}
-        requested = peers.requests(self.names, versions, recipients)
-        deliveries: list[JsonObject] = []
-        size = 0
-        for name, chosen in peers.next_deliveries(requested, random.shuffle).items():
+        previous = self._encrypted
+        self._encrypted = {}
+        deliveries = []
+        for name, chosen in sorted(peers.requests(self.names, versions, recipients).items()):
             held = self.newest[name]
-            keys = {
-                peer.node: self._exchange.encrypt(held, peer.inventory.public_key)
-                for peer in chosen
-            }
-            delivery = KeyDelivery(held.public, keys)
-            size += len(dumps(delivery))
-            if deliveries and size > DELIVERIES_MAX_BYTES:
-                break
-            deliveries.append(to_json(delivery))
+            keys = {}
+            for peer in chosen:
+                public_key = peer.inventory.public_key
+                request = name, held.version, public_key
+                keys[peer.node] = previous.get(request) or self._exchange.encrypt(held, public_key)
+                self._encrypted[request] = keys[peer.node]
+            deliveries.append(to_json(KeyDelivery(held.public, keys)))
         return deliveries
 
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        """Record what other nodes have, and take what they send. Only signed reports count."""
-        received: dict[str, HeldCertificate] = {}
-        for report in reports if self.names else ():
-            if report.node == self._context.node or not report.signed:
-                continue
-            inventory = report.get(INVENTORY)
-            if inventory is None:
-                self.peers.pop(report.node, None)
-                continue
-            if kind == "region":
-                region = NodeId.parse(report.node).name
-                peer = CertificatePeer(report.node, region, inventory, None, now)
-            else:
-                peer = CertificatePeer(report.node, "", inventory, report.get(ISSUER), now)
-            self.peers[report.node] = peer
+    def _on_change(self, member: Member) -> None:
+        if not member.region:  # the issuer must know at once what another edge does
+            self.peers = peers.from_members(self._members.alive(time.monotonic()))
+        for peer in peers.from_members([member]):
+            self._take_deliveries(peer)
 
-            for delivery in report.get(DELIVERIES) if self._is_edge or not peer.region else ():
-                public = delivery.public
-                other = received.get(public.name) or self.newest.get(public.name)
-                if other is None or other.version < public.version:
-                    held = self._open(delivery, peer)
-                    received |= {public.name: held} if held else {}
+    def _take_deliveries(self, sender: CertificatePeer) -> None:
+        if sender.region and not self._is_edge:
+            return
+        received = [
+            held
+            for delivery in self._members.known[sender.node].get(DELIVERIES)
+            if delivery.public.version > self.version_of(delivery.public.name)
+            if (held := self._open(delivery, sender))
+        ]
         if received:
-            self.received_at = now
-            self.add(list(received.values()))
+            self.received_at = time.monotonic()
+            self.add(received)
 
     def _open(self, delivery: KeyDelivery, sender: CertificatePeer) -> HeldCertificate | None:
         """Return the certificate in a delivery, if it is for this node and passes all checks."""

@@ -41,7 +41,7 @@ from gslb.control.certificates.acme.models import (
     digest_of,
 )
 from gslb.control.certificates.acme.problems import failed_orders
-from gslb.control.cluster.sync.store_sync import PEER_DISCOVERY_S, StoreSync
+from gslb.control.cluster.members import DISCOVERY_S, Members
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused, TlsError
 from gslb.model import Plan
@@ -111,13 +111,13 @@ class CertificateIssuer(Component):
         self,
         context: NodeContext,
         plans: Plans,
-        sync: StoreSync,
+        members: Members,
         certificates: AutomaticCertificates,
         challenges: DnsChallenges,
     ) -> None:
         self._context = context
         self._plans = plans
-        self._sync = sync
+        self._members = members
         self._certificates = certificates
         self._challenges = challenges
         self._has_names = asyncio.Event()
@@ -132,7 +132,6 @@ class CertificateIssuer(Component):
         self._outage = _Setback()  # of the CA
         self._session: tuple[AcmeSection, AcmeClient] | None = None
         self._executor = SerialExecutor("acme")
-        self._unshared_at = time.monotonic()  # when this edge was last without a store
         self._is_busy = False
         self._is_stuck = False
         self._results = Counter[str]()
@@ -210,23 +209,25 @@ class CertificateIssuer(Component):
 
     def _may_order(self, name: str, now: float) -> bool:
         """Return whether no pause is running, and no newer certificate is on its way."""
-        at_edges = peers.version_at_edges(name, self._certificates.peers.values())
+        at_edges = peers.version_at_edges(name, self._certificates.peers)
         return self._pause_s(name, now) <= 0 and at_edges <= self._certificates.version_of(name)
 
     def _is_own_turn(self, name: str) -> bool:
         """Return whether this edge acts for a name. One that got an operator's request does."""
-        others = self._certificates.peers.values()
+        others = self._certificates.peers
         return self._is_withdrawn(name) or peers.is_turn_of(self._context.node, name, others)
 
     @property
     def _is_cut_off(self) -> bool:
-        return bool(self._plans.config.state.redis) and not self._sync.is_shared
+        return self._members.has_store and not self._members.is_connected
 
     def _is_informed(self, now: float) -> bool:
         """Return whether this edge has had time to learn what the other nodes have."""
-        if self._is_cut_off:
-            self._unshared_at = now
-        return now - max(self._unshared_at, self._certificates.received_at) >= PEER_DISCOVERY_S
+        return (
+            self._members.knows_enough(now)
+            and all(edge.has_values for edge in self._members.of_region("", now))
+            and now - self._certificates.received_at >= DISCOVERY_S  # another batch may follow
+        )
 
     # The loop
 
@@ -303,7 +304,7 @@ class CertificateIssuer(Component):
         is_urgent = renewal.is_urgent
         renewal.is_urgent = False
         self._is_busy = True
-        self._sync.hurry()
+        self._members.own_changed.send()
         try:
             try:
                 servers = await self._challenges.verify_delegation(entry)
@@ -320,7 +321,7 @@ class CertificateIssuer(Component):
             self._merge_attempts()
             if self._is_cut_off or self._renewal(name) is not renewal:
                 return
-            others = self._certificates.peers.values()
+            others = self._certificates.peers
             has_turn = not peers.must_yield(self._context.node, others)
             if is_urgent or (has_turn and self._may_order(name, time.monotonic())):
                 await self._order(ca, entry, servers, renewal)
@@ -401,7 +402,7 @@ class CertificateIssuer(Component):
     def _record(self, name: str, attempt: OrderAttempt) -> None:
         self._attempts[name] = attempt
         self._save()
-        self._sync.hurry()
+        self._members.own_changed.send()
 
     def _log_failure(self, name: str, error: OrderError) -> None:
         emit(log, "certificate", name, "failed", f"can't obtain a certificate for {name}: {error}")
@@ -458,7 +459,7 @@ class CertificateIssuer(Component):
     def _merge_attempts(self) -> None:
         """Adopt the newer records of other edges, so that their pauses outlast them."""
         before = dict(self._attempts)
-        for peer in self._certificates.peers.values():
+        for peer in self._certificates.peers:
             if peer.issuer is None or peer.issuer.settings != self._settings:
                 continue
             for name in self._certificates.names if peer.issuer.attempts else ():
@@ -512,14 +513,14 @@ class CertificateIssuer(Component):
         renewal = self._renewal(name)
         if error := renewal.delegation.error or self._outage.error or renewal.error:
             return error
-        issuers = (peer.issuer for peer in self._certificates.peers.values())
+        issuers = (peer.issuer for peer in self._certificates.peers)
         is_in_progress = self._is_busy or any(issuer and issuer.is_busy for issuer in issuers)
         if self._attempt(name).failures and not is_in_progress and self._is_own_turn(name):
             return "its last order has failed, or was interrupted; the history has the reason"
         return ""
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
-        if not snapshot.is_starting or self._sync.is_shared:
+        if not snapshot.is_starting or self._members.is_connected:
             errors = {name: error for name in self._due_names() if (error := self._error(name))}
             yield from failed_orders(errors)
 

@@ -14,6 +14,7 @@ from pydantic import Strict, StrictBool
 
 from gslb.common.report_fields import Count, Entries, Name, ReportField, Row, declare_field
 from gslb.config.compile.certificate_names import NAMES_MAX
+from gslb.control.cluster.members import MEMBERS_MAX
 from gslb.errors import GslbError
 from gslb.health.overrides import TEXT_MAX
 from gslb.http.tls.material import CertificateInfo
@@ -21,8 +22,6 @@ from gslb.model.keys import StrictModel, doc
 from gslb.model.types import HOST_NAME_MAX
 
 CHAIN_MAX_CHARACTERS = 10_000  # in PEM; a usual chain has 4,000
-DELIVERIES_MAX = 4  # in one report
-RECIPIENTS_MAX = 16  # of one delivery
 
 Digest = Annotated[str, Strict(), MaxLen(16)]
 Encoded = Annotated[str, Strict(), MaxLen(512)]
@@ -126,7 +125,7 @@ class KeyDelivery:
     """A certificate for other nodes, with its private key encrypted for each of them."""
 
     public: CertificateChain
-    keys: Annotated[Mapping[Name, Encoded], Entries(RECIPIENTS_MAX)]
+    keys: Annotated[Mapping[Name, Encoded], Entries(MEMBERS_MAX)]
 
 
 class OrderAttempt(NamedTuple):
@@ -169,12 +168,13 @@ INVENTORY: ReportField[Inventory | None] = declare_field(
 # Region nodes return certificates to an edge that has lost its disk.
 DELIVERIES: ReportField[tuple[KeyDelivery, ...]] = declare_field(
     "certificate_deliveries",
-    Annotated[tuple[KeyDelivery, ...], Entries(DELIVERIES_MAX)],
+    Annotated[tuple[KeyDelivery, ...], Entries(NAMES_MAX)],
     default=(),
     from_any_region=True,
+    readers="on_demand",
 )
 ISSUER: ReportField[IssuerReport | None] = declare_field(
-    "certificate_orders", IssuerReport, default=None, from_any_region=False
+    "certificate_orders", IssuerReport, default=None, from_any_region=False, readers="edges"
 )
 
 

@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
-from typing import Any
 
 from gslb.config.compile.certificate_names import AutomaticName, certificate_name
 from gslb.control.certificates.acme.models import (
-    DELIVERIES_MAX,
-    RECIPIENTS_MAX,
+    INVENTORY,
+    ISSUER,
     Inventory,
     IssuerReport,
     digest_of,
 )
+from gslb.control.cluster.members import Member, ranked
 from gslb.model import RegionStatus, Service, State, service_key
 from gslb.steering.restrictions import follows_leader
+
+# A node gets further certificates when it has these. Checking hundreds at once would stall control.
+BATCH_MAX = 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,14 +28,21 @@ class CertificatePeer:
     Attributes:
         region: Its region; "" for an edge.
         issuer: None for a region node.
-        received_at: When its last report arrived, on the monotonic clock.
     """
 
     node: str
     region: str
     inventory: Inventory
     issuer: IssuerReport | None = None
-    received_at: float = 0.0
+
+
+def from_members(members: Iterable[Member]) -> list[CertificatePeer]:
+    """Return the members that have automatic certificates. Only signed values count."""
+    return [
+        CertificatePeer(member.node, member.region, inventory, member.get(ISSUER))
+        for member in members
+        if member.is_signed and (inventory := member.get(INVENTORY))
+    ]
 
 
 def version_at_edges(name: str, peers: Iterable[CertificatePeer]) -> int:
@@ -51,18 +61,21 @@ def is_turn_of(edge: str, name: str, peers: Iterable[CertificatePeer]) -> bool:
     That is the first edge by name that is running, has the name in its configuration, and isn't
     stuck. But no edge begins while another one is ordering.
     """
+    candidates = [edge]
     for peer in peers:
         if peer.issuer is None:
             continue
-        comes_first = peer.node < edge and digest_of(name) in peer.inventory.versions
-        if peer.issuer.is_busy or (comes_first and not peer.issuer.is_stuck):
+        if peer.issuer.is_busy:
             return False
-    return True
+        if digest_of(name) in peer.inventory.versions and not peer.issuer.is_stuck:
+            candidates.append(peer.node)
+    return ranked(candidates)[0] == edge
 
 
 def must_yield(edge: str, peers: Iterable[CertificatePeer]) -> bool:
     """Return whether another edge has begun at the same time as `edge`, and takes precedence."""
-    return any(peer.issuer and peer.issuer.is_busy and peer.node < edge for peer in peers)
+    busy = [peer.node for peer in peers if peer.issuer and peer.issuer.is_busy]
+    return ranked([edge, *busy])[0] != edge
 
 
 # Who gets which key
@@ -86,30 +99,16 @@ def requests(
     by_digest = {digest_of(name): name for name in versions if name in names}
     requested: dict[str, list[CertificatePeer]] = {}
     for peer in peers:
+        lacking = []
         for digest, version in peer.inventory.versions.items():
             name = by_digest.get(digest)
             if name is None or version >= versions[name]:
                 continue
             if not peer.region or peer.region in names[name].regions:
-                requested.setdefault(name, []).append(peer)
+                lacking.append(name)
+        for name in lacking[:BATCH_MAX]:
+            requested.setdefault(name, []).append(peer)
     return requested
-
-
-def next_deliveries(
-    requested: Mapping[str, Sequence[CertificatePeer]], shuffle: Callable[[list[Any]], None]
-) -> dict[str, list[CertificatePeer]]:
-    """Choose the requests that the next report answers.
-
-    The order is random, so that a node that fails to take a delivery doesn't starve the others.
-    """
-    pairs = [(name, peer) for name, peers in requested.items() for peer in peers]
-    shuffle(pairs)
-    chosen: dict[str, list[CertificatePeer]] = {}
-    for name, peer in pairs:
-        has_room = name in chosen or len(chosen) < DELIVERIES_MAX
-        if has_room and len(chosen.setdefault(name, [])) < RECIPIENTS_MAX:
-            chosen[name].append(peer)
-    return chosen
 
 
 def serving_nodes(entry: AutomaticName, peers: Iterable[CertificatePeer]) -> list[str]:

@@ -137,6 +137,7 @@ class ReportSync(Component):
         self._compare_clocks()  # at least once a second, even while the store is down
         now = time.monotonic()
         self.members.expire(now)
+        self.members.hears_all = all(endpoint.up for endpoint in self.sync.endpoints())
         self.members.record_connection(now, is_connected=self.sync.is_shared)
         self.members.rejected = self.sync.rejected_nodes(now)
         payload: dict[str, object] = {}

@@ -7,7 +7,7 @@ import contextlib
 import logging
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Protocol
 
@@ -19,10 +19,10 @@ from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.zone_names import nameservers
 from gslb.config.schema.config import MAIN_FILE, Config
 from gslb.config.validate.child_zones import ds_error
+from gslb.control.cluster.members import Members
 from gslb.control.dns.dnssec import rings
 from gslb.control.dns.dnssec.models import (
     KEY_RINGS,
-    REPORTED_RINGS_MAX,
     KeysStatus,
     SavedZone,
     ZoneKeyStatus,
@@ -38,7 +38,6 @@ from gslb.model.public_keys import KeyRing
 from gslb.model.units import split_host_port
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
-from gslb.store.store import Report
 
 FILE_INTERVAL_S = 2.0
 ZONES_PER_TURN_MAX = 100  # more zones take turns, so that they never stall control
@@ -66,9 +65,10 @@ class DnssecKeys(Component):
         signing: It is set afterwards, because the signing depends on this component.
     """
 
-    def __init__(self, context: NodeContext, plans: Plans) -> None:
+    def __init__(self, context: NodeContext, plans: Plans, members: Members) -> None:
         self._context = context
         self._plans = plans
+        self._members = members
         self.signing: SigningState | None = None
         self._zones: dict[str, SavedZone] = {}
         self._on_disk: dict[str, SavedZone] = {}
@@ -78,7 +78,6 @@ class DnssecKeys(Component):
         self._broken_chains: set[str] = set()
         self._query_at: dict[str, float] = {}
         self._served: list[str] = []  # see KEY_RINGS
-        self._reported: dict[str, frozenset[str]] = {}  # the same, by edge
 
     # The keys
 
@@ -252,19 +251,15 @@ class DnssecKeys(Component):
         config = self._plans.config
         # Without Redis or a list of edges, only queries can show what the others serve.
         views: dict[str, str | None] = dict.fromkeys(config.edges if config.state.redis else ())
-        for edge in views.keys() & self._reported.keys():
-            views[edge] = digest if digest in self._reported[edge] else ""
+        for edge in self._members.of_region("", now):
+            if edge.node in views and edge.has_values:
+                views[edge.node] = digest if digest in edge.get(KEY_RINGS) else ""
         views[self._context.node] = digest if saved.is_served else ""
         self._progress[zone].edges.record(views, now)
         self._progress[zone].update(saved, self.signing.max_ttl_s(zone), now)
 
     def report(self) -> Mapping[str, object]:
-        return {KEY_RINGS.name: self._served[:REPORTED_RINGS_MAX]} if self._served else {}
-
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        for report in reports:
-            if report.node in self._plans.config.edges:
-                self._reported[report.node] = frozenset(report.get(KEY_RINGS))
+        return {KEY_RINGS.name: self._served} if self._served else {}
 
     # For operators
 

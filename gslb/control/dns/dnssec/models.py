@@ -6,20 +6,23 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, Protocol
 
+from pydantic import AfterValidator
+
 from gslb.common.report_fields import Entries, Name, ReportField, declare_field
 from gslb.config.schema.config import Config
+from gslb.edge.dns.transfers.serials import ZONES_MAX
 from gslb.model.dnssec import ZoneKeys
 from gslb.model.keys import doc
 from gslb.model.public_keys import KeyRing, Stage
 
-REPORTED_RINGS_MAX = 1000
-
 # The digests of the key rings with which an edge has signed everything that it serves.
-KEY_RINGS: ReportField[tuple[str, ...]] = declare_field(
+KEY_RINGS: ReportField[frozenset[str]] = declare_field(
     "key_rings",
-    Annotated[tuple[Name, ...], Entries(REPORTED_RINGS_MAX)],
-    default=(),
+    Annotated[tuple[Name, ...], Entries(ZONES_MAX), AfterValidator(frozenset)],
+    default=frozenset(),
     from_any_region=False,
+    readers="edges",
+    is_urgent=False,
 )
 
 

@@ -1,8 +1,7 @@
 """Applies the dynamic updates that an edge's workers relay, and assigns the serials of its zones.
 
-NOERROR is answered only when the change is on disk (RFC 2136 §3.5), and is served by every edge
-that reports to Redis. Edges include the records in their reports, but only those that all of their
-workers serve.
+NOERROR is answered only when the change is on disk (RFC 2136 §3.5), and is served by every live
+edge. Edges share their records, but only those that all of their workers serve.
 
 With a store or with secondaries, the serial of a zone increases whenever its content changes:
 through an update, the expiry of a record, a new configuration, or anything else that secondaries
@@ -17,34 +16,32 @@ import logging
 import math
 import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from itertools import chain
-from typing import Any, NamedTuple
+from typing import Any
 
 from gslb.common.events import emit
-from gslb.common.json_documents import JsonObject, from_json, json_fields
+from gslb.common.json_documents import JsonObject, from_json, json_fields, to_json
+from gslb.common.report_fields import ReportField
 from gslb.common.resolver.names import ResolvedName
 from gslb.common.tasks import run_once
 from gslb.common.text import counted
+from gslb.control.cluster.members import ALIVE_S, Member, Members, ranked
 from gslb.control.dns.claims.problems import claims_not_in_zone
 from gslb.control.dns.dnssec.signing import ZoneSigning
 from gslb.control.dns.dnssec.wildcard_copies import COPY_SIGNATURES_MAX
-from gslb.control.dns.zones.models import SERIALS, TRANSFERS, UPDATE_RECEIPTS, UPDATES, SavedZones
+from gslb.control.dns.zones.models import SERIALS, SNAPSHOT, TRANSFERS, UPDATES, SavedZones
 from gslb.control.dns.zones.notifier import Notifier
 from gslb.control.dns.zones.update_queue import Outcome, UpdateQueue
 from gslb.control.plans.component import Plans
 from gslb.edge.dns.claimed_names import ZoneClaims
-from gslb.edge.dns.transfers.agreement import Agreement, decode, encode
+from gslb.edge.dns.transfers.agreement import TransferReport, agreed
 from gslb.edge.dns.transfers.damper import AliasTarget, Damper, TransferInputs
 from gslb.edge.dns.transfers.secondary_views import SecondaryViews
 from gslb.edge.dns.transfers.serials import ZoneSerials
 from gslb.edge.dns.updates.changes import UpdateReader
 from gslb.edge.dns.updates.records import RECORDS_MAX, Change, DynamicRecord, DynamicRecords
-from gslb.edge.dns.updates.reports import (
-    FRESH_S,
-    EdgeReports,
-    PackedRecords,
-    unpack_records,
-)
+from gslb.edge.dns.updates.reports import RecordsByKey, SharedRecords, by_key, confirms
 from gslb.edge.dns.updates.tsig import BADTIME
 from gslb.edge.dns.wire import NOERROR, REFUSED, SERVFAIL, TXT, encode_name
 from gslb.errors import WireError
@@ -56,11 +53,10 @@ from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import DnsUpdate, DnsUpdateAnswer, LostUpdates
 from gslb.runtime.publisher import Publisher
 from gslb.runtime.shared_memory import DNS, STATUS_NUMBER
-from gslb.store.store import Report
 
 # An update that isn't served everywhere within this time after it was applied gets SERVFAIL.
-# It takes four rounds with a Redis that may be far away. Clients wait longer than that.
-PATIENCE_S = 8.0
+# It outlasts an edge that has just failed.
+PATIENCE_S = ALIVE_S + 1
 # How often an update checks whether the workers serve it.
 POLL_S = 0.005
 # How often an update checks whether the edge that it waits for is still alive.
@@ -72,8 +68,8 @@ RESENDS_MAX = 40
 KNOWN_MAX = 10_000
 # While this many tasks are running, new updates get SERVFAIL.
 TASKS_MAX = 5000
-# While records can't be signed, the report is rebuilt at this interval.
-UNSIGNED_RETRY_S = 1.0
+# The pause after a snapshot, which is costly for the other edges, and while records can't be signed.
+REPORT_PAUSE_S = 1.0
 # The lifetime of the TXT records with which edges obtain automatic certificates.
 CHALLENGE_LIFETIME_MS = 600_000
 # A test record and the challenge follow each other within milliseconds, and a name shares its record
@@ -81,20 +77,6 @@ CHALLENGE_LIFETIME_MS = 600_000
 CHALLENGE_TTL_S = 0
 
 log = logging.getLogger("gslb.updates")
-
-
-class _UnmergedReport(NamedTuple):
-    """The records in an edge's latest report, which are not merged yet.
-
-    Attributes:
-        packed: The records, still encoded.
-        then_ms: When the report was sent, on the clock of that edge.
-        now_ms: The same moment on the clock of this node.
-    """
-
-    packed: PackedRecords
-    then_ms: int
-    now_ms: int
 
 
 class UpdateControl(Component):
@@ -114,7 +96,7 @@ class UpdateControl(Component):
         plans: Plans,
         publisher: Publisher,
         evaluate: Callable[[], None],
-        report_soon: Callable[[], None],
+        members: Members,
         signing: ZoneSigning,
     ) -> None:
         """Start without records. `prepare` restores the saved ones.
@@ -124,14 +106,14 @@ class UpdateControl(Component):
             plans: Provides the current configuration.
             publisher: Exchanges messages with the workers.
             evaluate: Computes a new Status at once.
-            report_soon: Requests an early report to the other nodes.
+            members: The other nodes.
             signing: Signs the records of signed zones, before the workers get them.
         """
         self._context = context
         self._plans = plans
         self._publisher = publisher
         self._evaluate = evaluate
-        self._report_soon = report_soon
+        self._members = members
         self._signing = signing
         self._signing_digests: Mapping[str, int] = {}
 
@@ -148,10 +130,11 @@ class UpdateControl(Component):
         self._claims = ZoneClaims()
         self._awaits_claims = False
         self._damper = Damper(TransferInputs())
-        self._agreement = Agreement(context.node, int(context.unix_s()))
-
-        # This prevents repeated warnings. Each new Plan resets it.
-        self._has_logged_unreported = False
+        self._transfers = TransferReport(
+            {}, {}, {}, is_isolated=False, started_s=int(context.unix_s())
+        )
+        self._transfers_json = to_json(self._transfers)
+        self._ranked_transfers = [self._transfers]  # with those of the other live edges
 
         # The host names that have been looked up.
         self._resolved_names: set[str] = set()
@@ -159,14 +142,13 @@ class UpdateControl(Component):
         self._zones: dict[str, ZoneUpdates] = {}
         self._zones_expire_ms = math.inf
 
-        self._edges = EdgeReports()
-        self._unmerged_reports: dict[str, _UnmergedReport] = {}  # by edge
-        # The report to the other edges contains only records that all workers already serve.
-        self._report = PackedRecords("")
-        # This event is set when the records have changed since `_report` was built.
+        # The records that wait for the queue, with `Member.ahead_ms`, by edge and value.
+        self._unmerged: dict[tuple[str, str], tuple[RecordsByKey, int]] = {}
+        self._shared = SharedRecords()
+        # This event is set when the records have changed since `_shared` was updated.
         self._report_outdated = asyncio.Event()
-        # This event wakes the updates that wait for other edges, each time a report is merged.
-        self._merged = asyncio.Event()
+        # This event wakes the updates that wait for other edges, when their records arrive.
+        self._arrived = asyncio.Event()
         # Of all updates that wait for the workers, only the holder of this lock polls.
         self._poll_lock = asyncio.Lock()
 
@@ -175,6 +157,11 @@ class UpdateControl(Component):
         self._recent_updates: dict[bytes, tuple[str, asyncio.Future[int]]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._queue = UpdateQueue(self._commit)
+
+        if context.role == "edge":
+            members.watch(self._on_zones_changed, SERIALS, TRANSFERS)
+            for key in (UPDATES, SNAPSHOT):
+                members.watch(partial(self._on_records_changed, key), key)
 
     async def prepare(self) -> None:
         """Restore the records from before a restart, and subscribe to the workers' messages."""
@@ -186,8 +173,10 @@ class UpdateControl(Component):
         saved = from_json(SavedZones, document)
         self._serials.restore(saved.serials)
         self._records.restore(saved.records, *self._context.clock.resume(document))
-        self._damper = Damper(decode(saved.transfer_inputs))
-        self._agreement.offer(self._damper.inputs, is_isolated=False)
+        if transfers := TRANSFERS.parse(saved.transfers):
+            self._damper = Damper(agreed([transfers]))
+            self._offer_inputs(is_isolated=False)
+            self._read_edges(time.monotonic())
 
         self._rebuild_zones()
         self._report_outdated.set()
@@ -197,7 +186,6 @@ class UpdateControl(Component):
         self._views = SecondaryViews(plan)
         self._claims.configure(plan.zones)
         self._damper.hurry()
-        self._has_logged_unreported = False
 
         # Without a store, only the zones that have secondaries get their serials from here.
         self._numbered_zones = plan.zones if self._plans.config.state.redis else self._views.zones
@@ -237,7 +225,10 @@ class UpdateControl(Component):
         serials = self._serials
         is_standalone = not config.state.redis or config.edges.keys() <= {self._context.node}
         is_saved = self._numbered_zones.keys() <= serials.own.keys() and not self._views.zones
-        return is_standalone or (serials.has_received and self._agreement.is_complete) or is_saved
+        edges = self._members.of_region("", time.monotonic())
+        has_received = any(edge.get(SERIALS) for edge in edges)
+        is_complete = all(edge.has_values for edge in edges)
+        return is_standalone or (has_received and is_complete) or is_saved
 
     def observe(
         self, status: Status, names: Mapping[str, ResolvedName], now: float, *, is_isolated: bool
@@ -247,8 +238,8 @@ class UpdateControl(Component):
         Args:
             status: The next Status, with its health states and the addresses of ALIAS targets.
             names: All host names that this node resolves.
-            now: The time in seconds.
-            is_isolated: Whether this edge is isolated; see `Agreement.offer`.
+            now: The time on the monotonic clock.
+            is_isolated: Whether this edge reaches no region.
         """
         if not self._views.zones:
             return
@@ -258,11 +249,8 @@ class UpdateControl(Component):
             for name in self._views.alias_targets & status.aliases.keys()
         }
         self._damper.observe(status, aliases, now)
-        is_new = self._agreement.offer(self._damper.inputs, is_isolated=is_isolated)
-        self._log_unreported()
-
-        # Both calls must run, so they are joined with `|` instead of `or`.
-        has_lost_edge = self._agreement.expire(now) | self._serials.expire(now)
+        is_new = self._offer_inputs(is_isolated=is_isolated)
+        edges_changed = self._read_edges(now)
         before = self._resolved_names
         self._resolved_names = {name for name, resolved in names.items() if resolved.was_looked_up}
 
@@ -270,9 +258,21 @@ class UpdateControl(Component):
         is_signed_anew = signing_digests != self._signing_digests
         self._signing_digests = signing_digests
 
-        if is_new or has_lost_edge or is_signed_anew or self._resolved_names != before:
+        if is_new or edges_changed or is_signed_anew or self._resolved_names != before:
             self._rebuild_zones(save=is_new)
-            self._report_soon()
+            self._members.own_changed.send()
+
+    def _offer_inputs(self, *, is_isolated: bool) -> bool:
+        """Share this edge's inputs of zone transfers, and return whether they have changed."""
+        inputs = self._damper.inputs
+        report = TransferReport(
+            inputs.states, inputs.addresses, inputs.aliases, is_isolated, self._transfers.started_s
+        )
+        if report == self._transfers:
+            return False
+        self._transfers = report
+        self._transfers_json = to_json(report)
+        return True
 
     def zones(self) -> Mapping[str, ZoneUpdates]:
         """Return what the workers should serve. It is the same object until it changes."""
@@ -296,7 +296,7 @@ class UpdateControl(Component):
         if self._views.zones and not self._awaits_claims:
             self._views.set_claims(self._claims.for_secondaries)
             zones = self._views.add_to(
-                zones, self._agreement.agreed(), self._resolved_names, self._signing_digests
+                zones, agreed(self._ranked_transfers), self._resolved_names, self._signing_digests
             )
 
         if self._numbered_zones:
@@ -494,7 +494,7 @@ class UpdateControl(Component):
         saved = SavedZones(
             records=[record.row for record in self._records.entries.values()],
             serials=self._serials.own,
-            transfer_inputs=encode(self._damper.inputs),
+            transfers=self._transfers_json,
         )
         document = json_fields(saved) | self._context.clock.mark()
         return self._context.directory.save("dns-updates", document)
@@ -527,19 +527,20 @@ class UpdateControl(Component):
 
         After its start, an edge first has to receive the reports of the others.
         """
-        discovered_at = self._started_at + FRESH_S if self._plans.config.state.redis else 0.0
-        while time.monotonic() < discovered_at or self._lagging_edges(records):
+        is_discovering = partial(self._members.is_discovering, self._started_at)
+        while is_discovering(time.monotonic()) or self._lagging_edges(records):
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(RECHECK_S):
-                    await self._merged.wait()
+                    await self._arrived.wait()
 
     def _lagging_edges(self, records: Sequence[DynamicRecord]) -> list[str]:
-        """Return the edges that lack these records.
-
-        A receipt is for one version of a record, so the latest version is checked.
-        """
-        newest = [self._records.entries.get(record.key, record) for record in records]
-        return self._edges.behind(newest, time.monotonic())
+        """Return the edges that lack these records. One that is stopping may never confirm them."""
+        return [
+            edge.node
+            for edge in self._members.of_region("", time.monotonic())
+            if edge.is_signed and not edge.has_left
+            if not all(confirms(one, edge.get(UPDATES), edge.get(SNAPSHOT)) for one in records)
+        ]
 
     # The challenges of automatic certificates
 
@@ -577,7 +578,7 @@ class UpdateControl(Component):
             await self._report_outdated.wait()
             self._report_outdated.clear()
 
-            # Take the snapshot before waiting, so that the report contains nothing that the workers
+            # Copy the records before waiting, so that the report contains nothing that the workers
             # don't serve yet.
             records = [*self._records.entries.values()]
             zones = {record.zone for record in records}
@@ -587,91 +588,63 @@ class UpdateControl(Component):
                 self._report_outdated.set()
             await self._wait_for_workers()
             with self._queue.counted():
-                self._report = self._edges.report(records, self._context.now_ms(), time.monotonic())
-            self._report_soon()
-            if unsigned:
-                await asyncio.sleep(UNSIGNED_RETRY_S)
+                is_snapshot = self._shared.update(by_key(records), self._context.now_ms())
+            self._members.own_changed.send()
+            if unsigned or is_snapshot:
+                await asyncio.sleep(REPORT_PAUSE_S)
 
     def report(self) -> Mapping[str, object]:
-        report: dict[str, object] = {}
-        if self._report.rows:
-            report[UPDATES.name] = self._report.rows
-        if self._report.receipts:
-            report[UPDATE_RECEIPTS.name] = self._report.receipts
-        if self._views.zones:
-            report[TRANSFERS.name] = json_fields(self._agreement.report(time.monotonic()))
-        if self._serials.own:
-            report[SERIALS.name] = self._serials.report(self._context.unix_s())
-        return report
+        report = {
+            UPDATES.name: self._shared.changes,
+            SNAPSHOT.name: self._shared.snapshot,
+            SERIALS.name: self._serials.own,
+            TRANSFERS.name: self._transfers_json if self._views.zones else None,
+        }
+        return {name: value for name, value in report.items() if value}
 
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        """Receive the records that other edges serve, and the serials of their zones.
-
-        Only signed reports can set records. Otherwise anybody who can write to the store could get
-        certificates for the zones, or give secondaries any address. Serials have limits that make a
-        forged one harmless.
-        """
-        needs_renewal = False
-        for report in reports:
-            if kind != "view" or report.node == self._context.node:
-                continue
-
-            if self._serials.receive(report.node, report.get(SERIALS), now):
-                needs_renewal = True
-
-            if not report.signed:
-                continue
-            if self._agreement.receive(report.node, report.get(TRANSFERS), now):
-                needs_renewal = True
-
-            packed = PackedRecords(report.get(UPDATES), report.get(UPDATE_RECEIPTS))
-            if self._edges.receive(report.node, packed, now):
-                self._unmerged_reports[report.node] = _UnmergedReport(
-                    packed, self._context.sent_ms(report), self._context.now_ms()
-                )
-
-        if self._unmerged_reports or needs_renewal:
+    def _on_records_changed(self, key: ReportField[RecordsByKey], member: Member) -> None:
+        # Without signatures, anybody who can write to Redis could get certificates for the zones.
+        if member.is_signed and not member.region:
+            self._unmerged[member.node, key.name] = member.get(key), member.ahead_ms
             self._queue.merge_soon(self._merge_reports)
+            self._arrived.set()
+            self._arrived.clear()
+
+    def _on_zones_changed(self, _: Member) -> None:
+        if self._read_edges(time.monotonic()):
+            self._queue.merge_soon(self._merge_reports)
+
+    def _read_edges(self, now: float) -> bool:
+        """Read the serials and transfer inputs of all edges, and return whether they have changed.
+
+        Serials need no signature: they have limits that make a forged one harmless.
+        """
+        edges = [member for member in self._members.known.values() if not member.region]
+        reports = {self._context.node: self._transfers}
+        for edge in edges:
+            if edge.is_signed and edge.is_alive(now) and (report := edge.get(TRANSFERS)):
+                reports[edge.node] = report
+        before = self._ranked_transfers
+        order = ranked(reports, lambda node: reports[node].rank)
+        self._ranked_transfers = [reports[node] for node in order]
+
+        serials = {edge.node: edge.get(SERIALS) for edge in edges}
+        silent = {edge.node for edge in edges if not edge.is_alive(now)}
+        return self._serials.observe(serials, silent) or self._ranked_transfers != before
 
     def _merge_reports(self) -> None:
         """Merge the latest reports, and serve what has changed. This costs as much as a batch."""
         changed = False
-        while self._unmerged_reports:
-            edge, (packed, then_ms, now_ms) = self._unmerged_reports.popitem()
-            records = unpack_records(packed.rows)
-            self._edges.serves(edge, records, packed.receipts)
-            if self._edges.is_partial:
-                # Not all records fit into a report. Send another one with what this edge lacks.
-                self._report_outdated.set()
-
-            changed = self._records.merge_entries(records, now_ms, then_ms) or changed
-
-            # Wake the updates that are waiting now. Later ones wait for the next report.
-            self._merged.set()
-            self._merged.clear()
+        now_ms = self._context.now_ms()
+        while self._unmerged:
+            _, (received, ahead_ms) = self._unmerged.popitem()
+            records = self._records.well_formed(received.values())
+            changed = self._records.merge_entries(records, now_ms, now_ms + ahead_ms) or changed
 
         before = self._zones
         self._rebuild_zones(save=changed)
         if changed or self._zones is not before:
             self._publish_records()
-
-    def _log_unreported(self) -> None:
-        """Warn once for each Plan if the edges can't agree on all that secondaries get."""
-        targets, states = self._agreement.unreported()
-        if self._has_logged_unreported or not (targets or states):
-            return
-        self._has_logged_unreported = True
-        log.warning(
-            "the size limit of the data that edges share for zone transfers is reached: "
-            "%d ALIAS targets and %d health states are left out, so edges may transfer "
-            "different records under different serials",
-            targets,
-            states,
-            extra={
-                "remedy": "in zones with secondaries, replace ALIAS records below the apex with "
-                "CNAME records, or use fewer service checks; see docs/reference/dns.md#secondaries"
-            },
-        )
 
     # Metrics
 

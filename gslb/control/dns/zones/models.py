@@ -6,30 +6,38 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated
 
-from annotated_types import MaxLen
-from pydantic import Strict
+from annotated_types import Ge, Lt
+from pydantic import AfterValidator, Strict
 
-from gslb.common.report_fields import ReportField, declare_field
+from gslb.common.report_fields import Entries, Name, ReportField, declare_field
 from gslb.edge.dns.transfers.agreement import TransferReport
-from gslb.edge.dns.transfers.serials import Entry
-from gslb.store.store import REPORT_MAX_BYTES
+from gslb.edge.dns.transfers.serials import MODULUS, ZONES_MAX, Entry
+from gslb.edge.dns.updates.records import RECORDS_MAX, TOMBSTONES_MAX, DynamicRecord
+from gslb.edge.dns.updates.reports import RecordsByKey, by_key
 
-# Binary data in base64. It is decoded only when it has changed, and its content has its own limits.
-Packed = Annotated[str, Strict(), MaxLen(REPORT_MAX_BYTES)]
+_Records = Annotated[
+    tuple[DynamicRecord, ...], Entries(RECORDS_MAX + TOMBSTONES_MAX), AfterValidator(by_key)
+]
+_Uint32 = Annotated[int, Strict(), Ge(0), Lt(MODULUS)]
 
-# The two parts of PackedRecords (edge/dns/updates/reports.py).
-UPDATES: ReportField[str] = declare_field("updates", Packed, default="", from_any_region=False)
-UPDATE_RECEIPTS: ReportField[str] = declare_field(
-    "update_receipts", Packed, default="", from_any_region=False
+# See edge/dns/updates/reports.py. Their data is checked by `DynamicRecords.well_formed`.
+UPDATES: ReportField[RecordsByKey] = declare_field(
+    "updates", _Records, default={}, from_any_region=False, readers="edges"
+)
+SNAPSHOT: ReportField[RecordsByKey] = declare_field(
+    "updates_snapshot", _Records, default={}, from_any_region=False, readers="edges"
 )
 
-# The result of ZoneSerials.report (edge/dns/transfers/serials.py).
-SERIALS: ReportField[str | None] = declare_field(
-    "serials", Packed, default=None, from_any_region=False
+SERIALS: ReportField[Mapping[str, Entry]] = declare_field(
+    "serials",
+    Annotated[Mapping[Name, tuple[_Uint32, _Uint32]], Entries(ZONES_MAX)],
+    default={},
+    from_any_region=False,
+    readers="edges",
 )
 
 TRANSFERS: ReportField[TransferReport | None] = declare_field(
-    "transfers", TransferReport, default=None, from_any_region=False
+    "transfers", TransferReport, default=None, from_any_region=False, readers="edges"
 )
 
 
@@ -40,9 +48,9 @@ class SavedZones:
     Attributes:
         records: The rows of the dynamic records. They are validated one by one.
         serials: The digest of the content and the serial, by zone.
-        transfer_inputs: The encoded TransferInputs.
+        transfers: The JSON of its TransferReport.
     """
 
     records: Sequence[object] = ()
     serials: Mapping[str, Entry] = field(default_factory=dict)
-    transfer_inputs: str = ""
+    transfers: object = None

@@ -15,7 +15,7 @@ from gslb.common.events import emit
 from gslb.config.files.bundle import BUNDLE_BYTES_MAX, manifest_of
 from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.config.files.texts import PackedTexts
-from gslb.control.cluster.sync.store_sync import StoreSync
+from gslb.control.cluster.members import Members
 from gslb.control.plans.changed_settings import changed_settings
 from gslb.control.rollout.bundles.component import BundleSync
 from gslb.control.rollout.bundles.models import BundleOverview, BundlePreview, BundleQuery
@@ -37,13 +37,13 @@ class BundleApi(Component):
     """Accepts bundles from operators. A token allows the upload, but only a signature counts."""
 
     def __init__(
-        self, context: NodeContext, reloads: Reloads, bundles: BundleSync, sync: StoreSync
+        self, context: NodeContext, reloads: Reloads, bundles: BundleSync, members: Members
     ) -> None:
         self._context = context
         self._plans = reloads.plans
         self._source = reloads.source
         self._bundles = bundles
-        self._sync = sync
+        self._members = members
 
     def add_routes(self, api: Operations) -> None:
         api.get(BUNDLE_PATH, "The newest bundle, and the version on each node", self._overview)
@@ -57,8 +57,12 @@ class BundleApi(Component):
 
     def _overview(self) -> BundleOverview:
         config = self._plans.config
-        nodes = {**self._bundles.others(), self._context.node: self._bundles.state()}
-        known = self._sync.lost.may_run(time.monotonic()) - nodes.keys()
+        now = time.monotonic()
+        members = self._members.known
+        self._bundles.read_manifests()
+        others = self._bundles.others()
+        nodes = {**others, self._context.node: self._bundles.state()}
+        known = {node for node, member in members.items() if not member.has_left} - nodes.keys()
         sites = {NodeId.parse(node).name for node in (*nodes, *known)}
         return BundleOverview(
             node=self._context.node,
@@ -67,7 +71,7 @@ class BundleApi(Component):
             newest=self._source.manifest,
             nodes=nodes,
             unreachable=sorted(known | ({*config.edges, *config.balancers} - sites)),
-            report_age_s=self._bundles.report_ages_s(),
+            report_age_s={node: now - members[node].heard_at for node in others},
             has_redis=bool(self._context.config.state.redis),
             is_starting=self._bundles.is_starting,
         )
@@ -121,17 +125,18 @@ class BundleApi(Component):
             emit(log, "configuration", directory, "sent", text, author=author, level=logging.INFO)
         self._source.offer(bundle)
         await self._source.save(self._context.directory)
-        self._sync.hurry()
+        self._members.own_changed.send()
         return self._overview()
 
     def _check_version(self, bundle: PackedTexts, after: str) -> None:
         """Raise ChangeRefused unless this bundle is known to be newer than all others."""
+        self._bundles.read_manifests()
         highest = self._source.highest
         if bundle.version <= highest or after < highest:
             newest = self._source.manifest
             author = "an operator" if newest is None else newest.author
             raise ChangeRefused(f"{author} has applied the version {highest} meanwhile", 409)
-        has_heard_others = self._sync.is_shared and not self._bundles.is_starting
+        has_heard_others = self._members.is_connected and not self._bundles.is_starting
         if not highest and self._context.config.state.redis and not has_heard_others:
             raise ChangeRefused(
                 "this node has no bundle yet, and can't ask the others through Redis whether this "

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping
 
 from gslb.common.json_documents import json_fields
 from gslb.config.files.bundle import (
@@ -19,7 +19,7 @@ from gslb.config.files.bundle import (
     verified_manifest,
 )
 from gslb.config.files.texts import PackedTexts
-from gslb.control.cluster.sync.store_sync import PEER_DISCOVERY_S, StoreSync
+from gslb.control.cluster.members import Members
 from gslb.control.rollout.bundles.decisions import BundleStep, is_out_of_reach, next_step
 from gslb.control.rollout.bundles.models import (
     BUNDLE,
@@ -31,12 +31,10 @@ from gslb.control.rollout.bundles.models import (
 )
 from gslb.control.rollout.bundles.transfers import BundleTransfers
 from gslb.control.rollout.component import Reloads
-from gslb.control.rollout.config_versions import NODE_TIMEOUT_S, ConfigVersions
 from gslb.control.rollout.decisions import ReloadRequest
 from gslb.errors import ConfigError, InvalidBundle
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
-from gslb.store.store import KINDS, NODES_MAX, Report
 
 CHECK_INTERVAL_S = 0.5
 FETCH_PAUSE_S = 0.5
@@ -47,18 +45,19 @@ class BundleSync(Component):
     """Keeps a node at the newest bundle, and helps other nodes to get there."""
 
     def __init__(
-        self, context: NodeContext, reloads: Reloads, versions: ConfigVersions, sync: StoreSync
+        self,
+        context: NodeContext,
+        reloads: Reloads,
+        members: Members,
+        make_transfers: Callable[[Callable[[], list[PackedTexts]]], BundleTransfers],
     ) -> None:
         self._context = context
         self._reloads = reloads
         self._plans = reloads.plans
         self._source = reloads.source
-        self._versions = versions
-        self._sync = sync
-        self.transfers = BundleTransfers(context, reloads.source, sync, self._wanted)
-        self._connected_by = time.monotonic() + PEER_DISCOVERY_S
-        # The state of each other node, and when it arrived.
-        self._others: dict[str, tuple[BundleState, float]] = {}
+        self._members = members
+        self.transfers = make_transfers(self._wanted)
+        self._started_at = time.monotonic()
         self._tried = ""  # the last bundle whose reload this process has finished
         self._tried_fallback = ""  # the last bundle in whose place it has tried the replaced one
         self._wants = ""
@@ -66,14 +65,14 @@ class BundleSync(Component):
     @property
     def is_starting(self) -> bool:
         """Whether the reports of the other nodes may be about to arrive."""
-        is_connecting = self._versions.shared and time.monotonic() < self._connected_by
-        return (self._sync.is_shared or is_connecting) and self._versions.running() is None
+        return self._members.is_discovering(self._started_at, time.monotonic())
 
     # This node
 
     async def run(self) -> None:
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
+            self.read_manifests()
             await self._source.save(self._context.directory)
             newest = self._source.manifest
             # Other nodes may yet report a newer bundle, or a rollback of this one.
@@ -114,7 +113,7 @@ class BundleSync(Component):
         with contextlib.suppress(ConfigError):
             await self._reloads.reload(request)
         self._tried = manifest.version
-        self._sync.hurry()
+        self._members.own_changed.send()
 
     def _held(self, version: str) -> PackedTexts | None:
         """Return the texts of a version if this node has them; for "", those of its files."""
@@ -170,33 +169,23 @@ class BundleSync(Component):
 
     def others(self) -> dict[str, BundleState]:
         """Return the state of each other node that reports."""
-        now = time.monotonic()
-        for node, (_, received_at) in list(self._others.items()):
-            if now - received_at > NODE_TIMEOUT_S:
-                del self._others[node]
-        return {node: state for node, (state, _) in self._others.items()}
-
-    def report_ages_s(self) -> dict[str, float]:
-        """Return how long ago the last report of each other node has arrived."""
-        now = time.monotonic()
-        return {node: now - received_at for node, (_, received_at) in self._others.items()}
+        return {
+            member.node: member.get(BUNDLE) or BundleState()
+            for member in self._members.alive(time.monotonic())
+            if self._source.keys and (member.has_values or member.get(BUNDLE))
+        }
 
     def report(self) -> Mapping[str, object]:
         if not self._source.keys:
             return {}
         return {BUNDLE.name: json_fields(self.state()), MANIFEST.name: self._source.newest.manifest}
 
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        """Record the states of other nodes, and any manifest that is newer than ours."""
+    def read_manifests(self) -> None:
+        """Adopt any manifest that is newer than ours."""
         source = self._source
-        for report in reports if source.keys else ():
-            if report.node == self._context.node:
-                continue
-            state = report.get(BUNDLE) or BundleState()
-            if report.node in self._others or len(self._others) < len(KINDS) * NODES_MAX:
-                self._others[report.node] = state, now
+        for node, state in self.others().items():
             if state.newest > source.highest:  # otherwise it isn't worth a verification
-                signed = report.get(MANIFEST)
+                signed = self._members.known[node].get(MANIFEST)
                 with contextlib.suppress(InvalidBundle):
                     manifest = verified_manifest(signed, source.keys, self._context.config.cluster)
                     source.offer(PackedTexts(manifest.version, "", signed))

@@ -12,7 +12,6 @@ import math
 from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import cached_property
-from hashlib import blake2b
 from operator import attrgetter
 from typing import Annotated, NamedTuple
 
@@ -26,17 +25,16 @@ from gslb.edge.dns.updates.message import UpdateRecord, has_valid_data
 from gslb.edge.dns.wire import CLASS_IN, decode_name, encode_name, suffixes
 from gslb.model import ZoneUpdates
 
-# The limit on the active records of a cluster. Each has a receipt in every edge's report (see
-# reports.py), and each batch of updates saves all of them and sends them to the workers.
+# The limit on the active records of a cluster. Each batch of updates saves all of them, and sends
+# them to the workers.
 RECORDS_MAX = 2500
 # The limit on deleted and expired records.
 TOMBSTONES_MAX = 2500
-# One record must fit into a report to the other edges.
+# The limit on the data of one record.
 RDATA_MAX = 8192
 # The limit on the total length of the names and base64 data of all active records. The tombstones
 # have a separate limit of the same size.
 DATA_CHARACTERS_MAX = 512 << 10
-RECEIPT_BYTES = 4
 # The limit on the labels of a name below its zone. Under a wildcard, each label adds two names to a
 # zone transfer.
 LABELS_MAX = 8
@@ -107,11 +105,6 @@ class DynamicRecord:
         """The JSON in reports and on disk."""
         return json_fields(self)
 
-    @cached_property
-    def receipt(self) -> bytes:
-        """A digest of this version of the value. It is the same on all edges."""
-        return blake2b(repr((self.key, self.stamp)).encode(), digest_size=RECEIPT_BYTES).digest()
-
     def is_active(self, now_ms: int) -> bool:
         return not self.deleted and self.expires_ms > now_ms
 
@@ -131,8 +124,8 @@ def _is_well_formed(record: DynamicRecord) -> bool:
     )
 
 
-ValidRecord = Annotated[DynamicRecord, Predicate(_is_well_formed)]
-_RECORD: ReportType[DynamicRecord | None] = ReportType(ValidRecord, default=None)
+_ValidRecord = Annotated[DynamicRecord, Predicate(_is_well_formed)]
+_RECORD: ReportType[DynamicRecord | None] = ReportType(_ValidRecord, default=None)
 
 
 class _Index:
@@ -285,6 +278,10 @@ class DynamicRecords(LwwMap[DynamicRecord]):
         """Return to an earlier copy of `entries`."""
         self.entries = entries
         self._cached_index = None
+
+    def well_formed(self, records: Iterable[DynamicRecord]) -> list[DynamicRecord]:
+        """Filter the records of another edge. Parsing their data is slow, so known ones skip it."""
+        return [one for one in records if one.key in self.entries or _RECORD.parse(one.row)]
 
     def merge_entries(
         self, entries: Iterable[DynamicRecord], now_ms: int, then_ms: int | None = None

@@ -10,6 +10,7 @@ import pytest
 
 from gslb.common.json_documents import to_json
 from gslb.config.compile.plan import compile_plan
+from gslb.control.cluster.members import Members
 from gslb.control.health.leader_monitor import LeaderMonitor
 from gslb.control.health.problems.restrictions import unclear_leaders
 from gslb.control.health.region_monitor import RegionMonitor
@@ -58,7 +59,9 @@ class Edge:
         self.checks = ServiceMonitor(context, plans, regions, lambda: None)
         self.leaders = LeaderMonitor(context, self.checks)
         self.publisher = SimpleNamespace(status=Status())
-        control = OverrideControl(context, plans, self.publisher, lambda: None, dict)
+        control = OverrideControl(
+            context, plans, self.publisher, Members("edge-1", has_store=False), lambda: None, dict
+        )
         self.overrides = OverrideApi(
             context,
             plans,

@@ -9,6 +9,7 @@ import pytest
 from gslb.common.json_documents import to_json
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
+from gslb.control.cluster.members import Members
 from gslb.control.overrides.api import OverrideApi
 from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.models import OverrideChange
@@ -17,7 +18,7 @@ from gslb.health.overrides import OVERRIDES_MAX, SafetyRule
 from gslb.model import RegionStatus, State, Status
 from gslb.steering.policies.fence import Fence
 from gslb.store.directory import StateDirectory
-from gslb.store.store import Report
+from tests.support.members import hear
 from tests.support.node_clock import clock_fields
 from tests.support.sandbox import ROOT
 from tests.support.snapshots import snapshot
@@ -36,15 +37,20 @@ class Node:
         self.name = name
         self.directory = StateDirectory(folder, name.replace("/", "-"))
         context = SimpleNamespace(
-            role="region", region="eu-west", node=name, directory=self.directory, **clock_fields()
+            role="region" if "/" in name else "edge",
+            region="eu-west",
+            node=name,
+            directory=self.directory,
+            **clock_fields(),
         )
         config = SimpleNamespace(safety=rules, regions=PLAN.regions, node_keys=node_keys)
         plans = SimpleNamespace(plan=PLAN, config=config)
         publisher = SimpleNamespace(status=STATUS)
         self.failing = {}
         self.remote_servers = None
+        self.members = Members(name, has_store=True)
         self.overrides = OverrideControl(
-            context, plans, publisher, self._apply, lambda: self.failing
+            context, plans, publisher, self.members, self._apply, lambda: self.failing
         )
         self.api = OverrideApi(
             context,
@@ -62,12 +68,11 @@ class Node:
     def apply(self, target, action, reason="x", **options):
         return to_json(self.api.apply(OverrideChange(target, action, reason, "ada", **options)))
 
-    def receive_from(self, other, sequence=1):
-        report = Report("view", other.name, 1, sequence, other.overrides.report())
-        self.overrides.receive("view", [report], 0.0)
+    def receive_from(self, other):
+        hear(self.members, other.name, other.overrides.report(), 0.0)
 
     def reported(self):
-        return self.overrides.report()["overrides"]
+        return self.overrides.report().get("overrides", [])
 
 
 def test_an_override_applies_at_once_without_other_nodes(tmp_path):
@@ -142,7 +147,7 @@ def test_overrides_propagate_and_the_newest_wins(tmp_path):
     second.apply("us-east", "up")
     first.receive_from(second)
     assert first.overrides.regions()["us-east"][0] is State.UP
-    first.receive_from(second, 2)
+    first.receive_from(second)
     assert first.applied == 2, "the same again is no news"
 
 
@@ -359,3 +364,19 @@ def test_a_node_that_was_away_for_hundreds_of_removals_catches_up(tmp_path):
         change(f"eu-west/web/{number}", "auto")
     away.receive_from(here)
     assert [one.target for one in away.overrides.describe().overrides] == ["eu-west/web/added"]
+
+
+def test_overrides_are_passed_on_at_once_but_old_removals_of_other_regions_only_by_edges(tmp_path):
+    origin, edge, region = (Node(tmp_path, name) for name in ("eu-west/a", "edge-1", "eu-west/b"))
+    origin.apply("us-east", "drain", "é" * 300)
+    for number in range(300):
+        origin.overrides.overrides.set(
+            f"us-east/web/{number}", "auto", reason="", author="ada", now_ms=int(time.time() * 1000)
+        )
+    announced = []
+    edge.members.own_changed.connect(lambda: announced.append(len(edge.reported())))
+    edge.receive_from(origin)
+    region.receive_from(edge)
+    assert announced == [301]
+    assert len(region.reported()) == 21
+    assert region.reported()[-1]["reason"] == "é" * 300

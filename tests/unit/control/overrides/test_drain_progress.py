@@ -13,13 +13,14 @@ from gslb.balancer.proxy.reports import sessions
 from gslb.balancer.proxy.reports.sessions import REPORT_S, UsedSessionSender
 from gslb.cli import render
 from gslb.common.telemetry import SeriesTable
+from gslb.control.cluster.members import ALIVE_S, Members
 from gslb.control.overrides import drain_progress as module
 from gslb.control.overrides.drain_progress import SESSION_IDLE_S, DrainProgress
 from gslb.model import Sticky
 from gslb.runtime.messages import UsedSessions
 from gslb.runtime.old_worker_table import CONNECTIONS
 from gslb.runtime.shared_memory import Scoreboard
-from gslb.store.store import Report
+from tests.support.members import hear
 from tests.support.proxy_harness import plan_of, pool_of
 
 
@@ -31,7 +32,8 @@ class Drain:
         plans = SimpleNamespace(plan=replace(plan, counters=SeriesTable().assign(plan)))
         self.scoreboard = Scoreboard(2)
         context = SimpleNamespace(node="eu-west/1", region="eu-west", scoreboard=self.scoreboard)
-        self.progress = DrainProgress(context, plans, self)
+        self.members = Members(context.node, has_store=True)
+        self.progress = DrainProgress(context, plans, self, self.members)
         self.progress.update("disks", time.monotonic() - for_s, end_in_s)
 
     def on(self, kind, receive):
@@ -95,12 +97,10 @@ def test_a_region_has_drained_when_all_its_nodes_have():
     assert (drain["done"], drain.progress.report()) == (True, {"drained": True})
     now = time.monotonic()
 
-    def receive(node, region="eu-west", at=now, **payload):
-        payload = {"region": region, "state": "draining", **payload}
-        drain.progress.receive("region", [Report("region", node, 1, 1, payload)], at)
+    def receive(node, at=now, **payload):
+        hear(drain.members, node, payload, at)
 
-    receive("us-east/1", "us-east", drained=False)
-    receive("eu-west/1", drained=False)  # its own report
+    receive("us-east/1", drained=False)
     receive("eu-west/3")  # no drain yet
     assert drain["done"]
     receive("eu-west/2", drained=False)
@@ -112,7 +112,7 @@ def test_a_region_has_drained_when_all_its_nodes_have():
     assert "also left at eu-west/2" in render.describe_drain(drain.progress.describe().drain)
     receive("eu-west/2", drained=True)
     assert drain["done"]
-    receive("eu-west/2", at=now - module.REPORT_TIMEOUT_S, drained=False)  # it is gone
+    receive("eu-west/2", at=now - ALIVE_S, drained=False)  # it is gone
     assert drain["done"]
     drain.progress.update("", now, None)
     assert drain.progress.report() == {}

@@ -8,13 +8,13 @@ import pytest
 
 from gslb.config.files.accepted import Accepted
 from gslb.config.files.texts import PackedTexts
-from gslb.control.cluster.sync.models import StoreEndpointStatus
+from gslb.control.cluster.members import DISCOVERY_S, Members
 from gslb.control.rollout import component as reloads
 from gslb.control.rollout import config_versions
 from gslb.control.rollout.component import Reloads
 from gslb.errors import ConfigError
 from gslb.runtime.shared_memory import HUPS, HUPS_ANSWERED
-from gslb.store.store import Report
+from tests.support.members import hear
 from tests.support.node_clock import clock_fields
 
 OLD = PackedTexts("old")
@@ -55,9 +55,8 @@ class Servers:
 
 
 @pytest.fixture
-def second(monkeypatch, tmp_path):
+def second(tmp_path):
     """The reloads of edge-2, which knows the other edges by a Redis."""
-    monkeypatch.setattr(config_versions, "SETTLED_S", 0.0)
     header = {HUPS: 0, HUPS_ANSWERED: 0}
     context = SimpleNamespace(
         role="edge",
@@ -67,36 +66,32 @@ def second(monkeypatch, tmp_path):
         scoreboard=SimpleNamespace(rows=[SimpleNamespace(header=header)]),
         **clock_fields(),
     )
-    others = config_versions.ConfigVersions(
-        context, lambda: [StoreEndpointStatus(kind="single", up=True)]
-    )
+    members = Members("edge-2", has_store=True)
+    members.connected_at = time.monotonic() - DISCOVERY_S
+    others = config_versions.ConfigVersions(context, members)
     return Reloads(context, Plans(), Servers(), None, None, others, None)
 
 
-def first_reports(second, texts, sequence, problem=""):
+def first_reports(second, texts, problem=""):
     configuration = {
         "version": texts.version,
         "since_ms": int(time.time() * 1000),
         "problem": problem,
     }
-    second.receive(
-        "view",
-        [Report("view", "edge-1", 1, sequence, {"configuration": configuration})],
-        time.monotonic(),
-    )
+    hear(second._members, "edge-1", {"configuration": configuration}, time.monotonic())
 
 
 async def test_the_report_of_an_edge_that_was_reloaded_just_before_may_still_be_on_its_way(second):
-    first_reports(second, OLD, 1)
-    asyncio.get_running_loop().call_later(0.1, first_reports, second, NEW, 2)
+    first_reports(second, OLD)
+    asyncio.get_running_loop().call_later(0.1, first_reports, second, NEW)
     result = await second.reload()
     assert result.pending.startswith("edge-1 is the canary until "), result
 
 
 async def test_a_configuration_with_which_the_canary_has_a_problem_is_refused(second):
     """Also if the problem comes before this edge has seen that the other one uses them."""
-    first_reports(second, OLD, 1)
-    asyncio.get_running_loop().call_later(0.1, first_reports, second, NEW, 2, "a worker died")
+    first_reports(second, OLD)
+    asyncio.get_running_loop().call_later(0.1, first_reports, second, NEW, "a worker died")
     with pytest.raises(
         ConfigError,
         match='edge-1 has had a problem since it applied this configuration: "a worker died"',
@@ -108,6 +103,12 @@ async def test_a_configuration_with_which_the_canary_has_a_problem_is_refused(se
 
 async def test_an_edge_that_was_not_reloaded_is_named_after_a_short_time(second, monkeypatch):
     monkeypatch.setattr(reloads, "REPORT_WAIT_MAX_S", 0.1)
-    first_reports(second, OLD, 1)
+    first_reports(second, OLD)
     result = await asyncio.wait_for(second.reload(), 60)
     assert result.pending == "edge-1 must apply it first: run `gslb reload` there, too"
+
+
+async def test_an_edge_whose_values_have_not_arrived_is_still_the_canary(second, monkeypatch):
+    monkeypatch.setattr(reloads, "REPORT_WAIT_MAX_S", 0.0)
+    second._members.record_heartbeat("edge-1", time.monotonic(), ahead_ms=0, is_signed=True)
+    assert (await second.reload()).pending.startswith("edge-1 must apply it first")

@@ -1,45 +1,56 @@
-"""The other nodes of a region, also while the store is unreachable."""
+"""Who may scale while nodes are silent, or Redis servers are unreachable."""
 
-from gslb.control.balancing.autoscaling.models import PeerPool
-from gslb.control.balancing.autoscaling.region_peers import DISCOVERY_S, PEER_TIMEOUT_S, RegionPeers
-from gslb.control.cluster.sync.models import StoreEndpointStatus
-from gslb.store.store import Report
+import pytest
 
+from gslb.control.balancing.autoscaling.region_peers import partition, remembered_peers, uncertainty
+from gslb.control.cluster.members import FORGET_S, Members
+from tests.support.members import hear
 
-class Store:
-    """The endpoints of a store that a test switches off."""
-
-    up = True
-
-    def __call__(self):
-        return [StoreEndpointStatus(kind="single", up=self.up)]
+NOW = 100.0
 
 
-def report(node, sequence=1, region="eu", **payload):
-    return Report("region", f"eu/{node}", 1, sequence, {"region": region, **payload})
+def connected():
+    members = Members("eu/a", has_store=True)
+    members.connected_at = 0.0
+    return members
 
 
-def test_node_of_the_same_region_is_a_peer_until_it_stops_reporting():
-    peers = RegionPeers("eu/b", "eu", Store())
-    assert "not have reported yet" in peers.problem(0.0)
-    sent = {"web": {"load": [2.0, 30.0], "draining": {"m1": True}}}
-    peers.receive(
-        [report("a", scaling=sent), report("0", region="us", scaling=sent), report("c")], 1.0
-    )
-    assert peers.problem(DISCOVERY_S) == ""
-    assert peers.of("web") == {"eu/a": PeerPool((2.0, 30.0), {"m1": True})}
-    assert peers.of("api") == {}
-    peers.problem(1.1 + PEER_TIMEOUT_S)
-    assert peers.of("web") == {}
+def suspension(members, now=NOW, saved=()):
+    members.expire(now)
+    peers = remembered_peers(members, saved, now)
+    return partition(members, peers, now) or uncertainty(members, peers, now)
+
+
+@pytest.mark.parametrize(
+    ("silent", "alive", "may_scale"),
+    [("", "", True), ("b", "", False), ("b", "c", True), ("bc", "", False), ("bc", "d", False)],
+)
+def test_a_node_must_hear_most_of_its_region_or_reach_every_redis(silent, alive, may_scale):
+    members = connected()
+    hear(members, "us/a", {}, 0.0)
+    hear(members, "eu/stopped", {"stopped_by": "ada"}, 0.0)
+    for name in silent + alive:
+        hear(members, f"eu/{name}", {}, NOW if name in alive else 0.0)
+    assert (suspension(members) == "") == may_scale
+    members.hears_all = True
+    assert suspension(members) == ""
+
+
+def test_a_suspension_survives_a_restart_and_ends_after_an_hour():
+    members = connected()
+    assert "eu/b may scale it" in suspension(members, saved=["eu/b"])
+    assert suspension(members, FORGET_S, ["eu/b"]) == ""
+
+
+def test_a_node_waits_for_the_heartbeats_and_the_values_of_its_region():
+    members = connected()
+    assert "not have reported yet" in suspension(members, 1.0)
+    members.record_heartbeat("eu/b", NOW, ahead_ms=0, is_signed=True)
+    assert "not have reported yet" in suspension(members)
 
 
 def test_without_the_store_nobody_scales_if_there_were_others():
-    store = Store()
-    peers = RegionPeers("eu/b", "eu", store)
-    peers.problem(0.0)
-    peers.receive([report("c", scaling={"web": {}})], 1.0)
-    assert peers.problem(DISCOVERY_S) == ""
-    store.up = False
-    assert "eu/c may scale this pool" in peers.problem(100.0)
-    single = RegionPeers("eu/b", "eu", store)
-    assert single.problem(0.0) == ""
+    members = Members("eu/a", has_store=True)
+    assert "eu/c may scale this pool" in suspension(members, 2 * FORGET_S, ["eu/c"])
+    assert suspension(members) == ""
+    assert suspension(Members("eu/a", has_store=False), saved=["eu/c"]) == ""

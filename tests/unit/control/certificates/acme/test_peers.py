@@ -32,3 +32,11 @@ def test_only_edges_and_the_regions_of_a_name_get_its_key():
 def test_one_node_with_the_certificate_is_enough_for_its_region():
     nodes = [peer("west/a"), peer("west/b", 1), peer("east/a")]
     assert peers.missing_in_regions(nodes) == {"east": {digest_of(NAME)}}
+
+
+def test_a_node_that_never_takes_its_batch_delays_no_other():
+    names = {f"{number}.test": None for number in range(500)}
+    stuck = CertificatePeer("edge-2", "", Inventory("", dict.fromkeys(map(digest_of, names), 0)))
+    others = [stuck, peer("edge-3", name="499.test")]
+    requested = peers.requests(names, dict.fromkeys(names, 5), others)
+    assert list(requested) == [*list(names)[: peers.BATCH_MAX], "499.test"]

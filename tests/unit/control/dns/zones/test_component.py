@@ -16,13 +16,13 @@ import dns.update
 import pytest
 
 from gslb.common.resolver.names import ResolvedName
+from gslb.control.cluster.members import ALIVE_S, Members
 from gslb.control.dns.dnssec.signing import ZoneSigning
 from gslb.control.dns.zones import component as update_control
 from gslb.control.dns.zones.component import UpdateControl
 from gslb.edge.dns.responder import Responder
 from gslb.edge.dns.updates.message import parse_update
 from gslb.edge.dns.updates.records import RECORDS_MAX, Change, DynamicRecords
-from gslb.edge.dns.updates.reports import FRESH_S, pack
 from gslb.edge.dns.wire import REFUSED, YXDOMAIN, encode_name
 from gslb.model import (
     Plan,
@@ -37,8 +37,8 @@ from gslb.node.worker.update_relay import UpdateRelay
 from gslb.runtime.messages import DnsUpdate, DnsUpdateAnswer, LostUpdates
 from gslb.steering.geo.locate import Locator
 from gslb.store.directory import StateDirectory
-from gslb.store.store import Report
 from tests.support.counters import local_counters
+from tests.support.members import hear
 from tests.support.node_clock import clock_fields
 from tests.support.zones import make_zone
 
@@ -61,6 +61,7 @@ def now_ms():
 def control(folder, publisher=None, redis=(), node="edge-1"):
     context = SimpleNamespace(
         node=node,
+        role="edge",
         directory=StateDirectory(folder, node),
         scoreboard=SimpleNamespace(rows=[]),
         **clock_fields(),
@@ -69,14 +70,19 @@ def control(folder, publisher=None, redis=(), node="edge-1"):
     config = SimpleNamespace(state=SimpleNamespace(redis=redis), edges=edges)
     plans = SimpleNamespace(config=config)
     signing = ZoneSigning(context, plans, publisher, None, None, dict, lambda: None)
-    return UpdateControl(context, plans, publisher, lambda: None, lambda: None, signing)
+    members = Members(node, has_store=bool(redis))
+    return UpdateControl(context, plans, publisher, lambda: None, members, signing)
+
+
+def receive(component, report, node="edge-2", *, age_s=0.0, signed=True):
+    hear(component._members, node, report, time.monotonic() - age_s, is_signed=signed)
 
 
 @pytest.mark.parametrize(
-    ("kind", "signed", "is_accepted"),
-    [("view", True, True), ("view", False, False), ("region", True, False)],
+    ("node", "signed", "is_accepted"),
+    [("edge-2", True, True), ("edge-2", False, False), ("eu/a", True, False)],
 )
-def test_only_signed_reports_of_edges_set_records(tmp_path, kind, signed, is_accepted):
+def test_only_signed_reports_of_edges_set_records(tmp_path, node, signed, is_accepted):
     other = DynamicRecords("edge-2")
     component = control(tmp_path)
     component.configure(plan_with_key("_acme-challenge.example.com"))
@@ -87,9 +93,7 @@ def test_only_signed_reports_of_edges_set_records(tmp_path, kind, signed, is_acc
         signed_s=1,
         now_ms=now_ms(),
     )
-    component.receive(
-        kind, [Report(kind, "edge-2", 1, 1, {"updates": pack(other.rows())}, signed=signed)], 1.0
-    )
+    receive(component, {"updates": other.rows()}, node, signed=signed)
     assert component.zones() == (other.zones(now_ms())[0] if is_accepted else {})
 
 
@@ -107,8 +111,7 @@ def test_a_record_of_another_edge_is_served_before_its_key_is_configured_here(tm
     other.change("example.com", change, lifetime_ms=60_000, signed_s=1, now_ms=now_ms())
     component = control(tmp_path)
     component.configure(plan_with_key("other.example.com"))
-    report = Report("view", "edge-2", 1, 1, {"updates": pack(other.rows())}, signed=True)
-    component.receive("view", [report], 1.0)
+    receive(component, {"updates": other.rows()})
     assert OWNER in component.zones()["example.com"].names
 
 
@@ -154,8 +157,7 @@ async def test_an_edge_that_is_alive_but_does_not_serve_it_makes_it_servfail(tmp
     component, sent = serving(tmp_path)
     for value in ("alone", "with another", "when it is dead"):
         await component._process_update(1, update(value))
-        at = time.monotonic() - (FRESH_S + 1 if value == "with another" else 0)
-        component.receive("view", [Report("view", "edge-2", len(sent), 1, {}, signed=True)], at)
+        receive(component, {}, age_s=ALIVE_S + 1 if value == "with another" else 0)
     assert sent == [0, 2, 0]
 
 
@@ -312,8 +314,7 @@ async def test_updates_wait_for_the_report_of_another_edge_without_polling(tmp_p
     monkeypatch.setattr(update_control, "RECHECK_S", 600.0)
     monkeypatch.setattr(update_control, "PATIENCE_S", 600.0)
     component, sent = serving(tmp_path)
-    alive_at = time.monotonic() + 600
-    component.receive("view", [Report("view", "edge-2", 1, 1, {}, signed=True)], alive_at)
+    receive(component, {}, age_s=-600)
     checks = []
     behind = component._lagging_edges
     monkeypatch.setattr(
@@ -328,8 +329,7 @@ async def test_updates_wait_for_the_report_of_another_edge_without_polling(tmp_p
         await asyncio.sleep(0)
     assert (sent, len(checks)) == ([], 20)
 
-    payload = {"updates": pack(component._records.rows())}
-    component.receive("view", [Report("view", "edge-2", 1, 2, payload, signed=True)], alive_at)
+    receive(component, {"updates_snapshot": component._records.rows()}, age_s=-600)
     await answers
     assert sent == [0] * 20
 
@@ -417,11 +417,7 @@ async def test_a_flood_at_another_edge_is_merged_within_the_share_of_updates(tmp
     for number in range(10):
         change = Change(encode_name("x.example.com."), 16, b"\1%d" % number, 60)
         other.change("example.com", [change], lifetime_ms=60_000, signed_s=1, now_ms=now_ms())
-        component.receive(
-            "view",
-            [Report("view", "edge-2", 1, number, {"updates": pack(other.rows())}, signed=True)],
-            1.0,
-        )
+        receive(component, {"updates": other.rows()})
     assert saved == [1], "the first report counts at once"
     [(pause_s, next_turn)] = timers
     next_turn()
@@ -443,9 +439,7 @@ async def test_serials_come_from_the_disk_or_from_other_edges(tmp_path):
     serial = first.zones()["example.com"].serial
     assert abs(serial - time.time()) < 60 and first.has_serials()
     same = first.zones()
-    first.receive(
-        "view", [Report("view", "edge-2", 1, 1, {"serials": first.report()["serials"]})], 1.0
-    )
+    receive(first, first.report(), signed=False)
     assert first.zones() is same, "nothing has changed"
 
     first._context.directory.close()
@@ -455,7 +449,7 @@ async def test_serials_come_from_the_disk_or_from_other_edges(tmp_path):
     assert again.has_serials() and again.zones()["example.com"].serial == serial
 
     other.configure(plan)
-    other.receive("view", [Report("view", "edge-2", 1, 1, first.report())], 1.0)
+    receive(other, first.report(), signed=False)
     assert other.has_serials() and other.zones()["example.com"].serial == serial
 
 
@@ -491,8 +485,8 @@ def resolve_to(component, address, now):
 def test_only_signed_reports_of_edges_give_secondaries_addresses(tmp_path, signed):
     first = with_alias(tmp_path / "1", "192.0.2.1")
     second = with_alias(tmp_path / "2", "192.0.2.2", "edge-2")
-    second.receive("view", [Report("view", "edge-1", 1, 1, first.report(), signed=signed)], 1.0)
-    first.receive("view", [Report("view", "edge-2", 1, 1, second.report(), signed=signed)], 1.0)
+    receive(second, first.report(), "edge-1", signed=signed)
+    receive(first, second.report(), signed=signed)
     first_zone, second_zone = (edge.zones()["example.com"] for edge in (first, second))
     assert (first_zone.view == second_zone.view, first_zone.serial == second_zone.serial) == (
         signed,
@@ -500,15 +494,19 @@ def test_only_signed_reports_of_edges_give_secondaries_addresses(tmp_path, signe
     )
 
 
-def test_the_log_says_once_that_targets_exceed_the_limit_of_reports(tmp_path, caplog, monkeypatch):
-    component = with_alias(tmp_path, "192.0.2.1")
-    assert not caplog.records
-    monkeypatch.setattr("gslb.edge.dns.transfers.agreement.ALIASES_BYTES_MAX", 20)
-    resolve_to(component, "192.0.2.2", 100.0)
-    resolve_to(component, "192.0.2.3", 200.0)
-    [line] = caplog.records
-    assert "1 ALIAS targets and 0 health states are left out" in line.getMessage()
-    assert "CNAME" in line.remedy
+def test_all_follow_the_longest_running_edge_unless_it_is_isolated_or_silent(tmp_path):
+    old = with_alias(tmp_path / "1", "192.0.2.1", "edge-2")
+    new = with_alias(tmp_path / "2", "192.0.2.2")
+
+    def follows():
+        return new.zones()["example.com"].view == old.zones()["example.com"].view
+
+    for is_isolated in (True, False):
+        report = old.report()["transfers"] | {"started_s": 0, "is_isolated": is_isolated}
+        receive(new, {"transfers": report})
+        assert follows() != is_isolated
+    resolve_to(new, "192.0.2.2", time.monotonic() + ALIVE_S + 1)
+    assert not follows()
 
 
 def test_a_new_address_of_an_alias_target_raises_the_serial_also_without_redis(tmp_path):

@@ -9,7 +9,6 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from gslb.control.dns.zones.models import SERIALS
-from gslb.edge.dns.transfers import serials
 from gslb.edge.dns.transfers.serials import ZoneSerials, is_newer
 from gslb.model import Secondary, SecondaryView, SharedBytes, Zone, ZoneUpdates
 
@@ -40,8 +39,7 @@ class Edge:
         return self.seen[-1]
 
     def receive(self, *others, now_s=NOW_S):
-        for other in others:
-            self.table.receive(other.name, other.table.report(now_s))
+        self.table.observe({other.name: other.table.own for other in others}, set())
         return self.look(now_s)
 
     def restart(self):
@@ -126,44 +124,26 @@ def test_forged_or_malformed_serial_reports_have_bounded_effect():
     honest = Edge("one")
     liar = Edge("liar")
     for number in range(40):
-        liar.table.own[ZONE.origin] = 1, (NOW_S + number * 2**28) % 2**32
-        liar.table._reported = -1, ""
+        liar.table.own = {ZONE.origin: (1, (NOW_S + number * 2**28) % 2**32)}
         assert not is_newer(honest.receive(liar), NOW_S + 2**30)
-    for text in (None, 5, "", "x", "AAAA", "eJwDAAAAAAE=", honest.table.report(0)[:-4]):
-        honest.table.receive("liar", SERIALS.parse(text))
+    for entry in (None, 5, [], [1, "x"], [1, -1], [1, 2**32 + NOW_S]):
+        assert not honest.table.observe({"liar": SERIALS.parse({ZONE.origin: entry})}, set())
         honest.look()
     assert honest.load(2) == honest.seen[-2] + 1
-    for number in range(100):
-        honest.table.receive(f"liar {number}", "x")
-    assert len(honest.table._received) <= serials.EDGES_MAX
 
 
-def test_many_zones_reach_others_by_turns(monkeypatch):
-    monkeypatch.setattr(serials, "REPORTED_MAX", 20)
+def test_the_serials_of_many_zones_arrive_at_once():
     zones = {
-        f"{number}.example": replace(ZONE, origin=f"{number}.example") for number in range(115)
+        f"{number}.example": replace(ZONE, origin=f"{number}.example") for number in range(1000)
     }
     first = ZoneSerials()
     second = ZoneSerials()
     first.number(zones, {}, NOW_S)
     second.number(zones, {}, NOW_S - 100)
-    assert first.report(NOW_S) == first.report(NOW_S + 1), "it doesn't change all the time"
-    for step in range(12):
-        second.receive("one", first.report(NOW_S + step * serials.WINDOW_S))
+    assert first.number(zones, {}, NOW_S + 1)[1] is False
+    second.observe({"one": SERIALS.parse(first.own)}, set())
     second.number(zones, {}, NOW_S)
     assert first.own == second.own
-
-
-def test_two_hundred_zones_have_small_reports():
-    zones = {
-        f"{number}.example": replace(ZONE, origin=f"{number}.example", serial=number)
-        for number in range(200)
-    }
-    table = ZoneSerials()
-    for number in range(200):
-        table.number(dict(list(zones.items())[: number + 1]), {}, NOW_S + number * 1000)
-    assert len(table.report(0)) < 3500
-    assert table.number(zones, {}, NOW_S)[1] is False
 
 
 # Zones with secondaries
@@ -179,8 +159,8 @@ class Primary:
         self.zones = {ZONE.origin: replace(ZONE, secondaries=(Secondary(None),))}
 
     def serial(self, view_digest, *others):
-        for other in others:
-            self.table.receive(other.name, other.table.report(NOW_S), 0.0)
+        if others:
+            self.table.observe({other.name: other.table.own for other in others}, set())
         updates = {ZONE.origin: ZoneUpdates(view=SecondaryView(1, view_digest))}
         return self.table.number(self.zones, updates, NOW_S)[0][ZONE.origin].serial
 
@@ -210,9 +190,8 @@ def test_secondaries_do_not_keep_the_content_of_an_edge_that_is_gone():
     first = Primary("one", (0, 2))
     second = Primary("two", (1, 2))
     assert first.serial(1) < second.serial(2)
-    assert not first.table.expire(serials.SILENT_S)
     assert first.serial(1, second) < second.serial(2)
-    assert first.table.expire(serials.SILENT_S + 1)
+    assert first.table.observe({"two": second.table.own}, {"two"})
     assert first.serial(1) == first.serial(1) > second.serial(2)
 
 
@@ -238,6 +217,7 @@ def test_forged_reports_never_make_the_serial_go_backwards(steps, file_serial, h
     zone = replace(ZONE, file_serial=file_serial, secondaries=(Secondary(None),) * has_secondaries)
     table = ZoneSerials()
     served = []
+    lies = {}
     table.position = 1, 3
     for number, step in enumerate(steps):
         if step is None:
@@ -249,7 +229,8 @@ def test_forged_reports_never_make_the_serial_go_backwards(steps, file_serial, h
                 zone.serial if is_our_content else 2**32 - 1,
                 (NOW_S + distance) % 2**32,
             )
-            table.receive(f"liar {number % 2}", liar.report(NOW_S))
+            lies = lies | {f"liar {number % 2}": liar.own}
+            table.observe(lies, set())
         served.append(
             (zone.serial, table.number({ZONE.origin: zone}, {}, NOW_S)[0][ZONE.origin].serial)
         )
@@ -260,7 +241,7 @@ def test_forged_reports_never_make_the_serial_go_backwards(steps, file_serial, h
 def test_an_edge_without_a_state_takes_the_serial_of_a_zone_that_is_ten_years_old():
     old = Edge("old", now_s=NOW_S - 10 * 366 * 86_400)
     new = ZoneSerials()
-    new.receive("old", old.table.report(NOW_S))
+    new.observe({"old": old.table.own}, set())
     assert new.number({ZONE.origin: ZONE}, {}, NOW_S)[0][ZONE.origin].serial == old.seen[0]
 
 
