@@ -53,7 +53,6 @@ from gslb.control.plans.prefix_tables import PrefixTables
 from gslb.control.problems.component import ProblemList
 from gslb.control.rollout.bundles.api import BundleApi
 from gslb.control.rollout.bundles.component import BundleSync
-from gslb.control.rollout.bundles.transfers import BundleTransfers
 from gslb.control.rollout.component import Reloads
 from gslb.control.rollout.config_map import ConfigMapReloads
 from gslb.control.rollout.config_versions import ConfigVersions
@@ -131,8 +130,7 @@ class Components:
             unpack(last_totals) if last_totals is not None else {},
             ReloadPreviews(context, plans, self._precheck, self.reloads.source),
         )
-        transfers = partial(BundleTransfers, context, self.reloads.source, self.store.sync)
-        bundles = BundleSync(context, self.reloads, self.members, transfers)
+        bundles = BundleSync(context, self.reloads, self.members)
 
         self.all += [
             # The configuration
@@ -239,7 +237,12 @@ class Components:
         )
         self.services = ServiceMonitor(context, plans, self.regions, self.members, probe)
         self.claims = ClaimSync(
-            context, plans, self.store, lambda: publisher.status, self.evidence_changed.send
+            context,
+            plans,
+            self.members,
+            self.store.watchers,
+            lambda: publisher.status,
+            self.evidence_changed.send,
         )
         self.leaders = LeaderMonitor(context, self.services)
         self.agents = AgentMonitor(probe)

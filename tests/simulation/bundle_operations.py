@@ -19,13 +19,14 @@ from gslb.control.plans.component import Plans
 from gslb.control.rollout.bundles.component import BundleSync
 from gslb.control.rollout.bundles.models import BUNDLE, MANIFEST, BundleOverview
 from gslb.control.rollout.bundles.progress import newest_manifest
+from gslb.control.rollout.bundles.transfers import BundleTransfers
 from tests.simulation.bundles import (
     DEPLOY_KEY,
     FUTURE,
     OTHER_KEY,
     apply_command,
     packed_configuration,
-    store,
+    supply,
     upload,
     use_bundles,
 )
@@ -50,7 +51,7 @@ class BundleOperator(Operator):
     def __init__(self, cluster: Cluster, play_others: Callable[[float], None]) -> None:
         super().__init__(cluster)
         self._signed: list[PackedTexts] = []
-        self._announced: dict[str, str] = {}  # the false manifest in the reports of a host
+        self._announced: dict[str, bytes] = {}  # the false bundle in the reports of a host
         use_bundles(cluster)
         apply.time = SimpleNamespace(time=time.time, monotonic=time.monotonic, sleep=play_others)
         self._record_bundles()
@@ -110,7 +111,7 @@ class BundleOperator(Operator):
     # The attacker
 
     def _forge(self, step: Step) -> Activity[bool]:
-        """Offer a bundle with an operator's token, in Redis, and in the reports of a node.
+        """Offer a bundle with an operator's token, and in the reports of a node.
 
         Returns:
             Whether the upload was accepted.
@@ -123,9 +124,7 @@ class BundleOperator(Operator):
         with contextlib.suppress(client.NodeRefused, client.NodeUnreachable):
             upload(self._cluster, data, on=step.on)
             is_accepted = True
-        for version in (FUTURE, *(bundle.version for bundle in self._signed[-2:])):
-            store(self._cluster, version, data)
-        self._announced[step.peer] = data.decode().partition("\n")[0]
+        self._announced[step.peer] = data
         yield step.for_s
         del self._announced[step.peer]
         return is_accepted
@@ -180,12 +179,19 @@ class BundleOperator(Operator):
 
     def _falsify_reports(self) -> None:
         report = BundleSync.report
+        texts = BundleTransfers.report
 
         def false_report(sync: BundleSync) -> Any:
             fields = report(sync)
-            manifest = self._announced.get(current_process.get().host.name)
-            if manifest is None:
+            data = self._announced.get(current_process.get().host.name)
+            if data is None:
                 return fields
+            manifest = data.decode().partition("\n")[0]
             return {BUNDLE.name: fields[BUNDLE.name] | {"newest": FUTURE}, MANIFEST.name: manifest}
 
+        def false_texts(transfers: BundleTransfers) -> Any:
+            data = self._announced.get(current_process.get().host.name)
+            return supply(data, texts(transfers)) if data else texts(transfers)
+
         BundleSync.report = false_report
+        BundleTransfers.report = false_texts

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 from gslb.config.files.deploy_keys import PRIVATE_FILE, PUBLIC_FILE, DeployKey
 from gslb.config.files.texts import PackedTexts
+from gslb.control.rollout.bundles.models import BUNDLE_TEXTS
 from tests.simulation.cluster import Cluster
 
 DEPLOY_KEY = DeployKey(bytes(range(32)))
@@ -36,10 +39,12 @@ def packed_configuration(cluster: Cluster) -> str:
     return PackedTexts.of(texts).packed
 
 
-def store(cluster: Cluster, version: str, data: bytes) -> None:
-    """Write a bundle to each running Redis, as anyone with its password can."""
-    for name in filter(cluster.is_running, cluster.topology.stores):
-        cluster.programs[name].client().set(f"gslb:simulated:bundle:{version}", data)
+def supply(data: bytes, report: Mapping[str, Any]) -> dict[str, Any]:
+    """Change a report of BundleTransfers: a compromised node supplies `data` as any version."""
+    if BUNDLE_TEXTS.name not in report:
+        return dict(report)
+    version, *_ = report[BUNDLE_TEXTS.name]
+    return {**report, BUNDLE_TEXTS.name: [version, *data.decode().split("\n")]}
 
 
 def upload(cluster: Cluster, data: bytes, on: str = "edge-1") -> object:

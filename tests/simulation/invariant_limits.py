@@ -23,8 +23,8 @@ TIMEOUT_MAX_S = 60.0  # the longest default timeout that a visitor's request can
 # Probes and requests are in progress at any time, and some connections and files are opened on
 # first use. So this finds what leaks with each probe, request or retry, but not a single loss.
 GROWTH_MAX = 10
-# Bundles stay for ten minutes.
-UNCOUNTED_KEY = re.compile(rb":bundle:")
+# A node has at most one key for each declared value, but many of these only after a fault.
+UNCOUNTED_KEY = re.compile(rb"#[a-z_]+$")
 
 Usage = Counter[tuple[str, str]]  # by host and resource
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import random
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from functools import partial
@@ -182,12 +183,25 @@ class _ServerConnection(asyncio.Protocol):
             self._transport.write(response)
 
 
+class _StoreConnection(FakeRedisProtocol):
+    def __init__(self, store: Store) -> None:
+        super().__init__(store._server)
+        self._store = store
+
+    def _reply(self, reply: object) -> None:
+        is_notification = isinstance(reply, list) and reply[:1] == [b"message"]
+        if not (is_notification and random.random() < self._store.notification_loss):
+            super()._reply(reply)
+
+
 class Store(Program):
-    """A Redis without persistence."""
+    """A Redis without persistence. It drops the share `notification_loss` of its notifications."""
+
+    notification_loss = 0.0
 
     async def main(self) -> None:
         self._server = fakeredis.FakeServer()
-        await self._listen(partial(FakeRedisProtocol, self._server), REDIS_PORT)
+        await self._listen(partial(_StoreConnection, self), REDIS_PORT)
 
     def client(self) -> fakeredis.FakeRedis:
         """Return a client that bypasses the network."""

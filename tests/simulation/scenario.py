@@ -13,6 +13,7 @@ from tests.simulation.topology import Topology
 WARM_UP_S = 20.0  # no random step begins earlier, so that all nodes have seen each other
 LARGE = Topology(edge_count=6, region_count=12)
 LARGE_EVERY = 50  # seeds that are multiples of this get LARGE, and take about a quarter of the time
+LOSSY_EVERY = 3  # seeds that are multiples of this lose notifications
 FEATURE_SHARE = 0.3  # of random scenarios have each feature
 OPERATION_SHARE = 0.4  # of random steps are operations
 BUNDLE_SHARE = 0.3  # of random scenarios use `gslb apply` instead of `gslb reload`
@@ -56,7 +57,7 @@ class Action(StrEnum):
     # Bundles. They have no host, and a scenario with them has none of the three steps above.
     APPLY = "apply"  # a harmless change; it ends with its command, and others may run at once
     UNDO_APPLY = "undo_apply"  # the same, but at the end the operator runs `gslb rollback`
-    FORGE = "forge"  # a false bundle is uploaded, written to Redis, and announced by the peer
+    FORGE = "forge"  # a false bundle is uploaded, and announced and supplied by the peer
 
     # Maintenance. It takes as long as it needs.
     RESTART = "restart"  # SIGTERM; the node is started again as soon as it has stopped
@@ -88,6 +89,8 @@ class Feature(StrEnum):
     FRONT_DOOR = "front_door"  # Berlin has more visitors, who use the front doors of the edges
     NODE_KEYS = "node_keys"  # each edge and region signs with a key of its own
     CLAIMS = "claims"  # Dublin and Virginia have Kubernetes watchers, whose claims keep changing
+    # Each Redis drops most of its notifications. It is no step, because it excuses nothing.
+    LOST_NOTIFICATIONS = "lost_notifications"
 
 
 @dataclass(frozen=True, slots=True)
@@ -221,7 +224,10 @@ def generate(seed: int) -> Scenario:
     """Return the random scenario of a seed."""
     chance = random.Random(seed)
     topology = LARGE if seed % LARGE_EVERY == 0 else _random_topology(chance)
-    features = tuple(feature for feature in Feature if chance.random() < FEATURE_SHARE)
+    drawn = _without(tuple(Feature), Feature.LOST_NOTIFICATIONS)
+    features = tuple(feature for feature in drawn if chance.random() < FEATURE_SHARE)
+    if seed % LOSSY_EVERY == 0:
+        features += (Feature.LOST_NOTIFICATIONS,)
     scenario = Scenario(seed, topology, (), features)
     count = chance.randint(1, 6)
     steps: list[Step] = []

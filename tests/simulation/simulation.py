@@ -292,6 +292,9 @@ def configure(cluster: Cluster, features: Collection[Feature]) -> None:
         for region in regions:
             set_primary(cluster, region, is_now=region == FIRST_LEADER)
     cluster.file("gslb.yaml").write(settings)
+    if Feature.LOST_NOTIFICATIONS in features:
+        for name in cluster.topology.stores:
+            cluster.programs[name].notification_loss = 0.75
     if Feature.NODE_KEYS in features:
         use_node_keys(cluster)
     if Feature.STICKY in features:

@@ -13,6 +13,7 @@ from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.control.plans.component import Plans
 from gslb.control.rollout.bundles.component import BundleSync
 from gslb.control.rollout.bundles.models import BUNDLE, MANIFEST
+from gslb.control.rollout.bundles.transfers import BundleTransfers
 from tests.simulation.bundles import (
     DEPLOY_KEY,
     FUTURE,
@@ -20,7 +21,7 @@ from tests.simulation.bundles import (
     apply_command,
     config_directory,
     packed_configuration,
-    store,
+    supply,
     upload,
     use_bundles,
 )
@@ -81,7 +82,9 @@ def signed(cluster, version, key=DEPLOY_KEY, replaces="", **options):
 
 
 def stored(cluster, version):
-    return cluster.programs[STORE].client().get(f"gslb:simulated:bundle:{version}")
+    bundle = cluster.nodes["edge-1"]._control.components.reloads.source.newest
+    assert bundle.version == version
+    return serialized(bundle)
 
 
 def announce(monkeypatch, node, data):
@@ -245,7 +248,6 @@ def test_a_compromised_node_can_not_introduce_a_bundle(new_cluster, monkeypatch)
     newest = apply(cluster, 4)
     run(cluster, "rollback", "--yes")
     forged = serialized(signed(cluster, FUTURE, OTHER_KEY))
-    store(cluster, FUTURE, forged)
     for data in (forged, old, rolled_back):
         announce(monkeypatch, "dublin/a", data)
         cluster.wait(1.5)
@@ -253,17 +255,20 @@ def test_a_compromised_node_can_not_introduce_a_bundle(new_cluster, monkeypatch)
         assert cluster.api("/bundle")["highest"] == newest
 
 
-def test_a_new_node_gets_the_newest_bundle_despite_redis_and_a_compromised_node(
-    new_cluster, monkeypatch
-):
+def test_a_new_node_gets_the_newest_bundle_despite_a_compromised_node(new_cluster, monkeypatch):
     cluster = started(new_cluster)
     old = stored(cluster, apply(cluster, 1))
     apply(cluster, 2)
     version = apply(cluster, 3)
     cluster.kill("edge-2")
     shutil.rmtree(cluster.nodes["edge-2"].state_directory)
-    announce(monkeypatch, "dublin/a", old)
-    store(cluster, version, old)
+    announce(monkeypatch, "edge-1", old)  # it is asked first
+    texts = BundleTransfers.report
+    monkeypatch.setattr(
+        BundleTransfers,
+        "report",
+        lambda self: supply(old, texts(self)) if self._members.node == "edge-1" else texts(self),
+    )
     with cluster.partition("edge-2", STORE):
         cluster.start("edge-2")
         cluster.wait(1)

@@ -10,13 +10,13 @@ import pytest
 
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.control.dns.claims.admission import Admission
-from gslb.control.dns.claims.codec import encode_claims, summarize
 from gslb.control.dns.claims.component import FIRST_CLAIMS_S
 from gslb.control.dns.claims.models import Backend
 from gslb.control.dns.dnssec.jobs import SignStatic
 from gslb.edge.dns import claimed_names
 from gslb.edge.dns.claimed_names import BATCH_S
 from gslb.errors import SigningError
+from gslb.store.encoding import CURSOR
 from gslb.tools.demo.clients import get
 from gslb.tools.dnssec_keys import create_ring
 from tests.simulation.cluster import address, admin_url
@@ -149,8 +149,9 @@ def test_claims_that_were_changed_in_redis_are_not_used(new_cluster):
     cluster.wait(1)
     dublin.process.freeze()
     redis = cluster.programs["redis"].client()
-    for key in redis.keys("*:claims:*"):
-        redis.set(key, encode_claims(summarize([claim(IN_VIRGINIA)])))
+    key = "gslb:simulated:node:watcher:dublin/watcher-1#claims"
+    of_virginia = redis.get("gslb:simulated:node:watcher:virginia/watcher-2#claims")
+    redis.set(key, redis.get(key)[: CURSOR.size] + of_virginia[CURSOR.size :])
     cluster.thaw("edge-1")
     cluster.wait(2)
     assert (region_of(cluster), region_of(cluster, IN_VIRGINIA)) == ("dublin", "virginia")
@@ -634,7 +635,7 @@ def test_claims_that_change_all_the_time_arrive_and_do_not_fill_redis(new_cluste
         virginia.claims = [claim(f"{each}.{NEW}") for each in range(number + 1)]
         cluster.wait(0.5)
     assert region_of(cluster, f"25.{NEW}") == "virginia"
-    assert len(cluster.programs["redis"].client().keys("*:claims:*")) < 10
+    assert len(cluster.programs["redis"].client().keys("*#claims")) == 2
 
 
 def test_a_region_that_no_service_uses_can_be_drained_and_awaited(new_cluster):

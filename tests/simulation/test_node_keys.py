@@ -6,7 +6,7 @@ import time
 import pytest
 
 from gslb.cli.keys import generate_key_pair
-from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync, open_store
+from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync
 from gslb.edge.dns.updates.records import Change, DynamicRecords
 from gslb.edge.dns.wire import encode_name
 from gslb.store.senders import Senders
@@ -69,21 +69,14 @@ class Hosts:
 
         Args:
             stolen: The edge or region whose private key it has, or None. It has the cluster's key.
-            payloads: The content of each report, by its kind and its node.
+            payloads: The content of each report, by its node.
         """
         signer = Signer(self.file.get("cluster"))
         node_key = self.key_pairs[stolen].private if stolen else None
         signer.configure([CLUSTER_KEY], required=True, senders=Senders(), node_key=node_key)
-        for (kind, name), payload in payloads.items():
-            node = LocalNode(
-                name=name,
-                report_kind=kind,
-                incarnation=1,
-                build_payload=payload.copy,
-                on_reports=lambda *_: None,
-            )
-            store = open_store(self.file.get("state/redis"), signer)
-            sync = StoreSync(store, signer, node, clock=time.monotonic)
+        for name, payload in payloads.items():
+            node = LocalNode(name=name, incarnation=1, report=payload.copy)
+            sync = StoreSync(self.file.get("state/redis"), signer, node)
             self._attacks.append(asyncio.create_task(sync.run()))
         self.cluster.wait(HEARD_S)
 
@@ -157,11 +150,11 @@ def test_with_node_keys_an_edge_shows_the_servers_of_a_region(new_cluster):
 def test_the_key_of_a_region_speaks_only_for_that_region(new_cluster):
     hosts = Hosts(new_cluster, uses_node_keys=True)
     payloads = {
-        ("region", "virginia/x"): harmful_payload(overrides=drains("dublin", "*", "virginia")),
-        ("region", "dublin/x"): harmful_payload(),
-        ("region", "mars/x"): harmful_payload(),
-        ("view", "edge-2"): harmful_payload(),
-        ("view", "edge-9"): harmful_payload(),
+        "virginia/x": harmful_payload(overrides=drains("dublin", "*", "virginia")),
+        "dublin/x": harmful_payload(),
+        "mars/x": harmful_payload(),
+        "edge-2": harmful_payload(),
+        "edge-9": harmful_payload(),
     }
     hosts.send_forged_reports("virginia", payloads)
     assert [hosts.overridden(host) for host in RUNNING] == [{"virginia"}] * 2
@@ -177,11 +170,11 @@ def test_the_key_of_a_region_speaks_only_for_that_region(new_cluster):
 def test_the_key_of_an_edge_speaks_only_for_that_edge(new_cluster):
     hosts = Hosts(new_cluster, uses_node_keys=True)
     payloads = {
-        ("view", "edge-2"): harmful_payload(overrides=drains("mumbai")),
-        ("view", "edge-1"): harmful_payload(),
-        ("view", "edge-8"): harmful_payload(),
-        ("region", "dublin/y"): harmful_payload(),
-        ("region", "edge-2/y"): harmful_payload(),
+        "edge-2": harmful_payload(overrides=drains("mumbai")),
+        "edge-1": harmful_payload(),
+        "edge-8": harmful_payload(),
+        "dublin/y": harmful_payload(),
+        "edge-2/y": harmful_payload(),
     }
     hosts.send_forged_reports("edge-2", payloads)
     assert [hosts.overridden(host) for host in RUNNING] == [{"mumbai"}] * 2
@@ -194,13 +187,13 @@ def test_the_key_of_an_edge_speaks_only_for_that_edge(new_cluster):
 @pytest.mark.slow
 def test_the_shared_key_alone_speaks_for_any_configured_node_but_for_no_other(new_cluster):
     hosts = Hosts(new_cluster, uses_node_keys=False)
-    unknown_nodes = ("view", "edge-9"), ("region", "mars/x")
+    unknown_nodes = "edge-9", "mars/x"
     hosts.send_forged_reports(None, dict.fromkeys(unknown_nodes, harmful_payload()))
     assert hosts.ignored_count("unlisted") > 3
     assert hosts.overridden("edge-1") == set()
     assert txt_records("edge-1") == []
 
-    hosts.send_forged_reports(None, {("view", "edge-2"): harmful_payload()})
+    hosts.send_forged_reports(None, {"edge-2": harmful_payload()})
     assert "dublin" in hosts.overridden("edge-1"), "this is why nodes have keys of their own"
 
 

@@ -269,7 +269,7 @@ def test_13_an_old_report_that_is_written_again_changes_nothing(new_cluster):
     cluster = started(new_cluster())
     cluster.kill(*DUBLIN_SERVERS)
     until_answered(cluster, "virginia", within_s=10)
-    key = "gslb:simulated:region:dublin/a"
+    key = "gslb:simulated:node:dublin/a"
     store = cluster.programs["redis"]
     without_servers = store.client().get(key)
     cluster.start(*DUBLIN_SERVERS)

@@ -18,5 +18,4 @@ def hear(
         previous = member.values.get(name)
         values[name] = previous if value == previous else value
     members.record_values(member, values)
-    members.heard.send(member)
     return member

@@ -10,6 +10,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
+import zstandard
+
 from gslb.balancer.failed_requests import FailureTable
 from gslb.balancer.limits.load_shedding import priority_of
 from gslb.balancer.proxy.protocols import UpstreamProtocol, needs_alternative
@@ -96,7 +98,7 @@ from gslb.model import (
     Route,
     ServerTls,
 )
-from gslb.store import store
+from gslb.store import encoding
 from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
 from tests.support.kubernetes_objects import protobuf_event
@@ -389,23 +391,22 @@ OVERRIDE = {
     "sessions_until_ms": 0,
     "since_ms": 1,
 }
-VIEW = {"regions": {"eu": "up", "us": "down"}, "overrides": [OVERRIDE, OVERRIDE]}
-REPORT = {
-    "schema": store.SCHEMA,
-    "kind": "view",
-    "node": "n",
-    "incarnation": 1,
-    "sequence": 1,
-    "payload": VIEW,
-}
+REPORTS = ([{"regions": {"eu": "up", "us": "down"}}, "a", ["n"], ["b"]], [OVERRIDE, OVERRIDE])
 
 
 def read_report(data: bytes) -> None:
-    session_records.decode(data, "pool", "key", SIGNER, 1)
-    report = store.decode(SIGNER.sign("view:n", data), "view", "n", SIGNER)
-    if isinstance(report, store.Report):
-        SENDERS.authorized("region", "n", report.payload)
-        Overrides("edge").merge_entries(report.get(OVERRIDES), 1)
+    session_records.decode(SIGNER.sign("session", data), "pool", "key", SIGNER, 1)
+    key = encoding.ValueKey("n", 1, "overrides")
+    value = SIGNER.seal("n", key.subject, bytes(8) + zstandard.compress(data))
+    header = encoding.encode_heartbeat(encoding.Heartbeat("n", 1, 1), SIGNER)[:34]
+    heartbeat = SIGNER.seal("n", "heartbeat", header + zlib.compress(data, 1, -12))
+    for raw in (data, heartbeat):
+        with contextlib.suppress(encoding.Rejected):
+            encoding.decode_heartbeat(raw, "n", SIGNER)
+    with contextlib.suppress(encoding.Rejected):
+        _, document = encoding.decode_value(value, key, SIGNER, must_be_signed=True)
+        SENDERS.authorized("eu/a", "overrides", document)
+        Overrides("edge").merge_entries(OVERRIDES.parse(document), 1)
 
 
 def read_claims(data: bytes) -> None:
@@ -490,7 +491,7 @@ READERS = {
         (b'{"state": "up", "share": 0.5, "a": [[1]]}', b"\0\0\0\4\0\0\0\0\0" * 2),
     ),
     # and its signature
-    "report": Reader(read_report, store.REPORT_MAX_BYTES - 512, (json.dumps(REPORT).encode(),)),
+    "report": Reader(read_report, 65_536, tuple(json.dumps(each).encode() for each in REPORTS)),
     "master file": Reader(
         lambda data: MasterFileReader(b"\1a\1b\0", 60, lambda _: None, lambda _: ("", b"")).read(
             "", data

@@ -3,7 +3,6 @@
 from typing import Any
 
 from gslb.runtime.clock import NodeClock
-from gslb.store.replay import sender_time_ms
 
 
 def clock_fields() -> dict[str, Any]:
@@ -13,5 +12,4 @@ def clock_fields() -> dict[str, Any]:
         "clock": clock,
         "now_ms": clock.now_ms,
         "unix_s": lambda at_ms=None: (at_ms or clock.now_ms()) / 1000,
-        "sent_ms": lambda report: sender_time_ms(report) or clock.now_ms(),
     }

@@ -15,16 +15,10 @@ from typing import Self
 from redis import Redis
 
 from gslb.store.signatures import Signer
-from gslb.store.store import Report, Store
 from tests.support.sandbox import free_port
 
 SIGNER = Signer("test", ["a key of the tests: thirty-two characters"])
 START_S = 60.0  # a busy machine
-
-
-async def reports_in(store: Store, kind: str) -> tuple[Report, ...]:
-    """All reports of a kind."""
-    return tuple([report async for part in store.read(kind) for report in part])
 
 
 class RedisServer:

@@ -9,13 +9,8 @@ from typing import Any
 from gslb.common.json_documents import to_json
 from gslb.control.status.server_table import ServerRow
 from gslb.edge.dns.updates.records import DynamicRecord
-from gslb.store.store import Report
 
 Path = tuple[str | int, ...]
-
-
-def report_with(payload: dict[str, Any]) -> Report:
-    return Report("view", "edge-9", 1, 1, payload)
 
 
 def nested(depth: int) -> list[Any]:
@@ -200,13 +195,9 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             "is_busy": False,
             "is_stuck": False,
         },
-        "freshness": {
-            "at_s": 100.0,
-            "clock_s": unix_s,
-            "challenge": "0123456789ab",
-            "answers": ["ba9876543210"],
-            "now_ms": now_ms,
-        },
+        "claims": {"digest": "0a" * 32, "changed_at_s": 1.0, "error": "", "encoded": "AAAA"},
+        "bundle_request": {"has": ["1-0a"], "wants": "2-0b", "supplier": "edge-1"},
+        "bundle_texts": ["1-0a", "AAAA {}", "AAAA"],
     }
 
 

@@ -41,6 +41,7 @@ class Member:
         is_signed: Whether that heartbeat had all signatures.
         has_values: Whether all its values have arrived since it started. Until then, a missing
             value doesn't mean that it has none.
+        behind_since: Since when it has been announcing an urgent value that hasn't arrived.
         values: Its last good values, by name.
     """
 
@@ -51,6 +52,7 @@ class Member:
     ahead_ms: int = 0
     is_signed: bool = False
     has_values: bool = False
+    behind_since: float = math.inf
     values: Mapping[str, object] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -77,11 +79,11 @@ class Members:
         has_store: Whether a Redis is configured.
         hears_all: Whether it reaches every Redis, so that a silent member reaches none.
         connected_at: Since when this node has been exchanging heartbeats; None while it isn't.
+        connected_until: When that ends without another exchange, as in a frozen process.
         known: The members that were heard within FORGET_S, by name.
         rejected: The nodes whose current heartbeats are ignored because of their signatures.
         own: The values that this node has last published, as JSON, even if no Redis has them.
-        wanted: The name and the region of each `on_demand` value that this node fetches now.
-        heard: Sent for each new heartbeat. Only health votes need this; others use `watch`.
+        wanted: The `on_demand` values to fetch now: each name, with a region or a node.
         own_changed: Send it when a value of this node has changed, and others must know at once.
     """
 
@@ -93,10 +95,9 @@ class Members:
         self.known: dict[str, Member] = {}
         self.rejected: set[str] = set()
         self.own: Mapping[str, object] = {}
-        self._connected_until = math.inf  # if this time has passed, this process was frozen
+        self.connected_until = math.inf
         self._judged_at = -math.inf  # when this node could last tell who has failed
         self.wanted: set[tuple[str, str]] = set()
-        self.heard: Signal[[Member]] = Signal()
         self.own_changed: Signal[[]] = Signal()
         self._watches: list[tuple[tuple[ReportField[Any], ...], Callable[[Member], None]]] = []
 
@@ -116,7 +117,7 @@ class Members:
 
     def connected_s(self, now: float) -> float:
         """Return for how long this node has been exchanging heartbeats without a break."""
-        if self.connected_at is None or now > self._connected_until:
+        if self.connected_at is None or now > self.connected_until:
             return 0.0
         return now - self.connected_at
 
@@ -158,16 +159,8 @@ class Members:
 
     # Input from the transport
 
-    def record_connection(self, now: float, *, is_connected: bool) -> None:
-        """Record whether any Redis works. Call it about once a second."""
-        if not is_connected:
-            self.connected_at = None
-        elif self.connected_at is None or now > self._connected_until:
-            self.connected_at = now
-        self._connected_until = now + DISCOVERY_S
-
     def record_heartbeat(self, node: str, now: float, *, ahead_ms: int, is_signed: bool) -> Member:
-        """Record a new heartbeat. Then call `record_values`, and send `heard`."""
+        """Record a new heartbeat."""
         member = self.known.pop(node, None) or Member(node, now, now)
         if not member.is_alive(now):
             member.since = now

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import logging
 import time
 
@@ -28,7 +26,6 @@ from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 
 SETTINGS_MAX = 200  # in a preview
-PUBLISH_MAX_S = 3.0  # if Redis takes longer, the other nodes ask for the bundle
 
 log = logging.getLogger("gslb.control")
 
@@ -113,12 +110,6 @@ class BundleApi(Component):
         bundle = await self._read(request, preview=False)
         if bundle.version != self._source.newest.version:
             self._check_version(bundle, query.after)
-            # Store it before announcing it, so that the other nodes find it at once.
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(PUBLISH_MAX_S):
-                    await self._bundles.transfers.publish(bundle)
-        if bundle.version != self._source.newest.version:
-            self._check_version(bundle, query.after)  # another one may have arrived meanwhile
             author = manifest_of(bundle.manifest).author
             text = f"{author} applies the configuration {bundle.version}"
             directory = str(self._context.config_directory)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 
 from gslb.common.json_documents import json_fields
 from gslb.config.files.bundle import (
@@ -37,30 +37,24 @@ from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 
 CHECK_INTERVAL_S = 0.5
-FETCH_PAUSE_S = 0.5
 OUT_OF_REACH = "it goes back at most to its own previous version: apply the older files"
 
 
 class BundleSync(Component):
     """Keeps a node at the newest bundle, and helps other nodes to get there."""
 
-    def __init__(
-        self,
-        context: NodeContext,
-        reloads: Reloads,
-        members: Members,
-        make_transfers: Callable[[Callable[[], list[PackedTexts]]], BundleTransfers],
-    ) -> None:
+    def __init__(self, context: NodeContext, reloads: Reloads, members: Members) -> None:
         self._context = context
         self._reloads = reloads
         self._plans = reloads.plans
         self._source = reloads.source
         self._members = members
-        self.transfers = make_transfers(self._wanted)
+        self.transfers = BundleTransfers(
+            context.config.cluster, reloads.source, members, self._for_others
+        )
         self._started_at = time.monotonic()
         self._tried = ""  # the last bundle whose reload this process has finished
         self._tried_fallback = ""  # the last bundle in whose place it has tried the replaced one
-        self._wants = ""
 
     @property
     def is_starting(self) -> bool:
@@ -86,14 +80,14 @@ class BundleSync(Component):
             is_given_up = self._tried == newest.version or self._source.is_rolled_back
             step = next_step(newest, accepted, is_given_up=is_given_up)
         if step is BundleStep.NOTHING or self._tried_fallback == newest.version:
-            self._wants = ""
+            self.transfers.cancel()
             return
 
         version = newest.version if step is BundleStep.TRY_NEWEST else newest.replaces
-        bundle = self._held(version) or await self._fetch(version)
+        bundle = self._held(version) or await self.transfers.fetch(version)
         if bundle is None or self._source.manifest != newest:
             return
-        self._wants = ""
+        self.transfers.cancel()
         if step is BundleStep.TRY_NEWEST:
             await self._try(newest, bundle)
         elif step is BundleStep.KEEP_REPLACED:
@@ -123,26 +117,17 @@ class BundleSync(Component):
                 return texts
         return None
 
-    async def _fetch(self, version: str) -> PackedTexts | None:
-        """Fetch a bundle. If no Redis has it, ask the other nodes for it."""
-        bundle = await self.transfers.fetch(version)
-        if bundle is None:
-            self._wants = version
-            await asyncio.sleep(FETCH_PAUSE_S)
-        return bundle
-
-    def _wanted(self) -> list[PackedTexts]:
-        """Return the bundles that other nodes want, and would accept."""
+    def _for_others(self) -> dict[str, PackedTexts]:
+        """Return the bundles that other nodes would accept."""
         newest = self._source.manifest
         if newest is None:
-            return []
-        wanted = {state.wants for state in self.others().values()}
-        return [
-            bundle
+            return {}
+        return {
+            version: bundle
             for version in (newest.version, newest.replaces)
-            if version and version in wanted and (bundle := self._held(version))
+            if version and (bundle := self._held(version))
             if manifest_of(bundle.manifest).key in self._source.keys
-        ]
+        }
 
     # Reports between nodes
 
@@ -160,7 +145,7 @@ class BundleSync(Component):
             uses=bundle_version(self._plans.accepted.current),
             newest=source.newest.version,
             rolled_back=source.is_rolled_back,
-            wants=self._wants,
+            wants=self.transfers.wants,
             pending=rollout.pending[:TEXT_MAX] if is_pending else "",
             refused=refused,
             needs_restart=tuple(rollout.needs_restart[:RESTART_KEYS_MAX]),

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Annotated
 
 from annotated_types import MaxLen
-from pydantic import Strict, StringConstraints
+from pydantic import Strict, StrictStr, StringConstraints
 
 from gslb.admin.request_schema import ChangeQuery
 from gslb.common.report_fields import Displayed, ReportField, declare_field
@@ -50,6 +50,29 @@ BUNDLE: ReportField[BundleState | None] = declare_field(
 # The signed manifest of the newest bundle. Receivers verify it, so no node can invent a version.
 MANIFEST: ReportField[str] = declare_field(
     "manifest", Annotated[str, Strict(), MaxLen(MANIFEST_MAX)], default="", from_any_region=True
+)
+
+
+@dataclass(frozen=True, slots=True)
+class BundleRequest:
+    """The versions that a node can supply, and the one that it wants from the node `supplier`."""
+
+    has: Annotated[tuple[BundleVersion, ...], MaxLen(2)] = ()
+    wants: BundleVersion = ""
+    supplier: Text = ""
+
+
+BUNDLE_REQUEST: ReportField[BundleRequest] = declare_field(
+    "bundle_request", BundleRequest, default=BundleRequest(), from_any_region=True
+)
+# The version of a bundle, and its two lines.
+BUNDLE_TEXTS: ReportField[tuple[str, str, str]] = declare_field(
+    "bundle_texts",
+    tuple[BundleVersion, StrictStr, StrictStr],
+    default=("", "", ""),
+    from_any_region=True,
+    readers="on_demand",
+    is_urgent=False,
 )
 
 

@@ -1,119 +1,106 @@
-"""Moves the texts of bundles between nodes, through Redis.
+"""Moves the texts of bundles between nodes, as a shared value.
 
-A node that doesn't find a bundle there says so in its report, and a node that has it stores it
-again. So nothing is lost when Redis loses its data.
+A node that lacks a bundle asks one of those that have it. Only that one publishes the texts, and
+only while they are wanted, so that Redis never holds a copy for each node.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
-import random
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
+import math
+import time
+from collections.abc import Callable, Mapping
 
-from gslb.config.files.bundle import BUNDLE_BYTES_MAX, serialized, verified
+from gslb.common.json_documents import json_fields
+from gslb.config.files.bundle import verified
 from gslb.config.files.texts import PackedTexts
-from gslb.control.cluster.sync.store_sync import StoreSync
+from gslb.control.cluster.members import Members, ranked
+from gslb.control.rollout.bundles.models import BUNDLE_REQUEST, BUNDLE_TEXTS, BundleRequest
 from gslb.control.rollout.source import ConfigSource
-from gslb.errors import InvalidBundle, StoreUnavailable
+from gslb.errors import InvalidBundle
 from gslb.runtime.component import Component
-from gslb.runtime.context import NodeContext
 
-if TYPE_CHECKING:
-    from gslb.store.bundles import BundleStore
-
-CHECK_INTERVAL_S = 1.0
-# Nodes wait for a random part of this time before they store a wanted bundle, so that few do.
-REPUBLISH_SPREAD_S = 4.0
-# However often others want a bundle, a node stores it at most this often.
-REPUBLISH_INTERVAL_S = 10.0
-
-log = logging.getLogger("gslb.control")
+SUPPLY_MAX_S = 60.0  # then the next node is asked: the largest bundle, up and down at 2 Mbit/s
 
 
 class BundleTransfers(Component):
-    """Fetches and stores bundles.
+    """Fetches and supplies bundles.
 
     Args:
-        context: The identity of the node, and its configuration at the start.
+        cluster: The name of the cluster.
         source: Has the deploy keys.
-        sync: Knows which Redis servers are up.
-        wanted: Returns the bundles of this node that other nodes want.
+        members: The other nodes.
+        held: Returns the bundles of this node that others may want, by version.
+
+    Attributes:
+        wants: The version that is being fetched, or "".
     """
 
     def __init__(
         self,
-        context: NodeContext,
+        cluster: str,
         source: ConfigSource,
-        sync: StoreSync,
-        wanted: Callable[[], Sequence[PackedTexts]],
+        members: Members,
+        held: Callable[[], Mapping[str, PackedTexts]],
     ) -> None:
-        self._config = context.config  # a change of `cluster` or `state.redis` needs a restart
+        self.wants = ""
+        self._cluster = cluster
         self._source = source
-        self._sync = sync
-        self._wanted = wanted
-        self._stores: list[BundleStore] | None = None  # created on first use
-
-    async def run(self) -> None:
-        """Store the bundles that other nodes want."""
-        while True:
-            await asyncio.sleep(CHECK_INTERVAL_S)
-            if not self._wanted():
-                continue
-            await asyncio.sleep(random.uniform(0, REPUBLISH_SPREAD_S))  # noqa: S311 - not cryptography
-            if bundles := self._wanted():
-                for bundle in bundles:
-                    await self.publish(bundle)
-                await asyncio.sleep(REPUBLISH_INTERVAL_S)
-
-    async def stop(self) -> None:
-        await asyncio.gather(*(store.close() for store in self._stores or ()))
+        self._members = members
+        self._held = held
+        self._supplier = ""
+        self._asked_at: dict[str, float] = {}  # by supplier, for the wanted version
+        members.watch(lambda _: members.own_changed.send(), BUNDLE_REQUEST)
 
     async def verify(self, data: bytes, *, preview: bool = False) -> PackedTexts:
         """Verify a bundle in a thread. Raises InvalidBundle."""
         keys = self._source.keys
-        return await asyncio.to_thread(verified, data, keys, self._config.cluster, preview=preview)
-
-    async def publish(self, bundle: PackedTexts) -> None:
-        """Store a bundle in every Redis that is up."""
-        data = serialized(bundle)
-
-        async def put(store: BundleStore) -> None:
-            try:
-                await store.put(bundle.version, data)
-            except StoreUnavailable as error:
-                log.warning("can't pass a bundle to other nodes", extra={"reason": str(error)})
-
-        await asyncio.gather(*map(put, self._stores_up()))
+        return await asyncio.to_thread(verified, data, keys, self._cluster, preview=preview)
 
     async def fetch(self, version: str) -> PackedTexts | None:
-        """Return a verified bundle; None if no Redis has it."""
-        for store in self._stores_up():
-            with contextlib.suppress(StoreUnavailable):
-                if bundle := await self._fetch_from(store, version):
-                    return bundle
+        """Return a verified bundle if it has arrived. Call it until then, and `cancel` at last."""
+        if version != self.wants:
+            self.cancel()
+            self.wants = version
+        now = time.monotonic()
+        requests = self._members.values(BUNDLE_REQUEST, now)
+        holders = [node for node, request in requests.items() if version in request.has]
+        if self._supplier in holders:
+            offered, *lines = self._members.known[self._supplier].get(BUNDLE_TEXTS)
+            if offered == version:
+                with contextlib.suppress(InvalidBundle, UnicodeError):
+                    bundle = await self.verify("\n".join(lines).encode())
+                    if bundle.version == version:
+                        return bundle
+            elif now - self._asked_at[self._supplier] < SUPPLY_MAX_S:
+                return None
+        if holders:
+            self._supplier = ranked(holders, lambda node: self._asked_at.get(node, -math.inf))[0]
+            self._asked_at[self._supplier] = now
+            self._members.want(BUNDLE_TEXTS, [self._supplier])
+            self._members.own_changed.send()
         return None
 
-    async def _fetch_from(self, store: BundleStore, version: str) -> PackedTexts | None:
-        data = await store.get(version, BUNDLE_BYTES_MAX)
-        if not data:
-            return None
-        with contextlib.suppress(InvalidBundle):
-            bundle = await self.verify(data)
-            if bundle.version == version:
-                return bundle
-        await store.remove(version)
-        return None
+    def cancel(self) -> None:
+        """Stop asking for a bundle."""
+        self.wants = ""
+        self._supplier = ""
+        self._asked_at.clear()
+        self._members.want(BUNDLE_TEXTS, [])
 
-    def _stores_up(self) -> list[BundleStore]:
-        """Return the Redis servers with which this node can exchange reports, nearest first."""
-        if self._stores is None and self._sync.is_shared:
-            from gslb.store.bundles import BundleStore  # noqa: PLC0415 - 0.15 s, not always needed
-
-            urls = self._config.state.redis
-            self._stores = [BundleStore(url, self._config.cluster) for url in urls]
-        round_trips_s = {one.endpoint: one.round_trip_s for one in self._sync.endpoints() if one.up}
-        stores = [store for store in self._stores or () if store.endpoint in round_trips_s]
-        return sorted(stores, key=lambda store: round_trips_s[store.endpoint])
+    def report(self) -> Mapping[str, object]:
+        held = self._held()
+        if not held and not self.wants:
+            return {}
+        own = BundleRequest(tuple(held), self.wants, self._supplier)
+        report: dict[str, object] = {BUNDLE_REQUEST.name: json_fields(own)}
+        wanted = [
+            request.wants
+            for request in self._members.values(BUNDLE_REQUEST, time.monotonic()).values()
+            if request.supplier == self._members.node and request.wants in held
+        ]
+        if wanted:
+            bundle = held[max(wanted)]
+            report[BUNDLE_TEXTS.name] = bundle.version, bundle.manifest, bundle.packed
+        return report

@@ -27,7 +27,9 @@ class Node:
         failed = set()
         for _ in range(int(seconds)):
             self.now += 1
-            self.members.record_connection(self.now, is_connected=is_connected)
+            since = self.now - self.members.connected_s(self.now)
+            self.members.connected_at = since if is_connected else None
+            self.members.connected_until = self.now + 5
             for node in heard:
                 hear(self.members, node, {}, self.now)
             failed |= {member.node for member in self.members.failed(self.now)}
