@@ -61,7 +61,9 @@ class Edge:
         self.checks = ServiceMonitor(context, plans, regions, members)
         self.leaders = LeaderMonitor(context, self.checks)
         self.publisher = SimpleNamespace(status=Status())
-        control = OverrideControl(context, plans, self.publisher, lambda: None, dict)
+        control = OverrideControl(
+            context, plans, self.publisher, Members("edge-1", has_store=False), lambda: None, dict
+        )
         self.overrides = OverrideApi(
             context,
             plans,
