@@ -67,9 +67,8 @@ class Peer(Protocol):
     """Another node: a `Member` of control/cluster/members.py."""
 
     node: str
+    region: str
     heard_at: float
-
-    @property
-    def region(self) -> str: ...
+    behind_since: float
 
     def get(self, key: ReportField[T]) -> T: ...

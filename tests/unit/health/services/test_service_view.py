@@ -120,6 +120,16 @@ def test_a_service_in_a_region_that_only_others_probe_is_tried_again_without_vot
         assert not health.observations
 
 
+def test_votes_expire_if_a_newer_version_is_announced_but_never_arrives():
+    health = observer()
+    other = peer("edge-2", {})
+    other.behind_since = 1.0
+    for now, counts in ((1.0 + FRESH_S, True), (1.1 + FRESH_S, False)):
+        other.heard_at = now
+        health.read_votes([other], now)
+        assert bool(health.views) is counts
+
+
 def test_failure_newly_reported_by_a_peer_triggers_one_local_recheck():
     health = observer(pairs=(EU,))
     second = observer("edge-2")
