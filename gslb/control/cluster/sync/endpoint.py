@@ -199,7 +199,7 @@ class Endpoint:
                 self._ignored[str(reason)] += 1
                 if str(reason) == "signature":
                     self._track_unsigned(node, is_signed=False)
-        if has_news and self._inbox.should_hurry(self._number):
+        if (has_news or self._sync.nearest() is self) and self._inbox.should_hurry(self._number):
             self.wakeup.set()
         self._sync.after_exchange()
         # A server that floods this node gets at most half of control's time.

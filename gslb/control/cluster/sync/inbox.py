@@ -117,7 +117,7 @@ class Inbox:
             lead = 1 if is_nearest or is_overdue or peer.source == server else LEAD
             incarnation, sequence = peer.heartbeat.order
             cursors.append(encoding.cursor(node, incarnation, sequence + lead))
-        return b"".join(cursors)
+        return b"".join(sorted(cursors, reverse=True))  # if checksums collide, the lower one counts
 
     def receive_heartbeat(
         self, node: str, data: bytes, server: int | None, now: float, now_ms: int
@@ -268,6 +268,7 @@ class Inbox:
             result = key.validate(self._signer.senders.authorized(node, key.name, document))
             if result.dropped:
                 self.invalid.send(node, key.name, result.dropped)
-            is_unusable = result.dropped and result.value is key.default
+            # The previous value stays, unless it is a vote, which would then count as fresh.
+            is_unusable = result.dropped and result.value is key.default and key.name not in INLINE
             if not is_unusable and (key.name, result.value) not in values.items():
                 values[key.name] = result.value
