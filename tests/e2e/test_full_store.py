@@ -1,13 +1,13 @@
-"""A store that is full of the largest reports: control reads them, and stays small."""
+"""A store that is full of the largest heartbeats: control reads them, and stays small."""
 
-import json
 import re
 from pathlib import Path
 
 import pytest
 from redis import Redis
 
-from gslb.store.store import NODES_MAX, REPORT_MAX_BYTES
+from gslb.store.encoding import INFLATED_MAX_BYTES, NODES_MAX, Heartbeat, encode_heartbeat
+from gslb.store.signatures import Signer
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import running, until
 
@@ -19,33 +19,10 @@ START_S, READ_S = 40.0, 120.0  # on a busy machine
 
 
 def largest(node):
-    """A valid report of the greatest size; what control may keep of it is different from all others'."""
-    override = {
-        "target": "no-region",
-        "action": "drain",
-        "reason": "x" * 250,
-        "author": "",
-        "expires_ms": 0,
-        "broke_glass": False,
-        "sessions_until_ms": 0,
-        "since_ms": 1,
-    }
-    payload = {
-        "regions": {f"{node}-{number}": "down" for number in range(300)},
-        "notifications": [f"{node} {number} {'x' * 100}" for number in range(100)],
-        "overrides": [override | {"stamp": [number, 0, "n1"]} for number in range(60)],
-        "rest": "",
-    }
-    whole = {
-        "schema": 1,
-        "kind": "view",
-        "node": node,
-        "incarnation": 1,
-        "sequence": 1,
-        "payload": payload,
-    }
-    payload["rest"] = "x" * (REPORT_MAX_BYTES - len(json.dumps(whole)))
-    return json.dumps(whole)
+    """A valid heartbeat of the greatest size."""
+    inline = {"rest": "x" * (INFLATED_MAX_BYTES - 100)}
+    heartbeat = Heartbeat(node, 1, 1, inline=inline, challenge=node, challenged=["*"])
+    return encode_heartbeat(heartbeat, Signer("example"))
 
 
 def peak_bytes(pid):
@@ -56,11 +33,9 @@ def test_control_stays_small_whatever_is_in_the_store(small):
     def control():
         return next(one["pid"] for one in small.status()["processes"] if one["role"] == "control")
 
-    nodes, report = [f"n{number:04}" for number in range(NODES_MAX // SHARE)], largest("NODE_")
-    # on a busy machine, it takes minutes to read them all
-    small.constants["control.cluster.sync.store_sync.UNSIGNED_S"] = 3600
+    nodes = [f"n{number:04}" for number in range(NODES_MAX // SHARE)]
     cluster = small.cluster()
-    cluster.key = ""  # without signatures, the reports of everybody count
+    cluster.key = ""  # without signatures, the heartbeats of everybody are parsed
     with RedisServer() as redis, Redis.from_url(redis.url) as client:
         small.file("gslb.yaml").set("state/redis", [redis.url])
         small.file("gslb.yaml").remove("edges")  # nor is any name unknown
@@ -68,12 +43,10 @@ def test_control_stays_small_whatever_is_in_the_store(small):
             until(lambda: small.status()["store"][0]["up"], START_S, "the edge")
             first = control()
             before = peak_bytes(first)
-            client.mset(
-                {f"gslb:example:view:{node}": report.replace("NODE_", node) for node in nodes}
-            )
-            client.zadd("gslb:example:view", dict.fromkeys(nodes, 9e15))
+            client.mset({f"gslb:example:node:{node}": largest(node) for node in nodes})
+            client.zadd("gslb:example:node", dict.fromkeys(nodes, 9e15))
             until(
-                lambda: {*small.status()["store"][0]["unsigned"]} >= {*nodes},
+                lambda: small.status()["store"][0]["ignored"].get("unproven", 0) >= 3 * len(nodes),
                 READ_S,
                 "all reports are read",
             )

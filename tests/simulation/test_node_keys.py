@@ -9,7 +9,6 @@ from gslb.cli.keys import generate_key_pair
 from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync
 from gslb.edge.dns.updates.records import Change, DynamicRecords
 from gslb.edge.dns.wire import encode_name
-from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
 from tests.simulation.dynamic_updates import CHALLENGE, ZONE, allow_updates, txt_records
 from tests.simulation.programs import CLUSTER_KEY
@@ -19,7 +18,7 @@ RUNNING = {"edge-1": "edge-1", "dublin-a": "dublin"}  # by host: its name in `no
 TXT = 16
 SHARED_SECRET = {"cluster": {"file": "cluster.key"}}
 NODE_SECRET = {"node": {"file": "node.key"}}
-HEARD_S = 2.0  # reports are exchanged twice a second
+HEARD_S = 2.0
 
 
 class Hosts:
@@ -73,7 +72,8 @@ class Hosts:
         """
         signer = Signer(self.file.get("cluster"))
         node_key = self.key_pairs[stolen].private if stolen else None
-        signer.configure([CLUSTER_KEY], required=True, senders=Senders(), node_key=node_key)
+        senders = self.cluster.nodes["edge-1"]._control.components.store.signer.senders
+        signer.configure([CLUSTER_KEY], required=True, senders=senders, node_key=node_key)
         for name, payload in payloads.items():
             node = LocalNode(name=name, incarnation=1, report=payload.copy)
             sync = StoreSync(self.file.get("state/redis"), signer, node)

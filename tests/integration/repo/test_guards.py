@@ -70,11 +70,10 @@ GUARDS = [
     ),
     Guard(
         4,
-        "gslb/control/cluster/sync/store_sync.py",
-        "if last_order is not None and report.order <= last_order:",
-        "if False:",
-        "tests/unit/control/cluster/sync/test_store_sync.py",
-        simulated="test_3_a_report_that_stays",
+        "gslb/store/replay.py",
+        "if sender is None or order > sender.order:",
+        "if True:",
+        "tests/unit/control/cluster/sync/test_inbox.py",
     ),
     Guard(
         4,
@@ -161,8 +160,8 @@ GUARDS = [
     ),
     Guard(
         13,
-        "gslb/store/store.py",
-        "if signer.required and not signed:",
+        "gslb/store/encoding.py",
+        "if signer.required and not is_signed:",
         "if False:",
         "tests/integration/store/test_redis.py -k forged_moved_and_replayed",
         simulated="test_13_a_report_with_another_key",

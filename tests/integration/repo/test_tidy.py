@@ -42,7 +42,6 @@ MAY_CATCH_ALL = {
     "gslb/control/alerts/notifications.py": 1,
     "gslb/node/supervisor/supervisor.py": 1,
     "gslb/store/redis_client.py": 1,
-    "gslb/control/cluster/sync/store_sync.py": 1,
 }
 MAY_START_TASKS = {  # all others use gslb/common/tasks.py, which starts them again
     "gslb/admin/api.py",  # requests await it

@@ -8,22 +8,30 @@ import time
 import tracemalloc
 
 import pytest
-from hypothesis import HealthCheck, given, settings
-from hypothesis import strategies as st
 from redis import Redis
 
 from gslb.balancer.limits.rate import Usage
 from gslb.control.balancing.limits.redis import RedisLimits
 from gslb.control.balancing.sessions.records import RedisSessions, SessionRecord
 from gslb.control.balancing.sessions.store import SessionStore
-from gslb.control.cluster.sync.store_sync import FAREWELL_MAX_S, LocalNode, StoreSync
+from gslb.control.cluster.sync.endpoint import FAREWELL_MAX_S
+from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync
 from gslb.errors import StateError, StoreUnavailable
 from gslb.model import RateLimit
-from gslb.store.redis import RedisStore
+from gslb.store.directory import INCARNATION_MAX
+from gslb.store.encoding import HEARTBEAT_MAX_BYTES, Heartbeat, ValueKey, cursor, encode_heartbeat
+from gslb.store.redis import (
+    NO_ROOM,
+    ROUND_HEARTBEATS_BYTES,
+    ROUND_VALUES_BYTES,
+    TOO_LARGE,
+    TTL_MS,
+    RedisStore,
+    Round,
+)
 from gslb.store.signatures import Signer
-from gslb.store.store import FIELDS, NUMBER_MAX, REPORT_MAX_BYTES, Report
 from tests.support.cpu_time import own_clock_s
-from tests.support.redis_server import SIGNER, RedisServer, reports_in
+from tests.support.redis_server import SIGNER, RedisServer
 from tests.support.steady_loop import QUICK
 
 VIEW = {"regions": {"eu": "up"}}
@@ -52,21 +60,34 @@ def raw(shared, server):
 
 @pytest.fixture
 async def store(server):
-    redis_store = RedisStore(server.url, SIGNER, timeout_s=10.0)  # a busy machine
+    redis_store = RedisStore(server.url, "test")
     yield redis_store
     await redis_store.close()
 
 
-@pytest.fixture
-async def unsigned(server):
-    """A store of a cluster without a key, which reads whatever looks like a report."""
-    redis_store = RedisStore(server.url, Signer("test"), timeout_s=10.0)
-    yield redis_store
-    await redis_store.close()
+@pytest.fixture(autouse=True)
+def quick_and_patient(monkeypatch):
+    monkeypatch.setattr("gslb.store.redis.TIMEOUT_S", 10.0)  # a busy machine
+    monkeypatch.setattr("gslb.control.cluster.sync.store_sync.INTERVAL_S", 0.05)
+    monkeypatch.setattr("gslb.control.cluster.sync.endpoint.RETRY_S", 0.1)
 
 
-def report(sequence=1, node="edge-1", incarnation=1):
-    return Report("view", node, incarnation, sequence, VIEW)
+def report(sequence=1, node="edge-1", incarnation=1, signer=SIGNER, **fields):
+    return Round(node, encode_heartbeat(Heartbeat(node, incarnation, sequence), signer), **fields)
+
+
+async def heartbeats_in(store, cursors=b""):
+    return dict((await store.exchange(Round("reader", cursors=cursors))).heartbeats)
+
+
+async def assert_works(store, sequence=1):
+    await store.exchange(report(sequence))
+    assert await heartbeats_in(store) == {"edge-1": report(sequence).heartbeat}
+
+
+def plant(raw, node, data):
+    raw.zadd(f"{PREFIX}node", {node: 1e15})
+    raw.set(f"{PREFIX}node:{node}", data)
 
 
 # What lies in Redis
@@ -74,108 +95,44 @@ def report(sequence=1, node="edge-1", incarnation=1):
 
 @pytest.mark.needs("redis-server")
 async def test_every_key_has_the_cluster_prefix_and_a_ttl(store, raw):
-    await store.publish(report(), 30)
-    await store.publish(report(node="edge-2"), 5)
-    await store.publish(Report("region", "eu/a", 1, 1, {"region": "eu", "state": "up"}), 30)
-    keys = raw.keys()
-    assert sorted(keys) == [
-        b"gslb:test:region",
-        b"gslb:test:region:eu/a",
-        b"gslb:test:view",
-        b"gslb:test:view:edge-1",
-        b"gslb:test:view:edge-2",
-    ]
-    assert all(0 < raw.pttl(key) <= 30_000 for key in keys)
-    assert raw.pttl("gslb:test:view") > 5_000
-    assert json.loads(raw.get("gslb:test:view:edge-1"))["payload"] == VIEW
-
-
-def plant(raw, node, data):
-    raw.zadd(f"{PREFIX}view", {node: 1e15})
-    raw.set(f"{PREFIX}view:{node}", data)
-
-
-JUNK = [
-    b"", b"\xff\xfe", b"{", b"[]", b"null", b"1e999", b"[" * 60_000, b'{"a":' * 5_000, b"9" * 5_000, b"x" * 1_000_000,
-    json.dumps({"schema": 2, "kind": "view", "node": "bad", "incarnation": NUMBER_MAX, "sequence": 1, "payload": VIEW}),
-    json.dumps({"schema": 1, "kind": "view", "node": "else", "incarnation": 9e15, "sequence": 1, "payload": VIEW}),
-    json.dumps({"schema": 1, "kind": "view", "node": "bad", "incarnation": "1", "sequence": 1, "payload": VIEW}),
-    json.dumps({"schema": 1, "kind": "view", "node": "bad", "incarnation": 1.5, "sequence": 1, "payload": VIEW}),
-    json.dumps({"schema": 1, "kind": "view", "node": "bad", "incarnation": -1, "sequence": 1, "payload": VIEW}),
-    '{"schema":1,"kind":"view","node":"bad","incarnation":1e400,"sequence":1,"payload":{"regions":{}}}',
-    '{"schema":1,"kind":"view","node":"bad","incarnation":NaN,"sequence":1,"payload":{"regions":{}}}',
-]  # fmt: skip
+    await store.exchange(report(writes={ValueKey("edge-1", 1, "a"): b"small"}))
+    await store.upload(ValueKey("edge-1", 1, "b"), b"large")
+    ends = b"", b":edge-1", b":edge-1#a", b":edge-1#b"
+    assert sorted(raw.keys()) == [b"gslb:test:node" + end for end in ends]
+    assert all(0 < raw.pttl(key) <= TTL_MS for key in raw.scan_iter())
 
 
 @pytest.mark.needs("redis-server")
-@pytest.mark.parametrize("junk", JUNK, ids=lambda data: repr(data)[:40])
-async def test_a_broken_value_is_skipped_counted_and_replaced(unsigned, raw, junk):
-    await unsigned.publish(report(node="good"), 30)
-    plant(raw, "bad", junk)
-    assert [stored.node for stored in await reports_in(unsigned, "view")] == ["good"]
-    assert unsigned.ignored.total() == (1 if junk else 0)
-    assert await unsigned.publish(report(node="bad"), 30) == (1, 1)
-    assert [stored.node for stored in await reports_in(unsigned, "view")] == ["bad", "good"]
-
-
-values = st.recursive(
-    st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=5),
-    lambda inner: (
-        st.lists(inner, max_size=3) | st.dictionaries(st.text(max_size=5), inner, max_size=3)
-    ),
-    max_leaves=6,
-)
-almost = st.fixed_dictionaries(
-    {}, optional={name: values | st.sampled_from([1, "view", "bad", VIEW]) for name in FIELDS}
-).map(json.dumps)
+async def test_a_heartbeat_is_returned_unless_the_cursor_of_its_incarnation_is_ahead(store):
+    await store.exchange(report(70_000))
+    assert await heartbeats_in(store, cursor("edge-1", 1, 70_000))
+    assert not await heartbeats_in(store, cursor("edge-1", 1, 70_001))
+    assert await heartbeats_in(store, cursor("edge-1", 0, 70_001))
 
 
 @pytest.mark.needs("redis-server")
-@settings(
-    max_examples=50,
-    suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
-)
-@given(data=st.binary(max_size=50) | almost.map(str.encode))
-async def test_no_value_whatever_raises(unsigned, raw, data):
-    raw.flushall()
-    plant(raw, "bad", data)
-    for stored in await reports_in(unsigned, "view"):
-        assert (stored.kind, stored.node) == ("view", "bad")
-    existing = await unsigned.publish(report(node="bad"), 30)
-    assert existing >= (1, 1)
-    assert [stored.order for stored in await reports_in(unsigned, "view")] in ([existing], [])
+async def test_a_round_returns_only_current_values_and_only_few_bytes_of_them(store):
+    fitting = cursor("a", 1, 5).ljust(ROUND_VALUES_BYTES)
+    values = cursor("a", 1, 4), cursor("a", 0, 9), b"x", fitting + b" ", fitting, fitting
+    writes = {ValueKey("a", 1, str(number)): data for number, data in enumerate(values)}
+    reply = await store.exchange(report(writes=writes, reads=dict.fromkeys(writes, 5)))
+    assert list(reply.values.values()) == [b"", b"", b"", TOO_LARGE, fitting, NO_ROOM]
 
 
 @pytest.mark.needs("redis-server")
 async def test_keys_of_a_wrong_type_are_replaced(store, raw):
-    await store.publish(report(node="good"), 30)
-    raw.delete("gslb:test:view:good")
-    raw.lpush("gslb:test:view:good", "x")
-    raw.zadd(f"{PREFIX}view", {b"\xff\xff": 1e15, "": 1e15})
-    assert await reports_in(store, "view") == ()
-    assert store.ignored == {"type": 1}
-    assert await store.publish(report(node="good", sequence=2), 30) == (1, 2)
-    raw.delete("gslb:test:view")
-    raw.set("gslb:test:view", "a string")
-    assert await reports_in(store, "view") == ()
-    assert store.ignored == {"type": 2}
-    await store.publish(report(node="good", sequence=3), 30)
-    assert [stored.sequence for stored in await reports_in(store, "view")] == [3]
+    for end in ("", ":edge-1", ":edge-1#a"):
+        raw.lpush(f"{PREFIX}node{end}", "x")
+    assert (await store.exchange(report(renewals=["a"]))).renewed == {"a": b""}
+    await assert_works(store)
 
 
 @pytest.mark.needs("redis-server")
-async def test_a_strangers_huge_value_is_not_fetched(store, raw):
-    plant(raw, "bad", b"x" * (4 * REPORT_MAX_BYTES))
-    before = raw.info("stats")["total_net_output_bytes"]
-    assert await reports_in(store, "view") == ()
-    assert raw.info("stats")["total_net_output_bytes"] - before < REPORT_MAX_BYTES * 2
-
-
-@pytest.mark.needs("redis-server")
-async def test_publish_sets_a_ttl_on_an_index_key_without_one(store, raw):
-    plant(raw, "bad", "x")
-    await store.publish(report(), 30)
-    assert 0 < raw.pttl("gslb:test:view") <= 30_000
+async def test_the_huge_heartbeats_of_a_stranger_are_not_fetched(store, raw):
+    for number in range(20):
+        plant(raw, f"bad-{number}", b"x" * 1_000_000)
+    size = sum(map(len, (await heartbeats_in(store)).values()))
+    assert size <= ROUND_HEARTBEATS_BYTES + HEARTBEAT_MAX_BYTES
 
 
 # Failures
@@ -194,7 +151,7 @@ async def test_urls_that_cannot_be_are_refused_without_their_password():
         "redis://h:x?password=secret@1",
     ):
         with pytest.raises(StateError) as caught:
-            RedisStore(url, SIGNER)
+            RedisStore(url, "test")
         assert not re.search("sec|ret@", str(caught.value))
 
 
@@ -205,52 +162,45 @@ async def test_a_wrong_password_says_so_and_shows_none():
             server.url.replace("open-sesame", "wrong-one"),
             server.url.replace(":open-sesame@", ""),
         ):
-            store = RedisStore(url, SIGNER, timeout_s=10.0)
+            store = RedisStore(url, "test")
             with pytest.raises(StoreUnavailable, match=r"(?i)auth|password") as caught:
-                await store.publish(report(), 30)
+                await store.exchange(report())
             assert "wrong-one" not in str(caught.value) + store.endpoint
             await store.close()
-        store = RedisStore(server.url, SIGNER, timeout_s=10.0)
-        assert await store.publish(report(), 30) == (1, 1)
+        store = RedisStore(server.url, "test")
+        await assert_works(store)
         assert "open-sesame" not in store.endpoint
         await store.close()
 
 
 @pytest.mark.needs("redis-server")
 async def test_a_stopped_redis_is_unavailable_at_once_and_comes_back(store, server):
-    await store.publish(report(), 30)
+    await store.exchange(report())
     server.stop()
-    read = reports_in(store, "view")
-    for action in (
-        store.publish(report(2), 30),
-        read,
-        store.remove("view", "edge-1"),
-    ):
+    for action in (store.exchange(report(2)), store.download(ValueKey("a", 1, "b"))):
         started = own_clock_s()
         with pytest.raises(StoreUnavailable):
             await action
         assert own_clock_s() - started < 0.5
     server.start()
-    assert await store.publish(report(3), 30) == (1, 3)
-    assert [stored.sequence for stored in await reports_in(store, "view")] == [3]
+    await assert_works(store, 3)
 
 
 @pytest.mark.needs("redis-server")
 async def test_a_frozen_redis_does_not_hang_and_no_late_reply_is_mistaken(store, server):
-    await store.publish(report(1), 30)
+    await store.exchange(report(1))
     asyncio.get_running_loop().speed = QUICK
     server.pause()
     try:
         with pytest.raises(StoreUnavailable, match=r"\(response timeout; round trip \d+ ms\)"):
-            await reports_in(store, "view")
+            await heartbeats_in(store)
         with pytest.raises(StoreUnavailable, match=r"within 10 s \(connect timeout\)"):
-            await store.publish(report(2), 30)
+            await store.exchange(report(2))
     finally:
         server.resume()
     asyncio.get_running_loop().speed = 1
     for number in range(3, 20):
-        assert await store.publish(report(number), 30) == (1, number)
-        assert [stored.sequence for stored in await reports_in(store, "view")] == [number]
+        await assert_works(store, number)
 
 
 # Sync over real servers
@@ -259,27 +209,15 @@ async def test_a_frozen_redis_does_not_hang_and_no_late_reply_is_mistaken(store,
 class Node:
     """A Sync with what it heard."""
 
-    def __init__(self, name, *urls, incarnation=1, timeout_s=10.0):
-        self.heard = {}
-        stores = [RedisStore(url, SIGNER, timeout_s=timeout_s) for url in urls]
-        self.sync = StoreSync(
-            stores,
-            SIGNER,
-            LocalNode(
-                name=name,
-                report_kind="view",
-                incarnation=incarnation,
-                build_payload=lambda: VIEW,
-                on_reports=self.hear,
-            ),
-            clock=time.monotonic,
-            interval_s=0.05,
-        )
+    def __init__(self, name, *urls, incarnation=1):
+        self.report = dict(VIEW)
+        node = LocalNode(name=name, incarnation=incarnation, report=self.report.copy)
+        self.sync = StoreSync(urls, SIGNER, node)
         self.task = None
 
-    def hear(self, kind, reports, now):
-        for stored in reports:
-            self.heard[stored.node] = max(self.heard.get(stored.node, (0, 0)), stored.order)
+    @property
+    def heard(self):
+        return {node: member.heard_at for node, member in self.sync.members.known.items()}
 
     async def __aenter__(self):
         self.task = asyncio.create_task(self.sync.run())
@@ -301,29 +239,38 @@ async def until(seen, description, deadline_s=60.0):
 
 async def news(node, of):
     """Waits for a newer report."""
-    old = node.heard.get(of, (0, 0))
-    await until(lambda: node.heard.get(of, (0, 0)) > old, f"news of {of}")
+    old = node.heard.get(of, 0)
+    await until(lambda: node.heard.get(of, 0) > old, f"news of {of}")
 
 
 @pytest.mark.needs("redis-server")
-async def test_two_nodes_receive_each_others_reports_and_a_leaver_is_soon_gone(
-    server, store, monkeypatch
-):
-    monkeypatch.setattr("gslb.control.cluster.sync.store_sync.FAREWELL_TTL_S", 0.2)
+async def test_two_nodes_hear_each_other_and_the_farewell(server):
     async with Node("edge-1", server.url) as first:
         async with Node("edge-2", server.url) as second:
             await news(first, "edge-2")
             await news(second, "edge-1")
-        # its last report says that it stops, and stays for a moment
-        async with asyncio.timeout(60):
-            while [left.node for left in await reports_in(store, "view")] != ["edge-1"]:
-                await asyncio.sleep(0.1)
+            second.report["stopped_by"] = "ada"
+        await until(lambda: first.sync.members.known["edge-2"].has_left, "the farewell")
+
+
+@pytest.mark.needs("redis-server")
+async def test_notifications_of_a_stranger_cause_no_rounds(server, raw, monkeypatch):
+    monkeypatch.setattr("gslb.control.cluster.sync.store_sync.INTERVAL_S", 3600)
+    async with Node("edge-1", server.url) as first:
+        await until(lambda: first.sync.members.is_connected, "the first round")
+        await until(raw.pubsub_channels, "the subscription")
+        rounds = raw.info("commandstats")["cmdstat_evalsha"]
+        for message in [b"\xff" * 1000, b"", b"edge-2 " + forged("edge-2", 1)] * 30:
+            raw.publish(f"{PREFIX}node", message)
+        await until(lambda: sum(first.sync.endpoints()[0].ignored.values()) == 90, "reading them")
+        assert raw.info("commandstats")["cmdstat_evalsha"] == rounds
 
 
 @pytest.mark.needs("redis-server")
 @pytest.mark.parametrize("loss", ["stop", "pause"])
 async def test_sync_outlives_the_loss_of_redis_and_says_it_once(server, loss, caplog, monkeypatch):
     monkeypatch.setattr("gslb.store.redis_client.CONNECT_TIMEOUT_S", 1.0)
+    monkeypatch.setattr("gslb.store.redis.TIMEOUT_S", 0.3)
     ticks = 0
 
     async def heart():
@@ -334,8 +281,8 @@ async def test_sync_outlives_the_loss_of_redis_and_says_it_once(server, loss, ca
 
     beating = asyncio.create_task(heart())
     async with (
-        Node("edge-1", server.url, timeout_s=0.3) as first,
-        Node("edge-2", server.url, timeout_s=0.3) as second,
+        Node("edge-1", server.url) as first,
+        Node("edge-2", server.url) as second,
     ):
         await news(first, "edge-2")
         getattr(server, loss)()
@@ -366,60 +313,40 @@ async def test_sync_outlives_the_loss_of_redis_and_says_it_once(server, loss, ca
 
 
 @pytest.mark.needs("redis-server")
-async def test_one_store_alive_is_enough_and_a_frozen_one_slows_nobody(server):
-    with RedisServer() as other:
-        async with (
-            Node("edge-1", server.url, other.url) as first,
-            Node("edge-2", other.url, server.url),
-        ):
-            await until(
-                lambda: all(endpoint.up for endpoint in first.sync.endpoints()), "both stores"
-            )
-            await news(first, "edge-2")
-            server.pause()
-            try:
-                await until(lambda: not first.sync.endpoints()[0].up, "noticing")
-                failures = first.sync.endpoints()[0].failures
-                for _ in range(5):
-                    await news(first, "edge-2")
-                assert first.sync.endpoints()[0].failures < failures + 3, (
-                    "the other store waits for this one"
-                )
-                assert [endpoint.up for endpoint in first.sync.endpoints()] == [False, True]
-            finally:
-                server.resume()
-            other.stop()
-            await until(lambda: first.sync.endpoints()[0].up, "the other's return")
-            await news(first, "edge-2")
+async def test_node_with_lost_state_raises_its_incarnation_above_the_stored_one(server, store):
+    await store.exchange(report(900, incarnation=7))
+    async with Node("edge-1", server.url) as first, Node("edge-2", server.url) as second:
+        await news(second, "edge-1")
+        assert first.sync.outbox.incarnation == 8
+        assert first.sync.duplicate_at < 0
 
 
 @pytest.mark.needs("redis-server")
-async def test_node_with_lost_state_raises_its_incarnation_above_the_stored_one(server, store):
-    await store.publish(report(node="edge-1", incarnation=7, sequence=900), 30)
-    async with Node("edge-1", server.url, incarnation=1) as first:
-        await until(lambda: first.heard.get("edge-1", (0, 0)) > (8, 0), "being heard again")
-        assert first.sync.incarnation == 8
+async def test_two_nodes_with_one_name_notice_that(server):
+    async with Node("edge-1", server.url) as first, Node("edge-1", server.url, incarnation=2):
+        await until(lambda: first.sync.duplicate_at > 0, "noticing")
 
 
 @pytest.mark.needs("redis-server")
 async def test_forged_maximum_incarnation_does_not_block_the_real_node(server, store):
-    await store.publish(report(node="edge-1", incarnation=NUMBER_MAX, sequence=NUMBER_MAX), 30)
-    async with Node("edge-1", server.url, incarnation=3) as first:
-        await until(lambda: first.heard.get("edge-1", (0, 0)) != (0, 0), "reading")
-        first.heard.clear()
-        await until(lambda: first.heard.get("edge-1", (0, 0))[0] == 3, "being heard again")
+    await store.exchange(report(incarnation=INCARNATION_MAX))
+    async with Node("edge-1", server.url) as first:
+        await until(lambda: first.sync.members.is_connected, "a round")
+        async with Node("edge-2", server.url) as second:
+            await news(second, "edge-1")
+        assert first.sync.outbox.incarnation == 1
 
 
 @pytest.mark.needs("redis-server")
 async def test_a_cancellation_is_never_lost(server):
     """redis-py's own read and write timeouts lose some, and then the node would not end."""
     for number in range(100):
-        store = RedisStore(server.url, SIGNER)
+        store = RedisStore(server.url, "test")
 
         async def keep(store=store):
             for sequence in range(1_000_000):
                 with contextlib.suppress(StoreUnavailable):
-                    await store.publish(report(sequence), 30)
+                    await store.exchange(report(sequence))
 
         task = asyncio.create_task(keep())
         await asyncio.sleep(0.0002 * number)
@@ -432,7 +359,7 @@ async def test_a_cancellation_is_never_lost(server):
 @pytest.mark.needs("redis-server")
 async def test_closing_is_bounded_while_redis_is_frozen(server):
     async with Node("edge-1", server.url) as first:
-        await news(first, "edge-1")
+        await until(lambda: first.sync.endpoints()[-1].up, "a round")
         server.pause()
         started = own_clock_s()
         first.task.cancel()
@@ -441,65 +368,33 @@ async def test_closing_is_bounded_while_redis_is_frozen(server):
         assert own_clock_s() - started < FAREWELL_MAX_S + 2
 
 
-@pytest.mark.needs("redis-server")
-async def test_clock_skew_is_measured_and_does_not_block_reports(server):
-    async with (
-        Node("edge-1", server.url) as first,
-        Node("edge-2", server.url) as second,
-        Node("edge-3", server.url) as skewed,
-    ):
-        skewed.sync.wall_clock = lambda: time.time() + 3600
-        for reader, writer in (
-            (first, "edge-3"),
-            (second, "edge-3"),
-            (skewed, "edge-1"),
-            (skewed, "edge-2"),
-        ):
-            await news(reader, writer)
-        syncs = [node.sync for node in (first, second, skewed)]
-        ahead_s = [
-            sync.replays.clock_ahead_s(time.monotonic(), sync.wall_clock()) for sync in syncs
-        ]
-        for measured, wanted in zip(ahead_s, (0, 0, 3600), strict=True):
-            assert measured == pytest.approx((wanted, wanted), abs=10)
-
-
 # Somebody else who can write there
 
 
-def forged(node, incarnation, payload):
-    document = {
-        "schema": 1,
-        "kind": "view",
-        "node": node,
-        "incarnation": incarnation,
-        "sequence": 1,
-        "payload": payload,
-    }
-    return json.dumps(document).encode()
+def forged(node, incarnation):
+    return report(node=node, incarnation=incarnation, signer=Signer("test")).heartbeat
 
 
 @pytest.mark.needs("redis-server")
 async def test_forged_moved_and_replayed_reports_in_redis_are_ignored(server, raw):
     """Forged, moved and replayed reports count for nothing, raise no incarnation, and silence nobody."""
-    lie = {"regions": {"eu": "down"}}
     async with Node("edge-1", server.url) as first:
         async with Node("edge-2", server.url) as second:
             await news(first, "edge-2")
-            recorded = [raw.get(f"{PREFIX}view:edge-2")]
+            recorded = [raw.get(f"{PREFIX}node:edge-2")]
             while len(recorded) < 6:
-                if (value := raw.get(f"{PREFIX}view:edge-2")) not in {None, recorded[-1]}:
+                if (value := raw.get(f"{PREFIX}node:edge-2")) not in {None, recorded[-1]}:
                     recorded.append(value)
                 await asyncio.sleep(0.005)
             for number in range(20):
                 for node in ("edge-1", "edge-2", "edge-9"):
-                    plant(raw, node, forged(node, NUMBER_MAX - number, lie))
+                    plant(raw, node, forged(node, INCARNATION_MAX - number))
                 plant(raw, "edge-3", recorded[-1])
                 await asyncio.sleep(0.005)
             await news(first, "edge-2")
             await news(second, "edge-1")
-            assert (first.sync.incarnation, second.sync.incarnation) == (1, 1)
-        assert set(first.heard) == set(second.heard) == {"edge-1", "edge-2"}
+            assert (first.sync.outbox.incarnation, second.sync.outbox.incarnation) == (1, 1)
+        assert (set(first.heard), set(second.heard)) == ({"edge-2"}, {"edge-1"})
         assert first.sync.endpoints()[0].ignored["signature"]
         assert first.sync.endpoints()[0].up
     async with (
@@ -509,9 +404,9 @@ async def test_forged_moved_and_replayed_reports_in_redis_are_ignored(server, ra
         await news(again, "edge-4")
         for value in recorded:
             plant(raw, "edge-2", value)
-            before = again.sync.endpoints()[0].ignored["unproven"]
+            before = again.sync.endpoints()[0].ignored.get("unproven", 0)
             await until(
-                lambda before=before: again.sync.endpoints()[0].ignored["unproven"] > before,
+                lambda before=before: again.sync.endpoints()[0].ignored.get("unproven", 0) > before,
                 "reading it",
             )
         assert "edge-2" not in {**again.heard, **other.heard}
@@ -519,13 +414,13 @@ async def test_forged_moved_and_replayed_reports_in_redis_are_ignored(server, ra
 
 @pytest.mark.needs("redis-server")
 async def test_the_names_of_unsigned_nodes_are_known_unless_somebody_chose_them_for_a_terminal(
-    store, raw
+    server, raw
 ):
-    for node in ("edge-7", "\x1b[2Jall is well", "a b"):
-        plant(raw, node, forged("edge-7", 1, {"regions": {}}))
-    await reports_in(store, "view")
-    assert store.ignored["signature"] == 3
-    assert store.unsigned.keys() == {"edge-7"}
+    for node in ("edge-7", "\x1b[2J", "a b"):
+        plant(raw, node, forged("edge-7", 1))
+    async with Node("edge-1", server.url) as first:
+        await until(lambda: first.sync.members.rejected, "reading")
+        assert first.sync.members.rejected == {*first.sync.endpoints()[0].unsigned} == {"edge-7"}
 
 
 class OddServer:
@@ -578,12 +473,13 @@ async def test_an_odd_answer_makes_that_redis_unavailable_and_nothing_else(
     server, answer, monkeypatch
 ):
     monkeypatch.setattr("gslb.store.redis_client.CONNECT_TIMEOUT_S", 0.3)
+    monkeypatch.setattr("gslb.store.redis.TIMEOUT_S", 0.3)
     limit = RateLimit("api", "client_ip", 10, 1.0, 10)
     async with (
         OddServer(server, answer) as odd,
-        Node("edge-1", odd.url, server.url, timeout_s=0.3) as first,
+        Node("edge-1", odd.url, server.url) as first,
     ):
-        await news(first, "edge-1")
+        await until(lambda: first.sync.endpoints()[-1].up, "a round")
         await until(
             lambda: first.sync.endpoints()[0].failures > 1 or first.sync.endpoints()[0].up,
             "an exchange",
@@ -620,10 +516,10 @@ async def test_a_reply_gets_no_memory_for_the_length_that_it_claims(server, monk
 
 @pytest.mark.needs("redis-server")
 async def test_a_number_in_place_of_a_name_is_not_taken_for_a_length(server):
-    async with OddServer(server, b"*2\r\n:0\r\n*2\r\n:1000000\r\n:0\r\n") as odd:
-        store = RedisStore(odd.url, SIGNER)
+    async with OddServer(server, b"*4\r\n+\r\n*0\r\n*1\r\n:1000000\r\n*0\r\n") as odd:
+        store = RedisStore(odd.url, "test")
         with pytest.raises(StoreUnavailable, match="not what the script returns"):
-            await reports_in(store, "view")
+            await heartbeats_in(store)
         await store.close()
 
 
@@ -728,7 +624,7 @@ async def test_only_valid_session_records_are_read(server, raw, patient_redis):
 async def test_a_redis_that_is_full_of_sessions_has_room_for_health(patient_redis):
     with RedisServer("--maxmemory", "4mb") as full:
         sessions = RedisSessions(full.url, SIGNER)
-        store = RedisStore(full.url, SIGNER, timeout_s=10.0)
+        store = RedisStore(full.url, "test")
         refused = []
         for number in range(1000):
             try:
@@ -738,7 +634,6 @@ async def test_a_redis_that_is_full_of_sessions_has_room_for_health(patient_redi
             if len(refused) == 50:
                 break
         assert len([reason for reason in refused if "memory" in reason]) == 50
-        assert await store.publish(report(), 30) == (1, 1)
-        assert [stored.node for stored in await reports_in(store, "view")] == ["edge-1"]
+        await assert_works(store)
         await sessions.close()
         await store.close()

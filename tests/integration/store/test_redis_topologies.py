@@ -1,10 +1,9 @@
-"""Sentinel, Cluster, TLS with an ACL user, and hints: over real servers, which are killed while it runs."""
+"""Sentinel, Cluster, TLS with an ACL user, and notifications: over real servers, which are killed while it runs."""
 
 import asyncio
 import contextlib
 import itertools
 import signal
-import time
 from pathlib import Path
 
 import pytest
@@ -14,18 +13,16 @@ from gslb.control.balancing.limits import redis as limits
 from gslb.control.balancing.limits.redis import RedisLimits
 from gslb.control.balancing.sessions import records as session_records
 from gslb.control.balancing.sessions.records import RedisSessions, SessionRecord
-from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync
 from gslb.errors import StateError, StoreUnavailable
 from gslb.model import RateLimit
-from gslb.store.redis import RedisStore
+from gslb.store.encoding import ValueKey, cursor
+from gslb.store.redis import RedisStore, Round
 from gslb.store.redis_client import connect, kind_of, public
-from gslb.store.store import Report
 from tests.support.certificates import Authority
-from tests.support.proxy_harness import until
-from tests.support.redis_server import SIGNER, RedisServer, reports_in
+from tests.support.redis_server import SIGNER
 from tests.support.redis_topologies import RedisServers, cluster, sentinels
 from tests.support.sandbox import free_port
-from tests.support.steady_loop import QUICK, now_s
+from tests.support.steady_loop import QUICK
 
 PATIENT_S = 20.0  # in place of 0.5 s: the machine may be busy
 
@@ -38,17 +35,28 @@ def patient(monkeypatch):
     monkeypatch.setattr("gslb.store.redis_client.CONNECT_TIMEOUT_S", 1.0)
 
 
-def report(sequence=1, state="up"):
-    return Report("view", "edge-1", 1, sequence, {"regions": {"eu": state}})
+def report(sequence=1, **fields):
+    return Round("edge-1", cursor("edge-1", 1, sequence), notify=True, **fields)
+
+
+def patient_store(url):
+    store = RedisStore(url, "test")
+    store._timeout_s = PATIENT_S
+    return store
 
 
 async def works(url):
     """A store, counts and sessions at this URL do what they should."""
-    store = RedisStore(url, SIGNER, timeout_s=PATIENT_S)
-    assert await store.publish(report(), 5.0) == (1, 1)
-    assert [stored.node for stored in await reports_in(store, "view")] == ["edge-1"]
-    await store.remove("view", "edge-1")
-    assert await reports_in(store, "view") == ()
+    store = patient_store(url)
+    await exchange(store, 1)
+    key = ValueKey("edge-1", 1, "name")
+    data = cursor("edge-1", 1, 1)
+    reply = await store.exchange(report(writes={key: data}, renewals=["name"], reads={key: 1}))
+    assert (reply.renewed, reply.values) == ({"name": data}, {key: data})
+    await store.upload(key, b"large")
+    assert await store.download(key) == b"large"
+    await store.exchange(report(writes={key: b""}))
+    assert await store.download(key) == b""
     await store.close()
     counts = RedisLimits(url, "example", "eu")
     limit = RateLimit("api", "client_ip", 10, 1.0, 10)
@@ -70,8 +78,9 @@ async def works(url):
 
 async def exchange(store, sequence):
     """Publishes a report and reads it."""
-    await store.publish(report(sequence), 60.0)
-    assert [stored.sequence for stored in await reports_in(store, "view")] == [sequence]
+    await store.exchange(report(sequence))
+    reply = await store.exchange(Round("edge-2"))
+    assert reply.heartbeats == [("edge-1", report(sequence).heartbeat)]
 
 
 async def until_it_works(store, sequences):
@@ -103,14 +112,14 @@ async def is_told_of_the_loss_in_one_way(servers, url):
     """Whether a client has used the servers before, or not."""
     used, fresh = [
         (
-            RedisStore(url, SIGNER, timeout_s=PATIENT_S),
+            patient_store(url),
             RedisLimits(url, "example", "eu"),
             RedisSessions(url, SIGNER),
         )
         for _ in range(2)
     ]
     asks = [(RateLimit("api", "client_ip", 10, 1.0, 10), Usage("api", b"one", 0.0, 3))]
-    await used[0].publish(report(), 60.0)
+    await used[0].exchange(report())
     await used[1].add(asks, 1, 0.0)
     await used[2].write([SessionRecord("web", "a", "eu", "web-1", 1, 61)])
     servers.stop()
@@ -118,16 +127,16 @@ async def is_told_of_the_loss_in_one_way(servers, url):
     for store, counts, sessions in (used, fresh):
         for _ in range(2):
             with pytest.raises(StoreUnavailable):
-                await store.publish(report(), 60.0)
+                await store.exchange(report())
             with pytest.raises(StoreUnavailable):
-                await reports_in(store, "view")
+                await store.download(ValueKey("edge-1", 1, "name"))
             with pytest.raises(StoreUnavailable):
                 await counts.add(asks, 1, 0.0)
             with pytest.raises(StoreUnavailable):
                 await sessions.write([SessionRecord("web", "a", "eu", "web-1", 1, 61)])
-            # a Cluster's client has nothing to listen to
-            with contextlib.suppress(StoreUnavailable):
-                assert [hint async for hint in store.hints()] == []
+            if store.kind != "cluster":
+                with pytest.raises(StoreUnavailable):
+                    await anext(store.notifications())
         await store.close()
         await counts.close()
         await sessions.close()
@@ -139,7 +148,7 @@ async def test_the_master_of_sentinels_is_followed_through_a_failover_a_freeze_a
 ):
     with sentinels(tmp_path) as (servers, url):
         await works(url)
-        store = RedisStore(url, SIGNER)
+        store = RedisStore(url, "test")
         sequences = itertools.count(1)
         assert store.kind == "sentinel"
         assert "secret" not in store.endpoint
@@ -155,12 +164,10 @@ async def test_the_master_of_sentinels_is_followed_through_a_failover_a_freeze_a
 async def test_a_cluster_keeps_our_keys_together_through_a_freeze_and_its_loss(tmp_path):
     with cluster(tmp_path) as (servers, url):
         await works(url)
-        store = RedisStore(url, SIGNER)
+        store = RedisStore(url, "test")
         sequences = itertools.count(1)
         assert store.kind == "cluster"
         await until_it_works(store, sequences)
-        await store.publish(report(next(sequences)), 5.0, hint=True, prefetch=["view"])
-        assert [hint async for hint in store.hints()] == []
         await outlives_a_freeze(servers, store, sequences)
         await store.close()
         await is_told_of_the_loss_in_one_way(servers, url)
@@ -203,24 +210,17 @@ def secure(tmp_path):
 
 
 @pytest.mark.needs("redis-server")
-async def test_over_tls_as_an_acl_user_who_may_do_just_what_is_needed(secure):
+async def test_over_tls_as_an_acl_user_who_may_do_just_what_is_needed(secure, monkeypatch):
     url, where = secure
     await works(url)
-    store = RedisStore(url, SIGNER, timeout_s=PATIENT_S)
+    store = patient_store(url)
     assert store.endpoint == f"rediss://{where}/0"
-    hints = store.hints()
-    next_hint = asyncio.create_task(anext(hints))
-    await asyncio.sleep(0)
-
-    async def hinted():
-        await store.publish(report(), 5.0, hint=True)
-        return next_hint.done()
-
-    deadline = time.monotonic() + 60
-    while not await hinted():
-        assert time.monotonic() < deadline
-        await asyncio.sleep(0.02)
-    await hints.aclose()
+    monkeypatch.setattr("gslb.store.redis.LISTEN_S", 0.5)
+    async with contextlib.aclosing(store.notifications()) as notifications:
+        for _ in ("SUBSCRIBE", "PING"):
+            assert await anext(notifications) == []
+        await store.exchange(report())
+        assert await anext(notifications) == [("edge-1", report().heartbeat)]
     await store.close()
 
 
@@ -232,9 +232,9 @@ async def test_without_the_authority_or_the_password_nothing_is_revealed(secure)
         url.replace("pass%25word", "guess"),
         f"redis://{where}/0",
     ):
-        store = RedisStore(wrong_url, SIGNER)
+        store = RedisStore(wrong_url, "test")
         with pytest.raises(StoreUnavailable) as error:
-            await store.publish(report(), 5.0)
+            await store.exchange(report())
         assert "word@" not in str(error.value)
         assert "guess" not in str(error.value)
         await store.close()
@@ -243,80 +243,6 @@ async def test_without_the_authority_or_the_password_nothing_is_revealed(secure)
 def test_the_acl_in_the_docs_is_the_one_that_is_tested():
     page = (Path(__file__).resolve().parents[3] / "docs/concepts/state.md").read_text()
     assert ACL.replace("pass%word", "PASSWORD") in " ".join(page.split())
-
-
-# Hints
-
-
-async def syncing(store, node, own_state, received):
-    def hear(kind, reports, now):
-        received.append((now, {stored.node: stored.payload["regions"] for stored in reports}))
-
-    sync = StoreSync(
-        [store],
-        SIGNER,
-        LocalNode(
-            name=node,
-            report_kind="view",
-            incarnation=1,
-            build_payload=lambda: {"regions": {"eu": own_state[0]}},
-            on_reports=hear,
-        ),
-        clock=time.monotonic,
-        interval_s=3.0,
-    )
-    return asyncio.create_task(sync.run())
-
-
-@pytest.mark.needs("redis-server")
-async def test_a_change_is_received_at_once_and_not_with_the_next_poll():
-    with RedisServer() as redis:
-        first, second = (RedisStore(redis.url, SIGNER, timeout_s=PATIENT_S) for _ in range(2))
-        own_state = ["up"]
-        received = []
-        ignored = []
-        tasks = [
-            await syncing(first, "edge-1", own_state, ignored),
-            await syncing(second, "edge-2", ["up"], received),
-        ]
-
-        def seen(state):
-            return any(views.get("edge-1") == {"eu": state} for _, views in received)
-
-        await until(lambda: seen("up"))
-        own_state[0] = "down"
-        await until(lambda: any(views.get("edge-1") == {"eu": "down"} for _, views in ignored))
-        published = now_s()
-        await until(lambda: seen("down"))
-        assert now_s() - published < 1.5, "the poll comes every 3 s"
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
-        await first.close()
-        await second.close()
-
-
-@pytest.mark.needs("redis-server")
-async def test_a_flood_of_strangers_hints_costs_a_bounded_number_of_reads():
-    with RedisServer() as redis:
-        store = RedisStore(redis.url, SIGNER)
-        stranger = connect(redis.url)
-        received = []
-        task = await syncing(store, "edge-1", ["up"], received)
-        await until(lambda: bool(received))
-        began = now_s()
-        before = len(received)
-        while now_s() - began < 0.3:
-            await stranger.publish("gslb:test:hint", b"\xff" * 1000)
-        kinds = 2
-        rounds = (len(received) - before) / 2
-        assert rounds <= (now_s() - began) / 0.05 + 2, (
-            f"{kinds} reads a round, one round each 50 ms at most"
-        )
-        task.cancel()
-        await asyncio.gather(task, return_exceptions=True)
-        await stranger.aclose()
-        await store.close()
 
 
 # URLs

@@ -199,7 +199,7 @@ def test_explain_without_a_node_shows_the_answer_for_each_possible_leader(
     assert "nothing" not in said
 
 
-REDIS, NO_REDIS = {"kind": "single", "up": True}, {"kind": "memory", "up": True}
+REDIS = {"kind": "single", "up": True}
 LOST = {**REDIS, "up": False}
 
 
@@ -210,7 +210,7 @@ LOST = {**REDIS, "up": False}
     ("store", "warning"),
     [
         (
-            [NO_REDIS],
+            [],
             "The nodes share no Redis: run this command on the hosts of east, edge-2, west, too.",
         ),
         (
@@ -244,7 +244,7 @@ def test_an_override_that_a_node_refuses_after_another_accepted_it_is_reported_a
     def ask(url, path, **_):
         if path == "/overrides" and url.endswith(refusing):
             raise client.NodeRefused("a rule says no", 409, {})
-        return {"lost_logins": [], "overrides": [], "node": "edge-1", "store": [NO_REDIS]}
+        return {"lost_logins": [], "overrides": [], "node": "edge-1", "store": []}
 
     monkeypatch.setattr(client, "request_json", ask)
     urls = {

@@ -4,9 +4,8 @@ import itertools
 
 import pytest
 
-from gslb.common.json_documents import to_json
-from gslb.store.replay import CHALLENGE_MAX_S, FRESHNESS, LAG_MAX_S, ReplayGuard
-from gslb.store.store import Report
+from gslb.store.encoding import Heartbeat
+from gslb.store.replay import CHALLENGE_MAX_S, LAG_MAX_S, ReplayGuard
 
 _tokens = itertools.count()
 
@@ -21,15 +20,14 @@ class Node:
         self.start()
 
     def start(self, incarnation=1):
-        self.guard = ReplayGuard(lambda: f"t{next(_tokens)}")
+        self.guard = ReplayGuard(self.name, lambda: f"t{next(_tokens)}")
         self.incarnation = incarnation
         self.sequence = itertools.count(1)
 
     def report(self, now):
-        field = to_json(self.guard.freshness(now + self.monotonic, now + self.wall))
-        return Report(
-            "view", self.name, self.incarnation, next(self.sequence), {FRESHNESS.name: field}
-        )
+        clocks = int((now + self.monotonic) * 1000), int((now + self.wall) * 1000)
+        heartbeat = Heartbeat(self.name, self.incarnation, next(self.sequence), *clocks)
+        return self.guard.with_proofs(heartbeat, now + self.monotonic)
 
     def accepts(self, report, now):
         return self.guard.accept(report, now + self.monotonic)
@@ -52,7 +50,7 @@ def test_nodes_accept_each_other_after_two_rounds_whatever_their_clocks_show(wal
     second = Node("b", monotonic=5e6, wall=wall)
     now = meet(first, second, 0.0)
     assert now <= 0.4
-    assert first.guard.clock_ahead_s(now, now) == pytest.approx((-wall / 2, 0.0))
+    assert first.guard.clock_ahead_s(now, now) == pytest.approx((-wall / 2, 0.0), abs=0.01)
     for number in range(1000):
         assert first.accepts(second.report(now + number), now + number)
 
@@ -76,7 +74,7 @@ def test_a_clock_is_only_wrong_if_most_others_say_so(others, ahead_s, wrong_s):
     for number, wall in enumerate(others):
         now = meet(node, Node(f"b{number}", wall=wall), number)
     now = now if others else 0.0
-    assert node.guard.clock_ahead_s(now, now) == pytest.approx((ahead_s, wrong_s))
+    assert node.guard.clock_ahead_s(now, now) == pytest.approx((ahead_s, wrong_s), abs=0.01)
 
 
 def test_the_nodes_of_a_region_have_one_vote_about_the_clock():
@@ -84,7 +82,7 @@ def test_the_nodes_of_a_region_have_one_vote_about_the_clock():
     node = Node("a")
     for number, name in enumerate(("edge-1", "us/a", *(f"eu/{number}" for number in range(9)))):
         now = meet(node, Node(name, wall=7200 if "eu/" in name else 0), number / 2)
-    assert node.guard.clock_ahead_s(now, now) == pytest.approx((0, 0))
+    assert node.guard.clock_ahead_s(now, now) == pytest.approx((0, 0), abs=0.01)
 
 
 def test_a_replay_is_refused_before_and_after_a_restart():
@@ -94,7 +92,7 @@ def test_a_replay_is_refused_before_and_after_a_restart():
     recorded = [second.report(now + number / 2) for number in range(100)]
     assert [first.accepts(report, now + 50) for report in recorded[60:61]] == [False]  # 20 s late
     now = meet(first, second, now + 60)
-    assert {first.accepts(report, now) for report in recorded} == {None}
+    assert {first.accepts(report, now) for report in recorded} == {False}
     first.start()
     for number, report in enumerate(recorded):  # each has a greater sequence than the one before
         assert first.accepts(report, now + number / 2) is False
@@ -124,23 +122,36 @@ def test_sender_is_accepted_again_after_restart_or_suspend():
     assert meet(first, second, now) > now
 
 
-@pytest.mark.parametrize(
-    "field",
-    [
-        None,
-        [],
-        {},
-        {"at_s": "1"},
-        {"at_s": 1, "clock_s": 1, "challenge": "x"},
-        {"at_s": 1e300, "clock_s": 1, "challenge": "x", "answers": []},
-        {"at_s": 1, "clock_s": 1, "challenge": ["x"], "answers": []},
-        {"at_s": 1, "clock_s": 1, "challenge": "x", "answers": [["x"]]},
-        {"at_s": 1, "clock_s": 1, "challenge": "x" * 99, "answers": []},
-        {"at_s": 1, "clock_s": 1, "challenge": "x", "answers": ["x"] * 5000},
-    ],
-)
-def test_report_with_malformed_freshness_field_is_rejected(field):
-    assert Node("a").accepts(Report("view", "b", 1, 1, {FRESHNESS.name: field}), 0.0) is False
+def test_only_the_node_that_has_restarted_is_challenged():
+    reader, restarted, bystander = Node("a"), Node("b"), Node("c")
+    meet(reader, restarted, 0.0)
+    meet(reader, bystander, 1.0)
+    restarted.start(incarnation=2)
+    assert not reader.accepts(restarted.report(60.0), 60.0)
+    challenge = reader.report(60.0)
+    for node in (restarted, bystander):
+        node.accepts(challenge, 60.0)
+    assert restarted.report(60.0).answers == [challenge.challenge]
+    assert bystander.report(60.0).answers == []
+
+
+def test_a_lower_incarnation_is_challenged_only_after_the_higher_one_has_gone():
+    reader, sender = Node("a"), Node("b")
+    sender.start(incarnation=2)
+    now = meet(reader, sender, 0.0)
+    sender.start(incarnation=1)
+    assert not reader.accepts(sender.report(now), now)
+    assert not reader.report(now).challenged
+    meet(reader, sender, now + CHALLENGE_MAX_S)
+
+
+def test_an_old_challenge_does_not_displace_the_current_one():
+    reader, sender = Node("a"), Node("b")
+    old = sender.report(0.0)
+    current = sender.report(60.0)
+    for heartbeat in (current, old):
+        reader.accepts(heartbeat, 60.0)
+    assert reader.report(60.0).answers == [current.challenge]
 
 
 def test_a_thousand_nodes_that_start_together_accept_each_other():
@@ -163,6 +174,6 @@ def test_a_thousand_nodes_that_start_together_accept_each_other():
 def test_a_challenge_that_would_inflate_the_reports_of_others_is_not_answered():
     receiver = Node("a")
     sender = Node("b")
-    sender.guard = ReplayGuard(lambda: "\N{GRINNING FACE}" * 32)
+    sender.guard = ReplayGuard("b", lambda: "\N{GRINNING FACE}" * 16)
     assert not receiver.accepts(sender.report(0.0), 0.0)
-    assert receiver.guard.freshness(0.1, 0.1).answers == ()
+    assert receiver.report(0.1).answers == []

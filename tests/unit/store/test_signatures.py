@@ -2,11 +2,11 @@
 
 import itertools
 import json
+from types import SimpleNamespace
 
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.store import signatures
 from gslb.store.senders import Senders
 from gslb.store.signatures import SIGNATURE_BYTES, Signer
 
@@ -81,39 +81,41 @@ def public(name):
 
 
 def accepts(reader, name, data):
-    return reader.is_signed(name, data) and reader.is_signed_by_sender(name, data)
+    return reader.unseal(name, "x", data)[1]
 
 
 def test_a_node_signs_for_its_own_name_alone():
     reader = node("edge-2", "edge-1", "edge-2", "eu")
     edge = node("edge-1")
     region = node("eu")
-    assert accepts(reader, "view:edge-1", edge.sign("view:edge-1", BODY))
-    assert accepts(reader, "region:eu/a", region.sign("region:eu/a", BODY))
-    for name in ("view:edge-2", "region:eu/a", "view:edge-9"):
-        assert not accepts(reader, name, edge.sign(name, BODY))
-        assert not accepts(reader, name, Signer("c", ["shared"]).sign(name, BODY))
-    assert not accepts(reader, "view:edge-1", region.sign("view:edge-1", BODY))
-    assert not accepts(reader, "view:edge-1", edge.sign("region:edge-1", BODY))
+    assert accepts(reader, "edge-1", edge.seal("edge-1", "x", BODY))
+    assert accepts(reader, "eu/a", region.seal("eu/a", "x", BODY))
+    for name in ("edge-2", "eu/a", "edge-9"):
+        assert not accepts(reader, name, edge.seal(name, "x", BODY))
+        assert not accepts(reader, name, Signer("c", ["shared"]).seal(name, "x", BODY))
+    assert not accepts(reader, "edge-1", region.seal("edge-1", "x", BODY))
+    assert not accepts(reader, "edge-1", edge.seal("edge-1", "y", BODY))
 
 
-@given(st.data())
-def test_shared_key_cannot_forge_a_report_signed_with_a_node_key(data):
-    """He can sign the changed report with the shared key, but not with that of its sender."""
+def test_the_shared_key_can_not_move_the_signature_of_a_node_to_other_data():
     reader = node("edge-2", "edge-1")
-    shared = Signer("c", ["shared"])
-    signed = node("edge-1").sign("view:edge-1", BODY)
-    inner = signed[: -SIGNATURE_BYTES - 1] + b"}"
-    position = data.draw(st.integers(0, len(inner) - 3))  # what is after it is always the same
-    other = data.draw(st.integers(0, 255).filter(lambda byte: byte != inner[position]))
-    assert accepts(reader, "view:edge-1", shared.sign("view:edge-1", inner))
-    forged = shared.sign("view:edge-1", inner[:position] + bytes([other]) + inner[position + 1 :])
-    assert not accepts(reader, "view:edge-1", forged)
+    attacker = node("edge-1")
+    copied = attacker.seal("edge-1", "x", BODY)[len(BODY) + 2 :][:64]
+    attacker._node_key = SimpleNamespace(sign=lambda _: copied)
+    assert accepts(reader, "edge-1", attacker.seal("edge-1", "x", BODY))
+    assert not accepts(reader, "edge-1", attacker.seal("edge-1", "x", b"other"))
+
+
+def test_a_seal_covers_every_byte():
+    data = node("edge-1").seal("edge-1", "x", BODY)
+    for at in range(len(data)):
+        changed = data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
+        assert not accepts(Signer("c", ["shared"]), "edge-1", changed)
 
 
 @given(st.binary(max_size=400))
 def test_bytes_of_any_kind_have_no_signature_of_a_node(data):
-    assert not node("edge-2", "edge-1").is_signed_by_sender("view:edge-1", data)
+    assert not accepts(node("edge-2", "edge-1"), "edge-1", data)
 
 
 def test_own_keys_come_and_are_replaced_without_a_moment_in_which_nodes_refuse_each_other():
@@ -137,33 +139,8 @@ def test_own_keys_come_and_are_replaced_without_a_moment_in_which_nodes_refuse_e
     ]
     for before, after in [*itertools.pairwise(steps), *itertools.pairwise(steps[::-1])]:
         for first, second in ((after[0], before[1]), (before[0], after[1]), after):
-            assert accepts(second, "view:edge-1", first.sign("view:edge-1", BODY))
-            assert accepts(first, "view:edge-2", second.sign("view:edge-2", BODY))
-    assert not accepts(steps[-1][1], "view:edge-1", steps[2][0].sign("view:edge-1", BODY)), (
+            assert accepts(second, "edge-1", first.seal("edge-1", "x", BODY))
+            assert accepts(first, "edge-2", second.seal("edge-2", "x", BODY))
+    assert not accepts(steps[-1][1], "edge-1", steps[2][0].seal("edge-1", "x", BODY)), (
         "the old key is worthless"
     )
-
-
-def test_a_signature_is_verified_once_and_the_memory_for_that_is_bounded(monkeypatch):
-    verified = []
-    monkeypatch.setattr(
-        signatures,
-        "is_valid_signature",
-        lambda key, signature, digest: verified.append(digest) is None,
-    )
-    monkeypatch.setattr(signatures, "VERIFIED_MAX", 3)
-    reader = node("edge-2", "edge-1")
-    edge = node("edge-1")
-    reports = [edge.sign("view:edge-1", b'{"a":%d}' % number) for number in range(5)]
-    for _ in range(3):
-        assert accepts(reader, "view:edge-1", reports[0])
-    assert len(verified) == 1
-    for report in reports:
-        assert accepts(reader, "view:edge-1", report)
-    assert len(reader._verified) == 3
-
-
-def test_a_node_without_node_keys_reads_a_report_with_both_signatures():
-    signed = node("edge-1").sign("view:edge-1", BODY)
-    assert Signer("c", ["shared"]).is_signed("view:edge-1", signed)
-    assert json.loads(signed)["a"] == 1

@@ -1,6 +1,5 @@
 """The demo's store and its private folder."""
 
-import asyncio
 import contextlib
 import os
 import stat
@@ -10,11 +9,9 @@ from pathlib import Path
 import pytest
 
 from gslb.errors import NodeError
-from gslb.store.redis import RedisStore
-from gslb.store.store import Report
+from gslb.store.redis import RedisStore, Round
 from gslb.tools.demo.private_folder import private_folder
 from gslb.tools.demo.store import shared_store
-from tests.support.redis_server import SIGNER
 
 
 @pytest.fixture
@@ -40,13 +37,12 @@ def sockets_of_store(folder):
 
 
 async def check_store(store, folder):
-    """It passes hints on, and has no socket but Unix sockets, which are closed to other users."""
-    first, second = (RedisStore(store.url, SIGNER, timeout_s=60) for _ in range(2))
-    hints = first.hints()
-    next_hint = asyncio.ensure_future(anext(hints))
-    while not next_hint.done():  # a hint before the subscription is lost
-        await second.publish(Report("view", "edge-1", 1, 1, {"regions": {}}), 60, hint=True)
-    await next_hint
+    """It passes notifications on, and has no socket but Unix sockets, which are closed to other users."""
+    first, second = (RedisStore(store.url, "test") for _ in range(2))
+    notifications = first.notifications()
+    await anext(notifications)  # it has subscribed
+    await second.exchange(Round("edge-1", b"\xff\0", notify=True))
+    assert await anext(notifications) == [("edge-1", b"\xff\0")]
     # The connections are still open, so the store's descriptors don't change now.
     tables = [Path("/proc/net", name) for name in ("tcp", "tcp6", "udp", "udp6")]
     network = {
@@ -57,7 +53,7 @@ async def check_store(store, folder):
     }
     assert (sockets := sockets_of_store(folder)) and sockets.isdisjoint(network)
     assert stat.S_IMODE((folder / "store.sock").stat().st_mode) & 0o077 == 0
-    await hints.aclose()
+    await notifications.aclose()
     await first.close()
     await second.close()
 

@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from typing import Literal
 
 from gslb.http.http2.frames import PREFACE
+from gslb.store.encoding import Heartbeat, encode_heartbeat
+from gslb.store.signatures import Signer
 from tests.lab.fuzz.codec.frames import (
     CONTINUATION,
     DATA,
@@ -185,14 +187,23 @@ def _redis(*args: bytes) -> bytes:
     return b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in args)
 
 
-_HINT = _redis(b"PUBLISH", b"gslb:example:hint", b"")
+_INDEX = b"gslb:example:node"
+
+
+def _forged(node: str) -> bytes:
+    """A heartbeat with another key, which is newer than all real ones."""
+    votes = {f"r{number}": "down" for number in range(900)}
+    return encode_heartbeat(Heartbeat(node, 2**52, 1, inline={"regions": votes}), Signer("example"))
+
+
+def _notify(name: bytes, value: bytes) -> bytes:
+    return _redis(b"PUBLISH", _INDEX, name + b" " + value)
 
 
 def _set(name: bytes, value: bytes) -> bytes:
-    """Puts a value where nodes look for reports, and tells them to look."""
-    index = b"gslb:example:view"
-    stored = _redis(b"SET", index + b":" + name, value, b"EX", b"30")
-    return stored + _redis(b"ZADD", index, b"9999999999999", name) + _HINT
+    """Puts a value where nodes look for heartbeats, and sends it to them."""
+    stored = _redis(b"SET", _INDEX + b":" + name, value, b"EX", b"30")
+    return stored + _redis(b"ZADD", _INDEX, b"9999999999999", name) + _notify(name, value)
 
 
 def _http(port: str) -> dict[str, Attack]:
@@ -296,20 +307,15 @@ ATTACKS: dict[str, Attack] = {
         b"1\r\n[\r\n" * 200,
     ),
     # who knows the password of Redis
-    "store: nested JSON": Attack("store", "redis", "redis", b"", _set(b"edge-9", b"[" * 60_000)),
-    "store: a report without a signature": Attack(
-        "store",
-        "redis",
-        "redis",
-        b"",
-        _set(
-            b"edge-8",
-            b'{"schema":1,"kind":"view","node":"edge-8","incarnation":1,"sequence":1,"payload":{"regions":{'
-            + b",".join(b'"r%d":"down"' % number for number in range(900))
-            + b"}}}",
-        ),
+    "store: an oversized heartbeat": Attack(
+        "store", "redis", "redis", b"", _set(b"edge-9", b"[" * 60_000)
     ),
-    "store: hints": Attack("store", "redis", "redis", b"", _HINT * 20),
+    "store: a forged heartbeat": Attack(
+        "store", "redis", "redis", b"", _set(b"eu-west/x", _forged("eu-west/x"))
+    ),
+    "store: notifications": Attack(
+        "store", "redis", "redis", b"", _notify(b"eu-west/x", _forged("eu-west/x")[:60]) * 20
+    ),
     # an account on the host of a node, or a client that reaches the admin address
     "admin: idle connections": Attack("account", "idle", "9470", b"GET /"),
     "admin: bodies that never come": Attack(
@@ -338,6 +344,6 @@ SHORT = (
     "region: idle connections",
     "server: chunks of one byte",
     "region's probe: nested JSON",
-    "store: nested JSON",
+    "store: an oversized heartbeat",
     "admin: bodies that never come",
 )

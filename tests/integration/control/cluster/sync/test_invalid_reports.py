@@ -14,6 +14,7 @@ from gslb.common.tasks import Contained
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.control.alerts.component import AlertManager
 from gslb.control.cluster.sync.component import ReportSync
+from gslb.control.cluster.sync.outbox import INLINE
 from gslb.control.overrides.component import OverrideControl
 from gslb.control.rollout.start_config import Starter
 from gslb.node import start
@@ -21,8 +22,7 @@ from gslb.node.control import Control
 from gslb.runtime.context import CommandLineSettings, NodeOptions
 from gslb.runtime.handover import unpack
 from gslb.store.directory import StateDirectory
-from gslb.store.memory import MemoryStore
-from gslb.store.store import Report
+from gslb.store.encoding import Heartbeat, value_id
 from tests.support.reports import HOSTILE_VALUES, full_payload, mutated, paths
 from tests.support.sandbox import Sandbox
 
@@ -30,7 +30,7 @@ REGIONS = ("ap-south", "eu-west", "us-east")
 HONEST = "us-east"
 HOSTILE = "eu-west"
 # The other fields of a report are ignored or read differently if one of these is invalid.
-ENVELOPE = ("region", "freshness")
+ENVELOPE = ("region",)
 
 
 class RunningControl:
@@ -44,14 +44,19 @@ class RunningControl:
         self._client = client
         self._sequence = itertools.count(1)
 
-    def receive(self, kind, payloads):
-        """Passes on reports by node, as if they had been read from the store together."""
-        reports = [
-            Report(kind, node, 1, next(self._sequence), payload, signed=True)
-            for node, payload in payloads.items()
-        ]
-        accepted = self.sync.sync._accept_reports(reports, MemoryStore(time.monotonic))
-        self.sync._receive(kind, accepted, time.monotonic())
+    def receive(self, payloads, ahead_ms=0):
+        """Passes on the JSON of values by node, as if it had been verified and decoded."""
+        inbox = self.sync.sync.inbox
+        members = self.sync.members
+        now = time.monotonic()
+        members.wanted |= {(name, node) for name in DECLARED_FIELDS for node in payloads}
+        inbox.refresh(now)
+        for node, payload in payloads.items():
+            inline = {name: payload[name] for name in INLINE if name in payload}
+            versions = {value_id(name): 0 for name in payload if name not in INLINE}
+            heartbeat = Heartbeat(node, next(self._sequence), 1, versions=versions, inline=inline)
+            member = members.record_heartbeat(node, now, ahead_ms=ahead_ms, is_signed=True)
+            inbox._update(inbox._follow(members, member, heartbeat, now), payload, now)
 
     def evaluate(self):
         """Does the periodic work that uses reports."""
@@ -90,8 +95,7 @@ async def running_control(folder, monkeypatch, role, name):
     monkeypatch.setattr(StateDirectory, "write", lambda *_: True)
     # On a busy machine, a report must not expire before the test has looked at it.
     for constant in (
-        "problems.component.REPORT_TIMEOUT_S",
-        "status.component.REPORT_TIMEOUT_S",
+        "cluster.members.ALIVE_S",
         "status.component.REPORT_TIMEOUT_IF_DOWN_S",
     ):
         monkeypatch.setattr(f"gslb.control.{constant}", 3600.0)
@@ -159,7 +163,7 @@ async def assert_honest_report_counts(node):
 
 async def test_a_problem_that_began_at_a_huge_integer_stops_no_alert(edge):
     hostile = mutated(payload_of(HOSTILE), ("problems", 0, 3), 10**400)
-    edge.receive("region", {f"{HOSTILE}/a": hostile, f"{HONEST}/a": payload_of(HONEST)})
+    edge.receive({f"{HOSTILE}/a": hostile, f"{HONEST}/a": payload_of(HONEST)})
     await assert_honest_report_counts(edge)
 
 
@@ -172,9 +176,9 @@ async def test_an_override_that_expires_in_the_far_future_does_not_blank_the_das
     edge, expires_ms, sender_clock_ms
 ):
     hostile = mutated(payload_of(HOSTILE), ("overrides", 0, "expires_ms"), expires_ms)
-    if sender_clock_ms is not None:
-        hostile["freshness"]["now_ms"] = sender_clock_ms
-    edge.receive("region", {f"{HOSTILE}/a": hostile, f"{HONEST}/a": payload_of(HONEST)})
+    ahead_ms = sender_clock_ms - int(time.time() * 1000) if sender_clock_ms else 0
+    edge.receive({f"{HOSTILE}/a": hostile}, ahead_ms)
+    edge.receive({f"{HONEST}/a": payload_of(HONEST)})
     await assert_honest_report_counts(edge)
     # Other nodes would call this one's report invalid if it passed on a later time.
     assert all(row["expires_ms"] <= 10**13 for row in edge.overrides.rows())
@@ -189,11 +193,11 @@ async def test_invalid_entries_are_counted_by_field_and_valid_ones_are_not(edge)
 
     valid = payload_of(HOSTILE)
     assert valid.keys() == DECLARED_FIELDS.keys(), "add the new field to full_payload"
-    own = json.loads(json.dumps(edge.sync.sync._make_report()[0].payload))
-    edge.receive("view", {"edge-2": own})
-    edge.receive("region", {f"{HOSTILE}/a": valid})
+    own = json.loads(json.dumps(edge.sync._report()))
+    edge.receive({"edge-2": own})
+    edge.receive({f"{HOSTILE}/a": valid})
     assert await dropped() == {}
-    edge.receive("region", {f"{HOSTILE}/a": mutated(valid, ("traffic", "requests_per_s"), -1)})
+    edge.receive({f"{HOSTILE}/a": mutated(valid, ("traffic", "requests_per_s"), -1)})
     assert await dropped() == {'gslb_report_entries_dropped_total{field="traffic"}': 1}
 
 
@@ -233,8 +237,8 @@ async def test_no_value_in_a_report_affects_the_reports_of_other_nodes(
                 # An override with a high stamp would hide those of the next reports.
                 for key in [key for key in node.overrides.entries if key[0] != HONEST]:
                     del node.overrides.entries[key]
-                node.receive("view", {"edge-2": payload})
-                node.receive("region", {f"{HOSTILE}/a": payload, f"{HONEST}/a": payload_of(HONEST)})
+                node.receive({"edge-2": payload})
+                node.receive({f"{HOSTILE}/a": payload, f"{HONEST}/a": payload_of(HONEST)})
                 await assert_honest_report_counts(node)
             await node.get("/v1/nodes")
             await node.text("/metrics")

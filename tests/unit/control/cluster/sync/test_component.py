@@ -2,38 +2,20 @@
 
 from types import SimpleNamespace
 
-import pytest
-
-from gslb.control.cluster.sync.component import ReportSync
+from gslb.control.cluster.sync.component import LOGGED_NODES_MAX, ReportSync
 from gslb.runtime.component import Component
 from gslb.runtime.shared_memory import CLOCK_WRONG_MS, Scoreboard
-from gslb.store.store import Report, encode
 from tests.support.node_clock import clock_fields
 
 
 class Careless(Component):
-    """Expects too much of a report."""
-
-    def __init__(self):
-        self.seen = []
-
     def report(self):
         raise KeyError("x")
 
-    def receive(self, kind, reports, now):
-        for report in reports:
-            self.seen.append(report.payload["regions"]["eu"])
-
 
 class Good(Component):
-    def __init__(self):
-        self.seen = []
-
     def report(self):
         return {"good": 1}
-
-    def receive(self, kind, reports, now):
-        self.seen += reports
 
 
 def start(parts=()):
@@ -49,37 +31,16 @@ def start(parts=()):
     return context, ReportSync(context, SimpleNamespace(config=config), parts)
 
 
-def test_an_odd_report_or_part_stops_no_other():
-    careless, good = Careless(), Good()
-    _, sync = start([careless, good])
-    payloads = {"regions": {"eu": "up"}}, {"regions": 7}, {"regions": {"eu": "down"}}
-    reports = [
-        Report("view", f"edge-{number}", 1, 1, payload) for number, payload in enumerate(payloads)
-    ]
-    sync._receive("view", reports, 1.0)
-    assert set(careless.seen) == {"up", "down"}
-    assert good.seen == reports
+def test_a_failing_component_stops_no_other():
+    _, sync = start([Careless(), Good()])
     assert sync._report() == {"good": 1}
 
 
-@pytest.mark.parametrize(
-    ("other_bytes", "kept"),
-    [(32_000, {"updates", "update_receipts"}), (44_000, {"update_receipts"}), (57_000, set())],
-)
-def test_dynamic_records_never_cost_an_edge_its_report(caplog, other_bytes, kept):
-    component = Good()
-    component.report = lambda: {
-        "regions": {},
-        "other": "x" * other_bytes,
-        "updates": "x" * 12_000,
-        "update_receipts": "x" * 16_000,
-    }
-    _, sync = start([component])
-    for _ in range(2):
-        report, _ = sync.sync._make_report()
-        assert encode(report, sync.signer)
-        assert report.payload.keys() & {"updates", "update_receipts"} == kept
-    assert caplog.text.count("no room for dynamic DNS records") == (len(kept) < 2)
+def test_invalid_values_do_not_flood_the_log(caplog):
+    _, sync = start()
+    for number in range(100):
+        sync.sync.inbox.invalid.send(f"edge-{number // 2}", "traffic", 1)
+    assert len(caplog.records) == LOGGED_NODES_MAX
 
 
 def test_a_clock_that_most_others_call_wrong_stays_wrong_when_they_are_lost(monkeypatch):

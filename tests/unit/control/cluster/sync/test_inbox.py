@@ -1,0 +1,160 @@
+"""What a reader fetches, from where, and what it refuses."""
+
+import contextlib
+import math
+
+import pytest
+
+from gslb.control.cluster.sync.inbox import HEDGE_S, OVERDUE_S, READS_MAX, RETRY_S
+from gslb.control.rollout.bundles.models import BUNDLE_TEXTS, MANIFEST
+from gslb.health.region_reports import VIEW
+from gslb.model import State
+from gslb.store.encoding import Rejected, encode_value
+from gslb.store.signatures import Signer
+from tests.support.heartbeats import CoreNode
+
+
+@pytest.fixture
+def pair():
+    """A reader, a writer whose value it has, and the writer as its member."""
+    reader = CoreNode("edge-1")
+    writer = CoreNode("eu/a", incarnation=2)
+    writer.publish(manifest="good")
+    member = reader.meet(writer)
+    assert not member.has_values
+    reader.fetch(writer)
+    assert member.has_values
+    return reader, writer, member
+
+
+def test_a_missing_outdated_or_forged_value_never_replaces_a_good_one(pair):
+    reader, writer, member = pair
+    writer.publish(manifest="outdated")
+    outdated = writer.outbox.values["manifest"].data
+    writer.publish(manifest="new", regions={"us": "down"})
+    reader.hear(writer)
+    key = writer.outbox.key("manifest")
+    version, new = writer.outbox.values["manifest"]
+    elsewhere = key._replace(node="eu/b"), key._replace(incarnation=1), key._replace(name="other")
+    for data in (
+        b"",
+        outdated,
+        new[:8] + outdated[8:],
+        new[:-1],
+        encode_value(key, version, "forged", Signer("test", ["another key"])),
+        *(encode_value(other, version, "moved", writer.signer) for other in elsewhere),
+    ):
+        with contextlib.suppress(Rejected):
+            reader.inbox.receive_value(key, data, 0.0)
+        assert member.get(MANIFEST) == "good"
+    assert (member.get(VIEW), member.behind_since) == ({"us": State.DOWN}, 0.0)
+
+    reader.fetch(writer)
+    reader.inbox.receive_value(key, outdated, 0.0)
+    assert (member.get(MANIFEST), member.behind_since) == ("new", math.inf)
+
+
+def test_an_invalid_value_replaces_no_good_one_and_is_fetched_once(pair):
+    reader, writer, member = pair
+    writer.publish(manifest=7)
+    reader.hear(writer)
+    reader.fetch(writer)
+    assert member.get(MANIFEST) == "good"
+    assert not reader.inbox.reads(0, 0.0, is_nearest=True)
+
+
+def test_4_a_heartbeat_counts_once_and_never_after_a_newer_one(pair):
+    reader, writer, member = pair
+    writer.publish(regions={"us": "down"})
+    older = writer.outbox.heartbeat
+    writer.publish(regions={"us": "up"})
+    reader.hear(writer, 1.0)
+    reader.hear(writer, 2.0)
+    reader.inbox.receive_heartbeat(writer.name, older, 1, 2.0, 0)
+    assert (member.get(VIEW), member.heard_at) == ({"us": State.UP}, 1.0)
+
+
+def test_after_a_restart_values_stay_until_they_are_replaced_or_withdrawn(pair):
+    reader, writer, member = pair
+    writer = CoreNode(writer.name, incarnation=3)
+    writer.publish(manifest="restarted")
+    reader.meet(writer)
+    assert (member.has_values, member.get(MANIFEST)) == (False, "good")
+    reader.fetch(writer)
+    assert (member.has_values, member.get(MANIFEST)) == (True, "restarted")
+    writer.report.clear()
+    reader.meet(writer)
+    assert member.values == {}
+
+
+def test_no_unsigned_value_passes_for_that_of_a_signed_member():
+    reader = CoreNode("edge-1")
+    writer = CoreNode("edge-2", keys=())
+    reader.signer.required = False
+    writer.publish(manifest="unsigned")
+    member = reader.meet(writer)
+    reader.fetch(writer)
+    assert (member.is_signed, member.get(MANIFEST)) == (False, "unsigned")
+    writer.signer.configure(["key"], required=False)
+    reader.meet(writer)
+    with pytest.raises(Rejected, match="signature"):
+        reader.fetch(writer)
+    assert (member.is_signed, member.values) == (True, {})
+
+
+def test_a_value_is_held_only_by_its_readers_and_only_while_it_is_wanted(pair):
+    reader, writer, member = pair
+    writer.publish(bundle_texts=["1", "a", "b"], scaling={})
+    reader.hear(writer)
+    for senders in ([], ["eu"], ["us"], ["eu/a"]):
+        reader.members.want(BUNDLE_TEXTS, senders)
+        reader.inbox.refresh(0.0)
+        reader.fetch(writer)
+        expected = {"bundle_texts"} if senders in (["eu"], ["eu/a"]) else set()
+        assert member.values.keys() - {"manifest"} == expected
+
+
+def test_a_distant_server_returns_only_what_the_nearest_has_failed_to_deliver(pair):
+    reader, writer, _ = pair
+
+    def returns(now=0.0):
+        return writer.outbox.heartbeat[:8] >= reader.inbox.cursors(1, now, is_nearest=False)
+
+    writer.publish()
+    assert not returns()
+    assert returns(OVERDUE_S + 0.1)
+    reader.hear(writer)
+    writer.publish(regions={"us": "down"})
+    assert returns(), "it is urgent"
+    reader.hear(writer)
+    writer.publish()
+    writer.publish()
+    assert returns(), "the nearest lags"
+    reader.hear(writer, server=1)
+    writer.publish()
+    assert returns(), "it has become the source"
+
+
+def test_overrides_come_first_and_values_that_never_arrive_block_no_others(pair):
+    reader, writer, _ = pair
+    for number in range(READS_MAX):
+        other = CoreNode(f"ap/{number}")
+        other.publish(manifest="withheld")
+        reader.meet(other)
+    writer.publish(overrides=[], queries_per_s=1.0)
+    reader.hear(writer)
+    first = list(reader.inbox.reads(0, 0.0, is_nearest=True))
+    assert (len(first), first[0].name) == (READS_MAX, "overrides")
+    for key in first:
+        reader.inbox.record_request(key, 0, 0.0)
+    assert writer.outbox.key("queries_per_s") in reader.inbox.reads(0, 0.0, is_nearest=True)
+
+
+def test_a_download_that_stalls_or_fails_is_left_to_another_server(pair):
+    reader, writer, _ = pair
+    writer.publish(manifest="large")
+    reader.hear(writer)
+    attempts = (0, 0.0), (1, 1.0), (0, HEDGE_S), (1, HEDGE_S), (0, RETRY_S)
+    key = writer.outbox.key("manifest")
+    started = [reader.inbox.start_download(key, *attempt) for attempt in attempts]
+    assert started == [True, False, False, True, True]
