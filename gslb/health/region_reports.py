@@ -63,7 +63,7 @@ ROUND_TRIPS: ReportField[Mapping[str, float]] = declare_field(
 )
 
 
-class Peer(Protocol):
+class Voter(Protocol):
     """Another node: a `Member` of control/cluster/members.py."""
 
     node: str

@@ -28,7 +28,7 @@ from gslb.health.region_reports import (
     REGION_STATE,
     SHARE,
     VIEW,
-    Peer,
+    Voter,
 )
 from gslb.health.tracker import Tracker
 from gslb.health.uptimes import Uptimes
@@ -139,7 +139,7 @@ class RegionHealth:
     node: str
     options: ProbeOptions
     vantage: str = ""
-    peers: Mapping[str, Peer] = field(default_factory=dict)
+    peers: Mapping[str, Voter] = field(default_factory=dict)
     names: Sequence[str] = ()
     observations: dict[str, RegionObservation] = field(default_factory=dict)
     last_good: dict[str, State] = field(default_factory=dict)
@@ -239,7 +239,7 @@ class RegionHealth:
             state, share = report
             observation.self_report = SelfReport(state, now, share)
 
-    def _fresh_peers(self, now: float) -> list[Peer]:
+    def _fresh_peers(self, now: float) -> list[Voter]:
         return [peer for peer in self.peers.values() if now - peer.heard_at <= FRESH_S]
 
     def votes_on(self, name: str, now: float) -> set[State]:
@@ -247,7 +247,7 @@ class RegionHealth:
         views = (peer.get(VIEW) for peer in self._fresh_peers(now))
         return {view[name] for view in views if name in view}
 
-    def _self_reports(self, peers: Iterable[Peer]) -> dict[str, dict[str, SelfReport]]:
+    def _self_reports(self, peers: Iterable[Voter]) -> dict[str, dict[str, SelfReport]]:
         """Return the last self-reports, by region and then by source: a node, or OWN_PROBE."""
         reports: dict[str, dict[str, SelfReport]] = defaultdict(dict)
         for name, observation in self.observations.items():
@@ -562,7 +562,7 @@ class RegionHealth:
         return evidence
 
 
-def _view_of(peer: Peer) -> dict[str, State]:
+def _view_of(peer: Voter) -> dict[str, State]:
     """Return a node's votes. Its view of its own region isn't one."""
     view = dict(peer.get(VIEW))
     view.pop(peer.region, None)

@@ -50,7 +50,7 @@ from gslb.health.region_reports import (
 from gslb.health.region_view import RegionHealth
 from gslb.health.targets import Targets, options_of
 from gslb.health.uptimes import LostRegions
-from gslb.model import Plan, RegionAddresses, RegionStatus, ServerTls, State, Status
+from gslb.model import Plan, RegionAddresses, RegionStatus, ServerTls, Service, State, Status
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -86,6 +86,7 @@ class RegionMonitor(Component):
         new: The regions with `certificates: auto` that this node has never seen up, and since when
             it observes them. They can't be up before the edges run, so their problems don't page.
         observers: The regions that probe each region.
+        failover_services: All except those with the policy `leader`, whose checks normally fail.
     """
 
     def __init__(
@@ -112,6 +113,7 @@ class RegionMonitor(Component):
         self.new: dict[str, float] = {}
         self.observers: Mapping[str, frozenset[str]] = {}
         self._state_changes = StateChanges()
+        self.failover_services: Mapping[str, Service] = {}
         self._fences: Fences = {}
         # The addresses of each region whose addresses are probed one by one.
         self.targets: dict[str, Targets] = {}
@@ -119,6 +121,11 @@ class RegionMonitor(Component):
 
     def configure(self, plan: Plan) -> None:
         probe = self._plans.config.probe
+        self.failover_services = {
+            name: service
+            for name, service in plan.services.items()
+            if not follows_leader(service.chain)
+        }
         self._fences = groups_by_key(plan.services.values())
         regions = {
             name: region for name, region in plan.regions.items() if name != self.health.vantage
@@ -359,10 +366,9 @@ class RegionMonitor(Component):
     def last_resort(self, plan: Plan, status: Status, now: float) -> Mapping[str, tuple[str, ...]]:
         """Return `Status.last_resort`, and log when a service starts or stops using it."""
         previous = self._publisher.status.last_resort
-        failing_over = (
-            service for service in plan.services.values() if not follows_leader(service.chain)
+        current = last_resort(
+            self.failover_services.values(), status, self.health, now, self._fences
         )
-        current = last_resort(failing_over, status, self.health, now, self._fences)
         services = {name for name, service in plan.services.items() if not service.home}
         for name in services & (current.keys() - previous.keys()):
             text = f"no region of {name} is up: clients get the regions of last resort"

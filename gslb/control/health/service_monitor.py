@@ -29,12 +29,11 @@ from gslb.health.services.probes import Pair, ServiceProbe, service_probe, share
 from gslb.health.services.reports import SERVICE_CHECKS
 from gslb.health.services.service_view import ServiceHealth
 from gslb.health.uptimes import LostRegions
-from gslb.model import Plan, RegionStatus, ServerTls, Service, State
+from gslb.model import Plan, RegionStatus, ServerTls, State
 from gslb.model.identifiers import OverrideTarget, service_key
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
-from gslb.steering.restrictions import follows_leader
 
 RATE_MAX = 100.0  # checks a second: 4 % of a core, and up to 40 % with TLS
 RATE = 80.0  # checks a second in a steady state; the rest is for services whose state is changing
@@ -66,8 +65,6 @@ class ServiceMonitor(Component):
         self.health = ServiceHealth(context.node, regions.health.vantage)
         self.probes = Probes(self._record_result, self._is_changing, RATE_MAX, probe)
         self._configured_probes: dict[Pair, ServiceProbe] = {}
-        # All services except those with the policy `leader`, for which a failing check is normal.
-        self._failover_services: dict[str, Service] = {}
         self._usable_addresses: dict[str, tuple[str, ...]] = {}  # by region
         # Whether this node's own results have changed since the last evaluation.
         self._has_new_results = False
@@ -78,11 +75,6 @@ class ServiceMonitor(Component):
 
     def configure(self, plan: Plan) -> None:
         self.health.vantage = self._regions.health.vantage
-        self._failover_services = {
-            name: service
-            for name, service in plan.services.items()
-            if not follows_leader(service.chain)
-        }
         config = self._plans.config
         options = self._regions.health.options
         self._configured_probes = {
@@ -175,7 +167,7 @@ class ServiceMonitor(Component):
         results = self.health.evaluate(
             regions, region_health.suspects, isolated=region_health.sees_nothing
         )
-        statuses = self.health.statuses(self._failover_services.values(), regions, results)
+        statuses = self.health.statuses(self._regions.failover_services.values(), regions, results)
         self._log_changes(statuses, regions)
         return statuses
 
@@ -271,7 +263,7 @@ class ServiceMonitor(Component):
         down = sorted(
             service_key(service, region)
             for service, region in self.health.down
-            if service in self._failover_services
+            if service in self._regions.failover_services
         )
         summary = ServiceCheckSummary(
             total=len(self.health.options), local=local, interval_min_s=local / RATE, down=down

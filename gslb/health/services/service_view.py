@@ -20,7 +20,7 @@ from gslb.common.json_documents import JsonObject
 from gslb.common.text import quoted
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.quorum import decide_status
-from gslb.health.region_reports import FRESH_S, Peer
+from gslb.health.region_reports import FRESH_S, Voter
 from gslb.health.services.probes import Pair
 from gslb.health.services.reports import (
     SERVICE_CHECKS,
@@ -188,7 +188,7 @@ class ServiceHealth:
             self._changed_pairs.add(pair)
         return changed
 
-    def read_votes(self, peers: Iterable[Peer], now: float) -> set[Pair]:
+    def read_votes(self, peers: Iterable[Voter], now: float) -> set[Pair]:
         """Bring `views` up to date. Only the reports that have changed are decoded.
 
         Returns:

@@ -24,13 +24,12 @@ from pathlib import Path
 
 import aiohttp
 import uvloop
-from gslb.control.cluster.sync.endpoint import Endpoint
-from gslb.store.encoding import ValueKey, claimed_order, cursor, decode_value
 
 import gslb.node.components  # noqa: F401 - declares all values
 from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
+from gslb.control.cluster.sync.endpoint import Endpoint
 from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync
 from gslb.control.health.region_monitor import region_target
 from gslb.health.observers import name_server_observers, region_observers
@@ -39,10 +38,11 @@ from gslb.health.services.reports import write_report
 from gslb.health.services.service_view import choose
 from gslb.model import State
 from gslb.model.identifiers import NodeId, region_of_node
+from gslb.store.encoding import ValueKey, claimed_order, cursor, decode_value
 from gslb.store.redis import RedisStore, Round
 from gslb.store.signatures import Signer
 from gslb.tools.init.redis_files import PORT, new_redis
-from tests.lab.bench.machine import Processes, cpu_seconds, tree
+from tests.lab.bench.machine import Processes, children, cpu_seconds, tree
 from tests.support.certificates import Authority
 from tests.support.config_file import ConfigFile
 from tests.support.network import ip
@@ -97,6 +97,8 @@ class Cluster:
         for number, (name, address) in enumerate(self.regions.items()):
             command += ["--region", f"{name}=40,{number * 14 - 170}", address, "127.0.0.1:8000"]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+        for address in self.edges.values():  # the real edge answers for all name servers
+            ip("address", "add", address, "dev", "lo")
         self.pids = {node: self._start_node(node, has_checks=has_checks) for node in REAL}
 
         self.config = load(self._host("edge-1"), environment={})
@@ -224,12 +226,16 @@ class Cluster:
         token = json.loads((self.folder / "access.json").read_text())["token"]
         async with aiohttp.ClientSession(headers={"Authorization": f"Bearer {token}"}) as session:
             for url in ADMIN_URLS:
-                response = await session.get(f"{url}/cluster", ssl=False)
+                response = await session.get(f"{url}/v1/cluster", ssl=False)
                 status = await response.json()
                 states = {region["state"] for region in status["regions"]}
                 if states != {"up"} or status["nodes"]["reporting"] != len(self.nodes):
                     return False
         return True
+
+    def is_building_tables(self) -> bool:
+        """Whether a child of the edge's control process still builds the GeoIP tables."""
+        return any(map(children, children(self.pids["edge-1"])))
 
     def counters(self) -> Counter[tuple[str, str]]:
         counts = Counter({(node, "cpu"): cpu_seconds(tree(pid)) for node, pid in self.pids.items()})
@@ -276,7 +282,7 @@ async def measure(cluster: Cluster, duration_s: float) -> dict[tuple[str, str], 
             for node in cluster.nodes
             if node not in REAL
         ]
-        while not await cluster.is_healthy():
+        while cluster.is_building_tables() or not await cluster.is_healthy():
             await asyncio.sleep(2)
         await asyncio.sleep(WARM_UP_S)
 
