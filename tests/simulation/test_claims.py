@@ -68,6 +68,7 @@ def prepare(new_cluster, *, has_nodes=False, region_count=2, edge_count=1, **ser
 def run(cluster):
     start(cluster)
     cluster.until(lambda: all(each["names"] for each in claims_status(cluster).values()), 5)
+    cluster.until(lambda: node_status(cluster)["status_generation"], 5)
 
 
 def claims_status(cluster):
