@@ -74,11 +74,13 @@ class ClientMap(Component):
 
     async def run(self) -> None:
         gather_at = 0.0
+        last: Status | None = None
         while True:
             now = time.monotonic()
             status = self.status
-            if not self._past or destinations(self._past[-1][1]) != destinations(status):
+            if last is None or (status != last and destinations(status) != destinations(last)):
                 self._past.append((now, status))
+            last = status
             while len(self._past) > 1 and self._past[1][0] < now - BEFORE_S:
                 self._past.popleft()
             if self._context.role == "edge" and now >= gather_at:
@@ -107,7 +109,8 @@ class ClientMap(Component):
         """Return the recent client subnets of all edges."""
         networks = Counter(self._own)
         for member in self._members.known.values():  # clients outlast the failure of their edge
-            networks.update(dict(member.get(CLIENTS) or ()))
+            if locations := member.get(CLIENTS):
+                networks.update(dict(locations))
         return networks
 
     async def find(self, service: str = "", after: Status | None = None) -> list[ClientGroup]:

@@ -146,22 +146,23 @@ def _sum_rates(rates: Sequence[ServiceRate]) -> RequestRate:
     return RequestRate(round(total, 2), round(failed / total, 4) if total else None)
 
 
-def moment_of(view: ClusterResponse) -> Moment:
-    """Extract a point of the timeline from a result of `cluster_view`."""
+def moment_of(facts: ClusterFacts) -> Moment:
+    """Return a point of the timeline, with the figures that `cluster_view` shows."""
+    stats = _request_stats(traffic for _, _, traffic in facts.traffic_reports())
+    rates = defaultdict[str, float](float)
+    for _, region, traffic in facts.traffic_reports():
+        if traffic.requests_per_s is not None and region in facts.regions:
+            rates[region] += traffic.requests_per_s
     return Moment(
-        at_s=view.at,
-        requests_per_s=view.totals.requests_per_s or 0.0,
-        failed_share=view.totals.failed_share,
-        p95_s=view.totals.p95_s,
-        regions={
-            region.name: region.requests_per_s
-            for region in view.regions
-            if region.requests_per_s is not None
-        },
-        queries_per_s=view.totals.queries_per_s,
+        at_s=round(facts.now_s, 3),
+        requests_per_s=stats.requests_per_s or 0.0,
+        failed_share=stats.failed_share,
+        p95_s=stats.p95_s,
+        regions={region: round(rate, 3) for region, rate in rates.items()},
+        queries_per_s=_queries_per_s(facts),
         failures=tuple(
             FailureRate(row.service, row.where, row.requests_per_s, row.failed_share)
-            for row in view.failing[:FAILURES_MAX]
+            for row in failing_services(facts)[:FAILURES_MAX]
         ),
     )
 

@@ -86,7 +86,7 @@ class ClusterMonitor(Component):
         """Record the traffic for the history."""
         while True:
             await asyncio.sleep(MOMENT_S)
-            self.last_moment = moment_of(cluster_view(self._facts([], time.monotonic())))
+            self.last_moment = moment_of(self._facts([], time.monotonic()))
             self._history.add_moment(self.last_moment)
 
     def add_routes(self, api: Operations) -> None:

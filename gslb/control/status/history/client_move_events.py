@@ -39,7 +39,9 @@ class ClientMoves(Component):
         before = self._publisher.status
         while True:
             await asyncio.sleep(TICK_S)
-            if destinations(self._publisher.status) == destinations(before):
+            status = self._publisher.status
+            if status is before or destinations(status) == destinations(before):
+                before = status
                 continue
             await asyncio.sleep(SETTLE_S)
             after = self._publisher.status

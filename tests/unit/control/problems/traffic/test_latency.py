@@ -60,7 +60,7 @@ def test_the_cluster_adds_the_histograms_of_its_nodes():
     }
     view = cluster_view(facts(nodes=nodes))
     assert [region.p95_s for region in view.regions] == [close_to(5.0), close_to(0.01)]
-    assert view.totals.p95_s == moment_of(view).p95_s == close_to(5.0)
+    assert view.totals.p95_s == moment_of(facts(nodes=nodes)).p95_s == close_to(5.0)
 
 
 @pytest.mark.parametrize(
