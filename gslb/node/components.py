@@ -113,7 +113,7 @@ class Components:
         self.plans = Plans(context, publisher, self.plan_changed.send)
         self.store = ReportSync(context, self.plans, self.all)
         self.members = self.store.members
-        self.dnssec_keys = DnssecKeys(context, self.plans)
+        self.dnssec_keys = DnssecKeys(context, self.plans, self.members)
         self._build_node_monitors()
         self._build_monitors(restarts)
         self._build_operations()
@@ -130,7 +130,7 @@ class Components:
             unpack(last_totals) if last_totals is not None else {},
             ReloadPreviews(context, plans, self._precheck, self.reloads.source),
         )
-        bundles = BundleSync(context, self.reloads, self._config_versions, self.store.sync)
+        bundles = BundleSync(context, self.reloads, self.members)
 
         self.all += [
             # The configuration
@@ -139,7 +139,7 @@ class Components:
             ConfigMapReloads(context.config_directory, self.reloads),
             bundles,
             bundles.transfers,
-            BundleApi(context, self.reloads, bundles, self.store.sync),
+            BundleApi(context, self.reloads, bundles, self.members),
             GeoUpdates(context, plans, self._config_versions),
             # This node, problems and alerts
             self.workers,
@@ -179,7 +179,7 @@ class Components:
             *self._probes,
             self.breakers,
             # State that workers and nodes share
-            SharedLimits(context, plans, publisher),
+            SharedLimits(context, plans, publisher, self.members),
             SessionSync(context, plans, publisher),
             self.store,
             # Servers at a region node, zones at an edge
@@ -201,7 +201,7 @@ class Components:
                 CertificateIssuer(
                     self._context,
                     self.plans,
-                    self.store.sync,
+                    self.members,
                     self.automatic_certificates,
                     DnsChallenges(self._context, self.plans, self.updates),
                 ),
@@ -232,10 +232,17 @@ class Components:
         plans = self.plans
         probe = self.prober.probe
 
-        self.regions = RegionMonitor(context, plans, publisher, self._on_view_changed, probe)
-        self.services = ServiceMonitor(context, plans, self.regions, self.store.sync.hurry, probe)
+        self.regions = RegionMonitor(
+            context, plans, publisher, self.members, self.view_changed.send, probe
+        )
+        self.services = ServiceMonitor(context, plans, self.regions, self.members, probe)
         self.claims = ClaimSync(
-            context, plans, self.store, lambda: publisher.status, self.evidence_changed.send
+            context,
+            plans,
+            self.members,
+            self.store.watchers,
+            lambda: publisher.status,
+            self.evidence_changed.send,
         )
         self.leaders = LeaderMonitor(context, self.services)
         self.agents = AgentMonitor(probe)
@@ -243,7 +250,7 @@ class Components:
         self.capacity = CapacityMonitor(context, plans)
         self.breakers = BreakerControl(restarts, publisher, self.evidence_changed.send)
         self._name_servers = NameServerMonitor(
-            context, plans, lambda: self.regions.health.isolated, probe
+            context, plans, self.members, lambda: self.regions.health.isolated, probe
         )
 
         monitors = (self.regions, self.services, self.servers, self.agents, self._name_servers)
@@ -252,29 +259,24 @@ class Components:
     def _server_stats(self, key: ServerKey) -> ServerStats:
         return NOTHING if self._registry is None else self._registry.traffic.of(key)
 
-    def _on_view_changed(self, is_own: bool) -> None:
-        """Request an evaluation. If this node's own view has changed, also report it at once."""
-        self.view_changed.send()
-        if is_own:
-            self.store.sync.hurry()
-
     def _build_operations(self) -> None:
         """Build the components for overrides, reloads, certificates, zones and servers."""
         context = self._context
         publisher = self._publisher
         plans = self.plans
-        sync = self.store.sync
+        members = self.members
         evaluate = self.evidence_changed.send
 
         self.overrides = OverrideControl(
             context,
             plans,
             publisher,
+            members,
             evaluate,
             failing_checks=lambda: self.regions.failing() | self.servers.failing(),
         )
-        self.drain = DrainProgress(context, plans, publisher)
-        self._config_versions = ConfigVersions(context, sync.endpoints)
+        self.drain = DrainProgress(context, plans, publisher, members)
+        self._config_versions = ConfigVersions(context, members)
         self._precheck = ServerPreCheck(context, plans, publisher, self.prober)
         self.signing = ZoneSigning(
             context,
@@ -299,16 +301,16 @@ class Components:
             context.node, plans, (publisher.keys, self.prober.certify), self._probes
         )
         self.automatic_certificates = AutomaticCertificates(
-            context, plans, self.store, self.certificates, self.regions
+            context, plans, members, self.certificates, self.regions
         )
-        self.updates = UpdateControl(context, plans, publisher, evaluate, sync.hurry, self.signing)
+        self.updates = UpdateControl(context, plans, publisher, evaluate, members, self.signing)
 
         self._registry: ServerRegistry | None = None
         self._scaler: Autoscaler | None = None
         if context.role == "region":
             self._registry = ServerRegistry(context, plans, publisher, self.servers)
             views = PoolViews(plans, publisher, self._registry, self.overrides.servers)
-            self._scaler = Autoscaler(context, self._registry, views, sync.endpoints)
+            self._scaler = Autoscaler(context, self._registry, views, members)
 
     def _zone_updates(self) -> Mapping[str, ZoneUpdates]:
         return self.updates.zones()

@@ -34,27 +34,29 @@ class Member:
 
     Attributes:
         node: Its name.
+        region: Its region; "" for an edge.
         since: When this node first heard it after a silence.
         heard_at: When its last new heartbeat arrived.
         ahead_ms: Its NodeClock minus ours. The times in its values refer to its own.
         is_signed: Whether that heartbeat had all signatures.
         has_values: Whether all its values have arrived since it started. Until then, a missing
             value doesn't mean that it has none.
+        behind_since: Since when it has been announcing an urgent value that hasn't arrived.
         values: Its last good values, by name.
     """
 
     node: str
+    region: str = field(init=False)
     since: float
     heard_at: float
     ahead_ms: int = 0
     is_signed: bool = False
     has_values: bool = False
+    behind_since: float = math.inf
     values: Mapping[str, object] = field(default_factory=dict)
 
-    @property
-    def region(self) -> str:
-        """Its region; "" for an edge."""
-        return region_of_node(self.node)
+    def __post_init__(self) -> None:
+        self.region = region_of_node(self.node)
 
     @property
     def has_left(self) -> bool:
@@ -75,26 +77,27 @@ class Members:
     Attributes:
         node: The name of this node, which is not in the table.
         has_store: Whether a Redis is configured.
+        hears_all: Whether it reaches every Redis, so that a silent member reaches none.
         connected_at: Since when this node has been exchanging heartbeats; None while it isn't.
+        connected_until: When that ends without another exchange, as in a frozen process.
         known: The members that were heard within FORGET_S, by name.
         rejected: The nodes whose current heartbeats are ignored because of their signatures.
         own: The values that this node has last published, as JSON, even if no Redis has them.
-        wanted: The name and the region of each `on_demand` value that this node fetches now.
-        heard: Sent for each new heartbeat. Only health votes need this; others use `watch`.
+        wanted: The `on_demand` values to fetch now: each name, with a region or a node.
         own_changed: Send it when a value of this node has changed, and others must know at once.
     """
 
     def __init__(self, node: str, *, has_store: bool) -> None:
         self.node = node
         self.has_store = has_store
+        self.hears_all = False
         self.connected_at: float | None = None
         self.known: dict[str, Member] = {}
         self.rejected: set[str] = set()
         self.own: Mapping[str, object] = {}
-        self._connected_until = math.inf  # if this time has passed, this process was frozen
+        self.connected_until = math.inf
         self._judged_at = -math.inf  # when this node could last tell who has failed
         self.wanted: set[tuple[str, str]] = set()
-        self.heard: Signal[[Member]] = Signal()
         self.own_changed: Signal[[]] = Signal()
         self._watches: list[tuple[tuple[ReportField[Any], ...], Callable[[Member], None]]] = []
 
@@ -108,9 +111,13 @@ class Members:
         """Whether the silence of another node means anything."""
         return not self.has_store or self.connected_s(now) >= DISCOVERY_S
 
+    def is_discovering(self, started_at: float, now: float) -> bool:
+        """Whether it is worth waiting for `knows_enough`: Redis works, or wasn't tried for long."""
+        return not self.knows_enough(now) and (self.is_connected or now - started_at < DISCOVERY_S)
+
     def connected_s(self, now: float) -> float:
         """Return for how long this node has been exchanging heartbeats without a break."""
-        if self.connected_at is None or now > self._connected_until:
+        if self.connected_at is None or now > self.connected_until:
             return 0.0
         return now - self.connected_at
 
@@ -129,7 +136,16 @@ class Members:
     def alive(self, now: float) -> list[Member]:
         return [member for member in self.known.values() if member.is_alive(now)]
 
+    def of_region(self, region: str, now: float) -> list[Member]:
+        """Return the live members of a region; for "", the edges."""
+        return [member for member in self.alive(now) if member.region == region]
+
     # Shared values
+
+    def want(self, key: ReportField[Any], senders: Iterable[str]) -> None:
+        """Set from whom an `on_demand` value is fetched: see `wanted`."""
+        others = {(name, sender) for name, sender in self.wanted if name != key.name}
+        self.wanted = others | {(key.name, sender) for sender in senders}
 
     def values(self, key: ReportField[T], now: float) -> dict[str, T]:
         """Return one value of each live member that has it, by node."""
@@ -143,16 +159,8 @@ class Members:
 
     # Input from the transport
 
-    def record_connection(self, now: float, *, is_connected: bool) -> None:
-        """Record whether any Redis works. Call it about once a second."""
-        if not is_connected:
-            self.connected_at = None
-        elif self.connected_at is None or now > self._connected_until:
-            self.connected_at = now
-        self._connected_until = now + DISCOVERY_S
-
     def record_heartbeat(self, node: str, now: float, *, ahead_ms: int, is_signed: bool) -> Member:
-        """Record a new heartbeat. Then call `record_values`, and send `heard`."""
+        """Record a new heartbeat."""
         member = self.known.pop(node, None) or Member(node, now, now)
         if not member.is_alive(now):
             member.since = now

@@ -1,4 +1,4 @@
-"""Monitors regions: an edge monitors all of them, a region node all others.
+"""Monitors regions: an edge probes all of them, a region node those of health/observers.py.
 
 This module passes the results of probes and the reports of other nodes to health/region_view.py,
 which evaluates them. Region nodes of gslb are probed at `/.well-known/gslb`. A region with another
@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import replace
 
 from gslb.common.events import emit
@@ -18,6 +18,7 @@ from gslb.config.compile.certificate_names import automatic_regions
 from gslb.config.compile.region_names import direct_addresses
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import TARGETS_MAX
+from gslb.control.cluster.members import Members
 from gslb.control.health.models import SavedRegions
 from gslb.control.health.probes import Probes, SendProbe
 from gslb.control.health.problems.observers import observers_differ
@@ -37,18 +38,14 @@ from gslb.control.plans.component import Plans
 from gslb.health.check import CheckRule
 from gslb.health.evidence import OWN_PROBE, Evidence
 from gslb.health.last_resort import Fences, last_resort
+from gslb.health.observers import region_observers
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.probes import ProbeTarget
-from gslb.health.quorum import SelfReportState
 from gslb.health.region_check import RegionCheck
 from gslb.health.region_reports import (
     FAILURES,
-    REGION,
-    REGION_STATE,
     ROUND_TRIPS,
-    SHARE,
     VIEW,
-    RegionReport,
 )
 from gslb.health.region_view import RegionHealth
 from gslb.health.targets import Targets, options_of
@@ -59,12 +56,11 @@ from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
 from gslb.steering.restrictions import follows_leader, groups_by_key
-from gslb.store.store import Report
 
 # How long a region counts as new at most. The limit is for a node that has lost its disk, and can't
 # tell an outage from an installation.
 INSTALLATION_MAX_S = 3600.0
-# Smaller changes of a round trip aren't reported: each change makes all nodes read the reports.
+# Smaller changes of a round trip aren't reported: each change is sent to all nodes.
 ROUND_TRIP_STEP_SHARE = 0.1
 ROUND_TRIP_STEP_S = 0.003
 
@@ -82,13 +78,14 @@ class RegionMonitor(Component):
         context: The identity of the node.
         plans: Provides the current Plan and configuration.
         publisher: Provides the current Status.
-        view_changed: Called when an observer's view of the regions has changed. The argument is
-            True if the observer is this node.
+        members: Has the views and self-reports of the other nodes.
+        view_changed: Called when an observer's view of the regions has changed.
         probe: Sends one probe; by default, from this process.
 
     Attributes:
         new: The regions with `certificates: auto` that this node has never seen up, and since when
             it observes them. They can't be up before the edges run, so their problems don't page.
+        observers: The regions that probe each region.
     """
 
     def __init__(
@@ -96,20 +93,24 @@ class RegionMonitor(Component):
         context: NodeContext,
         plans: Plans,
         publisher: Publisher,
-        view_changed: Callable[[bool], None],
+        members: Members,
+        view_changed: Callable[[], None],
         probe: SendProbe | None = None,
     ) -> None:
         self._plans = plans
         self._publisher = publisher
+        self._members = members
         self._view_changed = view_changed
+        members.watch(lambda _: view_changed(), VIEW)
         self._context = context
-        self.health = RegionHealth(context.node, ProbeOptions(), context.region)
+        self.health = RegionHealth(context.node, ProbeOptions(), context.region, members.known)
         self.probes = Probes(self.record_probe, self._is_changing, probe=probe)
         self._outages = LostRegions()
         self._losses = RegionLosses()
         self._unserved = UnservedServices()
         self._round_trips_s: dict[str, float] = {}
         self.new: dict[str, float] = {}
+        self.observers: Mapping[str, frozenset[str]] = {}
         self._state_changes = StateChanges()
         self._fences: Fences = {}
         # The addresses of each region whose addresses are probed one by one.
@@ -129,10 +130,13 @@ class RegionMonitor(Component):
             name: section.check for name, section in sections.items() if section.check is not None
         }
         region_options = {name: options_of(rule, probe) for name, rule in rules.items()}
-        added = regions.keys() - self.health.observations.keys()
+        added = regions.keys() - self.health.names
         automatic = added.intersection(automatic_regions(self._plans.config))
         self.new |= dict.fromkeys(automatic, time.monotonic())
-        self.health.configure(tuple(regions), probe, capacities, region_options)
+        self.observers = region_observers(plan.regions.values(), self._plans.config.balancers)
+        home = self._context.region
+        unprobed = {name for name in regions if home and home not in self.observers[name]}
+        self.health.configure(tuple(regions), probe, capacities, region_options, unprobed)
         probed_by_address = {
             name
             for name, region in regions.items()
@@ -141,7 +145,7 @@ class RegionMonitor(Component):
         }
         self.targets = {
             name: self.targets.get(name) or Targets()
-            for name in regions
+            for name in self.health.observations
             if name in probed_by_address
         }
         self._set_targets(plan)
@@ -182,7 +186,7 @@ class RegionMonitor(Component):
                 for _ in range(self.health.observations[name].options.fall):
                     self._record_result(name, False, reason, None, now, 0.0)
             elif old_addresses[name] != [*self.targets[name].trackers]:
-                self._view_changed(False)
+                self._view_changed()
 
     # Evidence
 
@@ -228,7 +232,8 @@ class RegionMonitor(Component):
         before = observation.ok is None, observation.tracker.state
         self.health.record_probe(name, ok, reason, body, now, took_s)
         if (observation.ok is None, observation.tracker.state) != before:
-            self._view_changed(True)
+            self._view_changed()
+            self._members.own_changed.send()
 
     def _is_changing(self, key: Hashable) -> bool:
         name = _region_of(key)
@@ -238,17 +243,6 @@ class RegionMonitor(Component):
     def complete(self) -> bool:
         """Return whether every region has been probed."""
         return all(observation.ok is not None for observation in self.health.observations.values())
-
-    def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        """Record the self-reports of region nodes, or the views of edges."""
-        record = self.health.record_self_report if kind == "region" else self.health.record_view
-        changed = False
-        for report in reports:
-            old_view = self.health.view_of(report.node)
-            record(report.node, region_report(report), now)
-            changed = changed or self.health.view_of(report.node) != old_view
-        if changed:
-            self._view_changed(False)
 
     def report(self) -> Mapping[str, object]:
         """Return the results of this node's own probes."""
@@ -317,7 +311,11 @@ class RegionMonitor(Component):
         same address family, the fault is probably at this node, and is ignored.
         """
         plan = self._plans.plan
-        usable = {}
+        usable = {
+            name: self.names.addresses(plan.regions[name])
+            for name in self.health.names
+            if plan.regions[name].names and name not in self.health.observations
+        }
         static_only = {}
         for name, targets in self.targets.items():
             region = plan.regions[name]
@@ -337,7 +335,7 @@ class RegionMonitor(Component):
                 usable |= {name: replace(usable[name], lost=0) for name in lost}
         return usable if len(static_only) == len(plan.regions) else usable | static_only
 
-    def recovered(self, regions: Mapping[str, RegionStatus], now: float) -> list[str]:
+    def recovered(self, regions: Mapping[str, RegionStatus]) -> list[str]:
         """Return the regions that have recovered from an outage.
 
         For a region with an override, this node's own probes decide.
@@ -352,9 +350,9 @@ class RegionMonitor(Component):
             name
             for name, status in regions.items()
             if status.forced
-            or not health.views
+            or not health.peers
             or name in health.agreed
-            or health.self_report(name, now) is SelfReportState.NO_SERVERS
+            or name in health.without_servers
         }
         return self._outages.observe(states, agreed)
 
@@ -443,10 +441,10 @@ class RegionMonitor(Component):
     def evidence(self) -> dict[str, dict[str, Evidence]]:
         """Return the evidence for each region's status, and the addresses omitted from answers."""
         evidence = self.health.evidence(time.monotonic())
-        for name, by_source in evidence.items():
-            probe = by_source[OWN_PROBE]
+        for name in self.targets:
+            probe = evidence[name][OWN_PROBE]
             message = probe.message + self._excluded_addresses_text(name)
-            by_source[OWN_PROBE] = replace(probe, message=message)
+            evidence[name][OWN_PROBE] = replace(probe, message=message)
         return evidence
 
     def describe(self) -> RegionHealthSection:
@@ -474,7 +472,6 @@ class RegionMonitor(Component):
         put("gslb_isolated", health.isolated)
         put("gslb_regions_held", len(health.mass_failure.held))
         put("gslb_suspect_observers", len(health.suspects))
-        evidence = health.evidence(time.monotonic())
         for name, region_status in regions.items():
             put("gslb_region_up", region_status.state is State.UP, region=name)
             put("gslb_region_capacity_ratio", region_status.share, region=name)
@@ -485,8 +482,9 @@ class RegionMonitor(Component):
                     region=name,
                     state=state.value,
                 )
-            age_s = evidence[name][OWN_PROBE].age_s if name in evidence else None
-            if age_s is not None:
+            observation = health.observations.get(name)
+            if observation is not None and observation.ok is not None:
+                age_s = round(time.monotonic() - observation.at, 3)
                 put("gslb_region_state_age_seconds", age_s, region=name)
         if not regions:
             return
@@ -504,17 +502,6 @@ class RegionMonitor(Component):
             results = [status.of(service.name, region.name) for region in service.regions]
             up = [result for result in results if result is not None and result.state is State.UP]
             put("gslb_service_regions_up", len(up), service=service.name)
-
-
-def region_report(report: Report) -> RegionReport:
-    """Extract the fields about regions from a node's report."""
-    return RegionReport(
-        view=report.get(VIEW),
-        failures=report.get(FAILURES),
-        region=report.get(REGION),
-        state=report.get(REGION_STATE),
-        share=report.get(SHARE),
-    )
 
 
 def _region_of(key: Hashable) -> str:
