@@ -18,6 +18,7 @@ from dataclasses import dataclass
 EVENTS_MAX = 1000  # events that a node keeps in memory
 # Limit for each text that is kept: a refused reload can list thousands of errors.
 TEXT_MAX_CHARACTERS = 1_000
+GAP_MIN_S = 2e-6  # the history identifies an event by its microsecond, even with a coarse clock
 STOPPING = "stopping"  # the state of a node from the stop signal until it exits
 
 # The recent events of the node for which the current task or callback runs: see
@@ -73,4 +74,7 @@ def emit(
         return
     short_text = text[:TEXT_MAX_CHARACTERS]
     short_details = {name: str(value)[:TEXT_MAX_CHARACTERS] for name, value in details.items()}
-    events.append(Event(kind, subject, state, short_text, author, short_details, time.monotonic()))
+    at_s = time.monotonic()
+    if events:
+        at_s = max(at_s, events[-1].at_s + GAP_MIN_S)
+    events.append(Event(kind, subject, state, short_text, author, short_details, at_s))

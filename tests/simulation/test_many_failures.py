@@ -28,6 +28,9 @@ def test_each_of_many_failed_pools_is_notified_once(new_cluster):
     expected = sorted(("firing", f"dublin/{name}") for name in pools)
     assert sorted(cluster.notified("servers_down")) == expected
     assert {("servers_down", pool) for _, pool in expected} <= set(cluster.problems("edge-1"))
+    assert cluster.api("/regions/dublin")["pools"].keys() >= pools.keys()
+    events = cluster.api("/events", limit=5000)["events"]
+    assert sum(event["kind"] == "alert" for event in events) == POOLS * len(cluster.nodes)
 
 
 @pytest.mark.slow

@@ -128,10 +128,12 @@ class ServerTables(Component):
 
     def report(self) -> Mapping[str, object]:
         now = time.monotonic()
-        for region, requested_at in list(self._subscriptions.items()):
-            if now - requested_at >= SUBSCRIPTION_S:
-                del self._subscriptions[region]
-                self._members.wanted.discard((SERVER_TABLE.name, region))
+        self._subscriptions = {
+            region: requested_at
+            for region, requested_at in self._subscriptions.items()
+            if now - requested_at < SUBSCRIPTION_S
+        }
+        self._members.want(SERVER_TABLE, self._subscriptions)
         fields: dict[str, object] = {}
         if self._subscriptions:
             fields[WANTED_TABLES.name] = sorted(self._subscriptions)
@@ -309,8 +311,8 @@ class ServerTables(Component):
         now = time.monotonic()
         is_new = region not in self._subscriptions and region in self._plans.config.balancers
         self._subscriptions[region] = now
-        self._members.wanted.add((SERVER_TABLE.name, region))
         if is_new:
+            self._members.want(SERVER_TABLE, self._subscriptions)
             self._members.own_changed.send()
         if region == self._context.region:  # the other nodes of this region share their tables, too
             return self._tables_of(region) | {self._context.node: await self._own_table()}
@@ -327,8 +329,8 @@ class ServerTables(Component):
         """Return the tables of a region's live members, by node."""
         tables = {
             member.node: table
-            for member in self._members.alive(time.monotonic())
-            if (table := member.get(SERVER_TABLE)) and member.region == region
+            for member in self._members.of_region(region, time.monotonic())
+            if (table := member.get(SERVER_TABLE))
         }
         if tables:
             self._listed[region] = tables
