@@ -37,7 +37,7 @@ from gslb.health.region_view import RegionHealth
 from gslb.model import Balancer, Location, Plan, Pool, Region, Route, Server, Service, State, Status
 from gslb.steering.geo.locate import Locator
 from tests.support.members import hear
-from tests.support.reports import region_report
+from tests.support.votes import hear_votes
 
 STEP = 10
 MINUTE = 60
@@ -350,7 +350,7 @@ class Shop:
             unix_s=lambda: self.now,
             directory=SimpleNamespace(restore=lambda *_: None),
         )
-        self.regions = RegionMonitor(context, plans, self.publisher, None)
+        self.regions = RegionMonitor(context, plans, self.publisher, self.members, None)
         self.regions.health = self.health
         self.problems = problem_list.ProblemList(
             context, plans, self.publisher, [self], self.members, lambda: self.out
@@ -416,12 +416,13 @@ class Shop:
             if edge == "edge-2" and restarts:  # it says that it stops
                 hear(self.members, edge, {"stopped_by": ""}, now - STEP)
             else:
-                health.record_view(edge, region_report({"regions": view(edge)}), now)
+                hear_votes(health, edge, {"regions": view(edge)}, now)
                 hear(self.members, edge, {}, now)
         for name in REGIONS.keys() - {dead}:
-            health.record_self_report(
+            hear_votes(
+                health,
                 f"{name}/a",
-                region_report({"region": name, "state": "up", "regions": view(name)}),
+                {"region": name, "state": "up", "regions": view(name)},
                 now,
             )
         self.publisher.status = Status(regions=health.evaluate(now, self.out))
