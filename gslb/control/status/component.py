@@ -86,7 +86,7 @@ class ClusterMonitor(Component):
         """Record the traffic for the history."""
         while True:
             await asyncio.sleep(MOMENT_S)
-            self.last_moment = moment_of(cluster_view(self._facts([], time.monotonic())))
+            self.last_moment = moment_of(self._facts([], time.monotonic()))
             self._history.add_moment(self.last_moment)
 
     def add_routes(self, api: Operations) -> None:
@@ -217,24 +217,22 @@ class ClusterMonitor(Component):
     def _by_health(self, region: str) -> tuple[State, str] | None:
         """Return the state of a region by its health checks, and the reason; None if unknown.
 
-        Overrides are ignored. For this node's own region, the checks of other nodes are used.
+        Overrides are ignored. For a region that this node doesn't probe, the votes are used.
         """
         health = self._regions.health
-        is_own = region == self._context.region
-        if is_own:
+        if region == self._context.region:
             reported = REGION_STATE.read(self._members.own)
         else:
             reported = health.self_report(region, time.monotonic())
         if reported == SelfReportState.NO_SERVERS:  # its nodes still answer probes
             return NO_SERVERS
-        if is_own:
-            observed = health.votes_on(region, time.monotonic())
-            for state in State:
-                if state in observed:
-                    return state, "no other node reaches it"
-            return None
-        observation = health.observations.get(region)
-        return None if observation is None else (observation.tracker.state, observation.reason)
+        if observation := health.observations.get(region):
+            return observation.tracker.state, observation.reason
+        votes = health.votes_on(region, time.monotonic())
+        for state in State:
+            if state in votes:
+                return state, "no other node reaches it"
+        return None
 
     def state_by_health(self, region: str) -> State:
         """Return the state that a region would have without its override."""

@@ -13,7 +13,7 @@ from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
 from gslb.model import State
 from tests.support.members import hear
-from tests.support.reports import region_report
+from tests.support.votes import hear_votes
 
 
 @pytest.mark.parametrize(
@@ -56,7 +56,7 @@ def test_a_region_that_answers_probes_is_healthy_only_if_it_has_servers(
     report = {"region": "eu-west", "state": state}
     health = RegionHealth("here", ProbeOptions(), own_region)
     health.configure([] if own_region else ["eu-west"], ProbeOptions())
-    health.record_view("edge-2", region_report({"regions": {"eu-west": "up"}}), 100.0)
+    hear_votes(health, "edge-2", {"regions": {"eu-west": "up"}}, 100.0)
     for at in range(90, 101):
         health.record_probe("eu-west", True, "status 200", json.dumps(report).encode(), at)
     members = Members("here", has_store=True)
