@@ -55,8 +55,13 @@ class Cloud(Application):
         self.servers[name] = {"server_id": name, **location}
 
 
-def prepare(new_cluster, nodes_per_region=1, **driver):
-    cluster = new_cluster(region_count=1, nodes_per_region=nodes_per_region, servers_per_region=3)
+def prepare(new_cluster, nodes_per_region=1, store_count=1, **driver):
+    cluster = new_cluster(
+        region_count=1,
+        nodes_per_region=nodes_per_region,
+        servers_per_region=3,
+        store_count=store_count,
+    )
     configure(cluster)
     if nodes_per_region == 1:
         remove_redis(cluster)
@@ -172,3 +177,17 @@ def test_two_nodes_share_one_new_server_and_the_second_takes_over_from_the_first
     assert pool_state(cluster, "dublin-b")["leader"] == "dublin/a"
     cluster.kill("dublin-a", "extra-1")
     cluster.until(lambda: list(cloud.servers) == ["extra-2"], within_s=60)
+
+
+def test_two_nodes_with_a_redis_each_stop_scaling_and_say_so(new_cluster):
+    cluster, cloud = prepare(new_cluster, nodes_per_region=2, store_count=2)
+    alert_at_once(cluster, "scaling_suspended")
+    start_without_edge(cluster)
+    wait_until_used(cluster, "extra-1", within_s=30)
+    with cluster.partition("dublin-a", "redis-2"), cluster.partition("dublin-b", "redis"):
+        for node in ("dublin-a", "dublin-b"):
+            cluster.until(lambda node=node: "scaling_suspended" in cluster.firing(node), 15, 1)
+        cluster.kill("extra-1")
+        cluster.wait(20)
+        assert list(cloud.servers) == ["extra-1"]
+    cluster.until(lambda: list(cloud.servers) == ["extra-2"], within_s=20)
