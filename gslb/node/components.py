@@ -53,7 +53,6 @@ from gslb.control.plans.prefix_tables import PrefixTables
 from gslb.control.problems.component import ProblemList
 from gslb.control.rollout.bundles.api import BundleApi
 from gslb.control.rollout.bundles.component import BundleSync
-from gslb.control.rollout.bundles.transfers import BundleTransfers
 from gslb.control.rollout.component import Reloads
 from gslb.control.rollout.config_map import ConfigMapReloads
 from gslb.control.rollout.config_versions import ConfigVersions
@@ -131,8 +130,7 @@ class Components:
             unpack(last_totals) if last_totals is not None else {},
             ReloadPreviews(context, plans, self._precheck, self.reloads.source),
         )
-        transfers = partial(BundleTransfers, context, self.reloads.source, self.store.sync)
-        bundles = BundleSync(context, self.reloads, self.members, transfers)
+        bundles = BundleSync(context, self.reloads, self.members)
 
         self.all += [
             # The configuration
@@ -146,7 +144,7 @@ class Components:
             # This node, problems and alerts
             self.workers,
             self._host,
-            NodeMonitor(context, plans, self._host, self.store.sync.lost.since),
+            NodeMonitor(context, plans, self._host, self.members),
             self._traffic,
             self._problems,
             self._alerts,
@@ -217,7 +215,7 @@ class Components:
         self.workers = WorkerMonitor(context)
         self._publisher.on(FailedTasks, self.workers.take_failures)
         self._host = HostMonitor(context, self.plans)
-        self.presence = NodePresence(context, self.plans, self.store.sync)
+        self.presence = NodePresence(self.plans, self.members)
         self.prober: Prober | RemoteProber
 
         # A node without workers is a single process, so it sends its probes itself.
@@ -234,10 +232,17 @@ class Components:
         plans = self.plans
         probe = self.prober.probe
 
-        self.regions = RegionMonitor(context, plans, publisher, self._on_view_changed, probe)
-        self.services = ServiceMonitor(context, plans, self.regions, self.store.sync.hurry, probe)
+        self.regions = RegionMonitor(
+            context, plans, publisher, self.members, self.view_changed.send, probe
+        )
+        self.services = ServiceMonitor(context, plans, self.regions, self.members, probe)
         self.claims = ClaimSync(
-            context, plans, self.store, lambda: publisher.status, self.evidence_changed.send
+            context,
+            plans,
+            self.members,
+            self.store.watchers,
+            lambda: publisher.status,
+            self.evidence_changed.send,
         )
         self.leaders = LeaderMonitor(context, self.services)
         self.agents = AgentMonitor(probe)
@@ -245,7 +250,7 @@ class Components:
         self.capacity = CapacityMonitor(context, plans)
         self.breakers = BreakerControl(restarts, publisher, self.evidence_changed.send)
         self._name_servers = NameServerMonitor(
-            context, plans, lambda: self.regions.health.isolated, probe
+            context, plans, self.members, lambda: self.regions.health.isolated, probe
         )
 
         monitors = (self.regions, self.services, self.servers, self.agents, self._name_servers)
@@ -253,12 +258,6 @@ class Components:
 
     def _server_stats(self, key: ServerKey) -> ServerStats:
         return NOTHING if self._registry is None else self._registry.traffic.of(key)
-
-    def _on_view_changed(self, is_own: bool) -> None:
-        """Request an evaluation. If this node's own view has changed, also report it at once."""
-        self.view_changed.send()
-        if is_own:
-            self.store.sync.hurry()
 
     def _build_operations(self) -> None:
         """Build the components for overrides, reloads, certificates, zones and servers."""
@@ -321,7 +320,7 @@ class Components:
         context = self._context
         publisher = self._publisher
         plans = self.plans
-        sync = self.store.sync
+        members = self.members
         registry = self._registry
 
         self._traffic = TrafficMonitor(
@@ -336,30 +335,29 @@ class Components:
             plans,
             publisher,
             self.all,
-            sync.lost,
+            members,
             out_of_service=lambda: self.overrides.taken_out() | self.presence.stopped(),
             overrides=lambda: self.overrides.overrides.active(context.now_ms()),
             being_installed=lambda: {*self.regions.new, *self.automatic_certificates.waiting},
         )
-        self._alerts = AlertManager(context, plans, self._problems, lambda: sync.is_shared)
+        self._alerts = AlertManager(context, plans, self._problems, members)
 
-        self._history = History(context, is_shared=bool(plans.config.state.redis))
+        self._history = History(context, members)
         self._cluster = ClusterMonitor(
             context,
             plans,
             publisher,
             self.regions,
             self.servers,
-            sync,
+            members,
             self.overrides.overrides,
             self._problems,
             self._history,
-            self.presence,
         )
         self._alerts.known_impact = self._cluster.known_impact
-        self._client_map = ClientMap(context, plans, publisher, self.leaders.known)
+        self._client_map = ClientMap(context, plans, publisher, members, self.leaders.known)
         self._server_tables = ServerTables(
-            context, plans, self.regions, registry, sync, self._cluster.is_reporting
+            context, plans, self.regions, registry, members, self._cluster.is_reporting
         )
 
         self._drain_costs = DrainCosts(plans, publisher)

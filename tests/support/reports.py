@@ -7,23 +7,10 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from gslb.common.json_documents import to_json
-from gslb.control.health import region_monitor
-from gslb.control.status.server_table import ServerRow, pack, table_of
+from gslb.control.status.server_table import ServerRow
 from gslb.edge.dns.updates.records import DynamicRecord
-from gslb.health.region_reports import RegionReport
-from gslb.health.services.reports import short_name
-from gslb.store.store import Report
 
 Path = tuple[str | int, ...]
-
-
-def report_with(payload: dict[str, Any]) -> Report:
-    return Report("view", "edge-9", 1, 1, payload)
-
-
-def region_report(payload: dict[str, Any]) -> RegionReport:
-    """What a payload says about regions."""
-    return region_monitor.region_report(report_with(payload))
 
 
 def nested(depth: int) -> list[Any]:
@@ -62,7 +49,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
     """The payload of a region node with every field, and one entry in each list."""
     now_ms = int(unix_s * 1000)
     stamp = [now_ms, 0, f"{region}/a"]
-    service = short_name("www.example.com")
+    service = "www.example.com"
     server = ServerRow(
         "web",
         "web-1",
@@ -111,7 +98,6 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "4 % of the requests fail",
             ]
         ],
-        "displaced_problems": [3_735_928_559],
         "notifications": [["ops 0123456789abcdef", "page", unix_s]],
         "silences": [
             {
@@ -167,11 +153,12 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "details": {"reason": "new disks"},
             }
         ],
+        "earlier_events": [],
         "queries_per_s": 12.5,
         "round_trips_s": {"eu-west": 0.3},
         "clients": [[0x510245, 40]],
         "wanted_tables": [regions[0]],
-        "server_table": pack(table_of([server])),
+        "server_table": [1, [list(server)], {"web": 1}],
         "scaling": {
             "web": {
                 "load": [2.0, 30.0],
@@ -208,13 +195,9 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             "is_busy": False,
             "is_stuck": False,
         },
-        "freshness": {
-            "at_s": 100.0,
-            "clock_s": unix_s,
-            "challenge": "0123456789ab",
-            "answers": ["ba9876543210"],
-            "now_ms": now_ms,
-        },
+        "claims": {"digest": "0a" * 32, "changed_at_s": 1.0, "error": "", "encoded": "AAAA"},
+        "bundle_request": {"has": ["1-0a"], "wants": "2-0b", "supplier": "edge-1"},
+        "bundle_texts": ["1-0a", "AAAA {}", "AAAA"],
     }
 
 

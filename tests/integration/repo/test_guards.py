@@ -63,7 +63,7 @@ GUARDS = [
     Guard(
         3,
         "gslb/health/region_view.py",
-        "if now - view.at <= FRESH_S",
+        "if now - peer.heard_at <= FRESH_S",
         "if True",
         "tests/unit/health/test_region_view.py",
         simulated="test_3_old_reports",
@@ -126,7 +126,7 @@ GUARDS = [
     Guard(
         9,
         "gslb/health/region_view.py",
-        "for name, state in states.items() if name in self.observations",
+        "for name, state in states.items() if name in self.names",
         "for name, state in ()",
         "tests/unit/health/test_region_view.py",
         simulated="test_9_an_edge_that_starts",
