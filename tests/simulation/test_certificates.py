@@ -2,7 +2,6 @@
 
 import asyncio
 import shutil
-import time
 
 import dns.message
 import dns.rcode
@@ -20,7 +19,7 @@ from gslb.control.certificates.acme.models import (
     RenewalWindow,
     digest_of,
 )
-from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync, open_store
+from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync
 from gslb.control.health import region_monitor
 from gslb.store.signatures import Signer
 from tests.simulation.certificate_authority import (
@@ -531,29 +530,22 @@ class ScriptedNode(Program):
         self.received = {}
 
     async def main(self):
-        stores = open_store([f"redis://{address('redis')}"], self.signer)
         required = {"region": "virginia", "state": "up"}
-        node = LocalNode(
-            name=self.node,
-            report_kind="region",
-            incarnation=1,
-            build_payload=lambda: required | self.payload,
-            on_reports=self._receive,
-        )
-        await StoreSync(stores, self.signer, node, clock=time.monotonic).run()
+        node = LocalNode(name=self.node, incarnation=1, report=lambda: required | self.payload)
+        sync = StoreSync([f"redis://{address('redis')}"], self.signer, node)
+        sync.members.want(DELIVERIES, [""])
+        sync.members.watch(self._receive, INVENTORY, DELIVERIES)
+        await sync.run()
 
-    def _receive(self, kind, reports, now):
-        for report in reports:
-            if report.node == self.node or not (inventory := report.get(INVENTORY)):
-                continue
-            self.public_keys[report.node] = inventory.public_key
-            for delivery in report.get(DELIVERIES):
-                for encrypted in delivery.keys.values():
-                    if key := self.exchange.decrypt(
-                        delivery.public, encrypted, inventory.public_key
-                    ):
-                        held = HeldCertificate(delivery.public, key, None)
-                        self.received.setdefault(delivery.public.name, held)
+    def _receive(self, member):
+        if not (inventory := member.get(INVENTORY)):
+            return
+        self.public_keys[member.node] = inventory.public_key
+        for delivery in member.get(DELIVERIES):
+            for encrypted in delivery.keys.values():
+                if key := self.exchange.decrypt(delivery.public, encrypted, inventory.public_key):
+                    held = HeldCertificate(delivery.public, key, None)
+                    self.received.setdefault(delivery.public.name, held)
 
     def claim(self, versions):
         versions = {digest_of(name): version for name, version in versions.items()}

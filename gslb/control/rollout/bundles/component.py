@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import time
 from collections.abc import Mapping
 
@@ -169,8 +170,11 @@ class BundleSync(Component):
         """Adopt any manifest that is newer than ours."""
         source = self._source
         for node, state in self.others().items():
+            member = self._members.known[node]
+            if state.rolled_back and member.behind_since < math.inf:
+                continue  # the bundle must not overtake its rollback
             if state.newest > source.highest:  # otherwise it isn't worth a verification
-                signed = self._members.known[node].get(MANIFEST)
+                signed = member.get(MANIFEST)
                 with contextlib.suppress(InvalidBundle):
                     manifest = verified_manifest(signed, source.keys, self._context.config.cluster)
                     source.offer(PackedTexts(manifest.version, "", signed))
