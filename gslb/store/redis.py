@@ -41,7 +41,7 @@ SHED_MAX = 5000  # session records removed at once to make room for a heartbeat:
 TOO_LARGE = 1
 NO_ROOM = 2
 
-# See Round and Reply. A key of another type counts as missing. The heartbeat is the first write,
+# See Round and RoundReply. A key of another type counts as missing. The heartbeat is the first write,
 # because a full Redis refuses only the first write of a script.
 _ROUND_SCRIPT = f"""
 local index = KEYS[1]
@@ -144,7 +144,7 @@ class Round(NamedTuple):
     reads: Mapping[ValueKey, int] = {}
 
 
-class Reply(NamedTuple):
+class RoundReply(NamedTuple):
     """The reply to a Round. Nothing in it is verified.
 
     Attributes:
@@ -174,11 +174,11 @@ class RedisStore(RedisEndpoint):
         self._round_script = self._client.register_script(_ROUND_SCRIPT)
         self._shed_script = self._client.register_script(_SHED_SCRIPT)
 
-    async def exchange(self, request: Round) -> Reply:
+    async def exchange(self, request: Round) -> RoundReply:
         """Run one round, making room if Redis is full."""
         return await self._with_timeout(self._exchange(request))
 
-    async def _exchange(self, request: Round) -> Reply:
+    async def _exchange(self, request: Round) -> RoundReply:
         arguments: list[bytes | str | int] = [
             request.node,
             request.heartbeat,
@@ -242,12 +242,12 @@ def _split(message: bytes) -> tuple[str, bytes]:
     return node[: NODE_MAX + 1].decode("ascii", "replace"), data
 
 
-def _parse_reply(request: Round, reply: Any) -> Reply:
+def _parse_reply(request: Round, reply: Any) -> RoundReply:
     previous, renewed, heartbeats, values = reply
     found = (value for value in values if value not in (TOO_LARGE, NO_ROOM))
     if not all(isinstance(data, bytes) for data in chain([previous], renewed, heartbeats, found)):
         raise TypeError("the reply is not what the script returns")
-    return Reply(
+    return RoundReply(
         previous,
         dict(zip(request.renewals, renewed, strict=True)),
         [_split(message) for message in heartbeats[:NODES_MAX]],

@@ -27,6 +27,8 @@ from gslb.common.request_logs.access_lines import Details
 from gslb.common.request_logs.line_format import escaped
 from gslb.common.resolver.dns_query import parse_reply
 from gslb.control.balancing.sessions import records as session_records
+from gslb.control.cluster.members import Members
+from gslb.control.cluster.sync.inbox import Inbox
 from gslb.control.dns.claims.codec import decode_claims, digest_of
 from gslb.control.overrides.models import OVERRIDES
 from gslb.edge.dns.edns import Cookies, parse_opt
@@ -99,6 +101,7 @@ from gslb.model import (
     ServerTls,
 )
 from gslb.store import encoding
+from gslb.store.replay import ReplayGuard
 from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
 from tests.support.kubernetes_objects import protobuf_event
@@ -396,13 +399,16 @@ REPORTS = ([{"regions": {"eu": "up", "us": "down"}}, "a", ["n"], ["b"]], [OVERRI
 
 def read_report(data: bytes) -> None:
     session_records.decode(SIGNER.sign("session", data), "pool", "key", SIGNER, 1)
+    SIGNER.is_signed("session", data)
     key = encoding.ValueKey("n", 1, "overrides")
+    inbox = Inbox(Members("edge", has_store=True), [], SIGNER, ReplayGuard("edge", str))
+    inbox.receive_value(key, data, 0.0)
     value = SIGNER.seal("n", key.subject, bytes(8) + zstandard.compress(data))
     header = encoding.encode_heartbeat(encoding.Heartbeat("n", 1, 1), SIGNER)[:34]
     heartbeat = SIGNER.seal("n", "heartbeat", header + zlib.compress(data, 1, -12))
     for raw in (data, heartbeat):
         with contextlib.suppress(encoding.Rejected):
-            encoding.decode_heartbeat(raw, "n", SIGNER)
+            inbox.receive_heartbeat("n", raw, 0, 0.0, 0)
     with contextlib.suppress(encoding.Rejected):
         _, document = encoding.decode_value(value, key, SIGNER, must_be_signed=True)
         SENDERS.authorized("eu/a", "overrides", document)

@@ -24,13 +24,12 @@ from pathlib import Path
 
 import aiohttp
 import uvloop
-from gslb.control.cluster.sync.endpoint import Endpoint
-from gslb.store.encoding import ValueKey, claimed_order, cursor, decode_value
 
 import gslb.node.components  # noqa: F401 - declares all values
 from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
+from gslb.control.cluster.sync.endpoint import Endpoint
 from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync
 from gslb.control.health.region_monitor import region_target
 from gslb.health.observers import name_server_observers, region_observers
@@ -39,6 +38,7 @@ from gslb.health.services.reports import write_report
 from gslb.health.services.service_view import choose
 from gslb.model import State
 from gslb.model.identifiers import NodeId, region_of_node
+from gslb.store.encoding import ValueKey, claimed_order, cursor, decode_value
 from gslb.store.redis import RedisStore, Round
 from gslb.store.signatures import Signer
 from gslb.tools.init.redis_files import PORT, new_redis

@@ -12,7 +12,7 @@ def test_claims_are_published_only_while_every_kind_is_current():
         publish=lambda *arguments: published.append(arguments),
         identify=lambda _: None,
         report_error=errors.append,
-        sync=SimpleNamespace(is_shared=False),
+        members=SimpleNamespace(is_connected=False),
     )
     watcher = ClusterWatcher(SimpleNamespace(authority=""), publisher)
     for reflector in watcher.reflectors:

@@ -23,7 +23,7 @@ from gslb.control.cluster.sync.models import StoreEndpointStatus
 from gslb.control.cluster.sync.outbox import PRIORITIES, Outbox, priority
 from gslb.errors import StoreUnavailable
 from gslb.store.encoding import CURSOR, NODES_MAX, Rejected, ValueKey
-from gslb.store.redis import NO_ROOM, ROUND_VALUES_BYTES, TOO_LARGE, RedisStore, Reply, Round
+from gslb.store.redis import NO_ROOM, ROUND_VALUES_BYTES, TOO_LARGE, RedisStore, Round, RoundReply
 
 ROUND_GAP_MIN_S = 0.05  # however many notifications arrive
 LATE_S = 0.25  # a round is late if it takes this much longer than a round trip
@@ -43,12 +43,12 @@ class Coordinator(Protocol):
     outbox: Outbox
     now_ms: Callable[[], int]
 
-    def nearest(self) -> Endpoint | None: ...
+    def nearest(self) -> StoreEndpoint | None: ...
     def after_exchange(self) -> None: ...
     def check_own_heartbeat(self, data: bytes) -> None: ...
 
 
-class Endpoint:
+class StoreEndpoint:
     """One Redis. Its failures are logged and retried, and never raised.
 
     Attributes:
@@ -170,7 +170,7 @@ class Endpoint:
             if self._stored_values.get(name) != value.data[: CURSOR.size]
         }
 
-    def _record_stored(self, request: Round, reply: Reply, now: float) -> None:
+    def _record_stored(self, request: Round, reply: RoundReply, now: float) -> None:
         stored = self._stored_values | dict(reply.renewed)
         stored |= {
             key.name: data for key, data in request.writes.items() if key.node == request.node

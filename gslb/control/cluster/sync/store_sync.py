@@ -30,7 +30,7 @@ from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
 
 if TYPE_CHECKING:
-    from gslb.control.cluster.sync.endpoint import Endpoint
+    from gslb.control.cluster.sync.endpoint import StoreEndpoint
 
 INTERVAL_S = 1.0  # between two heartbeats; the nearest server is also read halfway
 HURRY_GAP_S = 0.1  # between two heartbeats that come early
@@ -90,10 +90,10 @@ class StoreSync:
         self.members.own_changed.connect(self._hurry.set)
         self._endpoints = [self._open(*entry) for entry in enumerate(dict.fromkeys(urls))]
 
-    def _open(self, number: int, url: str) -> Endpoint:
+    def _open(self, number: int, url: str) -> StoreEndpoint:
         from gslb.control.cluster.sync import endpoint  # noqa: PLC0415 - 0.15 s, not always needed
 
-        return endpoint.Endpoint(number, url, self._signer.cluster, self)
+        return endpoint.StoreEndpoint(number, url, self._signer.cluster, self)
 
     def configure(self, config: Config, senders: Senders) -> None:
         """Apply the keys of a configuration, and the senders that it lists."""
@@ -169,7 +169,7 @@ class StoreSync:
 
     # For the endpoints
 
-    def nearest(self) -> Endpoint | None:
+    def nearest(self) -> StoreEndpoint | None:
         """Return the server from which this node reads everything."""
         now = time.monotonic()
         working = (endpoint for endpoint in self._endpoints if endpoint.up_since is not None)
