@@ -18,7 +18,7 @@ from gslb.config.compile.certificate_names import automatic_regions
 from gslb.config.compile.region_names import direct_addresses
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import TARGETS_MAX
-from gslb.control.cluster.members import Members
+from gslb.control.cluster.members import Member, Members
 from gslb.control.health.models import SavedRegions
 from gslb.control.health.probes import Probes, SendProbe
 from gslb.control.health.problems.observers import observers_differ
@@ -41,9 +41,11 @@ from gslb.health.last_resort import Fences, last_resort
 from gslb.health.observers import region_observers
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.probes import ProbeTarget
+from gslb.health.quorum import SelfReportState
 from gslb.health.region_check import RegionCheck
 from gslb.health.region_reports import (
     FAILURES,
+    REGION_STATE,
     ROUND_TRIPS,
     VIEW,
 )
@@ -103,6 +105,7 @@ class RegionMonitor(Component):
         self._members = members
         self._view_changed = view_changed
         members.watch(lambda _: view_changed(), VIEW)
+        members.watch(self._on_self_report, REGION_STATE)
         self._context = context
         self.health = RegionHealth(context.node, ProbeOptions(), context.region, members.known)
         self.probes = Probes(self.record_probe, self._is_changing, probe=probe)
@@ -241,6 +244,16 @@ class RegionMonitor(Component):
         if (observation.ok is None, observation.tracker.state) != before:
             self._view_changed()
             self._members.own_changed.send()
+
+    def _on_self_report(self, member: Member) -> None:
+        """Probe a region at once if a node of it stops serving.
+
+        Until then, the "up" in the last response counts, because another node may have sent it.
+        """
+        if member.get(REGION_STATE) is not SelfReportState.UP:
+            name = member.region
+            addresses = self.targets[name].trackers if name in self.targets else ()
+            self.probes.runner.hurry([name, *((name, address) for address in addresses)])
 
     def _is_changing(self, key: Hashable) -> bool:
         name = _region_of(key)
