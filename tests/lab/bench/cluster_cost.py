@@ -29,7 +29,7 @@ import gslb.node.components  # noqa: F401 - declares all values
 from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
-from gslb.control.cluster.sync.endpoint import Endpoint
+from gslb.control.cluster.sync.endpoint import StoreEndpoint
 from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync
 from gslb.control.health.region_monitor import region_target
 from gslb.health.observers import name_server_observers, region_observers
@@ -315,7 +315,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=20.0)
     parser.add_argument("--checks", action="store_true", help="give each service an HTTP check")
     options = parser.parse_args()
-    Endpoint._listen = lambda _: asyncio.sleep(0)  # played nodes need no notifications
+    StoreEndpoint._listen = lambda _: asyncio.sleep(0)  # played nodes need no notifications
 
     print("Pairs are edge / region node. TB are those of the whole cluster in a month.")
     print(
