@@ -78,10 +78,11 @@ class SimulatedCa:
         return [order for order in self.orders if order.name == name]
 
     def skip(self, duration_s: float) -> None:
-        """Move the time of day ahead, at the CA and on all hosts."""
+        """Move the time of day ahead, except at Redis, where all keys would expire at once."""
         self.ahead_s += duration_s
-        for host in network.hosts.values():
-            host.clock_error_s += duration_s
+        for name, host in network.hosts.items():
+            if name not in self.cluster.topology.stores:
+                host.clock_error_s += duration_s
 
     def edges_without(self, text: str) -> list[str]:
         """Return the running edges whose workers have no TXT record with this text."""

@@ -326,14 +326,14 @@ def test_a_renewal_reaches_one_node_after_another(new_cluster):
     cluster.file("gslb.yaml").set("reload/canary", "6s")
     cluster.file("gslb.yaml").set("edge/frontdoor", {"listen": [AUTOMATIC], "mode": "redirect"})
     cluster.start()
-    hosts = "dublin", "edge-1", "virginia"
+    hosts = "edge-1", "dublin", "virginia"
     wait_for_serial(cluster, 1, *hosts)
 
     ca.skip(80 * DAY_S)
-    wait_for_serial(cluster, 2, "dublin", within_s=5)
+    wait_for_serial(cluster, 2, "edge-1", within_s=5)
     cluster.wait(4)
     assert [served_serial(cluster, host) for host in hosts] == [2, 1, 1]
-    wait_for_serial(cluster, 2, "edge-1", within_s=3)
+    wait_for_serial(cluster, 2, "dublin", within_s=3)
     assert served_serial(cluster, "virginia") == 1
     wait_for_serial(cluster, 2, "virginia", within_s=5)
     assert len(ca.orders) == 2

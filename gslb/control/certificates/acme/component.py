@@ -370,8 +370,8 @@ class AutomaticCertificates(Component):
         return deliveries
 
     def _on_change(self, member: Member) -> None:
-        if not member.region:  # the issuer must know at once what another edge does
-            self.peers = peers.from_members(self._members.alive(time.monotonic()))
+        if self.names and not member.region:  # the many region nodes can wait for the next tick
+            self._update(time.monotonic())
         for peer in peers.from_members([member]):
             self._take_deliveries(peer)
 
