@@ -42,7 +42,7 @@ from gslb.store.encoding import ValueKey, claimed_order, cursor, decode_value
 from gslb.store.redis import RedisStore, Round
 from gslb.store.signatures import Signer
 from gslb.tools.init.redis_files import PORT, new_redis
-from tests.lab.bench.machine import Processes, cpu_seconds, tree
+from tests.lab.bench.machine import Processes, children, cpu_seconds, tree
 from tests.support.certificates import Authority
 from tests.support.config_file import ConfigFile
 from tests.support.network import ip
@@ -97,6 +97,8 @@ class Cluster:
         for number, (name, address) in enumerate(self.regions.items()):
             command += ["--region", f"{name}=40,{number * 14 - 170}", address, "127.0.0.1:8000"]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+        for address in self.edges.values():  # the real edge answers for all name servers
+            ip("address", "add", address, "dev", "lo")
         self.pids = {node: self._start_node(node, has_checks=has_checks) for node in REAL}
 
         self.config = load(self._host("edge-1"), environment={})
@@ -224,12 +226,16 @@ class Cluster:
         token = json.loads((self.folder / "access.json").read_text())["token"]
         async with aiohttp.ClientSession(headers={"Authorization": f"Bearer {token}"}) as session:
             for url in ADMIN_URLS:
-                response = await session.get(f"{url}/cluster", ssl=False)
+                response = await session.get(f"{url}/v1/cluster", ssl=False)
                 status = await response.json()
                 states = {region["state"] for region in status["regions"]}
                 if states != {"up"} or status["nodes"]["reporting"] != len(self.nodes):
                     return False
         return True
+
+    def is_building_tables(self) -> bool:
+        """Whether a child of the edge's control process still builds the GeoIP tables."""
+        return any(map(children, children(self.pids["edge-1"])))
 
     def counters(self) -> Counter[tuple[str, str]]:
         counts = Counter({(node, "cpu"): cpu_seconds(tree(pid)) for node, pid in self.pids.items()})
@@ -276,7 +282,7 @@ async def measure(cluster: Cluster, duration_s: float) -> dict[tuple[str, str], 
             for node in cluster.nodes
             if node not in REAL
         ]
-        while not await cluster.is_healthy():
+        while cluster.is_building_tables() or not await cluster.is_healthy():
             await asyncio.sleep(2)
         await asyncio.sleep(WARM_UP_S)
 
