@@ -53,8 +53,8 @@ def set_clock(cluster, error_s):
     network.hosts["edge-2"].clock_error_s = error_s
 
     def has_noticed(edge):
-        alerts = str(node_status(cluster, edge)["alerts"])
-        difference = re.search(r"of another node differ by (\d+) s", alerts)
+        problems = str(cluster.status(edge).problems)
+        difference = re.search(r"of another node differ by (\d+) s", problems)
         return difference and abs(int(difference[1]) - abs(error_s)) < 60
 
     cluster.until(lambda: all(map(has_noticed, EDGES)), within_s=30, poll_s=2)
