@@ -19,6 +19,7 @@ from gslb.common.distance import RoundTrip
 from gslb.health.capacity_share import SHARE_MIN
 from gslb.health.evidence import OWN_PROBE, Evidence
 from gslb.health.mass_failure import LastProbes, MassFailureGuard
+from gslb.health.observers import FULL_MESH_MAX
 from gslb.health.probe_options import RESPONSE_TIMEOUT_S, ProbeOptions
 from gslb.health.quorum import SelfReportState, decide_status
 from gslb.health.region_reports import (
@@ -505,7 +506,7 @@ class RegionHealth:
         Among the observers at one vantage the best state counts, because they share a network path.
         """
         vantages: dict[str, dict[str, State]] = {}
-        regions = {*self.names, self.vantage}
+        regions = {*self.names, self.vantage} - {""}
         views = [(self.vantage or self.node, self.own_view())]
         views += [(peer.region or peer.node, _view_of(peer)) for peer in self._fresh_peers(now)]
 
@@ -517,6 +518,12 @@ class RegionHealth:
                 merged[name] = min(merged.get(name, state), state, key=_BEST_FIRST)
 
         self.suspects = _find_suspects(vantages)
+        if self.suspects and len(regions) > FULL_MESH_MAX:
+            # A region probes only a few others, which may really have failed together.
+            up = _seen_up(vantages)
+            self.suspects = tuple(
+                name for name in self.suspects if name not in regions or up & vantages[name].keys()
+            )
         return {
             vantage: states for vantage, states in vantages.items() if vantage not in self.suspects
         }
@@ -615,8 +622,7 @@ def _find_suspects(views: Mapping[str, Mapping[str, State]]) -> tuple[str, ...]:
 
     The other vantage must see at least half of its regions up. If most vantages see nothing up, it
     must see all of their regions up, except its own: anything less may be chance in a network that
-    loses many packets. A vantage may probe only a few regions, which can fail together, so one of
-    these must be seen up.
+    loses many packets.
     """
     blind = sorted(
         vantage
@@ -632,8 +638,7 @@ def _find_suspects(views: Mapping[str, Mapping[str, State]]) -> tuple[str, ...]:
         sees_half_up = 2 * len(up) >= len(states) > 0
         contradicts = sees_all_of_theirs_up if most_are_blind else sees_half_up
         if contradicts:
-            seen_up = _seen_up(views)
-            return tuple(name for name in blind if not seen_up.isdisjoint(views[name]))
+            return tuple(blind)
     return ()
 
 
