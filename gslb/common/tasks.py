@@ -145,8 +145,8 @@ class Contained:
     """A context manager that suppresses an exception, and records it like the failure of a task.
 
     Example:
-        with Contained("the report of eu-west"):
-            component.receive(kind, [report], now)
+        with Contained("the overrides of eu-west/a"):
+            on_change(member)
     """
 
     def __init__(self, name: str) -> None:

@@ -30,7 +30,7 @@ from gslb.store.encoding import (
 from gslb.store.redis_client import CLOSE_TIMEOUT_S, CONNECT_TIMEOUT_S, SESSIONS, RedisEndpoint
 
 TIMEOUT_S = 1.5  # per round, plus the distance; TCP repeats a packet three times in 1.4 s
-TRANSFER_TIMEOUT_S = 30.0  # the largest value at 2 Mbit/s
+TRANSFER_TIMEOUT_S = 30.0  # the largest value, from two servers at once, at 3 Mbit/s
 LISTEN_S = 5.0  # a subscription that is silent for this time gets a PING
 TTL_MS = 15_000
 ROUND_HEARTBEATS_BYTES = 256 << 10  # in one reply; the next round gets the rest

@@ -218,16 +218,13 @@ class RedisEndpoint:
         round_trip: Measured by the exchanges. It has no samples while the client isn't connected.
     """
 
-    def __init__(
-        self, url: str, cluster: str, timeout_s: float, client: Redis | None = None
-    ) -> None:
+    def __init__(self, url: str, cluster: str, timeout_s: float) -> None:
         """Create the client.
 
         Args:
             url: The address of Redis.
             cluster: The name of the gslb cluster, which is part of each key.
             timeout_s: The time limit of one exchange with a nearby Redis that is connected.
-            client: Replaces the client for `url`, in tests.
 
         Raises:
             StateError: The URL is invalid.
@@ -237,7 +234,7 @@ class RedisEndpoint:
         # In a Redis Cluster, all keys of a script must be in one hash slot.
         self._prefix = f"gslb:{{{cluster}}}" if self.kind == "cluster" else f"gslb:{cluster}"
         self._timeout_s = timeout_s
-        self._client = client or connect(url)
+        self._client = connect(url)
         self.round_trip = RoundTrip()
 
     async def _with_timeout(self, exchange: Awaitable[T]) -> T:

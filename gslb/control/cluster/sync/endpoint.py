@@ -251,7 +251,10 @@ class StoreEndpoint:
 
     async def _download(self, key: ValueKey) -> None:
         if self._inbox.start_download(key, self._number, time.monotonic()):
-            self._receive_value(key, await self._side_store.download(key))
+            try:
+                self._receive_value(key, await self._side_store.download(key))
+            finally:
+                self._inbox.end_download(key)
 
     async def close(self, *, farewell: bool) -> None:
         """Close the connections. With `farewell`, first write the latest heartbeat."""

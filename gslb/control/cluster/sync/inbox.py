@@ -28,6 +28,7 @@ READS_MAX = 64  # values that one round asks for
 # after RETRY_S.
 HEDGE_S = 2.0
 RETRY_S = 5.0
+DOWNLOADS_MAX = 2  # of one value at once; on a slow link, more would all time out
 
 
 @dataclass(slots=True)
@@ -87,6 +88,7 @@ class Inbox:
         self._signer = signer
         self._replays = replays
         self._peers: dict[str, _Peer] = {}
+        self._downloads: list[ValueKey] = []  # in progress
         self._wanted: set[tuple[str, str]] = set()
 
     def read_again(self) -> None:
@@ -193,15 +195,19 @@ class Inbox:
             missing.asked_at[server] = now
 
     def start_download(self, key: ValueKey, server: int, now: float) -> bool:
-        """Return whether to download a large value from a server that has it."""
+        """Return whether to download a large value from a server. If so, call `end_download`."""
         missing = self._missing(key)
-        if missing is None:
+        if missing is None or self._downloads.count(key) >= DOWNLOADS_MAX:
             return False
         for other, began_at in missing.download_at.items():
             if now - began_at < (RETRY_S if other == server else HEDGE_S):
                 return False
         missing.download_at[server] = now
+        self._downloads.append(key)
         return True
+
+    def end_download(self, key: ValueKey) -> None:
+        self._downloads.remove(key)
 
     def receive_value(self, key: ValueKey, data: bytes, now: float) -> None:
         """Record a value, unless it is outdated. Raises Rejected if it is invalid."""

@@ -157,4 +157,6 @@ def test_a_download_that_stalls_or_fails_is_left_to_another_server(pair):
     attempts = (0, 0.0), (1, 1.0), (0, HEDGE_S), (1, HEDGE_S), (0, RETRY_S)
     key = writer.outbox.key("manifest")
     started = [reader.inbox.start_download(key, *attempt) for attempt in attempts]
-    assert started == [True, False, False, True, True]
+    assert started == [True, False, False, True, False]
+    reader.inbox.end_download(key)
+    assert reader.inbox.start_download(key, 0, RETRY_S)
