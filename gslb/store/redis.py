@@ -16,7 +16,7 @@ from collections.abc import AsyncGenerator, Mapping, Sequence
 from itertools import chain
 from typing import Any, NamedTuple
 
-from redis.exceptions import OutOfMemoryError
+from redis.exceptions import ResponseError
 
 from gslb.errors import StoreUnavailable
 from gslb.store.encoding import (
@@ -194,8 +194,9 @@ class RedisStore(RedisEndpoint):
             arguments += _suffix(key), cursor(key.node, key.incarnation, version)
         try:
             reply = await self._round_script([self._index], arguments)
-        except OutOfMemoryError:
-            if not await self._shed_script([f"{self._prefix}:{SESSIONS}"]):
+        except ResponseError as error:
+            is_full = "maxmemory" in str(error)  # before Redis 7, a script hides the error's code
+            if not is_full or not await self._shed_script([f"{self._prefix}:{SESSIONS}"]):
                 raise
             self.full_at = time.monotonic()
             reply = await self._round_script([self._index], arguments)
