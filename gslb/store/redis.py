@@ -16,7 +16,7 @@ from collections.abc import AsyncGenerator, Mapping, Sequence
 from itertools import chain
 from typing import Any, NamedTuple
 
-from redis.exceptions import OutOfMemoryError
+from redis.exceptions import ResponseError
 
 from gslb.errors import StoreUnavailable
 from gslb.store.encoding import (
@@ -30,7 +30,7 @@ from gslb.store.encoding import (
 from gslb.store.redis_client import CLOSE_TIMEOUT_S, CONNECT_TIMEOUT_S, SESSIONS, RedisEndpoint
 
 TIMEOUT_S = 1.5  # per round, plus the distance; TCP repeats a packet three times in 1.4 s
-TRANSFER_TIMEOUT_S = 30.0  # the largest value at 2 Mbit/s
+TRANSFER_TIMEOUT_S = 30.0  # the largest value, from two servers at once, at 3 Mbit/s
 LISTEN_S = 5.0  # a subscription that is silent for this time gets a PING
 TTL_MS = 15_000
 ROUND_HEARTBEATS_BYTES = 256 << 10  # in one reply; the next round gets the rest
@@ -194,8 +194,9 @@ class RedisStore(RedisEndpoint):
             arguments += _suffix(key), cursor(key.node, key.incarnation, version)
         try:
             reply = await self._round_script([self._index], arguments)
-        except OutOfMemoryError:
-            if not await self._shed_script([f"{self._prefix}:{SESSIONS}"]):
+        except ResponseError as error:
+            is_full = "maxmemory" in str(error)  # before Redis 7, a script hides the error's code
+            if not is_full or not await self._shed_script([f"{self._prefix}:{SESSIONS}"]):
                 raise
             self.full_at = time.monotonic()
             reply = await self._round_script([self._index], arguments)
