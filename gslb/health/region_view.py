@@ -508,7 +508,9 @@ class RegionHealth:
         vantages: dict[str, dict[str, State]] = {}
         regions = {*self.names, self.vantage} - {""}
         views = [(self.vantage or self.node, self.own_view())]
-        views += [(peer.region or peer.node, _view_of(peer)) for peer in self._fresh_peers(now)]
+        for peer in self._fresh_peers(now):
+            if view := _view_of(peer):
+                views.append((peer.region or peer.node, view))
 
         for vantage, view in views:
             merged = vantages.setdefault(vantage, {})
