@@ -508,9 +508,8 @@ class RegionHealth:
         vantages: dict[str, dict[str, State]] = {}
         regions = {*self.names, self.vantage} - {""}
         views = [(self.vantage or self.node, self.own_view())]
-        for peer in self._fresh_peers(now):
-            if view := _view_of(peer):
-                views.append((peer.region or peer.node, view))
+        voters = (peer for peer in self._fresh_peers(now) if peer.get(VIEW))
+        views += [(peer.region or peer.node, _view_of(peer)) for peer in voters]
 
         for vantage, view in views:
             merged = vantages.setdefault(vantage, {})
