@@ -162,7 +162,9 @@ def _client_impact(response: HistoryResponse) -> Iterator[str]:
     if not traffic.counted:
         yield "Client impact is unknown: no requests were counted in this time range."
     elif not failures and response.problems:
-        yield "The measured error rate was normal, but excludes failed connections and delays."
+        for from_s, to_s in traffic.counted[-SUMMARY_MAX:]:
+            yield f"The measured error rate was normal from {_format_interval(from_s, to_s)}."
+        yield "It excludes failed connections and delays."
     elif not failures:
         for from_s, to_s in traffic.counted[-SUMMARY_MAX:]:
             yield f"No client impact from {_format_interval(from_s, to_s)}."

@@ -10,7 +10,7 @@ import contextlib
 import os
 import sqlite3
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -27,7 +27,6 @@ class SqliteFile:
     Attributes:
         schema: The SQL that creates the tables.
         version: The version of the schema.
-        upgrades: The SQL that upgrades from each older version.
         durable: Whether writes survive a power failure, and the file is checked for damage on
             opening.
         spare_bytes: How much disk space to leave for other files.
@@ -35,7 +34,6 @@ class SqliteFile:
 
     schema: ClassVar[str]
     version: ClassVar[int]
-    upgrades: ClassVar[Mapping[int, str]] = {}
     durable: ClassVar[bool] = True
     spare_bytes: ClassVar[int] = 0
 
@@ -64,9 +62,9 @@ class SqliteFile:
         self._inode = self.path.stat().st_ino
 
     def _initialize(self, connection: sqlite3.Connection) -> None:
-        """Check and upgrade an existing file, or create the tables in a new one."""
+        """Check an existing file, or create the tables in a new one."""
         (version,) = connection.execute("PRAGMA user_version").fetchone()
-        if version not in {0, self.version, *self.upgrades}:
+        if version not in {0, self.version}:
             raise DatabaseUnavailable(
                 f"{self.path} has schema version {version}, this version of gslb supports "
                 f"{self.version}: run the version that wrote it, or move the file away"
@@ -78,10 +76,9 @@ class SqliteFile:
             (verdict,) = connection.execute("PRAGMA quick_check(1)").fetchone()
             if verdict != "ok":
                 raise DatabaseUnavailable(f"{self.path} is corrupt: {verdict}", corrupt=True)
-        if version < self.version:
-            change = self.upgrades[version] if version else self.schema
+        if not version:
             connection.executescript(
-                f"BEGIN IMMEDIATE;{change}PRAGMA user_version = {self.version};COMMIT;"
+                f"BEGIN IMMEDIATE;{self.schema}PRAGMA user_version = {self.version};COMMIT;"
             )
 
     def close(self) -> None:

@@ -150,7 +150,9 @@ class Components:
             StateFiles(context),
             # The views of the cluster for operators
             self._history,
-            HistoryApi(context, plans, self._history, self._alerts.end_times),
+            HistoryApi(
+                context, plans, self._history, self._alerts.end_times, self.overrides.overrides
+            ),
             self.presence,
             self._cluster,
             self._client_map,

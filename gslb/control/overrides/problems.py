@@ -18,7 +18,7 @@ def forgotten_overrides(
 ) -> Iterator[Problem]:
     """Report each target with overrides that have no expiry and are older than a day.
 
-    The drains of `failback` are reported at once: see `failback_pending`.
+    The drains of `failback` are reported at once, by the function `failback_pending`.
 
     Args:
         active: The active overrides.

@@ -84,10 +84,11 @@ SCALING: ReportField[Mapping[str, PeerPool] | None] = declare_field(
 
 @dataclass(frozen=True, slots=True)
 class SavedPool:
-    """The ids of a pool's servers that come from the driver, and of those that are draining."""
+    """The ids of a pool's servers that come from the driver, and of those in a special state."""
 
     servers: frozenset[str] = frozenset()
     draining: frozenset[str] = frozenset()
+    booting: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)

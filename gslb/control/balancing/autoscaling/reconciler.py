@@ -82,6 +82,7 @@ class Reconciler:
         self._unused_since: dict[str, float] = {}  # those of them that get no new requests
         self._down_since: dict[str, float] = {}
         self._booting_since: dict[str, float] = {}  # listed, but never seen up
+        self._booted_before = saved.servers - saved.booting  # until the first response
         self._last_boot_at = -math.inf  # when one of them was last seen up
 
         # The calls.
@@ -104,7 +105,8 @@ class Reconciler:
             self._next_call_at = -math.inf
 
     def saved(self) -> SavedPool:
-        return SavedPool(frozenset(self._owned), frozenset(self._draining))
+        booting = self._booting_since if self._has_response else self._owned - self._booted_before
+        return SavedPool(frozenset(self._owned), frozenset(self._draining), frozenset(booting))
 
     def dismiss(self, server_id: str) -> None:
         """Stop a server that was removed from the registry, if it is the driver's."""
@@ -307,10 +309,11 @@ class Reconciler:
             self._ordered_at = now
         if new := listed.keys() - self._listed.keys():
             self._ordered_at = -math.inf
-            self._booting_since |= dict.fromkeys(new, now)
+            self._booting_since |= dict.fromkeys(new - self._booted_before, now)
             # Another node, or this one before a restart, may have asked for them.
             self._scaler.begin("up", now)
         self._listed = listed
+        self._booted_before = frozenset()
         self._has_response = True
         self._is_calling = False
         self._failures = 0

@@ -1,1 +1,1 @@
-"""Stores and queries the events and the traffic of all nodes for 30 days."""
+"""Stores and queries the events and the traffic that this node has seen."""

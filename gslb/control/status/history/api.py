@@ -23,6 +23,7 @@ from gslb.control.status.history.models import (
 from gslb.control.status.history.period import period
 from gslb.control.status.history.summary import past_overrides, past_problems
 from gslb.control.status.history.timeline import MOMENT_S, POINTS_MAX, period_traffic, time_series
+from gslb.health.overrides import Overrides
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 
@@ -36,10 +37,12 @@ class HistoryApi(Component):
         plans: Plans,
         history: History,
         alert_ends: Callable[[], Mapping[Key, float | None]],
+        overrides: Overrides,
     ) -> None:
         self._context = context
         self._plans = plans
         self._history = history
+        self._overrides = overrides
         self._alert_ends = alert_ends
 
     def add_routes(self, api: Operations) -> None:
@@ -81,6 +84,7 @@ class HistoryApi(Component):
         subject = query.subject
         alerts = await self._events_around(to_s, EventFilter(subject=subject, kind="alert"))
         overrides = await self._events_around(to_s, EventFilter(subject=subject, kind="override"))
+        active = {override.target for override in self._overrides.active(self._context.now_ms())}
         moments = await self._history.moments(from_s, to_s, MOMENT_S)
         # Failures aren't recorded by pool, server or node, so any of them may concern these.
         has_own_traffic = subject in plan.regions or subject in plan.services
@@ -88,7 +92,7 @@ class HistoryApi(Component):
             **json_fields(await self._get_events(query)),
             traffic=period_traffic(moments, subject if has_own_traffic else ""),
             problems=past_problems(alerts, from_s, to_s, self._alert_ends()),
-            overrides=past_overrides(overrides, from_s, to_s),
+            overrides=past_overrides(overrides, from_s, to_s, active),
             external_regions=[
                 region
                 for region in plan.regions

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from statistics import median_high
@@ -56,7 +56,7 @@ def past_problems(
                 PastProblem(
                     rule=key[0],
                     component=key[1],
-                    text=newest.text.replace("alert firing: ", "", 1),
+                    text=newest.text.removeprefix("alert firing: "),
                     level="page" if "page" in levels else "ticket",
                     from_unix_s=min(started_s, first.at),
                     to_unix_s=unresolved.get(key, end_s) if episode is episodes[-1] else end_s,
@@ -85,7 +85,7 @@ def _episodes(alerts: Iterable[EventResponse]) -> dict[Key, list[_Episode]]:
 
 
 def past_overrides(
-    events: Iterable[EventResponse], from_s: float, to_s: float
+    events: Iterable[EventResponse], from_s: float, to_s: float, active: Container[str]
 ) -> list[PastOverride]:
     """Return the overrides that were active in a time range, oldest first.
 
@@ -95,6 +95,7 @@ def past_overrides(
         events: The events of overrides, including those before and after the range.
         from_s: The start of the range, in Unix time.
         to_s: Its end.
+        active: The targets that have an override now.
     """
     overrides: list[PastOverride] = []
     latest: dict[tuple[str, bool], int] = {}  # the index of each target's last state or weight
@@ -126,6 +127,11 @@ def past_overrides(
             latest[key] = len(overrides)
             recorded_by[key] = {event.node}
             overrides.append(override)
+
+    # This node was away when these were removed, so it only knows their beginning.
+    for index, override in enumerate(overrides):
+        if override.to_unix_s is None and override.target not in active:
+            overrides[index] = replace(override, to_unix_s=override.from_unix_s)
     return _overlapping(overrides, from_s, to_s)
 
 

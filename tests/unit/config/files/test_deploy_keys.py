@@ -20,7 +20,7 @@ def test_the_command_writes_a_private_pair_and_never_overwrites_it(tmp_path, mon
 
 
 def test_a_lost_key_leads_to_the_documents(tmp_path):
-    with pytest.raises(GslbError, match=r"docs/apply\.md if it is lost"):
+    with pytest.raises(GslbError, match=r"docs/howto/apply\.md if it is lost"):
         DeployKey.read(tmp_path / "deploy.key")
 
 

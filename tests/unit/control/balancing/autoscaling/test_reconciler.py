@@ -241,3 +241,23 @@ def test_server_that_the_driver_does_not_stop_is_reported():
     region.machines["m1"] = 0
     region.run(RULE.drain_s + PROVISION_S + 30, LOW)
     assert region.problems() == ["drained servers are still running: m1"]
+
+
+def test_restart_during_a_mass_failure_replaces_no_server():
+    region = at_max()
+    region.dead = set(region.machines)
+    node = region.nodes["a"]
+    node.core = Reconciler(RULE, node.core.saved())
+    region.run(2 * PROVISION_S)
+    assert region.problems() == ["4 of 7 servers are down, so the health check may be faulty"]
+    assert region.machines.keys() == region.dead
+
+
+def test_restart_gives_a_booting_server_its_time():
+    region = Region()
+    region.boot_s = 200
+    region.run(30, HIGH)
+    node = region.nodes["a"]
+    node.core = Reconciler(RULE, node.core.saved())
+    region.run(300)
+    assert list(region.machines) == ["m1", "m2"]

@@ -96,13 +96,16 @@ def test_one_node_does_not_decide_when_a_problem_has_ended(odd_end_s):
     assert [one.to_unix_s for one in past_problems(events, 0, 9999, {})] == [1300]
 
 
+ACTIVE = {"eu-west"}
+
+
 def override(at_s, state="drain", subject="eu-west", author="ada", node="edge-1", **details):
     return entry(at_s, "override", subject, state, author=author, node=node, **details)
 
 
 def test_an_override_is_active_until_it_is_removed_replaced_or_expired():
     events = [override(1000, reason="disks"), override(2000, "auto"), override(1500, "weight:10")]
-    (drain, weight) = past_overrides(events, 1600, 1700)
+    (drain, weight) = past_overrides(events, 1600, 1700, ACTIVE)
     assert to_json(drain) == {
         "target": "eu-west",
         "action": "drain",
@@ -112,21 +115,26 @@ def test_an_override_is_active_until_it_is_removed_replaced_or_expired():
         "to_unix_s": 2000,
     }
     assert (weight.action, weight.to_unix_s) == ("weight:10", None)
-    assert past_overrides(events, 2001, 3000) == [weight]
-    assert past_overrides([override(1000, until="1970-01-01T00:20:00Z")], 1201, 3000) == []
+    assert past_overrides(events, 2001, 3000, ACTIVE) == [weight]
+    assert past_overrides([override(1000, until="1970-01-01T00:20:00Z")], 1201, 3000, ACTIVE) == []
     assert [
-        one.action for one in past_overrides([override(1000), override(1100, "down")], 1200, 3000)
+        one.action
+        for one in past_overrides([override(1000), override(1100, "down")], 1200, 3000, ACTIVE)
     ] == ["down"]
     # east of Greenwich, nobody can show the second one
     for until in ("it is removed", "9999-12-31T23:59:59Z"):
-        assert past_overrides([override(1000, until=until)], 1201, 3000)[0].to_unix_s is None
+        assert (
+            past_overrides([override(1000, until=until)], 1201, 3000, ACTIVE)[0].to_unix_s is None
+        )
 
 
 def test_an_override_that_is_set_again_has_the_new_expiry():
     short, long = (
         override(at, until=f"1970-01-01T0{hour}:00:00Z") for at, hour in ((1000, 1), (1010, 5))
     )
-    assert [one.to_unix_s for one in past_overrides([short, long], 9000, 9001)] == [5 * HOUR]
+    assert [one.to_unix_s for one in past_overrides([short, long], 9000, 9001, ACTIVE)] == [
+        5 * HOUR
+    ]
 
 
 def test_an_override_that_several_nodes_have_recorded_is_listed_once():
@@ -141,7 +149,8 @@ def test_an_override_that_several_nodes_have_recorded_is_listed_once():
         for delay_s, node in enumerate(("edge-1", "edge-2", "eu-west/a"))
     ]
     assert [
-        (one.reason, one.from_unix_s, one.to_unix_s) for one in past_overrides(events, 0, 5000)
+        (one.reason, one.from_unix_s, one.to_unix_s)
+        for one in past_overrides(events, 0, 5000, ACTIVE)
     ] == [("disks", 1000, 2000), ("disks", 2000, 3000), ("kernel", 3000, 4000)]
 
 
@@ -149,5 +158,10 @@ def test_an_override_that_is_set_again_at_another_node_has_the_new_expiry():
     first = override(1000, until="1970-01-01T01:00:00Z")
     for at_s, intervals in ((1010, [(1000, 5 * HOUR)]), (4000, [(1000, HOUR), (4000, 5 * HOUR)])):
         second = override(at_s, node="edge-2", until="1970-01-01T05:00:00Z")
-        found = past_overrides([first, second], 0, 9000)
+        found = past_overrides([first, second], 0, 9000, ACTIVE)
         assert [(one.from_unix_s, one.to_unix_s) for one in found] == intervals
+
+
+def test_an_override_whose_removal_was_missed_is_not_shown_as_active():
+    assert past_overrides([override(1000)], 2000, 3000, ACTIVE) != []
+    assert past_overrides([override(1000)], 2000, 3000, active=()) == []
