@@ -121,8 +121,13 @@ def _print(response: HistoryResponse, limit: int) -> None:
 
 def _summary(response: HistoryResponse) -> Iterator[str]:
     """Yield the lines about client impact, problems and overrides."""
-    yield from _client_impact(response)
-    yield from _section("Problems:", response.problems, lambda problem: problem.text)
+    problems = _section("Problems:", response.problems, lambda problem: problem.text)
+    if response.traffic.failures:
+        yield from _client_impact(response)
+        yield from problems
+    else:  # a normal error rate is not the main thing about an outage
+        yield from problems
+        yield from _client_impact(response)
     yield from _section("Overrides:", response.overrides, _describe_override)
     yield ""
 

@@ -354,7 +354,7 @@ def _scaling_table(pools: Mapping[str, PoolScaling]) -> Table:
         cooldown_s = min(state.up_after_s, state.down_after_s)
         rows.add_row(
             escape(pool),
-            f"{state.active} of {state.servers}",
+            "" if state.servers is None else f"{state.active} of {state.servers}",
             f"{state.min}-{state.max}",
             escape(", ".join(means)),
             escape(", ".join(state.draining)),

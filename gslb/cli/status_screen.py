@@ -179,8 +179,8 @@ class StatusScreen:
         )
 
     def _event(self, event: EventResponse) -> str:
-        is_quoted = event.text.startswith('"')
-        node = f"{event.node}: " if is_quoted or event.kind not in SHARED_KINDS else ""
+        names_node = event.text.startswith(f"{event.node} ")
+        node = "" if names_node or event.kind in SHARED_KINDS else f"{event.node}: "
         start = f"  {self._time(event.at, seconds=True)}  {node}"
         return start + describe_event(event, self._width - len(start))
 

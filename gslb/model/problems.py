@@ -18,7 +18,7 @@ class Problem:
         rule: Its alert rule, which has a section of the same name in docs/reference/problems.md.
         component: A region, a pool, a server, a service or a node. Problems with the same rule and
             component are merged, so it names the reporting node only if that node is affected.
-            Faults of one rule that can occur together add a word, as in `edge-1 clock`.
+            Faults of one rule that can occur together add a word, as in `edge-1 workers`.
         text: What is wrong, with the evidence, in one sentence. `{nodes}` is replaced by the nodes
             that see it. The words of servers and clients in it must be `quoted`.
             The part before the first colon or semicolon may become the headline of the status.

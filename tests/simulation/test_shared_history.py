@@ -42,7 +42,7 @@ def test_a_drain_is_remembered_after_its_edge_has_died_and_redis_has_lost_it(new
     network.hosts["edge-2"].clock_error_s = 3600
     cluster.start()
     cluster.wait(PEER_DISCOVERY_S)
-    assert ("node_differs", "edge-2 clock") in cluster.problems("edge-2")
+    assert ("clock_skew", "edge-2") in cluster.problems("edge-2")
     cluster.output(*DRAIN, on="edge-2")
     cluster.wait(2)
     cluster.kill("edge-2", "redis")

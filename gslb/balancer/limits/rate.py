@@ -153,7 +153,9 @@ class RateCounter(ABC):
         if not usage.counter.startswith(self._prefix):  # a reload has changed the limit
             return
         slot = self._table.slot(usage.counter, now)
-        others = min(total - self._used(slot, now), (nodes - 1) * usage.requests)
+        # Redis gets whole batches, so a steady rate can look like a burst of one batch's time.
+        uncertainty = self.limit.rate * (now - usage.since)
+        others = min(total - uncertainty - self._used(slot, now), (nodes - 1) * usage.requests)
         if others > 0:
             self._add(slot, others, now)
 

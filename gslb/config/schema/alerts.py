@@ -258,7 +258,7 @@ class RulesSection(Section):
     node_differs: AlertRule = Field(
         AlertRule(for_s=600.0),
         description=(
-            "a node's settings, keys, GeoIP data, version or clock differ for longer than a "
+            "a node's settings, keys, GeoIP data or version differ for longer than a "
             "rollout takes. A different cookie key pages, since clients are logged out"
         ),
     )
@@ -307,6 +307,9 @@ class RulesSection(Section):
         description=(
             "nodes ignore values in the shared store, because they are signed with other keys"
         ),
+    )
+    clock_skew: AlertRule = Field(
+        AlertRule(), description="a node's clock differs by more than 10 s from those of the others"
     )
     error_rate: ErrorRateRule = Field(
         ErrorRateRule(for_s=30.0, level="page"),

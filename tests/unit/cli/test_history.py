@@ -124,7 +124,8 @@ def test_summary_begins_with_client_impact(summary):
         "  12-24 03:02 to now    weight:10 us-east by ada: canary",
         "",
     ]
-    assert summary(problems=[problem])[0].startswith("The measured error rate was normal from ")
+    assert summary(problems=[problem])[0] == "Problems:"
+    assert summary(problems=[problem])[2].startswith("The measured error rate was normal from ")
     assert summary(counted=(), external_regions=["ap-south"]) == [
         "Client impact is unknown: no requests were counted in this time range.",
         "Client impact is unknown for ap-south: served by an external load balancer.",

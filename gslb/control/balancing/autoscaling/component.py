@@ -125,6 +125,7 @@ class Autoscaler(Component):
 
     def _scale(self, pool: str, view: PoolView, now: float) -> None:
         reconciler = self._reconcilers[pool]
+        view = replace(view, has_old_workers=bool(self._context.scoreboard.old_workers.rows()))
         if decision := reconciler.decide(view, now):
             text = f"from {decision.servers} to {decision.desired} servers: {decision.reason}"
             self._record_event(pool, decision.action, text, decision.trace)

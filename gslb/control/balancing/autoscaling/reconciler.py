@@ -46,6 +46,7 @@ class PoolView:
         registered: The ids of the pool's rows in the registry, including those that aren't in use.
         addresses: The addresses of the servers of all pools.
         discovered: The number of servers that were found through DNS.
+        has_old_workers: Whether workers from before a restart still have uncounted requests.
         peers: The reports of the region's other nodes that scale this pool.
         leader: The one of them that decides; "" if this node does.
     """
@@ -56,6 +57,7 @@ class PoolView:
     registered: Collection[str] = ()
     addresses: Collection[Address] = ()
     discovered: int = 0
+    has_old_workers: bool = False
     peers: Mapping[str, PeerPool] = field(default_factory=dict)
     leader: str = ""
 
@@ -124,6 +126,11 @@ class Reconciler:
             self._scaler.forget()
             self._wanted = 0
             return None
+
+        if self._ordered_at > -math.inf and now >= self._ordered_at + PROVISION_S:
+            # The load may have changed since then, so decide again.
+            self._ordered_at = -math.inf
+            self._wanted = 0
 
         count = len(self._working_servers(now))
         self._scaler.add(replace(view.load, servers=count), now)
@@ -223,8 +230,9 @@ class Reconciler:
         if decision is None:
             return None
         if decision.action == "up":
+            wanted_before = self._wanted
             self._add_servers(decision.desired - decision.servers)
-            return decision
+            return decision if self._wanted > wanted_before else None
 
         def rank(key: str) -> tuple[bool, int, float]:
             server = self._view.servers[key]
@@ -266,7 +274,7 @@ class Reconciler:
         for key in sorted(self._draining):
             # The requests of a server that has left the pool are no longer counted.
             server = self._view.servers.get(key)
-            is_idle = server is not None and not server.active
+            is_idle = server is not None and not server.active and not self._view.has_old_workers
             wait_s = SETTLE_S if is_idle else max(SETTLE_S, self.rule.drain_s)
             drained[key] = now >= self._unused_since.get(key, math.inf) + wait_s
         return drained
@@ -304,9 +312,11 @@ class Reconciler:
         self, call: DriverCall, servers: Iterable[ListedServer], now: float
     ) -> None:
         listed = {server.server_id: server for server in servers}
-        if call.desired is not None:
-            self._wanted = 0
+        # The count is repeated until the driver lists as many servers: it may lack capacity now.
+        if call.desired is not None and self._ordered_at == -math.inf:
             self._ordered_at = now
+        if len(listed.keys() - self._draining) >= self._wanted:
+            self._wanted = 0
         if new := listed.keys() - self._listed.keys():
             self._ordered_at = -math.inf
             self._booting_since |= dict.fromkeys(new - self._booted_before, now)

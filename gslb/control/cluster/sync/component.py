@@ -224,7 +224,7 @@ class ReportSync(Component):
         if now - self.sync.duplicate_at < DUPLICATE_S:
             yield duplicate_name(node)
         if self._context.clock_problem:
-            yield Problem("node_differs", f"{node} clock", self._context.clock_problem)
+            yield Problem("clock_skew", node, self._context.clock_problem)
 
     def describe(self) -> StoreStatus:
         return StoreStatus(self.sync.incarnation, self.sync.endpoints())

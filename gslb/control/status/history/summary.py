@@ -56,7 +56,7 @@ def past_problems(
                 PastProblem(
                     rule=key[0],
                     component=key[1],
-                    text=newest.text.removeprefix("alert firing: "),
+                    text=first.text.removeprefix("alert firing: "),
                     level="page" if "page" in levels else "ticket",
                     from_unix_s=min(started_s, first.at),
                     to_unix_s=unresolved.get(key, end_s) if episode is episodes[-1] else end_s,

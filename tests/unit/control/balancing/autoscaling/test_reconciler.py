@@ -44,6 +44,7 @@ class Region:
         self.machines = {}  # when each has booted
         self.started = 0
         self.boot_s = 0
+        self.quota = RULE.max
         self.dead = set()
         self.calls = []
         self.respond = list
@@ -96,7 +97,7 @@ class Region:
             for node in self.nodes.values():
                 assert node.busy_until.get(key, 0) <= self.now or node.request_s > RULE.drain_s
             self.machines.pop(key, None)
-        while len(self.machines) < (call.desired or 0):
+        while len(self.machines) < min(call.desired or 0, self.quota):
             self.started += 1
             self.machines[f"m{self.started}"] = self.now + self.boot_s
         assert len(self.machines) + len(set(CONFIGURED) - self.dead) <= RULE.max
@@ -165,13 +166,13 @@ def test_empty_list_suspends_scaling_and_removes_no_server(cpu):
     assert "doesn't list servers that are in use: m1" in region.problems()[0]
 
 
-def test_servers_that_are_never_listed_are_requested_again_only_after_the_time_limit():
+def test_servers_that_are_never_listed_do_not_raise_the_count():
     region = Region()
     region.respond = lambda _: []
     region.run(PROVISION_S, HIGH)
     assert region.problems() == ["the driver lists none of the requested servers"]
     region.run(30, HIGH)
-    assert [call.desired for call in region.calls if call.desired] == [2, 2]
+    assert {call.desired for call in region.calls} == {None, 2}
 
 
 def test_next_decision_waits_for_servers_that_boot_slowly():
@@ -261,3 +262,22 @@ def test_restart_gives_a_booting_server_its_time():
     node.core = Reconciler(RULE, node.core.saved())
     region.run(300)
     assert list(region.machines) == ["m1", "m2"]
+
+
+def test_start_that_fell_short_is_repeated_until_the_driver_has_capacity():
+    region = Region()
+    region.quota = 0
+    region.run(30, HIGH)
+    region.quota = RULE.max
+    region.run(11, HIGH)
+    assert list(region.machines)[:2] == ["m1", "m2"]
+
+
+def test_requests_of_old_workers_delay_the_stop():
+    region = at_max()
+    region.view_changes = {"has_old_workers": True}
+    region.run(60, LOW)
+    assert len(region.machines) == 4
+    region.view_changes = {}
+    region.run(5, LOW)
+    assert not region.machines
