@@ -121,8 +121,13 @@ def _print(response: HistoryResponse, limit: int) -> None:
 
 def _summary(response: HistoryResponse) -> Iterator[str]:
     """Yield the lines about client impact, problems and overrides."""
-    yield from _client_impact(response)
-    yield from _section("Problems:", response.problems, lambda problem: problem.text)
+    problems = _section("Problems:", response.problems, lambda problem: problem.text)
+    if response.traffic.failures:
+        yield from _client_impact(response)
+        yield from problems
+    else:  # a normal error rate is not the main thing about an outage
+        yield from problems
+        yield from _client_impact(response)
     yield from _section("Overrides:", response.overrides, _describe_override)
     yield ""
 
@@ -162,7 +167,9 @@ def _client_impact(response: HistoryResponse) -> Iterator[str]:
     if not traffic.counted:
         yield "Client impact is unknown: no requests were counted in this time range."
     elif not failures and response.problems:
-        yield "The measured error rate was normal, but excludes failed connections and delays."
+        for from_s, to_s in traffic.counted[-SUMMARY_MAX:]:
+            yield f"The measured error rate was normal from {_format_interval(from_s, to_s)}."
+        yield "It excludes failed connections and delays."
     elif not failures:
         for from_s, to_s in traffic.counted[-SUMMARY_MAX:]:
             yield f"No client impact from {_format_interval(from_s, to_s)}."

@@ -124,9 +124,8 @@ def test_summary_begins_with_client_impact(summary):
         "  12-24 03:02 to now    weight:10 us-east by ada: canary",
         "",
     ]
-    assert summary(problems=[problem])[0].startswith(
-        "The measured error rate was normal, but excludes"
-    )
+    assert summary(problems=[problem])[0] == "Problems:"
+    assert summary(problems=[problem])[2].startswith("The measured error rate was normal from ")
     assert summary(counted=(), external_regions=["ap-south"]) == [
         "Client impact is unknown: no requests were counted in this time range.",
         "Client impact is unknown for ap-south: served by an external load balancer.",
@@ -147,7 +146,7 @@ def test_the_worst_problems_are_listed_rather_than_the_oldest(summary):
 
     problems = [problem("brief", at_s, 60) for at_s in range(1000, 1010)]
     problems += [problem("long", 2000, 3600), problem("outage", 3000, 5, "page")]
-    *_, long, outage, more, _ = summary(problems=problems)
+    long, outage, more = summary(problems=problems)[-6:-3]
     assert (long.split()[-1], outage.split()[-1], more) == ("long", "outage", "  … and 2 more")
 
 
