@@ -146,7 +146,7 @@ def test_the_worst_problems_are_listed_rather_than_the_oldest(summary):
 
     problems = [problem("brief", at_s, 60) for at_s in range(1000, 1010)]
     problems += [problem("long", 2000, 3600), problem("outage", 3000, 5, "page")]
-    *_, long, outage, more, _ = summary(problems=problems)
+    long, outage, more = summary(problems=problems)[-6:-3]
     assert (long.split()[-1], outage.split()[-1], more) == ("long", "outage", "  … and 2 more")
 
 
