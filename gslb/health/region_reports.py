@@ -69,6 +69,7 @@ class Voter(Protocol):
     node: str
     region: str
     heard_at: float
-    behind_since: float
+
+    def current_at(self, key: ReportField[T]) -> float: ...
 
     def get(self, key: ReportField[T]) -> T: ...

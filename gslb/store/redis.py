@@ -64,9 +64,10 @@ if heartbeat ~= '' then
     if redis.call('TYPE', index).ok ~= 'zset' then redis.call('DEL', index) end
     local now_s = tonumber(redis.call('TIME')[1])
     redis.call('ZREMRANGEBYSCORE', index, '-inf', now_s)
+    redis.call('ZREMRANGEBYSCORE', index, now_s + {2 * TTL_MS // 1000}, '+inf')
     redis.call('ZADD', index, now_s + {TTL_MS // 1000}, node)
     redis.call('PEXPIRE', index, {TTL_MS})
-    if notify == '1' then redis.call('PUBLISH', index, node .. ' ' .. heartbeat) end
+    if notify == '1' then redis.pcall('PUBLISH', index, node .. ' ' .. heartbeat) end
 end
 
 for at = 8, first_read - 1, 2 do

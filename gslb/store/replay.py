@@ -26,6 +26,9 @@ REPEAT_S = 3.0  # a challenge or an answer is repeated for this time after its l
 # A heartbeat needs a new answer if it is delayed by this much more than the one that has answered.
 LAG_MAX_S = 5.0
 TOKEN_MAX = 16
+# Replays cause challenges, too. Beyond this rate, proofs wait for the next regular heartbeat.
+HURRY_BURST = 20
+HURRY_INTERVAL_S = 5.0
 SENDER_S = 15.0  # the clock of a sender without new heartbeats for this time is ignored
 EVERYBODY = "*"  # challenged by a node that has just started
 
@@ -67,6 +70,12 @@ class ReplayGuard:
         self._unproven_at: dict[str, float] = {}
         self._challenges: dict[str, _Challenge] = {}
         self.hurry = False
+        self._calm_at = -math.inf  # when the whole HURRY_BURST is available again
+
+    def _hurry(self, now: float) -> None:
+        if not self.hurry and self._calm_at - now < HURRY_BURST * HURRY_INTERVAL_S:
+            self.hurry = True
+            self._calm_at = max(self._calm_at, now) + HURRY_INTERVAL_S
 
     def with_proofs(self, heartbeat: Heartbeat, now: float) -> Heartbeat:
         """Add the challenge and the answers to a heartbeat of this node."""
@@ -109,7 +118,8 @@ class ReplayGuard:
         ):
             offset_s = sender.offset_s
         elif has_expired or self._token not in heartbeat.answers:
-            self.hurry |= has_expired or node not in self._unproven_at
+            if has_expired or node not in self._unproven_at:
+                self._hurry(now)
             _put(self._unproven_at, node, now)
             return False
         self._unproven_at.pop(node, None)
@@ -127,7 +137,8 @@ class ReplayGuard:
         age_s = now - last.received_at
         if heartbeat.order <= last.order and (token == last.token or age_s <= CHALLENGE_MAX_S):
             return  # a replay must not displace the current challenge
-        self.hurry |= token != last.token or age_s > REPEAT_S
+        if token != last.token or age_s > REPEAT_S:
+            self._hurry(now)
         _put(self._challenges, heartbeat.node, _Challenge(heartbeat.order, token, now))
 
     def recent_senders(self, now: float) -> set[str]:

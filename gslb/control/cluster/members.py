@@ -18,6 +18,7 @@ from gslb.model.identifiers import is_region_node, region_of_node
 ALIVE_S = 10.0  # a member without a new heartbeat for this time is silent
 FORGET_S = 3600.0  # then it counts as removed, or as replaced under another name
 DISCOVERY_S = 5.0  # a node that has connected to Redis hears all others within this time
+DISCOVERY_MAX_S = 30.0  # after a start; a Redis that keeps losing its data must not prolong it
 MEMBERS_MAX = 2048
 
 T = TypeVar("T")
@@ -41,7 +42,7 @@ class Member:
         is_signed: Whether that heartbeat had all signatures.
         has_values: Whether all its values have arrived since it started. Until then, a missing
             value doesn't mean that it has none.
-        behind_since: Since when it has been announcing an urgent value that hasn't arrived.
+        missing_since: By name, since when it has been announcing a version that hasn't arrived.
         values: Its last good values, by name.
     """
 
@@ -52,7 +53,7 @@ class Member:
     ahead_ms: int = 0
     is_signed: bool = False
     has_values: bool = False
-    behind_since: float = math.inf
+    missing_since: Mapping[str, float] = field(default_factory=dict)
     values: Mapping[str, object] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -65,6 +66,10 @@ class Member:
 
     def is_alive(self, now: float) -> bool:
         return now - self.heard_at <= ALIVE_S
+
+    def current_at(self, key: ReportField[Any]) -> float:
+        """Return when this node last knew that it had the latest version of a value."""
+        return self.missing_since.get(key.name, self.heard_at)
 
     def get(self, key: ReportField[T]) -> T:
         """Return one of its values, or the default."""
@@ -112,8 +117,9 @@ class Members:
         return not self.has_store or self.connected_s(now) >= DISCOVERY_S
 
     def is_discovering(self, started_at: float, now: float) -> bool:
-        """Whether it is worth waiting for `knows_enough`: Redis works, or wasn't tried for long."""
-        return not self.knows_enough(now) and (self.is_connected or now - started_at < DISCOVERY_S)
+        """Whether a node that has just started should still wait for `knows_enough`."""
+        patience_s = DISCOVERY_MAX_S if self.is_connected else DISCOVERY_S
+        return not self.knows_enough(now) and now - started_at < patience_s
 
     def connected_s(self, now: float) -> float:
         """Return for how long this node has been exchanging heartbeats without a break."""

@@ -219,7 +219,8 @@ class ServiceMonitor(Component):
         """Return the services with `failback` that have just recovered, as `service@region`."""
         states = {}
         agreed = []
-        is_only_observer = not self._members.known
+        members = self._members
+        is_only_observer = not members.known and (members.is_connected or not members.has_store)
         for name, service in self._plans.plan.services.items():
             if not service.failback_s or not self.health.options:
                 continue

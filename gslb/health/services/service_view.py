@@ -200,7 +200,7 @@ class ServiceHealth:
         for peer in sorted(peers, key=lambda peer: peer.node):  # so that reasons are stable
             report = peer.get(SERVICE_CHECKS)
             # A Redis that passes heartbeats but withholds values must not keep old votes fresh.
-            if report is None or now - min(peer.heard_at, peer.behind_since) > FRESH_S:
+            if report is None or now - peer.current_at(SERVICE_CHECKS) > FRESH_S:
                 continue
             old = previous.get(peer.node, _NO_VIEW)
             if old.report is report:

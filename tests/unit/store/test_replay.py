@@ -177,3 +177,16 @@ def test_a_challenge_that_would_inflate_the_reports_of_others_is_not_answered():
     sender.guard = ReplayGuard("b", lambda: "\N{GRINNING FACE}" * 16)
     assert not receiver.accepts(sender.report(0.0), 0.0)
     assert receiver.report(0.1).answers == []
+
+
+def test_replays_of_many_senders_cause_few_early_heartbeats_but_all_are_challenged():
+    guard = ReplayGuard("edge-1", lambda: "token")
+    guard.with_proofs(Heartbeat("edge-1", 1, 1), 0.0)
+    assert guard.accept(Heartbeat("edge-2", 1, 1, answers=["token"]), 0.0)
+    early = 0
+    for number in range(100):
+        guard.accept(Heartbeat(f"eu/{number}", 1, 1), 1.0)
+        early += guard.hurry
+        own = guard.with_proofs(Heartbeat("edge-1", 1, 2 + number), 1.0)
+    assert early == 20
+    assert len(own.challenged) == 100

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from gslb.common.text import some_names
-from gslb.control.cluster.members import FORGET_S, Members
+from gslb.control.balancing.autoscaling.models import SCALING
+from gslb.control.cluster.members import ALIVE_S, FORGET_S, Members, ranked
 from gslb.model.identifiers import region_of_node
 
 
@@ -28,7 +29,8 @@ def uncertainty(members: Members, peers: Collection[str], now: float) -> str:
         text = f"the shared store is unreachable, and {', '.join(peers)} may scale this pool"
         return text if peers else ""
     alive = members.of_region(region_of_node(members.node), now)
-    if members.knows_enough(now) and all(member.has_values for member in alive):
+    are_current = all(one.has_values and now - one.current_at(SCALING) <= ALIVE_S for one in alive)
+    if members.knows_enough(now) and are_current:
         return ""
     return "the region's other nodes may not have reported yet"
 
@@ -40,7 +42,11 @@ def partition(members: Members, peers: Collection[str], now: float) -> str:
     """
     silent = set(peers) - {member.node for member in members.alive(now)}
     is_majority = 2 * len(silent) < len(peers) + 1
-    if is_majority or members.hears_all or not members.knows_enough(now):
+    # Two nodes that don't hear each other can both hear a majority, but only one comes first.
+    is_safe = is_majority and ranked([members.node, *peers])[0] not in silent
+    if rejected := silent & members.rejected:
+        return f"{some_names(rejected)} may scale it, too: the nodes have different keys"
+    if is_safe or members.hears_all or not members.knows_enough(now):
         return ""
     return (
         f"{some_names(silent)} may scale it through a Redis that {members.node} doesn't reach. "

@@ -20,7 +20,7 @@ from gslb.common.events import emit
 from gslb.common.logs import is_repeat
 from gslb.control.cluster.sync.inbox import Inbox
 from gslb.control.cluster.sync.models import StoreEndpointStatus
-from gslb.control.cluster.sync.outbox import PRIORITIES, Outbox, priority
+from gslb.control.cluster.sync.outbox import PRIORITIES, Outbox, is_urgent, priority
 from gslb.errors import StoreUnavailable
 from gslb.store.encoding import CURSOR, NODES_MAX, Rejected, ValueKey
 from gslb.store.redis import NO_ROOM, ROUND_VALUES_BYTES, TOO_LARGE, RedisStore, Round, RoundReply
@@ -42,6 +42,7 @@ class Coordinator(Protocol):
     inbox: Inbox
     outbox: Outbox
     now_ms: Callable[[], int]
+    bulk_uploads: asyncio.Semaphore
 
     def nearest(self) -> StoreEndpoint | None: ...
     def after_exchange(self) -> None: ...
@@ -245,9 +246,10 @@ class StoreEndpoint:
                 await asyncio.sleep(RETRY_S)
 
     async def _upload(self, name: str) -> None:
-        if data := self._unstored().get(name):
-            await self._side_store.upload(self._outbox.key(name), data)
-            self._stored_values[name] = data[: CURSOR.size]
+        async with contextlib.nullcontext() if is_urgent(name) else self._sync.bulk_uploads:
+            if data := self._unstored().get(name):
+                await self._side_store.upload(self._outbox.key(name), data)
+                self._stored_values[name] = data[: CURSOR.size]
 
     async def _download(self, key: ValueKey) -> None:
         if self._inbox.start_download(key, self._number, time.monotonic()):

@@ -246,8 +246,7 @@ class Inbox:
         member.has_values |= all(
             name in peer.versions or keys[name].readers == "on_demand" for name in missing
         )
-        urgent = (each.since for each in missing.values() if each.key.is_urgent)
-        member.behind_since = min(urgent, default=math.inf)
+        member.missing_since = {name: each.since for name, each in missing.items()}
         values = {name: value for name, value in member.values.items() if name in keys}
         for name, document in documents.items():
             if name in keys:

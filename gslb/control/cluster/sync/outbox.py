@@ -37,7 +37,7 @@ def is_urgent(name: str) -> bool:
 
 def priority(name: str) -> int:
     """Return one of PRIORITIES. A value never waits behind one with a higher number."""
-    if name == "overrides":
+    if name in {"overrides", "service_checks"}:
         return 0
     return 1 if is_urgent(name) else 2
 

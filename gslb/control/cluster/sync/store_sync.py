@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 INTERVAL_S = 1.0  # between two heartbeats; the nearest server is also read halfway
 HURRY_GAP_S = 0.1  # between two heartbeats that come early
 ENDPOINTS_MAX = 64
+BULK_UPLOADS_MAX = 2  # at once; on a slow link, more would all time out
 # If the store has a newer heartbeat of this node twice within this time, another node has its name.
 DUPLICATE_S = 60.0
 
@@ -83,6 +84,7 @@ class StoreSync:
         self.outbox = Outbox(node.name, node.incarnation, signer, self.replays)
         self.now_ms = node.now_ms
         self.duplicate_at = -math.inf
+        self.bulk_uploads = asyncio.Semaphore(BULK_UPLOADS_MAX)
         self._signer = signer
         self._node = node
         self._raised_at = -math.inf

@@ -217,7 +217,8 @@ class ClaimSync(Component):
         wanted = cluster.watchers.wanted(now)
         if wanted not in {"", cluster.digest}:
             return by_digest.get(wanted, "")
-        cluster.current_at = min([now, *(replica.behind_since for replica in replicas)])
+        behind = (replica.missing_since.get(WATCHER_REPORT.name, now) for replica in replicas)
+        cluster.current_at = min(behind, default=now)
         return ""
 
     # From edges to new nodes, while a region has no working watcher

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import math
 import time
 from collections.abc import Mapping
 
@@ -33,6 +32,7 @@ from gslb.control.rollout.bundles.models import (
 from gslb.control.rollout.bundles.transfers import BundleTransfers
 from gslb.control.rollout.component import Reloads
 from gslb.control.rollout.decisions import ReloadRequest
+from gslb.control.rollout.models import ROLLBACK
 from gslb.errors import ConfigError, InvalidBundle
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -171,7 +171,7 @@ class BundleSync(Component):
         source = self._source
         for node, state in self.others().items():
             member = self._members.known[node]
-            if state.rolled_back and member.behind_since < math.inf:
+            if state.rolled_back and ROLLBACK.name in member.missing_since:
                 continue  # the bundle must not overtake its rollback
             if state.newest > source.highest:  # otherwise it isn't worth a verification
                 signed = member.get(MANIFEST)

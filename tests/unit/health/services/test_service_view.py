@@ -123,7 +123,7 @@ def test_a_service_in_a_region_that_only_others_probe_is_tried_again_without_vot
 def test_votes_expire_if_a_newer_version_is_announced_but_never_arrives():
     health = observer()
     other = peer("edge-2", {})
-    other.behind_since = 1.0
+    other.missing_since = {"service_checks": 1.0, "updates_snapshot": -60.0}
     for now, counts in ((1.0 + FRESH_S, True), (1.1 + FRESH_S, False)):
         other.heard_at = now
         health.read_votes([other], now)

@@ -23,7 +23,14 @@ def suspension(members, now=NOW, saved=()):
 
 @pytest.mark.parametrize(
     ("silent", "alive", "may_scale"),
-    [("", "", True), ("b", "", False), ("b", "c", True), ("bc", "", False), ("bc", "d", False)],
+    [
+        ("", "", True),
+        ("b", "", False),
+        ("b", "c", True),
+        ("bc", "", False),
+        ("bc", "d", False),
+        ("0", "c", False),
+    ],
 )
 def test_a_node_must_hear_most_of_its_region_or_reach_every_redis(silent, alive, may_scale):
     members = connected()
@@ -54,3 +61,18 @@ def test_without_the_store_nobody_scales_if_there_were_others():
     assert "eu/c may scale this pool" in suspension(members, 2 * FORGET_S, ["eu/c"])
     assert suspension(members) == ""
     assert suspension(Members("eu/a", has_store=False), saved=["eu/c"]) == ""
+
+
+def test_a_withheld_load_stops_scaling():
+    members = connected()
+    hear(members, "eu/b", {}, NOW).missing_since = {"scaling": NOW - 5}
+    assert suspension(members) == ""
+    assert "not have reported yet" in suspension(members, NOW + 6)
+
+
+def test_a_node_with_another_key_stops_scaling():
+    members = connected()
+    members.hears_all = True
+    hear(members, "eu/b", {}, 0.0)
+    members.rejected = {"eu/b"}
+    assert "different keys" in suspension(members)

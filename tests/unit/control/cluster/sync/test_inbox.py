@@ -1,7 +1,6 @@
 """What a reader fetches, from where, and what it refuses."""
 
 import contextlib
-import math
 
 import pytest
 
@@ -47,11 +46,11 @@ def test_a_missing_outdated_or_forged_value_never_replaces_a_good_one(pair):
         with contextlib.suppress(Rejected):
             reader.inbox.receive_value(key, data, 0.0)
         assert member.get(MANIFEST) == "good"
-    assert (member.get(VIEW), member.behind_since) == ({"us": State.DOWN}, 0.0)
+    assert (member.get(VIEW), member.missing_since) == ({"us": State.DOWN}, {"manifest": 0.0})
 
     reader.fetch(writer)
     reader.inbox.receive_value(key, outdated, 0.0)
-    assert (member.get(MANIFEST), member.behind_since) == ("new", math.inf)
+    assert (member.get(MANIFEST), member.missing_since) == ("new", {})
 
 
 def test_an_invalid_value_replaces_no_good_one_and_is_fetched_once(pair):
