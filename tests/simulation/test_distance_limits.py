@@ -214,6 +214,7 @@ def test_the_front_door_waits_for_the_tls_handshake_of_a_distant_region(new_clus
     cluster.file("gslb.yaml").update("probe", fall=30)
     cluster.start()
     cluster.until(lambda: region_states(cluster) == ALL_UP, 60, poll_s=1)
+    cluster.wait(3)  # the service's certificate comes after those of the regions
 
     # The region accepts the connection, but continues as late as if two packets had been lost.
     cluster.freeze("virginia")
