@@ -259,8 +259,9 @@ class Worker:
             self.plane.take(message)
             return
 
-        # Serving can't begin until both a Plan and a Status have arrived.
-        if new_state.plan is None or new_state.status is None:
+        # Serving can't begin until both a Plan and a Status have arrived, nor after a stop.
+        is_too_late = self._is_draining and not self._row.header[READY]
+        if new_state.plan is None or new_state.status is None or is_too_late:
             self._state = new_state
             return
 
