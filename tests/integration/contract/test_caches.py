@@ -35,6 +35,7 @@ CONFIGURED = {
     "gslb.model.keys._fields_of",
     "gslb.common.json_documents._adapter",
     "gslb.common.patterns.wildcard_matcher",
+    "gslb.edge.dns.transfers.agreement._is_valid",  # the addresses of configured targets
     "gslb.http.cookies._set",
     "gslb.http.request._field",
     "gslb.steering.hashing.name64",
