@@ -262,6 +262,7 @@ def test_13_a_report_with_another_key_changes_nothing(new_cluster):
     cluster.wait(2)
     assert cluster.gslb("drain", "dublin", on="edge-2").exit_code == 0
     assert answered(cluster, 2) == {"dublin"}
+    assert cluster.status().nodes.reporting == len(cluster.nodes) - 1
 
 
 @pytest.mark.slow
