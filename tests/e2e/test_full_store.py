@@ -7,6 +7,7 @@ import pytest
 from redis import Redis
 
 from gslb.store.encoding import INFLATED_MAX_BYTES, NODES_MAX, Heartbeat, encode_heartbeat
+from gslb.store.redis import TTL_MS
 from gslb.store.signatures import Signer
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import running, until
@@ -33,6 +34,11 @@ def test_control_stays_small_whatever_is_in_the_store(small):
     def control():
         return next(one["pid"] for one in small.status()["processes"] if one["role"] == "control")
 
+    def has_read_all(client):
+        # The entries of the index expire unless they are renewed, as a node does.
+        client.zadd("gslb:example:node", dict.fromkeys(nodes, client.time()[0] + TTL_MS // 1000))
+        return small.status()["store"][0]["ignored"].get("unproven", 0) >= 3 * len(nodes)
+
     nodes = [f"n{number:04}" for number in range(NODES_MAX // SHARE)]
     cluster = small.cluster()
     cluster.key = ""  # without signatures, the heartbeats of everybody are parsed
@@ -44,11 +50,6 @@ def test_control_stays_small_whatever_is_in_the_store(small):
             first = control()
             before = peak_bytes(first)
             client.mset({f"gslb:example:node:{node}": largest(node) for node in nodes})
-            client.zadd("gslb:example:node", dict.fromkeys(nodes, 9e15))
-            until(
-                lambda: small.status()["store"][0]["ignored"].get("unproven", 0) >= 3 * len(nodes),
-                READ_S,
-                "all reports are read",
-            )
+            until(lambda: has_read_all(client), READ_S, "all reports are read")
             assert control() == first
             assert before + SHARE * (peak_bytes(first) - before) < CONTROL_MAX_BYTES

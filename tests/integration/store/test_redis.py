@@ -86,7 +86,7 @@ async def assert_works(store, sequence=1):
 
 
 def plant(raw, node, data):
-    raw.zadd(f"{PREFIX}node", {node: 1e15})
+    raw.zadd(f"{PREFIX}node", {node: raw.time()[0] + 2 * TTL_MS // 1000 - 1})
     raw.set(f"{PREFIX}node:{node}", data)
 
 
