@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import datetime as dt
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from hashlib import sha256
+from ipaddress import ip_address
 from pathlib import Path
 
 from gslb.common.json_documents import from_json
@@ -90,14 +91,15 @@ def certificate_fingerprint(der: bytes) -> str:
     return f"sha256:{sha256(der).hexdigest()}"
 
 
-def new_admin_certificate() -> AdminCertificate:
-    """Generate a certificate for `admin.tls`."""
+def new_admin_certificate(addresses: Iterable[str] = ()) -> AdminCertificate:
+    """Generate a certificate for `admin.tls`. It covers localhost and the IP ``addresses``."""
     from cryptography import x509  # noqa: PLC0415 - slow import
     from cryptography.hazmat.primitives import hashes, serialization  # noqa: PLC0415 - slow import
     from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415 - slow import
 
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "gslb admin")])
+    covered = [x509.DNSName("localhost"), *map(x509.IPAddress, map(ip_address, addresses))]
     now = dt.datetime.now(dt.UTC)
     certificate = (
         x509.CertificateBuilder()
@@ -107,7 +109,7 @@ def new_admin_certificate() -> AdminCertificate:
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - dt.timedelta(days=1))
         .not_valid_after(now + dt.timedelta(days=CERTIFICATE_DAYS))
-        .add_extension(x509.SubjectAlternativeName([x509.DNSName("localhost")]), critical=False)
+        .add_extension(x509.SubjectAlternativeName(covered), critical=False)
         .sign(key, hashes.SHA256())
     )
     pem = serialization.Encoding.PEM

@@ -35,6 +35,7 @@ from gslb.admin.handlers import (
     respond,
 )
 from gslb.admin.operators import (
+    CONFIG,
     COOKIE,
     METRICS,
     OPEN_PATHS,
@@ -76,7 +77,7 @@ UNLIMITED = OPEN_PATHS | {METRICS, STREAM}
 # The handler of this route reads the body itself, with `read_large_body`.
 BUNDLE_PATH = "/bundle"
 # Like dry runs, these routes may take a second, so each identity runs one at a time.
-EXPENSIVE = frozenset({"/drain-cost", "/clients"})
+EXPENSIVE = frozenset({"/drain-cost", "/clients", CONFIG})
 # Only this many of them may wait for a reload, so that a long one doesn't block the others.
 RELOADS_MAX = 32
 BODY_MAX_BYTES = 4096

@@ -10,12 +10,12 @@ import os
 import socket
 import ssl
 import urllib.parse
-from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 from functools import partial
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
+from pathlib import Path
 from typing import Any, TypeVar
 
 from pydantic import ValidationError
@@ -23,14 +23,13 @@ from pydantic import ValidationError
 from gslb import __version__
 from gslb.admin import unix_socket
 from gslb.admin.access_file import AccessUrl, AdminUrl, certificate_fingerprint
-from gslb.admin.operators import OPEN_PATHS, V1
+from gslb.admin.operators import CONFIG, OPEN_PATHS, V1
 from gslb.admin.responses import NodeVersion
 from gslb.balancer.own_address import is_loopback
 from gslb.common import logs
 from gslb.common.json_documents import JsonObject, from_json
-from gslb.config.compile.plan import edge_settings
-from gslb.config.schema.config import Config
 from gslb.errors import GslbError
+from gslb.model import UNIX
 
 T = TypeVar("T")
 Url = TypeVar("Url", bound=AdminUrl)
@@ -77,22 +76,6 @@ class InvalidResponse(GslbError):
     """A response doesn't have the expected type, for example because the node is much older."""
 
 
-def admin_urls(config: Config) -> dict[str, str]:
-    """Return the admin URL of every configured node, by name.
-
-    Nodes on different hosts may share an address, such as 127.0.0.1:9471. It is listed only once,
-    and reaches whichever of them runs on this host.
-    """
-    return edge_urls(config) | region_urls(config)
-
-
-def edge_urls(config: Config) -> dict[str, str]:
-    """Return the admin URL of every edge, by name."""
-    names = list(config.edges) or ["edge-1"]
-    edges = {name: edge_settings(config, name).admin for name in names}
-    return _label_urls("edge", edges, config)
-
-
 def named(node: Url, *, as_json: bool) -> dict[str, Url]:
     """Return `{name: url}` for the node whose admin URL is `node`.
 
@@ -104,29 +87,6 @@ def named(node: Url, *, as_json: bool) -> dict[str, Url]:
     with suppress(GslbError):
         return {request(node, "/version", NodeVersion).node: node}
     return {str(node): node}
-
-
-def region_urls(config: Config) -> dict[str, str]:
-    """Return the admin URL of every region node, by name."""
-    return _label_urls(
-        "region", {name: balancer.admin for name, balancer in config.balancers.items()}, config
-    )
-
-
-def admin_url(config: Config, address: str) -> str:
-    """Return the admin URL for a listen address. A node accepts plain HTTP from its own host."""
-    is_local = is_loopback(address) or address.startswith(("0.0.0.0:", "[::]:"))
-    return f"http://{address}" if config.admin.tls is None or is_local else f"https://{address}"
-
-
-def _label_urls(kind: str, addresses: Mapping[str, str], config: Config) -> dict[str, str]:
-    """Return URLs by node name. Nodes that share an address get a single entry."""
-    nodes_per_address = Counter(addresses.values())
-    urls = {}
-    for name, address in addresses.items():
-        label = name if nodes_per_address[address] == 1 else f"the {kind} at {address}"
-        urls[label] = admin_url(config, address)
-    return urls
 
 
 def request(node: AdminUrl, path: str, response_type: type[T], **options: Any) -> T:
@@ -188,7 +148,7 @@ def _request(
     """Send one request. The result and the errors are as for `request_json`.
 
     Args:
-        node: The node's admin URL.
+        node: The node's admin URL, or `unix:PATH` for its socket.
         path: The complete path.
         method: The HTTP method.
         body: Sent as JSON, unless it is bytes.
@@ -197,7 +157,8 @@ def _request(
         timeout_s: How long to wait for the response once connected.
         **query: The query parameters.
     """
-    address = urllib.parse.urlsplit(node)
+    is_unix = node.startswith(UNIX)
+    address = urllib.parse.urlsplit("http://localhost" if is_unix else node)
     if address.scheme not in {"http", "https"}:
         raise GslbError(f"{node!r} is not a node's URL: write http://127.0.0.1:9470")
 
@@ -216,16 +177,19 @@ def _request(
     limit = f"{TIMEOUT_S:g} s (connect timeout)"
     try:
         with closing(connection_class(address.netloc, timeout=TIMEOUT_S)) as connection:
-            # Open only the TCP connection. A node on this host doesn't need TLS.
-            HTTPConnection.connect(connection)
+            unix_connection = None
+            if is_unix:
+                unix_connection = unix_socket.connect_to(Path(node.removeprefix(UNIX)), TIMEOUT_S)
+            else:
+                # Open only the TCP connection. A node on this host doesn't need TLS.
+                HTTPConnection.connect(connection)
             connected = True
 
             # Prefer the Unix socket for changes, tokens and HTTPS. While a node is down, another
             # account can bind its TCP address. Also, its certificate may have been issued for
             # another address.
-            prefers_unix = method != "GET" or token or secure
-            unix_connection = None
-            if prefers_unix and not address.path.strip("/"):
+            prefers_unix = method != "GET" or path == V1 + CONFIG or token or secure
+            if prefers_unix and not is_unix and not address.path.strip("/"):
                 unix_connection = _connect_unix(connection, secure=secure)
 
             # The plain connection is of no further use if the request goes over the Unix socket or
@@ -261,18 +225,18 @@ def _request(
             f"{node}: {error}", HTTPStatus.FORBIDDEN, {"error": str(error)}
         ) from error
 
+    if reply.status >= HTTPStatus.BAD_REQUEST:
+        raise _refusal(node + path, reply.status, document)
+    return document
+
+
+def _refusal(url: str, status: int, document: JsonObject) -> NodeRefused:
     # The node's own message is meant for HTTP clients, not for users of the command line.
-    if reply.status == HTTPStatus.UNAUTHORIZED:
+    if status == HTTPStatus.UNAUTHORIZED:
         remedy = document.get("remedy")
         document["error"] = f"{UNAUTHORIZED_HELP}; {remedy}" if remedy else UNAUTHORIZED_HELP
-
-    if reply.status >= 400:
-        raise NodeRefused(
-            str(document.get("error", f"{node}{path} returned status {reply.status}")),
-            reply.status,
-            document,
-        )
-    return document
+    message = document.get("error", f"{url} returned status {status}")
+    return NodeRefused(str(message), status, document)
 
 
 class _PinnedConnection(HTTPSConnection):

@@ -1,9 +1,9 @@
 """Authentication and authorization for the admin API.
 
 `/healthz`, `/readyz`, `/version` and the dashboard's files are open to anyone who can reach the
-address. Clients on this host may read everything. All other requests need a token or the node's
-Unix socket, because every account on this host, and every client of a proxy on it, can reach the
-TCP address.
+address. Clients on this host may read everything but the configuration. All other requests need a
+token or the node's Unix socket, because every account on this host, and every client of a proxy on
+it, can reach the TCP address.
 
 Another website must not be able to act through an operator's browser. A request without a token is
 refused if another site sent it, or if its Host is a name (DNS rebinding). A change that uses the
@@ -36,6 +36,7 @@ SESSION = "/session"  # signs in and out
 DASHBOARD_PREFIX = "/page/"
 OPEN_PATHS = frozenset({"/healthz", "/readyz", "/version"})
 METRICS = "/metrics"
+CONFIG = "/config"
 STREAM = "/stream"  # lasts as long as a dashboard is open
 READING = frozenset({"GET", "HEAD"})  # the methods that change nothing
 
@@ -142,6 +143,11 @@ class AccessRequest:
         return self.method not in READING and not self.dry_run
 
     @property
+    def is_privileged(self) -> bool:
+        """Whether it needs the scope `operate`. A configured header or command may hold a token."""
+        return self.changes or self.path == CONFIG
+
+    @property
     def from_dashboard(self) -> bool:
         """Whether the dashboard sent it, not another website. Older browsers send only Origin."""
         site = self.headers.get("Sec-Fetch-Site")
@@ -208,16 +214,16 @@ def denial(
         return Denial("use an IP address or localhost in the URL, or sign in", sign_in=True)
     if request.from_browser and not request.from_dashboard:
         return Denial(OTHER_SITE)
-    return None if socket or not request.changes else Denial(permission, sign_in=True)
+    return None if socket or not request.is_privileged else Denial(permission, sign_in=True)
 
 
 def _authenticated_denial(request: AccessRequest, identity: Identity) -> Denial | None:
     """Return why a request with a valid token is refused; None if it is allowed."""
-    if not request.changes:
+    if not request.is_privileged:
         return None
     if identity.scope != "operate":
         return Denial(
             f"{identity.name} has read-only access: "
-            "to allow changes, set `scope: operate` in `admin.operators` in gslb.yaml"
+            "to allow this, set `scope: operate` in `admin.operators` in gslb.yaml"
         )
     return Denial(OTHER_SITE) if request.cookie and not request.from_dashboard else None

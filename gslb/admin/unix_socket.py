@@ -108,9 +108,14 @@ def connect(socket_info: object, timeout_s: float) -> socket.socket | None:
     if path is None:
         return None
     try:
-        folder = os.open(path.parent, os.O_PATH)
+        return connect_to(path, timeout_s)
     except OSError:
         return None
+
+
+def connect_to(path: Path, timeout_s: float) -> socket.socket:
+    """Connect to the socket at `path`. Raises `OSError` or `NotTheNode`."""
+    folder = os.open(path.parent, os.O_PATH)
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     sock.settimeout(timeout_s)
     try:
@@ -119,7 +124,7 @@ def connect(socket_info: object, timeout_s: float) -> socket.socket | None:
         uid = peer_uid(sock)
     except OSError:
         sock.close()
-        return None
+        raise
     finally:
         os.close(folder)
     trusted_uids = {"0", str(os.geteuid()), os.environ.get("SUDO_UID")}

@@ -1,14 +1,12 @@
-"""Helpers for commands that query nodes: finding the nodes, sending requests, and exit codes."""
+"""Helpers for commands that query nodes: sending requests, printing, and exit codes."""
 
 from __future__ import annotations
 
 import contextlib
 import errno
-import os
 import socket
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
-from pathlib import Path
 from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Any, Generic, Self, TypeVar
@@ -17,13 +15,11 @@ from urllib.parse import urlsplit
 import click
 
 from gslb.admin import client
-from gslb.admin.access_file import ACCESS_FILE, Access, AdminUrl
-from gslb.common import json_documents, packaged_data
+from gslb.admin.access_file import AdminUrl
+from gslb.common import json_documents
 from gslb.common.json_documents import JsonObject
-from gslb.config.files.zone_cache import NoZones
-from gslb.config.load import NAME_FOLDER, load
-from gslb.config.schema.config import Config
-from gslb.errors import ConfigError, GslbError
+from gslb.errors import GslbError
+from gslb.model import UNIX
 
 T = TypeVar("T")
 
@@ -32,77 +28,6 @@ EXIT_FAILURE = 1  # a negative result: an alert is firing, no node is running, s
 EXIT_ERROR = 2  # invalid arguments or configuration, or a node refused the request
 
 HEDGE_S = 0.3  # how long to wait for a node before also querying the next one
-
-
-def load_usable(directory: Path) -> Config:
-    """Load the valid parts of a configuration, and print a warning for each error.
-
-    Nodes may still be running with an older configuration, so errors must not disable the commands.
-
-    Raises:
-        ConfigError: If no part of the configuration is usable.
-    """
-    refuse_sample_for_operator(directory)
-    if directory == packaged_data.regions_directory():
-        click.echo(
-            f"gslb: no regions/ directory here, using the included sample: {NAME_FOLDER}",
-            err=True,
-        )
-    try:
-        return load(directory, environment=dict(os.environ), zones=NoZones())
-    except ConfigError as error:
-        if not isinstance(error.usable, Config):
-            raise
-        for problem in error.problems:
-            click.echo(f"warning: {problem}", err=True)
-        return error.usable
-
-
-def refuse_sample_for_operator(directory: Path) -> None:
-    """Raise `GslbError` if the command would use the sample, although the user has a cluster."""
-    if directory == packaged_data.regions_directory() and find_access(directory):
-        raise GslbError(f"this command doesn't use {ACCESS_FILE}: run it on the host of a node")
-
-
-def find_access(directory: Path) -> Access | None:
-    """Read the operator's access file, if there is one.
-
-    The file is beside the configuration directory, so that ``--config`` always selects the cluster.
-    Without a configuration, it is in the current directory.
-    """
-    if named := os.environ.get("GSLB_ACCESS_FILE"):
-        return Access.read(Path(named))
-    is_sample = directory == packaged_data.regions_directory()
-    file = Path(ACCESS_FILE) if is_sample else directory / ".." / ACCESS_FILE
-    return Access.read(file) if os.access(file, os.R_OK) else None
-
-
-def node_urls(directory: Path, node: str | None, *, as_json: bool = True) -> Mapping[str, AdminUrl]:
-    """Return the admin URLs for a command that concerns the whole cluster, by name.
-
-    They are those of the access file, or else as for `configured_urls`.
-    """
-    if access := find_access(directory):
-        if not node:
-            return access.urls
-        for listed in access.urls.values():
-            if listed.url == node:
-                return client.named(listed, as_json=as_json)
-    return configured_urls(directory, node, as_json=as_json)
-
-
-def edge_urls(directory: Path, node: str | None) -> list[AdminUrl]:
-    """Return the admin URLs for a request that only edges answer. See `node_urls`."""
-    if node or find_access(directory):
-        return list(node_urls(directory, node).values())
-    return list(client.edge_urls(load_usable(directory)).values())
-
-
-def configured_urls(directory: Path, node: str | None, *, as_json: bool = True) -> dict[str, str]:
-    """Return the admin URLs of all nodes by name, or only that of ``node`` (see `client.named`)."""
-    if node:
-        return client.named(node, as_json=as_json)
-    return client.admin_urls(load_usable(directory))
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,7 +120,7 @@ def request_first(urls: Mapping[str, AdminUrl], path: str, response_type: type[T
     Returns:
         The first successful response, if any, and the failures before it.
     """
-    waiting = sorted(urls.items(), key=lambda item: not _is_local(item[1]))
+    waiting = sorted(urls.items(), key=lambda item: not is_local(item[1]))
     responses = Responses[T]()
     results: SimpleQueue[tuple[str, JsonObject | GslbError]] = SimpleQueue()
 
@@ -217,8 +142,10 @@ def request_first(urls: Mapping[str, AdminUrl], path: str, response_type: type[T
     return responses
 
 
-def _is_local(url: AdminUrl) -> bool:
+def is_local(url: AdminUrl) -> bool:
     """Return whether the host of a URL is an address of this machine."""
+    if str(url).startswith(UNIX):
+        return True
     host = urlsplit(str(url)).hostname or ""
     try:
         with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as sock:

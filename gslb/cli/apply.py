@@ -15,7 +15,11 @@ import click
 from gslb.admin import client
 from gslb.admin.access_file import ACCESS_FILE, Access
 from gslb.admin.reload_responses import ReloadPreview, ReloadResult
-from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, configured_urls, find_access
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
+from gslb.cli.cluster import (
+    find_access,
+    node_urls,
+)
 from gslb.cli.options import DIRECTORY, FILE, duration, json_option, own_config_option, together
 from gslb.cli.reload import problems_of
 from gslb.common import json_documents
@@ -416,7 +420,7 @@ def _apply(  # noqa: PLR0913 - the options of the command
     folder = directory.resolve().parent
     key = DeployKey.read(key_file or folder / PRIVATE_FILE)
     access = _find_access(nodes, access_file, folder)
-    access = access or Access(dict.fromkeys(client.admin_urls(config).values(), ""))
+    access = access or Access(dict.fromkeys(map(str, node_urls(directory, None).values()), ""))
     session.connect(_without(access, without))
 
     if (active := _already_in_use(session.views, packed, key)) is not None:
@@ -547,7 +551,7 @@ def _roll_back(
     """Carry out ``gslb rollback``, and return the summary of a success."""
     access = _find_access(nodes, access_file, Path())
     access = access or find_access(directory)
-    access = access or Access(dict.fromkeys(configured_urls(directory, None).values(), ""))
+    access = access or Access(dict.fromkeys(map(str, node_urls(directory, None).values()), ""))
     session.connect(_without(access, without))
     newest = newest_manifest(session.views)
     if newest is None:

@@ -10,14 +10,10 @@ import click
 
 from gslb.admin import client
 from gslb.cli import render
-from gslb.cli.answers import (
-    EXIT_FAILURE,
-    EXIT_OK,
-    Responses,
+from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, Responses, request_all, show
+from gslb.cli.cluster import (
     edge_urls,
     node_urls,
-    request_all,
-    show,
 )
 from gslb.cli.options import node_options
 from gslb.cli.terminal import escape

@@ -10,7 +10,10 @@ import click
 from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
 from gslb.cli import render
-from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, node_urls, show
+from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
+from gslb.cli.cluster import (
+    node_urls,
+)
 from gslb.cli.options import node_options
 from gslb.cli.terminal import escape
 from gslb.common.text import counted, quoted, some_names

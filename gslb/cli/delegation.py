@@ -11,11 +11,14 @@ from urllib.parse import urlsplit
 import click
 
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
+from gslb.cli.cluster import (
+    current_texts,
+    load_settings,
+)
 from gslb.cli.options import json_option, own_config_option
 from gslb.common.json_documents import dumps
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.zone_names import by_zone, nameservers
-from gslb.config.load import load
 from gslb.config.schema.config import Config
 from gslb.config.schema.services import ServiceSection
 from gslb.errors import GslbError, UnknownName
@@ -88,7 +91,7 @@ def configured(directory: Path, name: str) -> tuple[Delegation, list[str]]:
     Raises:
         UnknownName: If the zone is not configured.
     """
-    config = load(directory, environment=None)  # an operator's machine has no secrets
+    config = load_settings(current_texts(directory))
     zone = name.lower().removesuffix(".")
     section = config.zones.get(zone)
     if section is None:

@@ -1,4 +1,4 @@
-"""``gslb demo``: runs a cluster on this host, interactively or for one drill."""
+"""``gslb demo``: runs a cluster on this host."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ import click
 from gslb.admin import client, unix_socket
 from gslb.admin.operators import fingerprint
 from gslb.cli.answers import EXIT_OK
-from gslb.cli.drill import run_demo_drill
-from gslb.cli.options import config_option, exit_on_signals, json_option
+from gslb.cli.options import DIRECTORY
+from gslb.common import packaged_data
 from gslb.config.compile.plan import compile_plan, edge_settings
 from gslb.config.load import load
 from gslb.control.status.cluster_responses import ClusterResponse
@@ -29,10 +29,8 @@ from gslb.tools.demo.clients import LOCATIONS, NoAnswer, get
 from gslb.tools.demo.cluster import Cluster
 from gslb.tools.demo.private_folder import demo_lock, private_folder, socket_path
 from gslb.tools.demo.store import DemoStore, shared_store
-from gslb.tools.drill.report import DrillSpec
 
 EDGES = 2
-DRILL_S = 10.0  # longer than a failover may take
 POLL_S = 0.2
 START_MAX_S = 120.0  # how long to wait for the dashboard to respond
 # How long to wait for a healthy cluster after that. The address is then printed anyway, since the
@@ -42,18 +40,18 @@ HEALTHY_MAX_S = 10.0
 
 @click.command()
 @click.option(
-    "--once",
-    is_flag=True,
-    help="Run a failover drill and print its report; exit 0 only if it passed.",
-)
-@click.option(
     "--redis",
     metavar="URL",
-    help="Share state through this Redis [default: a temporary one, if needed].",
+    help="Share state through this Redis [default: a temporary one].",
 )
-@config_option
-@json_option
-def demo(once: bool, redis: str | None, directory: Path, as_json: bool) -> int:
+@click.option(
+    "--config",
+    "directory",
+    type=DIRECTORY,
+    default=packaged_data.regions_directory,
+    help="A configuration whose nodes and servers are all on this host [default: the sample].",
+)
+def demo(redis: str | None, directory: Path) -> int:
     """Run two edges, all regions, sample servers and visitors on this host.
 
     Prints the address of the dashboard, where you can kill a region and watch its clients move.
@@ -73,13 +71,6 @@ def demo(once: bool, redis: str | None, directory: Path, as_json: bool) -> int:
             'set edge.frontdoor.listen to ["127.0.0.1:8080"]'
         )
     lock = demo_lock(edge_settings(config, edges[0]).admin)
-    if once:
-        region = next(iter(regions))
-        kind = "servers" if region in config.balancers else "kill"
-        with exit_on_signals(), lock:
-            return run_demo_drill(
-                directory, DrillSpec(region, kind, DRILL_S), redis, as_json=as_json
-            )
     signals = _Signals()
     with lock, private_folder() as folder, contextlib.ExitStack() as stack:
         if redis:

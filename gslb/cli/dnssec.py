@@ -11,11 +11,15 @@ from typing import Any
 
 import click
 
-from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, edge_urls, request_all, show
+from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, request_all, show
+from gslb.cli.cluster import (
+    current_texts,
+    edge_urls,
+    load_settings,
+)
 from gslb.cli.options import FILE, json_option, node_option, own_config_option, together
 from gslb.common.text import one_line
 from gslb.config.files.key_directory import COPY_AGAIN, KeyDirectory
-from gslb.config.load import load
 from gslb.control.dns.dnssec.models import KeyCondition, KeysStatus, ZoneKeyStatus
 from gslb.control.dns.dnssec.progress import MARGIN_S
 from gslb.errors import GslbError, UnknownName
@@ -259,7 +263,7 @@ def _take_step(
 
 
 def _key_directory(directory: Path, zone: str) -> KeyDirectory:
-    config = load(directory, environment=None, geo_files=False)  # this may not be a node's host
+    config = load_settings(current_texts(directory))
     if zone not in config.zones:
         raise UnknownName("zone", zone, config.zones)
     return KeyDirectory(config.secrets.dnssec)

@@ -6,6 +6,7 @@ import os
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -14,25 +15,33 @@ import click
 
 from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
+from gslb.cli.cluster import (
+    active_config,
+    current_texts,
+    edge_urls,
+    load_settings,
+    texts_of,
+)
 from gslb.cli.options import (
+    DIRECTORY,
     FILE,
     config_option,
     duration,
     exit_on_signals,
     json_option,
     node_option,
-    state_option,
 )
 from gslb.cli.terminal import escape, new_console
-from gslb.config.load import load
+from gslb.errors import NodeError
 from gslb.tools.drill.history import DrillHistory, DrillResult
 from gslb.tools.drill.html_report import html_report
 from gslb.tools.drill.report import (
     BALANCER_RUNNING_KINDS,
-    DEMO_KINDS,
     FAILOVER_KINDS,
     LAST_WRONG_MAX_S,
     LIVE_KINDS,
+    LOCAL_KINDS,
+    Drill,
     DrillReport,
     DrillSeries,
     DrillSpec,
@@ -40,7 +49,8 @@ from gslb.tools.drill.report import (
     measurement_rows,
     summarize_series,
 )
-from gslb.tools.drill.run import LiveTarget, PreCheckFailed, demo_drills, run_drill
+from gslb.tools.drill.run import LiveTarget, PreCheckFailed, local_drills, run_drill
+from gslb.tools.drill.stand_in import StandIn
 
 DURATION_MIN_S = 3.0
 DURATION_MAX_S = 3600.0
@@ -49,10 +59,13 @@ HISTORY_ROWS = 20  # how many results --history shows
 
 @click.command()
 @click.argument("region", required=False)
+@click.option("--live", is_flag=True, help="Take the region out of the running cluster.")
 @click.option(
     "--kind",
-    type=click.Choice((*DEMO_KINDS, *LIVE_KINDS)),
-    help="The fault to inject [default: kill; down with --node].",
+    "kinds",
+    type=click.Choice((*LOCAL_KINDS, *LIVE_KINDS)),
+    multiple=True,
+    help="The fault; repeatable with --runs [default: kill; down with --live; all with --runs].",
 )
 @click.option(
     "--for",
@@ -83,23 +96,21 @@ HISTORY_ROWS = 20  # how many results --history shows
     default=90,
     show_default=True,
     metavar="PERCENT",
-    help="The success rate below which no drill starts, and a drill with --node is aborted.",
+    help="The success rate below which no drill starts, and a live drill is aborted.",
 )
 @click.option("--history", is_flag=True, help="Show the results of earlier drills.")
 @click.option(
     "--runs",
     type=click.IntRange(1, 1000),
     metavar="N",
-    help="Run N drills of each kind, and print percentiles.",
+    help="Run N local drills of each kind, and print percentiles.",
 )
 @click.option(
-    "--kinds",
-    default="all",
-    show_default=True,
-    metavar="KINDS",
-    help="With --runs: a comma-separated list of kinds.",
+    "--state-directory",
+    type=DIRECTORY,
+    default=lambda: Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state", "gslb"),
+    help="Where the results are kept [default: ~/.local/state/gslb].",
 )
-@state_option
 @config_option
 @node_option
 @json_option
@@ -108,14 +119,15 @@ def drill(
     region: str | None,
     node: str | None,
     directory: Path,
-    state_directory: Path | None,
+    state_directory: Path,
     as_json: bool,
     **options: Any,
 ) -> int:
     """Simulate the loss of REGION and measure what clients see.
 
-    Without --node, starts its own cluster on this host, and kills processes or drops packets. With
-    --node, drains a region of a real cluster or forces it down, using an override that expires.
+    By default, this is a rehearsal: it starts a stand-in for the cluster on this host, kills its
+    processes or drops its packets, and contacts nothing else. With --live, it forces a region of
+    the running cluster down or drains it, using an override that expires.
 
     Exits with 0 if all limits were met.
     """
@@ -129,15 +141,23 @@ def drill(
         raise click.UsageError(
             f"--for {duration_s:g}s: a drill lasts from {DURATION_MIN_S:g} s to an hour"
         )
-    if options["runs"] is not None:
-        return drills.run_series(
-            region, _parse_kinds(options["kinds"]), options["runs"], duration_s
-        )
-    kind = options["kind"] or ("down" if node else "kill")
+    live = options["live"]
+    runs = options["runs"]
+    if node and not live:
+        raise click.UsageError("--node selects the edge for a live drill: add --live")
+    kinds = _choose_kinds(options["kinds"], live=live, is_series=bool(runs))
     min_capacity = options["min_capacity"] / 100
     min_success = options["abort_below"] / 100
-    spec = DrillSpec(region, kind, duration_s, min_capacity, min_success, options["service"])
-    return drills.run(spec, node, options["html"])
+    spec = DrillSpec(region, kinds[0], duration_s, min_capacity, min_success, options["service"])
+    try:
+        if runs:
+            return drills.run_series(spec, kinds, runs)
+        if live:
+            return drills.run_live(spec, node, options["html"])
+        return drills.run_local(spec, options["html"])
+    except PreCheckFailed as error:
+        click.echo(f"the drill can't start now: {error}", err=True)
+        return EXIT_FAILURE
 
 
 class _Drills:
@@ -145,42 +165,52 @@ class _Drills:
 
     Args:
         directory: The configuration directory.
-        state_directory: Where results are stored, or None for the configured state directory.
+        state_directory: Where results are stored.
         as_json: Whether to print JSON.
     """
 
-    def __init__(self, directory: Path, state_directory: Path | None, *, as_json: bool) -> None:
+    def __init__(self, directory: Path, state_directory: Path, *, as_json: bool) -> None:
         self._directory = directory
         self._as_json = as_json
-        self._config = load(directory, environment=dict(os.environ))
-        self._history = DrillHistory(state_directory or Path(self._config.state.directory))
+        self._history = DrillHistory(state_directory)
 
-    def run(self, spec: DrillSpec, node: str | None, html: Path | None) -> int:
-        """Run one drill. Return 0 if it passed, 1 if it failed or the cluster wasn't ready."""
-        try:
-            with self._history.lock(), _progress() as progress:
-                if node is None:
-                    report, observations = next(demo_drills(self._directory, spec, progress))
-                else:
-                    report, observations = run_drill(
-                        LiveTarget(self._config, node, spec), spec, progress
-                    )
-        except PreCheckFailed as error:
-            return _show_refusal(error)
-        when = time.time()
-        self._history.add(report, when, node or "demo")
+    def run_local(self, spec: DrillSpec, html: Path | None) -> int:
+        texts = current_texts(self._directory)
+        config = load_settings(texts)
+        with _progress() as progress:
+            [(report, records)] = local_drills(StandIn(config, texts), spec, progress)
+        return self._finish(report, records, f"{config.cluster} (local)", html)
+
+    def run_live(self, spec: DrillSpec, node: str | None, html: Path | None) -> int:
+        urls = edge_urls(self._directory, node)
+        responding, active = active_config(urls)
+        urls.sort(key=lambda url: url != responding)
+        config = load_settings(texts_of(active, self._directory))
+        target = LiveTarget(config, active.node, urls, spec)
+        with self._history.lock(), _progress() as progress:
+            report, records = run_drill(target, spec, progress)
+        return self._finish(report, records, f"{config.cluster} (live)", html)
+
+    def _finish(self, report: DrillReport, records: Drill, cluster: str, html: Path | None) -> int:
+        show(report, _print_report, as_json=self._as_json)
         if html is not None:
-            html.write_text(html_report(report, observations))
-        return _show_report(report, as_json=self._as_json)
+            html.write_text(html_report(report, records))
+        try:
+            self._history.add(report, time.time(), cluster)
+        except NodeError as error:  # the drill has its result anyway
+            click.echo(f"warning: {error}", err=True)
+        return EXIT_OK if report.ok else EXIT_FAILURE
 
-    def run_series(self, region: str, kinds: tuple[str, ...], runs: int, duration_s: float) -> int:
+    def run_series(self, spec: DrillSpec, kinds: Sequence[str], runs: int) -> int:
         """Run several drills of each kind and print percentiles. Return 0 if all passed."""
+        texts = current_texts(self._directory)
+        config = load_settings(texts)
         table: list[DrillSeries] = []
         with _progress() as progress:
             for kind in kinds:
-                spec = DrillSpec(region, kind, duration_s)
+                stand_in = StandIn(config, texts)
                 reports = []
-                results = demo_drills(self._directory, spec, progress, runs)
+                results = local_drills(stand_in, replace(spec, kind=kind), progress, runs)
                 for number, (report, _) in enumerate(results, 1):
                     verdict = "passed" if report.ok else "; ".join(report.violations)
                     progress(f"{kind}: {number} of {runs}, {verdict}")
@@ -192,28 +222,6 @@ class _Drills:
     def show_history(self) -> int:
         show(self._history.results()[-HISTORY_ROWS:], _print_results, as_json=self._as_json)
         return EXIT_OK
-
-
-def run_demo_drill(
-    directory: Path, spec: DrillSpec, redis_url: str | None, *, as_json: bool
-) -> int:
-    """Run the drill of ``gslb demo --once``. It stores no result: the sample may be read-only."""
-    try:
-        with _progress() as progress:
-            [(report, _)] = demo_drills(directory, spec, progress, redis_url=redis_url)
-    except PreCheckFailed as error:
-        return _show_refusal(error)
-    return _show_report(report, as_json=as_json)
-
-
-def _show_refusal(error: PreCheckFailed) -> int:
-    click.echo(f"the drill can't start now: {error}", err=True)
-    return EXIT_FAILURE
-
-
-def _show_report(report: DrillReport, *, as_json: bool) -> int:
-    show(report, _print_report, as_json=as_json)
-    return EXIT_OK if report.ok else EXIT_FAILURE
 
 
 @contextmanager
@@ -295,12 +303,14 @@ def _print_table(table: Sequence[DrillSeries]) -> None:
             console.print(f"[red]{series.kind}: {escape(violation)}[/]")
 
 
-def _parse_kinds(text: str) -> tuple[str, ...]:
-    """Parse ``all`` or a comma-separated list of kinds, or raise `click.UsageError`."""
-    kinds = DEMO_KINDS if text == "all" else tuple(text.split(","))
-    for kind in kinds:
-        if kind not in DEMO_KINDS:
-            raise click.UsageError(
-                f"{kind!r} is not a kind of drill; known: {', '.join(DEMO_KINDS)}"
-            )
-    return kinds
+def _choose_kinds(given: Sequence[str], *, live: bool, is_series: bool) -> Sequence[str]:
+    """Return the kinds of drills to run, or raise `click.UsageError`."""
+    if live and is_series:
+        raise click.UsageError("--runs can't be combined with --live")
+    if len(given) > 1 and not is_series:
+        raise click.UsageError("several kinds need --runs")
+    possible = LIVE_KINDS if live else LOCAL_KINDS
+    if not set(given).issubset(possible):
+        mode = "with --live" if live else "without --live"
+        raise click.UsageError(f"{mode}, --kind is one of {', '.join(possible)}")
+    return given or possible

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ipaddress
-import os
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -12,15 +11,18 @@ import click
 from gslb.admin.explanation import NamedLocation
 from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
+from gslb.cli.cluster import (
+    current_texts,
+    load_settings,
+)
 from gslb.cli.options import FILE, config_option, json_option
 from gslb.config.compile.plan import geo_source
-from gslb.config.load import load
 from gslb.errors import GeoError, GslbError
 from gslb.steering.geo.database import Database
 
 
 def _configured_database(directory: Path) -> Path:
-    source = geo_source(load(directory, environment=dict(os.environ)))
+    source = geo_source(load_settings(current_texts(directory)))
     if source is None:
         raise GeoError(
             f"{directory / 'gslb.yaml'} configures no GeoIP database: add --database FILE"

@@ -128,11 +128,11 @@ def _listed_keys(directory: Path, names: Iterable[str]) -> Mapping[str, tuple[st
         ConfigError: If no part of the configuration is usable.
         UnknownName: If one of ``names`` is not an edge or a region.
     """
-    from gslb.config.load import load  # noqa: PLC0415 - slow import
+    from gslb.cli.cluster import current_texts, load_settings  # noqa: PLC0415 - slow import
     from gslb.config.schema.config import Config  # noqa: PLC0415 - slow import
 
     try:
-        config = load(directory, environment=dict(os.environ))
+        config = load_settings(current_texts(directory))
     except ConfigError as error:  # the only error may be the lack of the key to be generated
         if not isinstance(error.usable, Config):
             raise

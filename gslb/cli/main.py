@@ -35,6 +35,7 @@ COMMANDS_BY_TASK = {
         ("restart", "reload", "Restart the nodes on this host without losing a request."),
     ),
     "Change the configuration": (
+        ("config", "config", "Print the active configuration."),
         ("check", "node", "Check the files, certificates and keys."),
         ("plan", "plan", "Preview how a change affects clients."),
         ("apply", "apply", "Apply a configuration to the whole cluster."),
@@ -62,7 +63,7 @@ COMMANDS_BY_TASK = {
     ),
 }
 MODULES = {name: module for commands in COMMANDS_BY_TASK.values() for name, module, _ in commands}
-# Commands that start nodes. `drill` does so only without --node, and checks the system itself.
+# Commands that start nodes. `drill` does so only without --live, and checks the system itself.
 START_NODES = {"demo", "edge", "region"}
 
 

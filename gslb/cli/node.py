@@ -12,8 +12,14 @@ import click
 from gslb.admin import client
 from gslb.admin.explanation import Explanation
 from gslb.cli import render
-from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, edge_urls, find_access, show
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.check_results import CheckErrors, CheckSummary, print_check_summary
+from gslb.cli.cluster import (
+    current_texts,
+    edge_urls,
+    find_access,
+    load_settings,
+)
 from gslb.cli.options import DIRECTORY, json_option, node_options, own_config_option, secrets_option
 from gslb.config.compile.plan import compile_plan, edge_settings, geo_source
 from gslb.config.files.source import KeyChecks
@@ -46,10 +52,11 @@ def check(
     is valid, otherwise with 2.
 
     DIR is a configuration for gslb apply, whose secrets are only on the hosts. It is short for
-    --config DIR --without-secrets.
+    --config DIR --without-secrets, which is also the default in a cluster's folder.
     """
     if bundle is not None:
         directory = bundle
+    if bundle is not None or find_access(directory):
         without_secrets = True
     try:
         config = load(
@@ -57,6 +64,7 @@ def check(
             environment=None if without_secrets else dict(os.environ),
             keys=KeyChecks(node, time.time(), files=not without_secrets),
             geo_files=not without_secrets,
+            texts=None if bundle else current_texts(directory),
         )
         if node is not None and node not in config.regions and config.edges:
             edge_settings(config, node)  # raises UnknownName
@@ -122,7 +130,7 @@ def _explain(directory: Path, name: str, client_text: str, node: str | None) -> 
         try:
             return client.request(url, "/explain", Explanation, name=name, client=client_text)
         except client.NodeUnreachable:
-            # With an access file, `directory` may be the sample, which says nothing about the cluster.
+            # A cluster that is out of reach may use another configuration than these files.
             if url == urls[-1] and (node or find_access(directory)):
                 raise
     return _explain_offline(directory, name, client_text)
@@ -136,7 +144,7 @@ def _open_databases(config: Config) -> tuple[Database | None, AsnDatabase | None
 
 
 def _explain_offline(directory: Path, name: str, client_text: str) -> Explanation:
-    config = load(directory, environment=dict(os.environ))
+    config = load_settings(current_texts(directory))
     edge = next(iter(config.edges), None)  # the edge that `_explain` queries first
     plan = compile_plan(config, generation=1, region=None, geo=geo_source(config), edge=edge)
     try:

@@ -8,7 +8,7 @@ import signal
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import click
 
@@ -69,33 +69,47 @@ def duration(_context: click.Context, option: click.Parameter, text: str | None)
 
 # The configuration directory
 
-OWN_DIRECTORY = Path("regions")  # the default, if it exists
+CLUSTER_DIRECTORY = Path("config")  # in the folder of `gslb init`
+OWN_DIRECTORY = Path("regions")
 INSTALLED_DIRECTORY = Path("/etc/gslb")  # that of the systemd units
 
 
-def _or_sample(
-    _context: click.Context, _parameter: click.Parameter, directory: Path | None
-) -> Path:
-    """Return ``--config`` if given, else ./regions or /etc/gslb, else the bundled sample."""
-    if directory is not None:
-        return directory
-    for candidate in (OWN_DIRECTORY, INSTALLED_DIRECTORY):
-        if os.access(candidate / "gslb.yaml", os.F_OK):
-            return candidate
-    return packaged_data.regions_directory()
+def _has_config(directory: Path) -> bool:
+    return os.access(directory / "gslb.yaml", os.F_OK)
 
 
-def _config_option(defaults: str, **settings: Any) -> Callable[[F], F]:
-    text = f"The configuration directory [default: $GSLB_CONFIG, else {defaults}]."
+def is_sample(directory: Path) -> bool:
+    """Return whether this is our sample: the installed one, or that in a copy of gslb's source."""
+    in_source = directory == OWN_DIRECTORY and os.access("gslb/__main__.py", os.F_OK)
+    return in_source or directory == packaged_data.regions_directory()
+
+
+def _default_directory(fallback: Path) -> Path:
+    """Return the directory for a command without ``--config``. cluster.py continues from there."""
+    if _has_config(CLUSTER_DIRECTORY) or os.access("access.json", os.F_OK):
+        return CLUSTER_DIRECTORY
+    if _has_config(OWN_DIRECTORY) and not is_sample(OWN_DIRECTORY):
+        return OWN_DIRECTORY
+    if _has_config(INSTALLED_DIRECTORY):
+        return INSTALLED_DIRECTORY
+    return OWN_DIRECTORY if _has_config(OWN_DIRECTORY) else fallback
+
+
+def _config_option(fallback: Path) -> Callable[[F], F]:
     return click.option(
-        "--config", "directory", type=DIRECTORY, envvar="GSLB_CONFIG", help=text, **settings
+        "--config",
+        "directory",
+        type=DIRECTORY,
+        envvar="GSLB_CONFIG",
+        callback=lambda _, __, directory: directory or _default_directory(fallback),
+        help="The configuration directory [default: $GSLB_CONFIG, config/, regions/ or /etc/gslb].",
     )
 
 
-config_option = _config_option("regions/ or /etc/gslb", callback=_or_sample)
-# Never falls back to the sample: a node stores its state next to its configuration, and errors in
-# the sample are not the user's.
-own_config_option = _config_option("regions/", default=OWN_DIRECTORY)
+config_option = _config_option(packaged_data.regions_directory())
+# Never falls back to the installed sample: a node stores its state next to its configuration, and
+# errors in the sample are not the user's.
+own_config_option = _config_option(OWN_DIRECTORY)
 
 # Options of several commands
 

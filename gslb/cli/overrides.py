@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import shlex
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -13,24 +13,17 @@ import click
 
 from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
-from gslb.admin.client import admin_urls
+from gslb.admin.config_responses import AdminUrls
 from gslb.cli import render
-from gslb.cli.answers import (
-    EXIT_ERROR,
-    EXIT_FAILURE,
-    EXIT_OK,
-    Responses,
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, request_first, show
+from gslb.cli.cluster import (
     find_access,
-    load_usable,
     node_urls,
-    request_first,
-    show,
 )
 from gslb.cli.options import duration, node_options, together
 from gslb.cli.terminal import escape, new_console
 from gslb.common.json_documents import json_fields
 from gslb.common.text import some_names
-from gslb.config.schema.config import Config
 from gslb.control.cluster.nodes.models import NodeStatus
 from gslb.control.cluster.sync.models import StoreEndpointStatus, StoreStatus
 from gslb.control.overrides.models import (
@@ -162,7 +155,7 @@ def _override(
 
     Args:
         action: "drain", "up", "down", "weight" or "auto".
-        directory: The configuration directory, which lists the nodes.
+        directory: The configuration directory, which selects the cluster.
         target: What the override applies to.
         node: The admin URL of the only node to send it to.
         as_json: Whether to print JSON.
@@ -180,9 +173,8 @@ def _override(
         raise click.UsageError(
             "--wait is for a whole region; `gslb servers` shows the running requests of a server"
         )
-    config = None if node or find_access(directory) else load_usable(directory)
-    urls = node_urls(directory, node, as_json=as_json) if config is None else admin_urls(config)
-    if config is None and len(urls) > 1:
+    urls = node_urls(directory, node, as_json=as_json)
+    if len(urls) > 1 and find_access(directory):
         urls = _responding_first(urls)
     if (
         wait_s
@@ -222,7 +214,7 @@ def _override(
         return EXIT_FAILURE
     if not node and not as_json and not parsed_target.pool:
         accepted = [urls[name] for name in responses.received]
-        if warning := _unreached_warning(config, accepted):
+        if warning := _unreached_warning(accepted):
             click.echo(warning)
     return _wait_for_drain(urls, target, wait_s) if wait_s else EXIT_OK
 
@@ -373,11 +365,10 @@ def _partial_warning(
     return f"{text} To undo it, run: {undo}" if undo else text
 
 
-def _unreached_warning(config: Config | None, accepted: Iterable[AdminUrl]) -> str:
+def _unreached_warning(accepted: Sequence[AdminUrl]) -> str:
     """Return a warning that names the nodes that an override doesn't reach, or "".
 
     Args:
-        config: The configuration, which lists all nodes; None if the command uses an access file.
         accepted: The admin URLs of the nodes that accepted the override.
     """
     nodes = []
@@ -389,13 +380,12 @@ def _unreached_warning(config: Config | None, accepted: Iterable[AdminUrl]) -> s
             shared += client.parse(StoreStatus, status, url).store
             if any(endpoint.up for endpoint in shared):
                 return ""
+        configured = client.request(accepted[0], "/admin-urls", AdminUrls).nodes
     except GslbError:
         return ""
     reason = "The shared Redis can't be reached" if shared else "The nodes share no Redis"
-    if config is None:
-        return f"{reason}: run this command on the hosts of all other nodes, too."
     reached = {NodeId.parse(node).name for node in nodes}
-    others = sorted({*config.edges, *config.balancers} - reached)
+    others = sorted({node.name for node in configured} - reached)
     if not others:
         return ""
     return f"{reason}: run this command on the hosts of {', '.join(others)}, too."

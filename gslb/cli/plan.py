@@ -19,7 +19,12 @@ import click
 
 from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
-from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, node_urls
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
+from gslb.cli.cluster import (
+    current_texts,
+    find_access,
+    node_urls,
+)
 from gslb.cli.delegation import parent_option, server_address
 from gslb.cli.options import json_option, node_option, own_config_option, secrets_option
 from gslb.cli.render import console, table
@@ -117,7 +122,8 @@ def plan(
     every name and for clients in many countries. Exits with 2 while the parent zone has a DS
     record with which resolvers would reject the edges' answers: see docs/reference/dnssec.md.
     """
-    environment = None if without_secrets else dict(os.environ)
+    # The secrets of a cluster with an access file are on its hosts.
+    environment = None if without_secrets or find_access(directory) else dict(os.environ)
     new = _load(directory, environment)
     if against is not None and _is_server(against):
         for problem in new.problems:
@@ -185,14 +191,18 @@ def _load(directory: Path, environment: Mapping[str, str] | None) -> _Loaded:
         ConfigError: For errors that would keep a node from starting.
     """
     problems: Sequence[ConfigProblem] = ()
+    load_texts = partial(
+        load,
+        directory,
+        environment=environment,
+        geo_files=environment is not None,
+        texts=current_texts(directory),
+    )
     try:
-        keys = KeyChecks(None, time.time(), files=False)
-        config = load(
-            directory, environment=environment, keys=keys, geo_files=environment is not None
-        )
+        config = load_texts(keys=KeyChecks(None, time.time(), files=False))
     except ConfigError as error:
         problems = error.problems
-        config = load(directory, environment=environment, geo_files=environment is not None)
+        config = load_texts()
     path = config.geo.database
     asn_path = config.geo.asn_database
     if environment is None:  # this host may lack the node's databases

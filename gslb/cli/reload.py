@@ -13,17 +13,14 @@ from pathlib import Path
 import click
 
 from gslb.admin import client
-from gslb.admin.client import admin_urls
+from gslb.admin.access_file import AdminUrl
 from gslb.admin.reload_responses import ReloadResult, RestartAccepted
 from gslb.admin.responses import ErrorResponse
 from gslb.cli import render
-from gslb.cli.answers import (
-    EXIT_ERROR,
-    EXIT_FAILURE,
-    EXIT_OK,
-    Responses,
-    configured_urls,
-    refuse_sample_for_operator,
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses
+from gslb.cli.cluster import (
+    find_access,
+    host_urls,
 )
 from gslb.cli.options import node_options
 from gslb.cli.terminal import escape
@@ -98,7 +95,7 @@ def reload(
         )
     if accept or skip_canary:
         raise click.UsageError("--rollback can't be combined with --accept or --skip-canary")
-    urls = configured_urls(directory, node, as_json=as_json)
+    urls = host_urls(directory, node, as_json=as_json)
     code = _reload_each(urls, "/reload/rollback", as_json=as_json)
     if code == EXIT_OK and not has_public_keys(directory):
         click.echo("gslb: restore the previous files, too: the next reload reads them", err=True)
@@ -119,20 +116,15 @@ def reload_nodes(
         The exit code: 0 if all nodes use the new configuration or wait for the canary, 1 if no node
             is running, 2 if a node refused or didn't respond.
     """
-    if node:
-        urls = client.named(node, as_json=as_json)
-    elif has_public_keys(directory):  # errors in the files may not matter
-        urls = configured_urls(directory, None)
-    else:
-        refuse_sample_for_operator(directory)
+    if not (node or has_public_keys(directory) or find_access(directory)):
         try:
             # Zone files are skipped, since the nodes read them anyway.
-            config = load(directory, environment=dict(os.environ), zones=NoZones())
+            load(directory, environment=dict(os.environ), zones=NoZones())
         except ConfigError as error:
             click.echo(str(error), err=True)
             click.echo("gslb: nothing was reloaded: every node keeps its configuration", err=True)
             return EXIT_ERROR
-        urls = admin_urls(config)
+    urls = host_urls(directory, node, as_json=as_json)
     return _reload_each(
         urls,
         "/reload",
@@ -142,7 +134,7 @@ def reload_nodes(
     )
 
 
-def _reload_each(urls: Mapping[str, str], path: str, *, as_json: bool, **query: str) -> int:
+def _reload_each(urls: Mapping[str, AdminUrl], path: str, *, as_json: bool, **query: str) -> int:
     """Send a reload request to each node, print the results, and return the exit code."""
     responses = Responses[ReloadResult]()
     problems: list[str] = []
@@ -204,7 +196,7 @@ def _print_reload(responses: Responses[ReloadResult], problems: Sequence[str]) -
         console.print(f"  {escape(text)}")
 
 
-def _reload(name: str, url: str, path: str, **query: str) -> JsonObject:
+def _reload(name: str, url: AdminUrl, path: str, **query: str) -> JsonObject:
     """Reload a node and wait for the result, retrying if its control process is replaced."""
     started = time.monotonic()
     with _progress(name):
@@ -252,7 +244,7 @@ def restart(directory: Path, node: str | None, as_json: bool) -> int:
 
     To change environment variables, stop and start the node instead.
     """
-    urls = configured_urls(directory, node, as_json=as_json)
+    urls = host_urls(directory, node, as_json=as_json)
     code = EXIT_FAILURE
     responses = Responses[RestartResult]()
     for name, url in urls.items():
@@ -277,7 +269,7 @@ def restart(directory: Path, node: str | None, as_json: bool) -> int:
     return code
 
 
-def _wait_for_restart(url: str, before: RestartAccepted) -> RestartResult:
+def _wait_for_restart(url: AdminUrl, before: RestartAccepted) -> RestartResult:
     """Wait until a node has restarted.
 
     Args:

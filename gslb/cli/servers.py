@@ -12,15 +12,11 @@ from click.core import ParameterSource
 from rich.table import Table
 
 from gslb.admin import client
+from gslb.admin.access_file import AdminUrl
 from gslb.cli import render
-from gslb.cli.answers import (
-    EXIT_ERROR,
-    EXIT_FAILURE,
-    EXIT_OK,
-    Responses,
-    load_usable,
-    request_all,
-    show,
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, request_all, show
+from gslb.cli.cluster import (
+    region_urls,
 )
 from gslb.cli.options import config_option, json_option, node_option, together
 from gslb.cli.terminal import escape
@@ -111,7 +107,9 @@ def servers(
                 f"put the options after the subcommand: gslb servers {context.invoked_subcommand} …"
             )
         return None
-    responses = request_all(_urls(directory, node, region, as_json=as_json), "/servers", ServerList)
+    responses = request_all(
+        region_urls(directory, node, region, as_json=as_json), "/servers", ServerList
+    )
     responses.show(_print_servers, as_json=as_json)
     return EXIT_OK if responses.received else EXIT_FAILURE
 
@@ -120,7 +118,7 @@ def servers(
 @region_options
 def scaling(directory: Path, region: str | None, node: str | None, as_json: bool) -> int:
     """Show the autoscaling of pools: load, decisions and reasons."""
-    urls = _urls(directory, node, region, as_json=as_json)
+    urls = region_urls(directory, node, region, as_json=as_json)
     responses = request_all(urls, "/scaling", ScalingOverview, strict=True)
     responses.show(_print_scaling, as_json=as_json)
     return EXIT_OK if responses.received else EXIT_FAILURE
@@ -194,31 +192,13 @@ def _without_unset(fields: Mapping[str, object]) -> dict[str, object]:
     return {name: value for name, value in fields.items() if value is not None}
 
 
-def _urls(
-    directory: Path, node: str | None, region: str | None, *, as_json: bool = True
-) -> dict[str, str]:
-    """Return the admin URLs of the selected region nodes, by name.
-
-    Raises:
-        UnknownName: If the region is not configured.
-        NoBalancer: If another balancer serves the region.
-        ConfigError: If no part of the configuration is usable.
-    """
-    if node:
-        return client.named(node, as_json=as_json)
-    config = load_usable(directory)
-    if region is None:
-        return client.region_urls(config)
-    return {region: client.admin_url(config, config.balancer_of(region).admin)}
-
-
-def _single_url(directory: Path, node: str | None, region: str | None) -> str:
+def _single_url(directory: Path, node: str | None, region: str | None) -> AdminUrl:
     """Return the admin URL of the selected node, or of the only region node that runs here.
 
     Raises:
         GslbError: If there is none or more than one. The message explains how to select one.
     """
-    candidates = _urls(directory, node, region)
+    candidates = region_urls(directory, node, region)
     urls = set(candidates.values())
     if len(urls) > 1:
         urls = {url for url in urls if _is_running(url)}
@@ -234,7 +214,7 @@ def _single_url(directory: Path, node: str | None, region: str | None) -> str:
     return urls.pop()
 
 
-def _is_running(url: str) -> bool:
+def _is_running(url: AdminUrl) -> bool:
     try:
         client.request_json(url, "/version")
     except GslbError:
@@ -253,7 +233,12 @@ def _path(target: str) -> str:
 
 
 def _send_change(
-    url: str, path: str, method: str, body: Mapping[str, object] | None = None, *, as_json: bool
+    url: AdminUrl,
+    path: str,
+    method: str,
+    body: Mapping[str, object] | None = None,
+    *,
+    as_json: bool,
 ) -> int:
     """Send a change, print the resulting server, and return the exit code."""
     try:

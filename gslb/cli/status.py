@@ -20,10 +20,12 @@ from gslb.cli.answers import (
     EXIT_FAILURE,
     EXIT_OK,
     formatting,
-    node_urls,
     request_all,
     request_first,
     show,
+)
+from gslb.cli.cluster import (
+    node_urls,
 )
 from gslb.cli.node_status import print_node_statuses
 from gslb.cli.options import exit_on_signals, node_options

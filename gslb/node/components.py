@@ -63,6 +63,7 @@ from gslb.control.state_files import StateFiles
 from gslb.control.status.api import TOTALS, AdminView
 from gslb.control.status.client_map_api import ClientMap
 from gslb.control.status.component import ClusterMonitor
+from gslb.control.status.config_api import ConfigApi
 from gslb.control.status.dashboard_feed import DashboardFeed
 from gslb.control.status.history.api import HistoryApi
 from gslb.control.status.history.client_move_events import ClientMoves
@@ -161,6 +162,7 @@ class Components:
             DashboardFeed(self._cluster),
             self._server_tables,
             QueryRate(context, plans),
+            ConfigApi(context.node, plans),
             # Overrides
             self.drain,
             self.overrides,

@@ -3,7 +3,9 @@
 import contextlib
 import json
 import os
+import select
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -11,8 +13,11 @@ from pathlib import Path
 
 import pytest
 
+from gslb.tools.demo.cluster import Cluster
+from gslb.tools.demo.ports import free_port
 from gslb.tools.drill import clients, run
 from tests.support.certificates import Authority
+from tests.support.outside_contacts import OUTSIDE, write_with_outside_contacts
 from tests.support.sample_edits import serve_https
 from tests.support.sandbox import FORK_SERVER, patience, running, until
 
@@ -27,6 +32,7 @@ def paced(tmp_path, monkeypatch):
     monkeypatch.setattr(run, "BEFORE_S", 0.5)
     monkeypatch.setattr(run, "BEFORE_MAX_S", 30.0)
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "results"))
     monkeypatch.setenv("TMPDIR", str(tmp_path))
 
 
@@ -60,6 +66,33 @@ def started(words, folder):
 
 def drill(box, *words):
     return box.gslb_here("drill", "eu-west", *words)
+
+
+def test_a_node_that_exits_at_the_start_is_named_with_its_error(box, monkeypatch):
+    start = Cluster.start
+
+    def start_with_a_broken_edge(cluster):
+        cluster.members["edge-1"].command.append("--broken")
+        start(cluster)
+
+    monkeypatch.setattr(Cluster, "start", start_with_a_broken_edge)
+    out = drill(box)
+    assert out.exit_code == 2
+    assert "edge-1 doesn't start: " in out.stderr
+    assert "--broken" in out.stderr
+
+
+def test_a_local_drill_contacts_nothing_that_is_configured(box, tmp_path):
+    folder = tmp_path / "laptop"
+    folder.mkdir()
+    peer = (OUTSIDE, free_port())
+    with socket.create_server(peer) as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
+        udp.bind(peer)
+        box.config = write_with_outside_contacts(folder, peer[1])
+        done = box.gslb_here("drill", "west", "--for", "6s")
+        assert done.exit_code == 0, done.output
+        assert select.select([tcp, udp], [], [], 0)[0] == []
+    assert list((folder / "outside").iterdir()) == []
 
 
 def test_a_region_with_another_balancer_is_drilled_without_touching_it(box):
@@ -123,12 +156,10 @@ def test_without_health_checks_it_fails(box):
     ("command", "number", "code"),
     [
         (["drill", "eu-west", "--for", "60s"], signal.SIGINT, 1),
-        (["demo", "--once"], signal.SIGHUP, 129),
+        (["drill", "eu-west"], signal.SIGHUP, 129),
     ],
 )
-def test_interrupted_drill_or_demo_leaves_no_processes_or_temp_files(
-    box, tmp_path, command, number, code
-):
+def test_interrupted_drill_leaves_no_processes_or_temp_files(box, tmp_path, command, number, code):
     words = [sys.executable, "-m", "gslb", *command, "--config", str(box.config)]
     process = started(words, tmp_path)
     try:
@@ -155,11 +186,12 @@ def test_a_real_cluster_is_drilled_with_an_override_that_is_removed_afterwards(
     box, tmp_path, monkeypatch
 ):
     serve_only_a_login_page_over_https(box)
+    box.file("eu-west.yaml").add("failback", "manual")  # a drill is no outage
     with running(box.cluster()) as members:
         box.wait_ready()
         with monkeypatch.context() as impatient:
             impatient.setattr(run, "BEFORE_MAX_S", 1.5 * patience())
-            refused = drill(box, "--node", box.admin)
+            refused = drill(box, "--live")
         assert refused.exit_code == 1
         assert (
             "clients are not served: 0% of the requests of TTL-respecting clients are served"
@@ -169,7 +201,10 @@ def test_a_real_cluster_is_drilled_with_an_override_that_is_removed_afterwards(
         box.file("gslb.yaml").add(
             "services/www.example.com/drill", {"path": "/login", "expect": 200}
         )
-        done = drill(box, "--node", box.admin, "--for", "3s", "--json")
+        assert box.gslb("reload", "--skip-canary").returncode == 0
+        unknown = drill(box, "--live", "--service", "x.example.com")
+        assert "services with it: www.example.com, api" in unknown.stderr
+        done = drill(box, "--live", "--for", "3s", "--json")
         assert done.exit_code == 0, done.stdout + done.stderr
         report = json.loads(done.stdout)
         assert report["measurements"]["success_before"] == 1.0
@@ -186,6 +221,7 @@ def test_a_real_cluster_is_drilled_with_an_override_that_is_removed_afterwards(
             "gslb",
             "drill",
             "eu-west",
+            "--live",
             "--node",
             box.admin,
             "--config",
@@ -204,7 +240,7 @@ def test_a_real_cluster_is_drilled_with_an_override_that_is_removed_afterwards(
             10,
             "another region is lost",
         )
-        refused = drill(box, "--node", box.admin)
+        refused = drill(box, "--live")
         assert refused.exit_code == 1
         assert "the drill can't start now: region us-east is down" in refused.stderr
         assert box.status()["overrides"] == []
@@ -214,13 +250,11 @@ def test_a_real_cluster_is_drilled_with_an_override_that_is_removed_afterwards(
     ("words", "message"),
     [
         (("--for", "1s"), "a drill lasts from 3 s"),
-        (
-            ("--node", "http://127.0.0.1:1", "--service", "x.example.com"),
-            "services with it: www.example.com, api",
-        ),
+        (("--node", "http://127.0.0.1:1"), "add --live"),
+        (("--live", "--runs", "2"), "can't be combined"),
         (("--kind", "explode"), "'explode' is not one of"),
-        (("--kind", "down"), "not a kind of drill here"),
-        (("--kind", "kill", "--node", "http://127.0.0.1:1"), "no real fault is injected"),
+        (("--kind", "down"), "without --live, --kind is one of kill"),
+        (("--kind", "kill", "--live"), "with --live, --kind is one of down, drain"),
     ],
 )
 def test_invalid_drill_arguments_exit_with_code_2(box, words, message):

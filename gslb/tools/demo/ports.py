@@ -7,6 +7,7 @@ import random
 import socket
 import subprocess
 import time
+from collections.abc import Container
 from pathlib import Path
 
 from gslb.errors import NodeError
@@ -15,7 +16,7 @@ LOWEST = 10_240
 TRIES_MAX = 200
 
 
-def free_port() -> int:
+def free_port(except_for: Container[int] = ()) -> int:
     """Find a free TCP port on loopback, outside the ephemeral port range.
 
     A port that the kernel selects (by binding to port 0) is in that range, so an outgoing
@@ -33,7 +34,8 @@ def free_port() -> int:
     for port in random.sample(range(LOWEST, highest), TRIES_MAX):
         with contextlib.suppress(OSError), socket.socket() as probe:
             probe.bind(("127.0.0.1", port))
-            return port
+            if port not in except_for:
+                return port
     raise NodeError(f"no free port between {LOWEST} and {highest} on loopback")
 
 

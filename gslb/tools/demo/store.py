@@ -64,6 +64,12 @@ def shared_store(folder: Path, give_up: Callable[[], bool] = lambda: False) -> I
             process.wait()
 
 
+def is_store_installed() -> bool:
+    """Return whether `shared_store` has a program to run."""
+    has_fakeredis = all(map(importlib.util.find_spec, ("fakeredis", "lupa")))
+    return has_fakeredis or any(map(shutil.which, PROGRAMS))
+
+
 def _command(path: str, folder: Path) -> tuple[str, list[str]]:
     """Return the name of the store and its command. Raise NodeError if none is installed."""
     for name in PROGRAMS:
@@ -71,10 +77,9 @@ def _command(path: str, folder: Path) -> tuple[str, list[str]]:
             listen = ["--port", "0", "--unixsocket", path, "--unixsocketperm", "700"]
             storage = ["--save", "", "--appendonly", "no", "--dir", str(folder)]
             return name, [program, *listen, *storage]
-    if not all(map(importlib.util.find_spec, ("fakeredis", "lupa"))):
+    if not is_store_installed():
         raise NodeError(
-            "the demo needs a store: install redis-server, valkey-server, "
-            "or gslb with its extra [demo]"
+            "this needs a store: install redis-server, valkey-server, or gslb with its extra [demo]"
         )
     name = "fakeredis (neither redis-server nor valkey-server is installed)"
     return name, [sys.executable, "-P", "-m", "gslb.tools.demo.embedded_store", path]

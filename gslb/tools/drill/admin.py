@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from gslb.admin import client
+from gslb.admin.access_file import AdminUrl
 from gslb.admin.explanation import Explanation
 from gslb.control.alerts.models import AlertsResponse, AlertSummary
 from gslb.control.health.responses import MonitoredRegion, ResolvedTarget
@@ -36,7 +37,7 @@ class DrilledEdgeStatus:
 class DrilledEdge:
     """The edge at the admin URL `url`. All methods raise the errors of `client.request`."""
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: AdminUrl) -> None:
         self.url = url
 
     def status(self) -> DrilledEdgeStatus:

@@ -171,6 +171,8 @@ class ClientSimulator:
             url = urlsplit(redirect.headers.get("location", ""))
             if region not in self.environment.region_urls:
                 raise NoAnswer(f"the front door answers {redirect.status} and names no region")
+            if not url.netloc:  # the front door has forwarded the request
+                return region, redirect
             target = url.path + (f"?{url.query}" if url.query else "")
             return region, self.environment.get(
                 self.environment.region_urls[region], url.netloc, target

@@ -5,17 +5,21 @@ from __future__ import annotations
 import socket
 import ssl
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from ipaddress import ip_address
+from pathlib import Path
 from urllib.parse import urlsplit
 
+from gslb.balancer.own_address import is_loopback
 from gslb.common.text import some_names
 from gslb.config.compile.plan import NodeSettings, edge_settings
+from gslb.config.compile.region_names import direct_addresses
 from gslb.config.files.zone_names import zone_of
 from gslb.config.schema.config import Config
 from gslb.config.schema.services import ServiceSection
 from gslb.errors import NodeError, UnknownName
 from gslb.health.checks.http import HttpCheck
-from gslb.model import UNIX, Plan, Service, host_of
+from gslb.model import UNIX, Plan, Region, Service, host_of
 from gslb.model.units import host_port
 from gslb.runtime.sockets import split
 from gslb.steering.restrictions import fenced_groups, fences, follows_leader
@@ -144,7 +148,13 @@ class ClientEnvironment:
 
 
 def make_environment(
-    config: Config, plan: Plan, spec: DrillSpec, region_urls: Mapping[str, str], node: str = ""
+    config: Config,
+    plan: Plan,
+    spec: DrillSpec,
+    region_urls: Mapping[str, str] | None = None,
+    *,
+    edge_name: str = "",
+    admin_host: str = "127.0.0.1",
 ) -> ClientEnvironment:
     """Build the client environment for a drill.
 
@@ -152,8 +162,9 @@ def make_environment(
         config: The configuration of the cluster.
         plan: The compiled configuration.
         spec: The drill to run.
-        region_urls: By region, the URL that stands for the region's addresses.
-        node: The admin URL of the edge to query; "" for the first edge.
+        region_urls: By region, the URL that clients connect to; None for the region's own.
+        edge_name: The edge to query; "" for the first one.
+        admin_host: The address at which this host reaches the admin API of that edge.
 
     Raises:
         UnknownName: If the region doesn't exist.
@@ -193,20 +204,18 @@ def make_environment(
     regions = plan.services[name].regions
     if len(regions) < 2:
         raise NodeError(f"{name} has no other region than {region}: no failover is possible")
-    edge = _find_edge(config, node)
-    host = urlsplit(node).hostname or "127.0.0.1"
+    edge = edge_settings(config, edge_name or next(iter(config.edges), "edge-1"))
     tls = ssl.create_default_context()
-    if config.probe.ca:
+    if Path(config.probe.ca).is_file():  # it may exist only on the hosts
         tls.load_verify_locations(config.probe.ca)
         tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    if node:
+    if region_urls is None:
         region_urls = {
-            **region_urls,
-            **{key: host_of(url) for key, url in plan.services[name].urls.items()},
+            member.name: _direct_url(plan, plan.services[name], member) for member in regions
         }
     return ClientEnvironment(
-        dns=_reachable_address(edge.dns_listen[0], host),
-        front_door_url=_front_door_url(edge, host),
+        dns=_reachable_address(config, edge.dns_listen[0], admin_host),
+        front_door_url=_front_door_url(config, edge, admin_host),
         service=name,
         host=_checked_host(config.services[name]) or plan.services[name].public_name,
         region_urls=region_urls,
@@ -254,27 +263,33 @@ def _checked_host(service: ServiceSection) -> str:
     return getattr(rule.check, "host", "") or urlsplit(rule.url or "").hostname or ""
 
 
-def _find_edge(config: Config, node: str) -> NodeSettings:
-    """Return the settings of the edge that best matches an admin URL, or else of the first edge."""
-    edges = [edge_settings(config, name) for name in config.edges or ["edge-1"]]
-    host = urlsplit(node).hostname or ""
-    port = urlsplit(node).port
-    same_port = [edge for edge in edges if split(edge.admin)[1] == port]
-    same_address = (edge for edge in same_port if split(edge.admin)[0] == host)
-    fallback = same_port[0] if same_port else edges[0]
-    return next(same_address, fallback)
+def _direct_url(plan: Plan, service: Service, region: Region) -> str:
+    """Return a URL that always leads to a region. Its name moves to another one during a drill."""
+    url = host_of(service.url_of(region))
+    addresses = direct_addresses(replace(region, url=url), plan.services)
+    if not addresses:
+        return url
+    parts = urlsplit(url)
+    port = parts.port or (443 if parts.scheme == "https" else 80)
+    return f"{parts.scheme}://{host_port(addresses[0], port)}"
 
 
-def _reachable_address(listen: str, host: str) -> tuple[str, int]:
-    """Return a listener's address and port, with `host` in place of a wildcard address."""
-    address, port = split(listen)
-    return (host if address in {"0.0.0.0", "::"} else address), port
+def _reachable_address(config: Config, listen: str, admin_host: str) -> tuple[str, int]:
+    """Return the address and port at which this host reaches a listener of an edge."""
+    text, port = split(listen)
+    address = ip_address(text)
+    is_published = address.is_global or any(
+        text in glue for zone in config.zones.values() for glue in zone.nameservers.values()
+    )
+    is_behind_nat = not is_published and not is_loopback(admin_host)
+    return (admin_host if address.is_unspecified or is_behind_nat else text), port
 
 
-def _front_door_url(edge: NodeSettings, host: str) -> str:
+def _front_door_url(config: Config, edge: NodeSettings, admin_host: str) -> str:
     """Return the URL of the first front door listener that browsers can use, or ""."""
     for listener in edge.listeners:
         if not (listener.address.startswith(UNIX) or listener.proxy_networks or listener.redirect):
             scheme = "http" if listener.tls is None else "https"
-            return f"{scheme}://{host_port(*_reachable_address(listener.address, host))}"
+            address = _reachable_address(config, listener.address, admin_host)
+            return f"{scheme}://{host_port(*address)}"
     return ""

@@ -26,7 +26,7 @@ class DrillResult(DrillReport):
 
     Attributes:
         at: The time of the drill, in Unix seconds.
-        cluster: The admin URL of the edge, or "demo" for a local drill.
+        cluster: The name of the cluster, and whether the drill was local or live.
     """
 
     at: UnixSeconds

@@ -143,9 +143,7 @@ class FaultyHops:
         try:
             self._run(hop.open())
         except OSError as error:
-            raise NodeError(
-                f"a relay of the drill can't listen: {error.strerror}; is a demo running?"
-            ) from error
+            raise NodeError(f"a relay of the drill can't listen: {error.strerror}") from error
         self._hops.append(hop)
         return hop
 

@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 
 from gslb.control.status.history.models import EventResponse
 
-DEMO_KINDS = ("kill", "servers", "blackhole", "slow", "flap", "partition", "redis-loss")
+LOCAL_KINDS = ("kill", "servers", "blackhole", "slow", "flap", "partition", "redis-loss")
 LIVE_KINDS = ("down", "drain")
 CLIENTS = ("TTL-respecting", "TTL-ignoring", "front door")
 LAST_WRONG_MAX_S = 8.0
@@ -35,7 +35,7 @@ class DrillSpec:
 
     Attributes:
         region: The region that fails.
-        kind: One of DEMO_KINDS or LIVE_KINDS.
+        kind: One of LOCAL_KINDS or LIVE_KINDS.
         duration_s: The duration of the fault.
         min_capacity: The share of a real cluster's capacity that must remain.
         abort_below: The minimum success rate. Below it, drills don't start and live drills abort.
@@ -400,11 +400,10 @@ def measurement_rows(report: DrillReport) -> list[tuple[str, str]]:
             ("detected (an edge's status)", seconds(measurements.detect_s)),
             ("first answer with another region", seconds(measurements.decide_s)),
             ("last wrong answer of DNS", seconds(measurements.last_wrong_dns_s)),
-            (
-                "last wrong redirect of the front door",
-                seconds(measurements.last_wrong_front_door_s),
-            ),
         ]
+        if "front door" in measurements.success:
+            last_wrong = seconds(measurements.last_wrong_front_door_s)
+            rows.append(("last wrong redirect of the front door", last_wrong))
 
     balancer_state = "is running" if report.is_balancer_running else "is down"
     rows += [

@@ -1,4 +1,4 @@
-"""Runs a drill on the demo cluster or a real one: pre-checks, clients, fault, recovery, report."""
+"""Runs a drill on a local cluster or a live one: pre-checks, clients, fault, recovery, report."""
 
 from __future__ import annotations
 
@@ -8,23 +8,24 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from http import HTTPStatus
-from pathlib import Path
+from urllib.parse import urlsplit
 
 from gslb.admin import client
+from gslb.admin.access_file import AdminUrl
 from gslb.common import linux
 from gslb.common.distance import travel_allowance_s
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
 from gslb.control.status.history.models import EventResponse
 from gslb.errors import GslbError, NodeError
+from gslb.model import UNIX
 from gslb.tools.demo.clients import NoAnswer
+from gslb.tools.demo.store import is_store_installed
 from gslb.tools.drill.admin import DrilledEdge, DrilledEdgeStatus
 from gslb.tools.drill.clients import ClientSimulator
-from gslb.tools.drill.cluster import DemoTarget, running
+from gslb.tools.drill.cluster import LocalTarget, running
 from gslb.tools.drill.environment import make_environment
 from gslb.tools.drill.report import (
-    DEMO_KINDS,
-    LIVE_KINDS,
     Drill,
     DrillReport,
     DrillSpec,
@@ -33,8 +34,9 @@ from gslb.tools.drill.report import (
     failures,
     sources_returning,
 )
+from gslb.tools.drill.stand_in import StandIn
 
-# A demo cluster must be ready within this time.
+# A local cluster must be ready within this time.
 READY_S = 30.0
 
 # Clients run for at least BEFORE_S before the fault, and for up to BEFORE_MAX_S more if most of
@@ -52,6 +54,8 @@ RECOVERY_ANSWERS_MAX = 10
 
 # A drill's override and silence expire this long after its planned end, in case it is killed.
 EXPIRY_MARGIN_S = 60
+# Each edge is asked this often to remove the override.
+HEAL_TRIES = 2
 
 # The success rate over this time decides whether a drill is aborted. The message then names the
 # failures among the latest requests.
@@ -71,27 +75,33 @@ class PreCheckFailed(GslbError):
 
 
 class LiveTarget:
-    """A real cluster on which a drill runs. It has the same methods as DemoTarget.
+    """A real cluster on which a drill runs. It has the same methods as LocalTarget.
 
     No real fault is injected. The drill sets an override instead, which expires by itself if the
     drill is killed.
+
+    Args:
+        config: The active configuration.
+        edge_name: The edge that is measured.
+        urls: Its admin URL, and then those of the other edges.
+        spec: The drill to run.
     """
 
     live = True
 
-    def __init__(self, config: Config, node: str, spec: DrillSpec) -> None:
-        if spec.kind not in LIVE_KINDS:
-            raise NodeError(
-                f"with --node no real fault is injected: --kind is {' or '.join(LIVE_KINDS)}"
-            )
-
+    def __init__(
+        self, config: Config, edge_name: str, urls: Sequence[AdminUrl], spec: DrillSpec
+    ) -> None:
         self.plan = compile_plan(config, generation=1, region=None, geo=None)
-        region_urls = {name: region.url for name, region in self.plan.regions.items()}
+        self._urls = urls
         self._spec = spec
         # The random reason identifies the override of this drill.
         self._reason = f"drill {secrets.token_hex(4)}"
-        self.edge = DrilledEdge(node)
-        self.environment = make_environment(config, self.plan, spec, region_urls, node)
+        self.edge = DrilledEdge(urls[0])
+        host = urlsplit(str(urls[0])).hostname or "127.0.0.1"
+        self.environment = make_environment(
+            config, self.plan, spec, edge_name=edge_name, admin_host=host
+        )
         self.environment.timeout_s = LIVE_TIMEOUT_S
 
         # Answers may contain the addresses of a region's host names, which only the edge knows.
@@ -138,12 +148,31 @@ class LiveTarget:
         """Do nothing: an override stays active by itself."""
 
     def heal(self) -> None:
-        """Remove the override of this drill, unless it was refused or has been replaced."""
-        if any(override.reason == self._reason for override in self.edge.status().overrides):
-            self.edge.set_override(self._spec.region, "auto", self._reason)
+        """Remove the override of this drill, unless it was refused or has been replaced.
+
+        Raises:
+            NodeError: If the edge fails, and no other one can remove it.
+        """
+        failure = None
+        for url in [*self._urls] * HEAL_TRIES:
+            edge = DrilledEdge(url)
+            try:
+                if any(override.reason == self._reason for override in edge.status().overrides):
+                    edge.set_override(self._spec.region, "auto", self._reason)
+                elif url != self._urls[0]:
+                    continue  # the override may not have reached this edge
+            except GslbError as error:
+                failure = error
+            else:
+                self.edge = edge  # it also has to end the silence
+                return
+        raise NodeError(
+            f"{self._spec.region} may still be out of service: {failure}. The override expires "
+            f"{EXPIRY_MARGIN_S} s after the drill's planned end; `gslb undrain` removes it now"
+        )
 
 
-DrillTarget = DemoTarget | LiveTarget
+DrillTarget = LocalTarget | LiveTarget
 
 
 # Pre-checks
@@ -198,11 +227,11 @@ def _wait_until_ready(target: DrillTarget, spec: DrillSpec) -> None:
 
     Raises:
         PreCheckFailed: If the cluster isn't ready in time.
-        NodeError: If a process of the demo cluster has exited.
+        NodeError: If a process of a local cluster has exited.
     """
     deadline = time.monotonic() + (0.0 if target.live else READY_S)
     while True:
-        if isinstance(target, DemoTarget):
+        if isinstance(target, LocalTarget):
             target.cluster.check_running()
         try:
             reasons = _unmet_preconditions(target.edge.status(), target, spec)
@@ -321,10 +350,9 @@ def run_drill(
         events=events,
     )
     report = evaluate(drill)
-    if target.live:
-        report = replace(
-            report, dashboard_url=dashboard_url(target.edge.url, started_unix_s, now_s)
-        )
+    url = str(target.edge.url)
+    if target.live and not url.startswith(UNIX):
+        report = replace(report, dashboard_url=dashboard_url(url, started_unix_s, now_s))
     return report, drill
 
 
@@ -398,32 +426,26 @@ def _collect_records(
     )
 
 
-def demo_drills(
-    directory: Path,
-    spec: DrillSpec,
-    progress: Progress,
-    runs: int = 1,
-    redis_url: str | None = None,
+def local_drills(
+    stand_in: StandIn, spec: DrillSpec, progress: Progress, runs: int = 1
 ) -> Iterator[tuple[DrillReport, Drill]]:
-    """Run a drill `runs` times on the demo cluster.
-
-    The runs share one cluster, unless the drill kills Redis. See `running` for `redis_url`.
+    """Run a drill `runs` times on this host. The runs share one cluster, unless they kill Redis.
 
     Raises:
-        NodeError: If the kind of drill is unknown, or the cluster can't be started.
+        NodeError: If the cluster can't be started.
         PreCheckFailed: If the cluster doesn't become ready.
     """
-    if spec.kind not in DEMO_KINDS:
-        raise NodeError(
-            f"{spec.kind!r} is not a kind of drill here; known: {', '.join(DEMO_KINDS)}"
-        )
     linux.require_linux()
+    needs_store = spec.kind in {"redis-loss", "partition"}
+    with_store = needs_store or (stand_in.has_store and is_store_installed())
 
     remaining = runs
     while remaining:
         runs_per_cluster = 1 if spec.kind == "redis-loss" else remaining
-        progress("starting the cluster")
-        with running(directory, spec, redis_url) as target:
+        progress("starting a stand-in cluster on this host")
+        with running(stand_in, spec, with_store=with_store) as target:
+            if stand_in.has_store and not with_store:
+                progress("redis-server is not installed, so its nodes share no state")
             for _ in range(runs_per_cluster):
                 yield run_drill(target, spec, progress)
         remaining -= runs_per_cluster

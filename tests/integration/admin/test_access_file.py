@@ -80,6 +80,10 @@ def test_only_the_pinned_certificate_gets_the_token(edge):
         "status --config config",
         "status --node URL",
         "history",
+        "config",
+        "drill frankfurt --live",
+        "dnssec status app.example.com",
+        "restart --node URL",
         "zone claims",
         "rollback --config config",
         "alerts",
@@ -143,3 +147,14 @@ def test_an_override_goes_first_to_an_edge_that_responds(edge, monkeypatch):
     Path("access.json").write_text(access.text)
     assert gslb("undrain frankfurt").exit_code == 0
     assert posted_to == [edge.url, dead]
+
+
+def test_commands_in_the_folder_of_init_need_neither_options_nor_secrets(edge, monkeypatch):
+    region = "--region Frankfurt 192.0.2.80 127.0.0.1:8000 --agree-to-terms"
+    assert gslb(f"init new --domain app.example.com --edge 192.0.2.53 {region}").exit_code == 0
+    monkeypatch.chdir("new")
+    write_access(edge.url, edge.fingerprint)
+    for command in ("check", "zone delegation app.example.com", "geo lookup 141.20.0.1"):
+        assert gslb(command).exit_code == 0
+    gslb("plan")
+    assert edge.tokens == ["Bearer secret"]

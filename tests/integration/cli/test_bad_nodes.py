@@ -55,8 +55,7 @@ def gslb(tmp_path, monkeypatch):
                 name: stack.enter_context(node_that_sends(response))
                 for name, response in responses.items()
             }
-            for module in ("admin.client", "cli.overrides"):
-                monkeypatch.setattr(f"gslb.{module}.admin_urls", lambda _: urls)
+            monkeypatch.setattr("gslb.cli.cluster._by_name", lambda _: urls)
             arguments = [*command.split(), "--config", config]
             return CliRunner().invoke(cli, arguments, catch_exceptions=False)
 

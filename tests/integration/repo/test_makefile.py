@@ -80,7 +80,7 @@ def test_ci_holds_every_commit_to_all_of_it_and_ends_with_the_tests(tmp_path: Pa
     assert done.returncode == 0, done.stderr
     assert done.stdout.splitlines() == [
         ".venv",
-        "drill-report RUNS=1 KINDS=kill,partition",
+        "drill-report RUNS=1 KINDS=kill partition",
         "soak MINUTES=1 SEED=1",
         "deployment DEPLOYMENT=--short",
         "lint lint-ci docs",

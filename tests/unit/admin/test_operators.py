@@ -95,6 +95,14 @@ def test_a_change_needs_the_scope_for_it():
         assert refused(method, "/reload", ADA) == refused(method, "/reload", SHARED) == ""
 
 
+def test_reading_the_configuration_needs_the_same_rights_as_a_change():
+    local = {"Host": "127.0.0.1:9470"}
+    assert "set `scope: operate`" in refused("GET", "/config", BOB)
+    assert refused("GET", "/config", headers=local, is_local=True) == "sign in: use sudo"
+    assert refused("GET", "/config", headers=local, is_local=True, socket=True) == ""
+    assert refused("GET", "/config", ADA) == ""
+
+
 # Browsers
 
 

@@ -11,10 +11,12 @@ import pytest
 from click.testing import CliRunner
 
 from gslb.admin import client
+from gslb.admin.config_responses import AdminUrls, configured_nodes
 from gslb.cli.delegation import configured
 from gslb.cli.main import cli
+from gslb.common.json_documents import to_json
 from gslb.control.status.explain import ExplainError
-from tests.support.config_files import FILES, write
+from tests.support.config_files import FILES, loaded, write
 
 
 @pytest.fixture
@@ -227,6 +229,9 @@ def test_an_override_that_other_nodes_do_not_get_names_them(
         if not url.endswith(":9470"):
             raise client.NodeUnreachable("nothing listens there", is_refused=True)
         answers = {"/drain-cost": {"lost_logins": []}, "/overrides": {"overrides": []}}
+        answers["/admin-urls"] = to_json(
+            AdminUrls("edge-1", configured_nodes(loaded(tmp_path, {})))
+        )
         return answers.get(path, {"node": "edge-1", "role": "edge", "store": store})
 
     monkeypatch.setattr(client, "request_json", ask)
@@ -252,7 +257,7 @@ def test_an_override_that_a_node_refuses_after_another_accepted_it_is_reported_a
         "west": "http://127.0.0.1:9471",
         "east": "http://127.0.0.1:9472",
     }
-    monkeypatch.setattr("gslb.cli.overrides.admin_urls", lambda _: urls)
+    monkeypatch.setattr("gslb.cli.overrides.node_urls", lambda *_, **__: urls)
     for options in ([], ["--json"]):
         done = run(cli, ["drain", "west", *options])
         said = "only partly applied: edge-1 accepted it, west refused, and it was not sent to east."
@@ -322,7 +327,7 @@ def test_a_drain_reports_its_cost_first_and_does_not_depend_on_it(run, tmp_path,
     assert first.startswith(
         "west: users from about 10 networks will have to log in again: another balancer serves"
     )
-    assert asked[:2] == ["/drain-cost", "POST"]
+    assert asked[:3] == ["/admin-urls", "/drain-cost", "POST"]
     costs.pop(0)
     asked.clear()
     assert (

@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.tools.drill.report import (
-    DEMO_KINDS,
     LAST_WRONG_MAX_S,
+    LOCAL_KINDS,
     Drill,
     DrillAnswer,
     DrillRequest,
@@ -138,7 +138,7 @@ REQUESTS = st.lists(
 )
 
 
-@given(st.sampled_from(DEMO_KINDS), ANSWERS, REQUESTS, st.floats(3, 25))
+@given(st.sampled_from(LOCAL_KINDS), ANSWERS, REQUESTS, st.floats(3, 25))
 def test_whatever_was_seen_the_figures_are_of_the_fault_alone(kind, answers, requests, duration_s):
     answers = sorted(answers, key=lambda answer: answer.at)
     report = evaluate(Drill("eu", kind, duration_s, answers, requests, ()))

@@ -3,6 +3,7 @@
 import pytest
 
 from gslb.admin import client
+from gslb.errors import NodeError
 from gslb.tools.drill import run
 from gslb.tools.drill.report import DrillSpec
 from tests.support.config_files import loaded
@@ -19,8 +20,11 @@ class Edge:
         self.refusal = None
         self.loses_response = False
         self.actions = []
+        self.dead = set()
 
-    def request_json(self, _node, path, *, body=None, **_):
+    def request_json(self, node, path, *, body=None, **_):
+        if node in self.dead:
+            raise client.NodeUnreachable("timed out")
         if path == "/status":
             ready = {"regions": {}, "stale": False, "isolated": False, "alerts": []}
             return ready | {"overrides": self.overrides}
@@ -46,7 +50,7 @@ def edge(monkeypatch):
 
 @pytest.fixture
 def target(tmp_path, edge):
-    return run.LiveTarget(loaded(tmp_path, {}), "http://edge", SPEC)
+    return run.LiveTarget(loaded(tmp_path, {}), "edge-1", ["http://one", "http://two"], SPEC)
 
 
 def test_the_override_of_the_drill_is_removed(target, edge):
@@ -87,3 +91,18 @@ def test_an_override_that_was_set_after_the_pre_checks_is_not_replaced(target, e
         target.inject()
     target.heal()
     assert edge.actions == []
+
+
+def test_another_edge_removes_the_override_if_the_first_one_fails(target, edge):
+    target.inject()
+    edge.dead = {"http://one"}
+    target.heal()
+    assert edge.overrides == []
+
+
+def test_an_override_that_no_edge_can_remove_is_reported_and_expires(target, edge):
+    target.inject()
+    edge.dead = {"http://one", "http://two"}
+    with pytest.raises(NodeError, match="west may still be out of service"):
+        target.heal()
+    assert edge.overrides[0]["for"] == "65s"

@@ -1,0 +1,58 @@
+"""The responses from which commands learn the active configuration of a node."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Annotated
+
+from gslb.balancer.own_address import is_loopback
+from gslb.config.compile.plan import edge_settings
+from gslb.config.schema.config import Config
+from gslb.model.keys import doc
+
+
+@dataclass(frozen=True, slots=True)
+class ActiveConfig:
+    """The files of the configuration that a node uses."""
+
+    node: str
+    version: str
+    is_bundle: Annotated[bool, doc("whether it came from `gslb apply`")]
+    packed: Annotated[str, doc("the texts by path, as a JSON object, with zlib and Base64")]
+
+
+@dataclass(frozen=True, slots=True)
+class NodeAddress:
+    """The admin URL of an edge or a region. Nodes on different hosts may have the same one."""
+
+    name: str
+    url: str
+    is_edge: bool
+
+
+@dataclass(frozen=True, slots=True)
+class AdminUrls:
+    """The name of a node, and all nodes of its active configuration."""
+
+    node: str
+    nodes: Sequence[NodeAddress]
+
+
+def configured_nodes(config: Config) -> list[NodeAddress]:
+    """Return the edges, and then the regions that have nodes."""
+    edges = [
+        NodeAddress(name, _admin_url(config, edge_settings(config, name).admin), is_edge=True)
+        for name in config.edges or ["edge-1"]
+    ]
+    regions = [
+        NodeAddress(name, _admin_url(config, balancer.admin), is_edge=False)
+        for name, balancer in config.balancers.items()
+    ]
+    return edges + regions
+
+
+def _admin_url(config: Config, address: str) -> str:
+    """Return the admin URL for a listen address. A node accepts plain HTTP from its own host."""
+    is_local = is_loopback(address) or address.startswith(("0.0.0.0:", "[::]:"))
+    return f"http://{address}" if config.admin.tls is None or is_local else f"https://{address}"

@@ -1,0 +1,204 @@
+"""How every command finds the nodes of its cluster, and their configuration.
+
+The first of these applies:
+
+1. The node that ``--node`` names.
+2. The edges in the access file, which is beside the configuration directory.
+3. The nodes that run on this host, and the other nodes of their active configuration.
+
+Files only help to find a running node, because they may be older or newer than what it uses.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+
+import click
+
+from gslb.admin import client
+from gslb.admin.access_file import ACCESS_FILE, Access, AdminUrl
+from gslb.admin.config_responses import ActiveConfig, AdminUrls, NodeAddress, configured_nodes
+from gslb.admin.operators import CONFIG
+from gslb.cli import options
+from gslb.cli.answers import is_local, request_first
+from gslb.config.files.deploy_keys import has_public_keys
+from gslb.config.files.texts import ConfigTexts, PackedTexts
+from gslb.config.files.zone_cache import NoZones
+from gslb.config.load import NAME_FOLDER, load
+from gslb.config.schema.config import Config
+from gslb.errors import ConfigError, GslbError
+from gslb.model import UNIX, NodeId
+from gslb.model.listeners import ADMIN_SOCKET_PREFIX
+
+RUN_DIRECTORY = Path("/run")  # has the RuntimeDirectory of each systemd unit
+# A hung node on this host must not delay an urgent command. It keeps its name from the files.
+NAME_TIMEOUT_S = 1.0
+
+
+# Nodes
+
+
+def find_access(directory: Path) -> Access | None:
+    """Read the operator's access file, if there is one."""
+    if named := os.environ.get("GSLB_ACCESS_FILE"):
+        return Access.read(Path(named))
+    file = directory.resolve().parent / ACCESS_FILE
+    return Access.read(file) if os.access(file, os.R_OK) else None
+
+
+def node_urls(directory: Path, node: str | None, *, as_json: bool = True) -> Mapping[str, AdminUrl]:
+    """Return the admin URLs for a command that concerns the whole cluster, by name."""
+    access = find_access(directory)
+    if node:
+        listed: dict[str, AdminUrl] = {}
+        if access:
+            listed = {url.url: url for url in access.urls.values()}
+        return client.named(listed.get(node, node), as_json=as_json)
+    return access.urls if access else _by_name(_find_nodes(directory))
+
+
+def edge_urls(directory: Path, node: str | None) -> list[AdminUrl]:
+    """Return the admin URLs for a request that only edges answer."""
+    if node or find_access(directory):
+        return list(node_urls(directory, node).values())
+    return list(dict.fromkeys(found.url for found in _find_nodes(directory) if found.is_edge))
+
+
+def host_urls(directory: Path, node: str | None, *, as_json: bool = True) -> Mapping[str, AdminUrl]:
+    """Return the admin URLs for a command that concerns only this host, by name."""
+    if node:
+        return node_urls(directory, node, as_json=as_json)
+    return _by_name([found for found in _find_nodes(directory) if is_local(found.url)])
+
+
+def region_urls(
+    directory: Path, node: str | None, region: str | None, *, as_json: bool = True
+) -> Mapping[str, AdminUrl]:
+    """Return the admin URLs of one region or of all, by name. Raises `GslbError`."""
+    if node:
+        return node_urls(directory, node, as_json=as_json)
+    regions = [found for found in _find_nodes(directory) if not found.is_edge]
+    selected = [found for found in regions if region in {None, found.name}]
+    if not selected:
+        names = ", ".join(found.name for found in regions) or "none"
+        raise GslbError(
+            f"this host reaches no node of {region or 'a region'}: run the command on its host, "
+            f"or use --node; regions here: {names}"
+        )
+    return _by_name(selected)
+
+
+def _find_nodes(directory: Path) -> list[NodeAddress]:
+    """Return the nodes that this host may reach without an access file, edges first."""
+    if find_access(directory):
+        raise GslbError(f"this command doesn't use {ACCESS_FILE}: run it on the host of a node")
+    installed = _installed_nodes() if directory == options.INSTALLED_DIRECTORY else []
+    listed: Sequence[NodeAddress] = installed or configured_nodes(_load_usable(directory))
+
+    running = []
+    for url in dict.fromkeys(node.url for node in listed if is_local(node.url)):
+        with contextlib.suppress(GslbError):
+            response = client.request(url, "/admin-urls", AdminUrls, timeout_s=NAME_TIMEOUT_S)
+            own = NodeId.parse(response.node)
+            running.append(NodeAddress(own.name, url, is_edge=not own.instance))
+            listed = response.nodes
+
+    if not running:
+        _note_sample(directory)
+    if installed:
+        others = [node for node in listed if not is_local(node.url)]
+    else:
+        others = [node for node in listed if all(node.url != found.url for found in running)]
+    return sorted([*(installed or running), *others], key=lambda node: not node.is_edge)
+
+
+def _installed_nodes() -> list[NodeAddress]:
+    """Return the nodes of this host's systemd units, at their sockets, which never move."""
+    nodes = []
+    for role in ("edge", "region"):
+        prefix = f"gslb-{role}-"
+        for path in sorted(RUN_DIRECTORY.glob(f"{prefix}*/{ADMIN_SOCKET_PREFIX}*.sock")):
+            name = path.parent.name.removeprefix(prefix)
+            nodes.append(NodeAddress(name, f"{UNIX}{path}", is_edge=role == "edge"))
+    return nodes
+
+
+def _by_name(nodes: Sequence[NodeAddress]) -> dict[str, str]:
+    """Return each URL once. If a name is ambiguous, the address takes its place."""
+    urls = Counter(node.url for node in nodes)
+    by_name: dict[str, str] = {}
+    for node in nodes:
+        name = node.name
+        if urls[node.url] > 1 or name in by_name:
+            role = "edge" if node.is_edge else "region"
+            name = f"the {role} at {node.url.partition('//')[2]}"
+        by_name[name] = node.url
+    return by_name
+
+
+# The configuration
+
+
+def active_config(urls: Iterable[AdminUrl]) -> tuple[AdminUrl, ActiveConfig]:
+    """Return the first node that responds, and its configuration. Raises `GslbError`."""
+    by_text = {str(url): url for url in urls}
+    responses = request_first(by_text, CONFIG, ActiveConfig)
+    for text, active in responses.received.items():
+        return by_text[text], active
+    errors = "; ".join(failure.message for failure in responses.failures.values())
+    raise GslbError(errors or f"no edge runs here: run this at an edge, or beside {ACCESS_FILE}")
+
+
+def texts_of(active: ActiveConfig, directory: Path) -> ConfigTexts:
+    """Unpack a node's configuration. Its paths become relative to ``directory``."""
+    try:
+        return ConfigTexts(directory, PackedTexts(packed=active.packed).unpack())
+    except (ValueError, AttributeError) as error:
+        raise client.InvalidResponse(f"{active.node} has sent a damaged configuration") from error
+
+
+def current_texts(directory: Path) -> ConfigTexts:
+    """Return the files of a directory, unless `gslb apply` has replaced them on this host."""
+    if has_public_keys(directory) and not find_access(directory):
+        try:
+            _, active = active_config(host_urls(directory, None).values())
+        except GslbError as error:
+            click.echo(f"warning: the files in {directory} may be outdated: {error}", err=True)
+        else:
+            if active.is_bundle:
+                click.echo(f"gslb: using version {active.version} of {active.node}", err=True)
+                return texts_of(active, directory)
+    _note_sample(directory)
+    return ConfigTexts(directory)
+
+
+def _note_sample(directory: Path) -> None:
+    if options.is_sample(directory):
+        click.echo(f"gslb: using the included sample; for your own, {NAME_FOLDER}", err=True)
+
+
+def load_settings(texts: ConfigTexts) -> Config:
+    """Load a configuration without the secrets and databases, which only its hosts have."""
+    return load(texts.directory, environment=None, geo_files=False, texts=texts)
+
+
+def _load_usable(directory: Path) -> Config:
+    """Load the valid parts of the files, and print a warning for each error.
+
+    Nodes may still be running with an older configuration, so errors must not disable the commands.
+
+    Raises:
+        ConfigError: If no part of the configuration is usable.
+    """
+    try:
+        return load(directory, environment=None, geo_files=False, zones=NoZones())
+    except ConfigError as error:
+        if not isinstance(error.usable, Config):
+            raise
+        for problem in error.problems:
+            click.echo(f"warning: {problem}", err=True)
+        return error.usable

@@ -1,0 +1,173 @@
+"""Builds the configuration of a local drill: a cluster on loopback that steers like the real one.
+
+A local drill must contact nothing real. So its configuration starts empty, and only the settings
+that are listed here are copied. None of them may name a peer, a program or a file to write.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import json
+import secrets
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from gslb.admin.access_file import new_admin_certificate
+from gslb.common.json_documents import JsonObject
+from gslb.config.files.texts import ConfigTexts
+from gslb.config.files.yaml_reader import read
+from gslb.config.schema.config import MAIN_FILE, Config
+from gslb.model import host_of
+from gslb.tools.demo.ports import free_port
+
+TIMING = ("interval", "timeout", "rise", "fall", "rise_max")
+PROBE = (*TIMING, "hold", "spill")
+# Policies are copied with their options: they are core, and so can't do any I/O.
+SERVICE = ("regions", "steering", "by_location", "overflow", "failback", "ttl")
+REGION = ("region", "location", "capacity", "failback")
+BALANCER = ("region_failover",)
+POOL = ("panic_threshold", "panic")
+RETRIES = ("attempts", "on", "budget", "per_try")
+FRONT_DOOR = ("mode",)
+
+SERVERS_MAX = 8  # in a region
+LOOPBACK = "127.0.0.1"
+# The regions get the following addresses, by which clients tell them apart in DNS answers.
+NAME_SERVER = ipaddress.ip_address("127.53.0.1")
+CERTIFICATE = "drill.pem"
+
+
+@dataclass(frozen=True, slots=True)
+class RegionPorts:
+    """The port of a region's balancer, and those of the hops in front of it."""
+
+    balancer: int
+    probes: int
+    clients: int
+
+
+class StandIn:
+    """The stand-in for the valid configuration `config`, which was loaded from `texts`."""
+
+    def __init__(self, config: Config, texts: ConfigTexts) -> None:
+        self._config = config
+        self._texts = texts
+        self._used_ports: set[int] = set()
+        self._addresses = {
+            name: str(NAME_SERVER + number) for number, name in enumerate(config.regions, 1)
+        }
+        self.has_store = bool(config.state.redis)
+        self.ports = {
+            name: RegionPorts(self._port(), self._port(), self._port()) for name in config.regions
+        }
+
+    def write(self, directory: Path) -> None:
+        """Create a configuration directory, with a new certificate and a new secret."""
+        directory.mkdir(mode=0o700)
+        pair = new_admin_certificate(self._addresses.values())
+        (directory / CERTIFICATE).write_text(pair.certificate)
+        (directory / "drill.key").write_text(pair.key)
+        (directory / "cookie.key").write_text(secrets.token_hex(32))
+        for name in self._texts.names():
+            if name.endswith(".yaml"):
+                real = read(name, self._texts.contents[name]).tree
+                content = self._cluster(real) if name == MAIN_FILE else self._region(real)
+                (directory / name).write_text(json.dumps(content, indent=2))
+
+    def _port(self) -> int:
+        port = free_port(except_for=self._used_ports)
+        self._used_ports.add(port)
+        return port
+
+    def _listen(self) -> str:
+        return f"{LOOPBACK}:{self._port()}"
+
+    def _cluster(self, real: JsonObject) -> JsonObject:
+        config = self._config
+        front_door = _only(FRONT_DOOR, real.get("edge", {}).get("frontdoor"))
+        if any(edge.frontdoor.listen for edge in (config.edge, *config.edges.values())):
+            front_door["listen"] = [self._listen()]
+        services = real.get("services", {})
+        return {
+            "cluster": "drill",
+            "geo": self._geo(real),
+            "edge": {
+                "workers": 1,
+                "dns": {"listen": [self._listen()]},
+                "frontdoor": front_door,
+                "admin": {"listen": self._listen()},
+            },
+            "probe": _only(PROBE, real.get("probe")) | {"ca": CERTIFICATE},
+            "secrets": {"cookie": {"file": "cookie.key"}},
+            "zones": {
+                zone: {"nameservers": {"drill-ns": [str(NAME_SERVER)]}} for zone in config.zones
+            },
+            "services": {name: _service(name, service) for name, service in services.items()},
+        }
+
+    def _geo(self, real: JsonObject) -> JsonObject:
+        """Keep the databases that this host has. The default is the bundled one."""
+        geo = _only(["corrections"], real.get("geo"))
+        for key in ("database", "asn_database"):
+            path = getattr(self._config.geo, key)
+            if path is None or Path(path).is_file():
+                geo[key] = path
+        return geo
+
+    def _region(self, real: JsonObject) -> JsonObject:
+        region = self._config.regions[real["region"]]
+        address = self._addresses[region.region]
+        ports = self.ports[region.region]
+        if region.balancer is None:
+            return _only(REGION, real) | {
+                "url": f"http://{address}:{ports.probes}",
+                "targets": [address],
+                "check": _check(real["check"]),
+            }
+
+        scheme = region.url.partition(":")[0]
+        listener: JsonObject = {"address": f"{LOOPBACK}:{ports.balancer}"}
+        if scheme == "https":
+            listener["tls"] = {"certificates": [{"certificate": CERTIFICATE, "key": "drill.key"}]}
+        # The last route usually takes all remaining requests, so its pool stands for the region.
+        pools = real["balancer"]["pools"]
+        routed = [route.pool for route in region.balancer.routes if route.pool]
+        pool = routed[-1] if routed else next(iter(pools))
+        balancer = _only(BALANCER, real["balancer"]) | {
+            "workers": 1,
+            "listen": [listener],
+            "admin": self._listen(),
+            "pools": {pool: self._pool(pools[pool])},
+        }
+        return _only(REGION, real) | {
+            "url": f"{scheme}://{address}:{ports.probes}",
+            "addresses": [address],
+            "balancer": balancer,
+        }
+
+    def _pool(self, real: JsonObject) -> JsonObject:
+        count = min(len(real.get("servers", ())) or 1, SERVERS_MAX)
+        health = real.get("health")
+        return _only(POOL, real) | {
+            "servers": [{"host": LOOPBACK, "port": self._port()} for _ in range(count)],
+            "health": "none" if health == "none" else _check(health),
+            "retries": _only(RETRIES, real.get("retries")),
+        }
+
+
+def _service(name: str, real: JsonObject) -> JsonObject:
+    service = _only(SERVICE, real) | {"frontdoor": _only(FRONT_DOOR, real.get("frontdoor"))}
+    if real.get("check"):
+        service["check"] = _check(real["check"]) | {"host": host_of(name), "verify": False}
+    return service
+
+
+def _check(real: JsonObject | None) -> JsonObject:
+    """Return a check of the sample servers, with the timing of a real check."""
+    return _only(TIMING, real) | {"type": "http", "path": "/health"}
+
+
+def _only(keys: Iterable[str], section: Mapping[str, Any] | None) -> JsonObject:
+    return {key: section[key] for key in keys if section and key in section}

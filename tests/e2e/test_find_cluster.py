@@ -1,0 +1,36 @@
+"""On an installed host, commands use its running nodes: neither outdated files nor our sample."""
+
+import json
+import shutil
+
+import pytest
+from click.testing import CliRunner
+
+from gslb.cli.main import cli
+from gslb.common.packaged_data import regions_directory
+from gslb.tools.demo.clients import get
+from tests.support.sandbox import running, until
+
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+
+
+def gslb(line):
+    return CliRunner().invoke(cli, line.split(), catch_exceptions=False)
+
+
+def test_commands_in_the_source_folder_reach_the_installed_node(small, tmp_path, monkeypatch):
+    first_day = shutil.copytree(regions_directory(), tmp_path / "etc")  # it has other ports
+    runtime = tmp_path / "systemd/gslb-region-us-east"
+    runtime.mkdir(parents=True)
+    monkeypatch.setenv("RUNTIME_DIRECTORY", str(runtime))
+    monkeypatch.setattr("gslb.cli.cluster.RUN_DIRECTORY", runtime.parent)
+    monkeypatch.setattr("gslb.cli.options.INSTALLED_DIRECTORY", first_day)
+    monkeypatch.chdir(regions_directory().parent)
+    admin = f"http://127.0.0.1:{small.ports['9472']}"
+    with running(small.cluster(), "us-east"):
+        until(lambda: get(f"{admin}/healthz").status == 200, 30, "the node runs")
+        assert gslb("config us-east.yaml").stdout == (small.config / "us-east.yaml").read_text()
+        assert get(f"{admin}/v1/config").status == 403  # as any other account would ask
+        assert list(json.loads(gslb("servers --json").stdout)) == ["us-east"]
+        restart = gslb("restart")
+        assert (restart.exit_code, restart.stderr.splitlines()[0]) == (0, "us-east: restarting")
