@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Protocol
-from urllib.parse import quote, unquote
 
 from aiohttp import hdrs, web
 from aiohttp.http import HttpProcessingError
@@ -36,11 +35,9 @@ from gslb.admin.handlers import (
 )
 from gslb.admin.operators import (
     CONFIG,
-    COOKIE,
     METRICS,
     OPEN_PATHS,
     READER,
-    SESSION,
     SHARED,
     STREAM,
     V1,
@@ -51,7 +48,7 @@ from gslb.admin.operators import (
     identify,
 )
 from gslb.admin.reload_responses import ReloadPreview, ReloadResult, RestartAccepted
-from gslb.admin.request_schema import ExplainQuery, NodeCommandQuery, ReloadQuery, SignIn
+from gslb.admin.request_schema import ExplainQuery, NodeCommandQuery, ReloadQuery
 from gslb.admin.responses import (
     ApiIndex,
     ConfigProblemDetail,
@@ -59,14 +56,12 @@ from gslb.admin.responses import (
     NodeVersion,
     Readiness,
     SignedIn,
-    SignedOut,
     Startup,
 )
 from gslb.balancer.own_address import is_loopback
 from gslb.common.json_documents import JsonObject
 from gslb.config.files.accepted import AUTHOR_MAX
 from gslb.errors import ChangeRefused, ConfigError, DatabaseUnavailable, GslbError
-from gslb.http.request import host_name
 from gslb.model import AdminAccess
 from gslb.model.answer_sample import AnswersResponse
 
@@ -86,7 +81,6 @@ LARGE_BODY_MAX_S = 120.0
 OPENAPI = "/openapi.json"
 # An error message quotes at most this much of the request's path.
 PATH_MAX_CHARACTERS = 256
-SESSION_COOKIE_MAX_AGE_S = 30 * 86_400
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 
@@ -250,7 +244,7 @@ class AdminApi:
     def _check_access(self, request: web.Request) -> web.Response | None:
         """Store the request's identity, and return an error response unless it is allowed."""
         access = self._access()
-        token, from_cookie = _token(request)
+        token = _token(request)
         identity = self._identify(token, request) if token else None
         is_local = self._trusted or is_loopback(request.remote or "")
         request[IDENTITY] = identity or (SHARED if self._trusted else READER)
@@ -260,7 +254,6 @@ class AdminApi:
             _route(request),
             request.headers,
             is_local=is_local,
-            cookie=from_cookie,
             dry_run=is_dry_run(request),
         )
         refused = denial(
@@ -298,33 +291,9 @@ class AdminApi:
             self._wrong_tokens.add(client, now)
         return identity
 
-    # Signing in
-
     async def _describe_session(self, request: web.Request) -> SignedIn:
         identity = request[IDENTITY]
         return SignedIn(await author(request, ""), identity.scope, identity.scope == "operate")
-
-    async def _sign_in(self, request: web.Request, body: SignIn) -> Reply[SignedIn]:
-        """Store a token in an HttpOnly cookie."""
-        scheme, _, host = request.headers.get(hdrs.ORIGIN, "").partition("://")
-        if scheme == "http" and not is_loopback(host_name(host)):
-            raise ChangeRefused("signing in requires HTTPS: see docs/howto/admin.md", 403)
-        user = await self._verify_token(request, body)
-        return Reply(user, headers=_cookie_header(body.token, SESSION_COOKIE_MAX_AGE_S))
-
-    async def _verify_token(self, request: web.Request, body: SignIn) -> SignedIn:
-        """Return the owner of the token in the body. Raises ChangeRefused if it is invalid."""
-        identity = self._identify(body.token, request)
-        if identity is None:
-            raise ChangeRefused("invalid token", 401)
-        request[IDENTITY] = identity
-        return await self._describe_session(request)
-
-    def _sign_out(self) -> Reply[SignedOut]:
-        return Reply(SignedOut(), headers=_cookie_header("", 0))
-
-    def _preview_sign_out(self) -> SignedOut:
-        return SignedOut()
 
     # Handlers
 
@@ -344,12 +313,7 @@ class AdminApi:
             "/metrics", "Prometheus metrics", self._serve_metrics, media="text/plain"
         )
         api.get(OPENAPI, "The OpenAPI document", lambda: openapi.document(api.registered))
-        api.get(SESSION, "The user who is signed in", self._describe_session)
-        api.change(
-            "POST", SESSION, "Sign in with a session cookie", self._sign_in, self._verify_token
-        )
-        api.change("DELETE", SESSION, "Sign out", self._sign_out, self._preview_sign_out)
-
+        api.get("/session", "The user who is signed in", self._describe_session)
         api.get(
             "/status",
             "The complete state of this node",
@@ -490,22 +454,10 @@ def _route(request: web.Request) -> str:
     return resource.canonical.removeprefix(V1) if resource is not None else ""
 
 
-def _token(request: web.Request) -> tuple[str, bool]:
-    """Return a request's token ("" if there is none), and whether it came from the cookie."""
+def _token(request: web.Request) -> str:
+    """Return a request's token; "" if there is none."""
     scheme, _, token = request.headers.get(hdrs.AUTHORIZATION, "").partition(" ")
-    if scheme.lower() == "bearer" and token:
-        return token.strip(), False
-    token = unquote(request.cookies.get(COOKIE, ""))
-    return token, bool(token)
-
-
-def _cookie_header(token: str, max_age_s: int) -> dict[istr, str]:
-    """Return the header that sets the session cookie.
-
-    Its `__Host-` prefix makes browsers require Secure and Path=/, so no other host can set it.
-    """
-    attributes = f"HttpOnly; Max-Age={max_age_s}; Path=/; SameSite=Strict; Secure"
-    return {hdrs.SET_COOKIE: f"{COOKIE}={quote(token, safe='')}; {attributes}"}
+    return token.strip() if scheme.lower() == "bearer" else ""
 
 
 def _error_message(error: web.HTTPException, request: web.Request) -> str:

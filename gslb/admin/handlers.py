@@ -41,11 +41,10 @@ def respond(
 
 @dataclass(frozen=True, slots=True)
 class Reply(Generic[T]):
-    """The result of a handler that sets the status or headers of its response."""
+    """The result of a handler that sets the status of its response."""
 
     body: T
     status: int = 200
-    headers: Mapping[istr, str] | None = None
 
 
 def is_dry_run(request: web.Request) -> bool:
@@ -157,7 +156,7 @@ class Operation:
         if isawaitable(result):
             result = await result
         if isinstance(result, Reply):
-            return respond(result.body, result.status, result.headers)
+            return respond(result.body, result.status)
         return result if isinstance(result, web.StreamResponse) else respond(result)
 
 

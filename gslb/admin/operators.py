@@ -6,8 +6,8 @@ token or the node's Unix socket, because every account on this host, and every c
 it, can reach the TCP address.
 
 Another website must not be able to act through an operator's browser. A request without a token is
-refused if another site sent it, or if its Host is a name (DNS rebinding). A change that uses the
-cookie must come from the dashboard itself.
+refused if another site sent it, or if its Host is a name (DNS rebinding). A browser never adds a
+token by itself, because there is no cookie.
 
 A request that came through a proxy doesn't count as local. gslb's own proxy never connects to an
 admin address that it knows (balancer/own_address.py).
@@ -30,8 +30,6 @@ from gslb.http.request import host_name
 from gslb.model import Operator, Scope
 
 V1 = "/v1"  # the prefix of all paths, except those for monitoring and browsers
-COOKIE = "__Host-gslb"
-SESSION = "/session"  # signs in and out
 # The prefix of the dashboard's static files. The dashboard itself is at /.
 DASHBOARD_PREFIX = "/page/"
 OPEN_PATHS = frozenset({"/healthz", "/readyz", "/version"})
@@ -126,7 +124,6 @@ class AccessRequest:
         path: The path of the matching route without `/v1`; "" if no route matches. The path in
             the request isn't used, because it can be spelled in many ways.
         is_local: Whether it came from this host, or over the Unix socket.
-        cookie: Whether its token came from the cookie.
         dry_run: Whether it only previews a change.
     """
 
@@ -134,7 +131,6 @@ class AccessRequest:
     path: str
     headers: MultiMapping[str]
     is_local: bool
-    cookie: bool = False
     dry_run: bool = False
 
     @property
@@ -201,8 +197,6 @@ def denial(
     """
     if identity is None and VIA.decode() in ", ".join(request.headers.getall("Via", ())):
         return Denial("this is the admin address of a node: it can't be a server of a pool")
-    if request.path == SESSION and request.changes:  # anyone may sign in and out
-        return Denial(OTHER_SITE) if request.from_browser and not request.from_dashboard else None
     if identity is not None:
         return _authenticated_denial(request, identity)
     if request.is_open(metrics=metrics):
@@ -219,11 +213,9 @@ def denial(
 
 def _authenticated_denial(request: AccessRequest, identity: Identity) -> Denial | None:
     """Return why a request with a valid token is refused; None if it is allowed."""
-    if not request.is_privileged:
-        return None
-    if identity.scope != "operate":
+    if request.is_privileged and identity.scope != "operate":
         return Denial(
             f"{identity.name} has read-only access: "
             "to allow this, set `scope: operate` in `admin.operators` in gslb.yaml"
         )
-    return Denial(OTHER_SITE) if request.cookie and not request.from_dashboard else None
+    return None

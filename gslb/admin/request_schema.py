@@ -16,7 +16,6 @@ from gslb.errors import ChangeRefused
 from gslb.model.keys import StrictModel, doc
 
 NAME_MAX_CHARACTERS = 256
-TOKEN_MAX_CHARACTERS = 1024
 SERVERS_SHOWN = 200
 SERVERS_SHOWN_MAX = 5000
 
@@ -149,9 +148,3 @@ class ClusterServersQuery(QueryModel):
         doc("only those with this text in `region/pool/server`, address or state"),
     ] = ""
     limit: Annotated[int, Ge(1), Le(SERVERS_SHOWN_MAX), doc("servers to list")] = SERVERS_SHOWN
-
-
-class SignIn(StrictModel):
-    """The body of `POST /session`."""
-
-    token: Annotated[str, MaxLen(TOKEN_MAX_CHARACTERS), doc("an operator's token")]

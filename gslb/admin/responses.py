@@ -95,8 +95,3 @@ class SignedIn:
     name: Annotated[str, doc("empty without a personal token")]
     scope: Scope
     may_operate: Annotated[bool, doc("whether the user may make changes")]
-
-
-@dataclass(frozen=True, slots=True)
-class SignedOut:
-    """The empty response to signing out."""

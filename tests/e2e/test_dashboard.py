@@ -211,6 +211,27 @@ async def test_a_page_stays_open_while_its_node_restarts_and_until_its_token_is_
             await page.shows("Your token: ")
 
 
+async def test_the_token_is_only_in_the_session_storage(demo, browser):
+    sandbox, address = demo
+    token = address.partition("#token=")[2]
+    click_footer = "document.querySelector('#foot button').click()"
+    submit = "main.querySelector('input').value = '{}'; main.querySelector('button').click()"
+    stored = "Object.values(sessionStorage)"
+    async with opened(browser, sandbox.admin) as page:
+        await page.shows("You have read-only access")
+        await browser.look(click_footer)
+        await browser.look(submit.format("wrong"))
+        await page.shows("Invalid token")
+        assert await browser.look(stored) == []
+        await browser.look(submit.format(token))
+        await page.shows("Signed in as")
+        assert await browser.look(stored) == [token]
+        assert (await browser.call("Network.getAllCookies"))["cookies"] == []
+        await browser.look(click_footer)
+        await page.shows("You have read-only access")
+        assert await browser.look(stored) == []
+
+
 async def test_region_can_be_forced_down_and_restored_from_the_dashboard(demo, browser):
     sandbox, address = demo
     async with opened(browser, address) as page:

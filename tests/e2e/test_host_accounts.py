@@ -44,10 +44,10 @@ def edge(sandbox, monkeypatch):
 
 
 def changes(box):
-    """Every request of the admin API that changes something. /v1/session only sets a cookie."""
+    """Every request of the admin API that changes something."""
     routes = [route.split() for route in asked(box.ports["9470"], "GET", "/")[1]["routes"]]
     assert ["POST", "/v1/overrides"] in routes
-    return [(method, path) for method, path in routes if method != "GET" and path != "/v1/session"]
+    return [(method, path) for method, path in routes if method != "GET"]
 
 
 def asked(port, method, path):

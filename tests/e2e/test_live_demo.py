@@ -11,7 +11,6 @@ import time
 import pytest
 
 from gslb import __version__
-from gslb.admin.operators import COOKIE
 from gslb.cli.demo import _require_own_node
 from gslb.tools.demo.clients import NoAnswer, get, query_dns
 from tests.support.live_demo import START_S, live_demo, request
@@ -188,7 +187,8 @@ def test_usr1_starts_what_was_killed_from_a_shell(demo):
 
 
 def test_no_other_website_and_nobody_without_the_token_can_kill(demo):
-    port, cookie = demo.box.ports["9470"], {"Cookie": f"{COOKIE}={demo.token}"}
+    port = demo.box.ports["9470"]
+    token = {"Authorization": f"Bearer {demo.token}"}
     rebound = {
         "Host": f"evil.example:{port}",
         "Origin": f"http://evil.example:{port}",
@@ -197,12 +197,13 @@ def test_no_other_website_and_nobody_without_the_token_can_kill(demo):
     attempts = [
         ("POST", {}, 401),  # another account on this host
         ("POST", {"Sec-Fetch-Site": "same-origin"}, 401),
-        ("POST", rebound, 401),  # DNS rebinding: the browser has no cookie for this name
-        ("POST", cookie | {"Origin": "https://evil.example", "Sec-Fetch-Site": "cross-site"}, 403),
+        ("POST", rebound, 401),  # DNS rebinding: the browser has no token for this name
+        ("POST", {"Origin": "https://evil.example", "Sec-Fetch-Site": "cross-site"}, 403),
         # another port
-        ("POST", cookie | {"Origin": "http://127.0.0.1:8000", "Sec-Fetch-Site": "same-site"}, 403),
-        ("POST", cookie | {"Origin": "https://evil.example"}, 403),  # an older browser
-        ("GET", cookie | {"Sec-Fetch-Site": "cross-site"}, 405),  # a link or an image
+        ("POST", {"Origin": "http://127.0.0.1:8000", "Sec-Fetch-Site": "same-site"}, 403),
+        ("POST", {"Origin": "https://evil.example"}, 403),  # an older browser
+        ("GET", {"Sec-Fetch-Site": "cross-site"}, 403),  # a link or an image
+        ("GET", token, 405),
     ]
     for method, headers, status in attempts:
         assert request(port, method, "/v1/demo/eu-west/kill", headers)[0] == status, headers
@@ -210,12 +211,7 @@ def test_no_other_website_and_nobody_without_the_token_can_kill(demo):
     # everybody here may preview
     assert request(port, "POST", "/v1/demo/eu-west/kill?dry_run=yes")[0] == 200
     assert demo.region("eu-west")["running"]
-    assert (
-        request(port, "POST", "/v1/demo/eu-west/start", cookie | {"Sec-Fetch-Site": "same-origin"})[
-            0
-        ]
-        == 200
-    )
+    assert request(port, "POST", "/v1/demo/eu-west/start", token)[0] == 200
 
 
 @pytest.mark.parametrize(

@@ -51,8 +51,6 @@ CHANGES = {
     "POST /v1/reload/rollback": ("/v1/reload/rollback", None),
     "POST /v1/restart": None,
     "POST /v1/bundle": None,  # tests/simulation/test_apply.py has its dry run
-    "POST /v1/session": None,
-    "DELETE /v1/session": None,
 }
 
 
@@ -163,10 +161,10 @@ def test_a_dry_run_of_every_change_says_what_it_would_do_and_does_nothing(box, u
             return reply.status, json.loads(reply.read())
 
     for name, change in CHANGES.items():
-        path, body = change or (name.split()[1], {"token": "x"} if "session" in name else None)
+        path, body = change or (name.split()[1], None)
         method, mark, before = name.split()[0], "&" if "?" in path else "?", state(url)
         status, said = order(method, f"{path}{mark}dry_run=yes", body)
-        assert status == 200 or name in {"POST /v1/session", "POST /v1/bundle"}, (name, said)
+        assert status == 200 or name == "POST /v1/bundle", (name, said)
         assert state(url) == before, name
         if change is not None:  # the same without it does have an effect, so that it would be seen
             status, said = order(method, path, body)

@@ -8,6 +8,7 @@ const FIRST_CLIENTS_INTERVAL_MS = 5000;
 const RECONNECT_DELAY_MS = 2000;
 const STREAM_TIMEOUT_MS = 12_000;
 const REORDER_WINDOW_MS = 5000;
+const TOKEN_KEY = "token";
 
 /** A response with an error status. */
 export class ApiError extends Error {
@@ -23,9 +24,16 @@ export const isUnauthorized = (error) => error instanceof ApiError && error.stat
 // A drill report embeds its data, and sets `respond(path, query)` to take the place of the node.
 export const offline = { respond: null };
 
+// The token is not in a cookie, because browsers send cookies to every port of a host.
+function authorization() {
+  const token = sessionStorage.getItem(TOKEN_KEY);
+  return token ? { Authorization: `Bearer ${token}` } : {};
+}
+
 async function request(method, path, query, body) {
   if (offline.respond) return offline.respond(path, query);
-  const headers = body ? { "Content-Type": "application/json" } : {};
+  const headers = authorization();
+  if (body) headers["Content-Type"] = "application/json";
   const url = API_PREFIX + (query ? `${path}?${new URLSearchParams(query)}` : path);
   const response = await fetch(url, { method, headers, body: body && JSON.stringify(body) });
   const result = await response.json().catch(() => ({}));
@@ -34,7 +42,22 @@ async function request(method, path, query, body) {
 }
 export const get = (path, query) => request("GET", path, query);
 export const post = (path, body, query) => request("POST", path, query, body);
-export const remove = (path) => request("DELETE", path);
+
+export const forgetToken = () => sessionStorage.removeItem(TOKEN_KEY);
+
+/** Keeps a token until this tab is closed. Throws an error unless the node accepts it. */
+export async function signIn(token) {
+  if (!isSecureContext) throw new Error("Signing in requires HTTPS: see docs/howto/admin.md");
+  sessionStorage.setItem(TOKEN_KEY, token);
+  try {
+    // On the node's own host, a wrong token gets the rights of an anonymous reader.
+    const user = await get("/session");
+    if (!user.name && !user.may_operate) throw new ApiError(401, {});
+  } catch (error) {
+    forgetToken();
+    throw isUnauthorized(error) ? new Error("Invalid token") : error;
+  }
+}
 
 export const state = {
   // The response of /cluster.
@@ -140,25 +163,39 @@ function markStreamActive() {
   streamActiveAt = performance.now();
 }
 
-// Only visible tabs have a stream, because browsers open at most six connections to one address.
-function connectStream() {
-  stream?.close();
-  stream = document.hidden ? null : new EventSource(`${API_PREFIX}/stream`);
-  if (!stream) return;
-  markStreamActive();
-  stream.addEventListener("beat", markStreamActive);
-  stream.onmessage = (event) => {
+// Reads server-sent events until the stream ends. EventSource can't send the token in a header.
+async function readStream(signal) {
+  const response = await fetch(`${API_PREFIX}/stream`, { headers: authorization(), signal });
+  if (!response.ok) throw new ApiError(response.status, {});
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let incomplete = "";
+  while (true) {
+    const { done, value } = await reader.read();
+    if (done) return;
     markStreamActive();
-    onClusterEvent(JSON.parse(event.data));
-  };
-  stream.onerror = () => {
-    markUnreachable();
-    if (stream.readyState !== EventSource.CLOSED) return; // The browser reconnects by itself.
-    setTimeout(connectStream, RECONNECT_DELAY_MS);
-    get("/session").catch((error) => {
-      if (isUnauthorized(error)) notify("revoked");
-    });
-  };
+    const events = (incomplete + value).split("\n\n");
+    incomplete = events.pop();
+    for (const event of events) {
+      if (event.startsWith("data:")) onClusterEvent(JSON.parse(event.slice("data:".length)));
+    }
+  }
+}
+
+// Only visible tabs have a stream, because browsers open at most six connections to one address.
+async function connectStream() {
+  stream?.abort();
+  stream = document.hidden ? null : new AbortController();
+  if (!stream) return;
+  const { signal } = stream;
+  markStreamActive();
+  try {
+    await readStream(signal);
+  } catch (error) {
+    if (isUnauthorized(error)) return notify("revoked");
+  }
+  if (signal.aborted) return;
+  markUnreachable();
+  setTimeout(connectStream, RECONNECT_DELAY_MS);
 }
 
 function markUnreachable() {

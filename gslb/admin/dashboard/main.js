@@ -2,11 +2,11 @@
 import { clock, h, icon } from "/page/draw.js";
 import {
   countries,
+  forgetToken,
   get,
   isUnauthorized,
   nodeTime,
-  post,
-  remove,
+  signIn,
   start,
   state,
   subscribe,
@@ -137,8 +137,8 @@ function updateHeader() {
   document.getElementById("clock").textContent = clock(nodeTime());
 }
 
-async function signOut() {
-  await remove("/session");
+function signOut() {
+  forgetToken();
   location.reload();
 }
 
@@ -225,7 +225,7 @@ function showSignIn(message = "") {
   const submit = async (event) => {
     event.preventDefault();
     try {
-      await post("/session", { token: field.value.trim() });
+      await signIn(field.value.trim());
       location.reload();
     } catch (error) {
       showSignIn(error.message);
@@ -256,7 +256,7 @@ async function initialize() {
   if (token) {
     // `gslb demo` prints such a URL. The token must not stay in the address bar.
     history.replaceState(null, "", "#overview");
-    await post("/session", { token }).catch(() => {});
+    await signIn(token).catch(() => {});
   }
   try {
     state.user = await get("/session");

@@ -367,39 +367,9 @@ async def test_junk_is_survived(api, junk):
     assert (await said(api, "/v1/status"))[0] == 200
 
 
-@pytest.mark.parametrize(
-    ("body", "status"),
-    [
-        (b"", 400),
-        (b"[]", 400),
-        (b"{", 400),
-        (b'{"token": 1}', 400),
-        (b'{"token": "a", "x": 1}', 400),
-        (b'{"token": "\\ud800"}', 400),
-        (b'{"token": "%s"}' % (b"x" * 2000), 400),
-        (b'{"token": ""}', 401),
-        (b'{"token": "\xc3\xbc\\u0000"}', 401),
-        (b"x" * 9000, 413),
-    ],
-    ids=lambda value: str(value)[:20],
-)
-async def test_malformed_token_or_session_cookie_is_rejected(serve, body, status):
-    api = await serve("sesame")
-    actual_status, document, headers = await api.ask("/v1/session", method="POST", data=body)
-    assert (actual_status, "Set-Cookie" in headers) == (status, False)
-    assert "ud800" not in document["error"]
-    for cookie in (
-        "__Host-gslb=%ff%00%",
-        "__Host-gslb=" + "%" * 7000,
-        "; = ;" * 1500,
-        "__Host-gslb",
-    ):
-        assert (await api.ask("/v1/reload", method="POST", headers={"Cookie": cookie}))[0] == 401
-
-
 async def test_who_guesses_a_short_token_is_refused_with_the_right_one_too(serve):
     api = await serve("sesame")
-    assert (await api.ask("/v1/session", method="POST", json={"token": "sesame"}))[0] == 200
+    assert (await api.ask("/v1/session", headers=TOKEN))[1]["may_operate"]
     for _ in range(operators.WRONG_MAX):
         refusal = await said(
             api, "/v1/reload", method="POST", headers={"Authorization": "Bearer wrong"}
@@ -700,7 +670,7 @@ async def metrics_status(api):
 async def test_requests_that_never_send_their_body_lock_nobody_out(guarded, caplog):
     async with contextlib.AsyncExitStack() as stack:
         for _ in range(2 * admin.REQUESTS_MAX):
-            await stack.enter_async_context(begun(guarded, b"POST /v1/session HTTP/1.1", 100))
+            await stack.enter_async_context(begun(guarded, b"GET /version HTTP/1.1", 100))
         assert await metrics_status(guarded) == 200
         assert (await said(guarded, "/v1/status"))[0] == 200
         assert (await said(guarded, "/v1/reload", method="POST", headers=TOKEN))[0] == 200
@@ -711,7 +681,7 @@ async def test_requests_that_never_send_their_body_lock_nobody_out(guarded, capl
 @pytest.mark.quick_clock
 async def test_a_body_that_does_not_come_gets_408(api, monkeypatch):
     monkeypatch.setattr(admin, "BODY_MAX_S", 0.1)
-    async with begun(api, b"POST /v1/session HTTP/1.1", 100) as (reader, _):
+    async with begun(api, b"GET /version HTTP/1.1", 100) as (reader, _):
         assert (await reader.readline()).startswith(b"HTTP/1.1 408 ")
 
 
@@ -780,13 +750,13 @@ async def test_no_body_is_decompressed(guarded, monkeypatch):
     monkeypatch.setattr(zlib, "decompressobj", lambda *_, **__: decompressors.append(1))
     body = gzip.compress(b'{"token": "sesame"}')
     fields = {"Content-Encoding": "gzip"}
-    assert (await said(guarded, "/v1/session", method="POST", data=body, headers=fields))[0] == 415
+    assert (await said(guarded, "/version", data=body, headers=fields))[0] == 415
     assert (await said(guarded, "/nothing", method="POST", data=body, headers=fields))[0] == 401
     assert not decompressors
 
 
 async def test_malformed_requests_do_not_fill_the_log(api, caplog):
-    chunked = b"POST /v1/session HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
+    chunked = b"GET /version HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
     for data in (b"GET / HTTP/1.1\r\nno colon\r\n\r\n", chunked + b"zz\r\n"):
         reader, writer = await asyncio.open_connection("127.0.0.1", api.port)
         writer.write(data)

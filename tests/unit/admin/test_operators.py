@@ -31,13 +31,12 @@ def refused(
     headers=(),
     *,
     is_local=False,
-    cookie=False,
     metrics=False,
     socket=False,
 ):
     """Why it is refused, "" if it isn't; "sign in: " comes first if that would help."""
     fields = CIMultiDict({"Host": "edge-1.example.com:9470", **dict(headers)})
-    request = AccessRequest(method, path, fields, is_local=is_local, cookie=cookie)
+    request = AccessRequest(method, path, fields, is_local=is_local)
     reason = denial(request, operator, metrics=metrics, socket=socket, permission="use sudo")
     return "" if reason is None else "sign in: " * reason.sign_in + reason.text
 
@@ -112,8 +111,6 @@ def test_reading_the_configuration_needs_the_same_rights_as_a_change():
         (PAGE, True),
         ({"Origin": "https://edge-1.example.com:9470"}, True),
         ({"Origin": "https://EDGE-1.example.com:9470"}, True),
-        ({}, False),
-        ({"Sec-Fetch-Site": "none"}, False),
         ({"Sec-Fetch-Site": "same-site", "Origin": "https://edge-1.example.com:9470"}, False),
         ({"Sec-Fetch-Site": "cross-site"}, False),
         ({"Origin": "https://edge-1.example.com"}, False),
@@ -122,30 +119,10 @@ def test_reading_the_configuration_needs_the_same_rights_as_a_change():
         ({"Origin": "https://", "Host": ""}, False),
     ],
 )
-def test_with_the_cookie_only_the_dashboard_itself_changes_anything(headers, is_allowed):
-    assert refused("POST", "/reload", ADA, headers, cookie=True) == (
-        "" if is_allowed else operators.OTHER_SITE
-    )
-    assert refused("GET", "/status", ADA, headers, cookie=True) == ""
-    assert refused("POST", "/reload", ADA, headers) == ""  # no browser adds this header by itself
-
-
-def test_everybody_may_sign_in_but_not_through_another_site():
-    for operator in (None, BOB):
-        for method in ("POST", "DELETE"):
-            assert (
-                refused(method, "/session", operator)
-                == refused(method, "/session", operator, PAGE)
-                == ""
-            )
-            assert (
-                refused(method, "/session", operator, {"Origin": "https://evil.example"})
-                == operators.OTHER_SITE
-            )
-            assert (
-                refused(method, "/session", operator, {"Sec-Fetch-Site": "same-site"})
-                == operators.OTHER_SITE
-            )
+def test_only_the_dashboards_own_origin_counts_as_the_dashboard(headers, is_allowed):
+    fields = CIMultiDict({"Host": "edge-1.example.com:9470", **headers})
+    assert AccessRequest("GET", "/status", fields, is_local=True).from_dashboard == is_allowed
+    assert refused("POST", "/reload", ADA, headers) == ""  # no browser adds a token by itself
 
 
 # This host

@@ -108,9 +108,9 @@ _FORWARDED = b"Forwarded: " + b"for=1," * 5_000 + b"\r\nX-Forwarded-For: " + b"1
 
 # The admin API
 
-_SIGN_IN = b"POST /v1/session HTTP/1.1\r\nHost: 127.0.0.1\r\n"  # everybody may send this
+_OPEN_REQUEST = b"GET /version HTTP/1.1\r\nHost: 127.0.0.1\r\n"  # everybody may send this
 _ZEROS = gzip.compress(bytes(8 << 20))
-_COMPRESSED = _SIGN_IN + b"Content-Encoding: gzip\r\nContent-Length: %d\r\n\r\n%b" % (
+_COMPRESSED = _OPEN_REQUEST + b"Content-Encoding: gzip\r\nContent-Length: %d\r\n\r\n%b" % (
     len(_ZEROS),
     _ZEROS,
 )
@@ -319,7 +319,7 @@ ATTACKS: dict[str, Attack] = {
     # an account on the host of a node, or a client that reaches the admin address
     "admin: idle connections": Attack("account", "idle", "9470", b"GET /"),
     "admin: bodies that never come": Attack(
-        "client", "idle", "9470", _SIGN_IN + b"Content-Length: 100\r\n\r\n"
+        "client", "idle", "9470", _OPEN_REQUEST + b"Content-Length: 100\r\n\r\n"
     ),
     "admin: compressed bodies": Attack("client", "tcp", "9470", b"", _COMPRESSED),
     "admin: chunks of one byte": Attack("client", "idle", "9470", _TINY_CHUNKS, connections=60),
