@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 # The remedy for a change that needs confirmation, whether it came from files or from a bundle.
 ACCEPT_HINT = "run `gslb reload --accept` or `gslb apply --accept`"
@@ -39,9 +39,8 @@ class ConfigProblem:
     def __str__(self) -> str:
         """Format the problem as ``file:line: path: message (remedy)``."""
         where = f"{self.file}:{self.line}" if self.line else self.file
-        path = f" {self.path}:" if self.path else ""
         remedy = f" ({self.remedy})" if self.remedy else ""
-        return f"{where}:{path} {self.message}{remedy}"
+        return ": ".join(filter(None, [where, self.path, self.message])) + remedy
 
 
 class ConfigError(GslbError):
@@ -64,6 +63,14 @@ class ConfigError(GslbError):
         first, *others = self.problems
         omitted = [f"{len(others) - 1} more"] if len(others) > 1 else []
         return "; ".join(map(str, [first, *omitted, *others[-1:]]))
+
+    def summary_in(self, directory: str) -> str:
+        """Return the summary with paths relative to a directory, which leaves room for the remedy."""
+        problems = []
+        for problem in self.problems:
+            file = "" if problem.file == directory else problem.file.removeprefix(f"{directory}/")
+            problems.append(replace(problem, file=file))
+        return ConfigError(problems).summary
 
 
 class UnknownName(GslbError):

@@ -63,7 +63,7 @@ from gslb.admin.responses import (
 )
 from gslb.balancer.own_address import is_loopback
 from gslb.common.json_documents import JsonObject
-from gslb.config.files.accepted import AUTHOR_MAX
+from gslb.config.files.revisions import AUTHOR_MAX
 from gslb.errors import ChangeRefused, ConfigError, DatabaseUnavailable, GslbError
 from gslb.http.request import host_name
 from gslb.model import AdminAccess
@@ -367,7 +367,7 @@ class AdminApi:
         )
         api.change(
             "POST",
-            "/reload/rollback",
+            "/rollback",
             "Roll back to the previous configuration, on all nodes",
             self._roll_back,
             node.preview_rollback,

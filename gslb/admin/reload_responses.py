@@ -1,10 +1,10 @@
-"""The responses of `POST /reload`, `/reload/rollback` and `/restart`."""
+"""The responses of `POST /reload`, `/rollback` and `/restart`."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Annotated, Literal
+from typing import Annotated
 
 from gslb.model.keys import doc
 
@@ -13,19 +13,14 @@ from gslb.model.keys import doc
 class ReloadResult:
     """The result of a reload or a rollback."""
 
+    node: str
     plan_generation: int
-    needs_restart: Annotated[
-        Sequence[str], doc("the changes that take effect only after a restart")
-    ] = ()
     pending: Annotated[str, doc("what the new configuration waits for; empty if it is applied")] = (
         ""
     )
     canary: Annotated[
         str, doc("if this node is the canary: until when, and for which nodes; otherwise empty")
     ] = ""
-    source: Annotated[
-        Literal["files", "bundles"], doc("with `bundles`, the YAML files were not read")
-    ] = "files"
 
 
 @dataclass(frozen=True, slots=True)

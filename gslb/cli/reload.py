@@ -6,16 +6,16 @@ import contextlib
 import os
 import threading
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
 import click
 
 from gslb.admin import client
+from gslb.admin.access_file import Access
 from gslb.admin.client import admin_urls
 from gslb.admin.reload_responses import ReloadResult, RestartAccepted
-from gslb.admin.responses import ErrorResponse
 from gslb.cli import render
 from gslb.cli.answers import (
     EXIT_ERROR,
@@ -26,6 +26,7 @@ from gslb.cli.answers import (
     refuse_sample_for_operator,
 )
 from gslb.cli.options import node_options
+from gslb.cli.rollout import NODE_ERRORS, Ended, Session, problems_of
 from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.config.files.deploy_keys import PUBLIC_FILE, has_public_keys
@@ -34,6 +35,7 @@ from gslb.config.load import load
 from gslb.control.cluster.nodes.models import NodeStatus
 from gslb.control.cluster.sync.models import StoreStatus
 from gslb.control.rollout.models import ConfigurationState, RolloutStatus
+from gslb.control.rollout.progress import Goal
 from gslb.errors import ConfigError, GslbError
 
 RESTART_MAX_S = 180.0  # an overloaded node allows its dry run more time
@@ -69,19 +71,9 @@ class RestartResult:
     is_flag=True,
     help="Don't wait for the canary on another node. This is recorded in the history.",
 )
-@click.option(
-    "--rollback",
-    is_flag=True,
-    help="Roll back to the previous configuration, on all nodes.",
-)
 @node_options
 def reload(
-    accept: bool,
-    skip_canary: bool,
-    rollback: bool,
-    directory: Path,
-    node: str | None,
-    as_json: bool,
+    accept: bool, skip_canary: bool, directory: Path, node: str | None, as_json: bool
 ) -> int:
     """Reload the configuration of the nodes on this host.
 
@@ -92,27 +84,11 @@ def reload(
     A node that gets its configuration from `gslb apply` ignores its YAML files. It reads its
     secrets and deploy.pub again, and retries a bundle that it has refused.
     """
-    if not rollback:
-        return reload_nodes(
-            directory, node=node, as_json=as_json, accept=accept, skip_canary=skip_canary
-        )
-    if accept or skip_canary:
-        raise click.UsageError("--rollback can't be combined with --accept or --skip-canary")
-    urls = configured_urls(directory, node, as_json=as_json)
-    code = _reload_each(urls, "/reload/rollback", as_json=as_json)
-    if code == EXIT_OK and not has_public_keys(directory):
-        click.echo("gslb: restore the previous files, too: the next reload reads them", err=True)
-    return code
+    options = {"accept": "yes" if accept else "no", "skip_canary": "yes" if skip_canary else "no"}
+    return reload_nodes(directory, node=node, as_json=as_json, **options)
 
 
-def reload_nodes(
-    directory: Path,
-    *,
-    node: str | None,
-    as_json: bool,
-    accept: bool = False,
-    skip_canary: bool = False,
-) -> int:
+def reload_nodes(directory: Path, *, node: str | None, as_json: bool, **query: str) -> int:
     """Reload the nodes on this host, or only ``node``.
 
     Returns:
@@ -133,85 +109,57 @@ def reload_nodes(
             click.echo("gslb: nothing was reloaded: every node keeps its configuration", err=True)
             return EXIT_ERROR
         urls = admin_urls(config)
-    return _reload_each(
-        urls,
-        "/reload",
-        as_json=as_json,
-        accept="yes" if accept else "no",
-        skip_canary="yes" if skip_canary else "no",
-    )
+    return _reload_each(urls, as_json=as_json, **query)
 
 
-def _reload_each(urls: Mapping[str, str], path: str, *, as_json: bool, **query: str) -> int:
-    """Send a reload request to each node, print the results, and return the exit code."""
+def _reload_each(urls: Mapping[str, str], *, as_json: bool, **query: str) -> int:
+    """Reload one node after another, print the results, and return the exit code."""
     responses = Responses[ReloadResult]()
     problems: list[str] = []
     has_failed = False
     for name, url in urls.items():
         try:
-            responses.add(name, _reload(name, url, path, **query), ReloadResult)
-            if name in responses.failures:  # an invalid response
-                has_failed = True
-        except client.NodeRefused as error:
+            document = _reload(name, url, **query)
+            _follow(url, client.parse(ReloadResult, document, name), as_json=as_json)
+            responses.add(name, document, ReloadResult)
+        except (Ended, *NODE_ERRORS) as error:
             responses.add_failure(name, error)
-            responses.documents[name] |= error.body
-            problems += problems_of(error)
-            has_failed = True
-        except client.InvalidResponse as error:
-            responses.add_failure(name, error)
-            has_failed = True
-        except client.NodeUnreachable as error:
-            responses.add_failure(name, error)
-            if error.was_connected:
-                has_failed = True
-    responses.show(lambda _: _print_reload(responses, problems), as_json=as_json)
+            if isinstance(error, client.NodeRefused):
+                responses.documents[name] |= error.body
+                problems += problems_of(error)
+            has_failed |= not isinstance(error, client.NodeUnreachable) or error.was_connected
+    responses.show(lambda _: render.print_failures(responses.failures), as_json=as_json)
+    for text in dict.fromkeys(problems):  # the nodes of a host read the same files
+        click.echo(f"  {text}", err=as_json)
     if has_failed:
         return EXIT_ERROR
     return EXIT_OK if responses.received else EXIT_FAILURE
 
 
-def problems_of(error: client.NodeRefused) -> list[str]:
-    """Return the errors in the configuration that an error response lists, if any."""
-    try:
-        response = client.parse(ErrorResponse, error.body, "the node")
-    except client.InvalidResponse:
-        return []  # for example the response of a proxy
-    return [problem.text for problem in response.problems]
+def _follow(url: str, result: ReloadResult, *, as_json: bool) -> None:
+    session = Session(as_json=as_json, access=Access({url: ""}))
+    session.follow(Goal(only=[result.node]), RESTART_MAX_S)
+    if result.canary:
+        session.say(f"  {result.canary}")
+    if session.views[0].own.source == "bundles":
+        session.say(
+            f"  it ignores its YAML files, and has read its secrets and {PUBLIC_FILE} again"
+        )
 
 
-def _print_reload(responses: Responses[ReloadResult], problems: Sequence[str]) -> None:
-    console = render.console
-    for name, result in responses.received.items():
-        if result.pending:
-            console.print(f"[green]{escape(name)}[/]: uses the previous configuration")
-            console.print(
-                f"  [yellow]the new configuration is pending[/]: {escape(result.pending)}"
-            )
-        elif result.source == "bundles":
-            console.print(
-                f"[green]{escape(name)}[/]: has read its secrets and {PUBLIC_FILE} again. It "
-                "ignores its YAML files: change the configuration with `gslb apply`"
-            )
-        else:
-            console.print(f"[green]{escape(name)}[/]: uses this configuration")
-        if result.canary:
-            console.print(f"  {escape(result.canary)}")
-        when = " after that" if result.pending else ""
-        for key in result.needs_restart:
-            console.print(f"  needs a restart{when}: {escape(key)}")
-    render.print_failures(responses.failures)
-    for text in dict.fromkeys(problems):  # the nodes of a host read the same files
-        console.print(f"  {escape(text)}")
-
-
-def _reload(name: str, url: str, path: str, **query: str) -> JsonObject:
+def _reload(name: str, url: str, **query: str) -> JsonObject:
     """Reload a node and wait for the result, retrying if its control process is replaced."""
     started = time.monotonic()
     with _progress(name):
         while (left_s := RELOAD_MAX_S - (time.monotonic() - started)) > 0:
             try:
                 return client.request_json(
-                    url, path, method="POST", timeout_s=left_s, author=client.operator(), **query
+                    url,
+                    "/reload",
+                    method="POST",
+                    timeout_s=left_s,
+                    author=client.operator(),
+                    **query,
                 )
             except client.NodeUnreachable as error:
                 if not error.was_connected:
@@ -246,9 +194,8 @@ def _progress(name: str) -> Iterator[None]:
 def restart(directory: Path, node: str | None, as_json: bool) -> int:
     """Restart the nodes on this host without losing a request.
 
-    Use it to apply a new version, new listening addresses or a different number of workers. The
-    process ID and the sockets stay the same, and the old workers finish their requests. The signal
-    USR2 has the same effect.
+    Use it after an upgrade. The process ID and the sockets stay the same, and the old workers finish
+    their requests. The signal USR2 has the same effect.
 
     To change environment variables, stop and start the node instead.
     """

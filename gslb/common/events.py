@@ -20,6 +20,7 @@ EVENTS_MAX = 1000  # events that a node keeps in memory
 TEXT_MAX_CHARACTERS = 1_000
 GAP_MIN_S = 2e-6  # the history identifies an event by its microsecond, even with a coarse clock
 STOPPING = "stopping"  # the state of a node from the stop signal until it exits
+RESTART_REFUSED = "restart refused"
 
 # The recent events of the node for which the current task or callback runs: see
 # NodeOptions.activate. Outside a node, events are only logged.

@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import logging
 import socket
 import ssl
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 from gslb.admin.api import NodeView, make_app
 from gslb.admin.handlers import Operations
 from gslb.admin.server import AdminServer
+from gslb.common.tasks import run_once
 from gslb.control.certificates.component import CertificateWatcher
-from gslb.control.rollout.component import Reloads
-from gslb.errors import TlsError
+from gslb.control.rollout.component import Rollout
+from gslb.errors import NodeError, TlsError
 from gslb.http.tls.contexts import TlsTerminator
-from gslb.runtime.context import Sockets
+from gslb.runtime.context import NodeContext
+from gslb.runtime.sockets import open_socket, split
+
+RETRY_S = 1.0
 
 log = logging.getLogger("gslb.control")
 
@@ -23,31 +29,33 @@ class AdminAddresses:
     """Runs an admin API server on each of the node's admin sockets.
 
     Args:
-        sockets: The node's listening sockets.
+        context: Has the node's listening sockets.
         reloads: Provides the current configuration and access settings.
         certificates: Provides the certificates for TLS.
     """
 
     def __init__(
-        self, sockets: Sockets, reloads: Reloads, certificates: CertificateWatcher
+        self, context: NodeContext, reloads: Rollout, certificates: CertificateWatcher
     ) -> None:
-        self._sockets = sockets
+        self._context = context
         self._reloads = reloads
         self._certificates = certificates
         self._terminator: TlsTerminator | None = None
         self._servers: list[AdminServer] = []
+        self._retries: asyncio.Task[None] | None = None
 
     async def start(self, view: NodeView, routes: Sequence[Callable[[Operations], None]]) -> None:
         """Serve `view`, and the endpoints that `routes` add."""
         admin_token = self._reloads.plans.config.secrets.admin_token
-        for sock in self._sockets.admin:
+
+        async def serve(sock: socket.socket) -> None:
             trusted = sock.family == socket.AF_UNIX
             app = make_app(
                 view,
                 admin_token,
                 routes,
                 access=self._reloads.access,
-                socket_path=self._sockets.admin_path,
+                socket_path=self._context.sockets.admin_path,
                 trusted=trusted,
             )
             server = (
@@ -56,7 +64,23 @@ class AdminAddresses:
             self._servers.append(server)
             await server.start()
 
+        for sock in self._context.sockets.admin:
+            await serve(sock)
+        if self._context.admin_problem:
+            self._retries = run_once("the admin address", self._listen_later(serve))
+
+    async def _listen_later(self, serve: Callable[[socket.socket], Awaitable[None]]) -> None:
+        """Serve the admin address as soon as it is available, as when the network comes up."""
+        host, port = split(self._context.admin_listen)
+        while self._context.admin_problem:
+            await asyncio.sleep(RETRY_S)
+            with contextlib.suppress(NodeError):
+                await serve(open_socket(host, port, socket.SOCK_STREAM, share=False))
+                self._context.admin_problem = ""
+
     async def close(self) -> None:
+        if self._retries is not None:
+            self._retries.cancel()
         for server in self._servers:
             await server.close()
 

@@ -51,12 +51,12 @@ from gslb.control.overrides.previews import OverridePreviews
 from gslb.control.plans.component import Plans
 from gslb.control.plans.prefix_tables import PrefixTables
 from gslb.control.problems.component import ProblemList
-from gslb.control.rollout.bundles.api import BundleApi
+from gslb.control.rollout.api import RolloutApi
 from gslb.control.rollout.bundles.component import BundleSync
-from gslb.control.rollout.component import Reloads
+from gslb.control.rollout.component import Rollout
 from gslb.control.rollout.config_map import ConfigMapReloads
-from gslb.control.rollout.config_versions import ConfigVersions
 from gslb.control.rollout.geo_updates import GeoUpdates
+from gslb.control.rollout.peers import Peers
 from gslb.control.rollout.previews import ReloadPreviews
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.control.state_files import StateFiles
@@ -128,7 +128,7 @@ class Components:
             self.regions,
             self.all,
             unpack(last_totals) if last_totals is not None else {},
-            ReloadPreviews(context, plans, self._precheck, self.reloads.source),
+            ReloadPreviews(self.reloads),
         )
         bundles = BundleSync(context, self.reloads, self.members)
 
@@ -139,8 +139,8 @@ class Components:
             ConfigMapReloads(context.config_directory, self.reloads),
             bundles,
             bundles.transfers,
-            BundleApi(context, self.reloads, bundles, self.members),
-            GeoUpdates(context, plans, self._config_versions),
+            RolloutApi(context, self.reloads, bundles, self.members),
+            GeoUpdates(context, plans, self._peers),
             # This node, problems and alerts
             self.workers,
             self._host,
@@ -278,7 +278,7 @@ class Components:
             failing_checks=lambda: self.regions.failing() | self.servers.failing(),
         )
         self.drain = DrainProgress(context, plans, publisher, members)
-        self._config_versions = ConfigVersions(context, members)
+        self._peers = Peers(context, self.store.sync)
         self._precheck = ServerPreCheck(context, plans, publisher, self.prober)
         self.signing = ZoneSigning(
             context,
@@ -290,13 +290,13 @@ class Components:
             evaluate,
         )
         self.dnssec_keys.signing = self.signing
-        self.reloads = Reloads(
+        self.reloads = Rollout(
             context,
             plans,
             self._precheck,
             self.workers,
             self.regions,
-            self._config_versions,
+            self._peers,
             self.signing.sign_config,
         )
         self.certificates = CertificateWatcher(

@@ -55,9 +55,7 @@ class Control:
         self.components = Components(context, self.publisher, restarts)
         self.evaluator = StatusEvaluator(context, self.publisher, self.components)
         self.evaluator.restore_servers(is_recent=bool(restarts or context.old_workers))
-        self._admin = AdminAddresses(
-            context.sockets, self.components.reloads, self.components.certificates
-        )
+        self._admin = AdminAddresses(context, self.components.reloads, self.components.certificates)
         self._evaluate_soon = CoalescedCall(self.evaluator.evaluate)
         self._tasks: list[asyncio.Task[None]] = []
         self._stopping = asyncio.Event()

@@ -9,7 +9,8 @@ import secrets
 import signal
 import socket
 from collections.abc import Sequence
-from dataclasses import fields
+from dataclasses import fields, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,10 +18,11 @@ from gslb import __version__
 from gslb.common import logs
 from gslb.common.events import emit
 from gslb.common.text import counted
-from gslb.config.compile.plan import compile_plan, edge_settings, geo_source, region_settings
+from gslb.config.compile.plan import compile_plan, geo_source
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.config.load import load
-from gslb.control.rollout.start_config import StartConfig, Starter, keep_signed
+from gslb.config.schema.config import Config
+from gslb.control.rollout.start_config import choose_start, keep_signed
 from gslb.errors import NodeError
 from gslb.model import Listener
 from gslb.node.supervisor.supervisor import Supervisor
@@ -103,9 +105,8 @@ def run_node(
 
 def _run(options: NodeOptions, inherited: Inherited) -> int:
     """Choose the configuration, open the sockets, and run the node's processes."""
-    start = Starter(options).choose(inherited)
     logs.install(options.log)
-    context = open_node(options, start, inherited)
+    context = open_node(options, inherited)
     _check_geo_files(context)
     if inherited.dry_run:
         _compile(context)
@@ -179,21 +180,45 @@ def _compile(context: NodeContext) -> None:
     )
 
 
-def open_node(options: NodeOptions, start: StartConfig, inherited: Inherited) -> NodeContext:
-    """Configure the log, open every socket that was not handed over, and return the context.
+def _check_start(options: NodeOptions, inherited: Inherited, config: Config) -> None:
+    """Raise NodeError if the node can't serve with a configuration. No socket stays open."""
+    settings = options.settings(config)
+    if settings.workers > WORKERS_MAX:
+        raise NodeError(f"workers: {settings.workers} is over the limit of {WORKERS_MAX}")
+    if inherited.old_worker_table is not None and not settings.workers:
+        raise NodeError("workers: 0 can't take over from workers: stop the node and start it again")
+    dry_run = replace(inherited, dry_run=True)
+    for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):
+        open_group(expand_wildcards(settings.dns_listen), kind, 1, dry_run)
+    open_listeners(settings.listeners, 1, dry_run)
+
+
+def _open_admin_address(address: str, inherited: Inherited) -> tuple[list[socket.socket], str]:
+    """Return the socket of the admin address, or why there is none. Clients don't need it.
 
     Raises:
-        NodeError: A socket can't be opened, or the number of workers is invalid.
+        NodeError: In a dry run, if a new address doesn't work.
     """
+    try:
+        return open_group([split(address)], socket.SOCK_STREAM, 1, inherited, early=False)[0], ""
+    except NodeError as error:
+        if inherited.dry_run and address != inherited.admin_listen:
+            raise
+        log.error("the node starts without its admin address: %s", error)
+        return [], str(error)
+
+
+def open_node(options: NodeOptions, inherited: Inherited) -> NodeContext:
+    """Choose the revision, configure the log, and open every socket that was not handed over.
+
+    Raises:
+        ConfigError, UnknownName, NodeError, StateError: The node can't start.
+    """
+    start = choose_start(options, inherited, partial(_check_start, options, inherited))
     if options.role == "edge":
         start = keep_signed(start)
     options.log.configure(start.config.log.format, start.config.log.level, options.name)
-    settings_of = edge_settings if options.role == "edge" else region_settings
-    settings = settings_of(start.config, options.name, cpu_count=affordable_workers())
-    if settings.workers > WORKERS_MAX:
-        raise NodeError(f"workers: {settings.workers} is over the limit of {WORKERS_MAX}")
-    if (inherited.dry_run or inherited.old_workers) and not settings.workers:
-        raise NodeError("workers: 0 can't take over from workers: stop the node and start it again")
+    settings = options.settings(start.config, affordable_workers())
 
     # `serves` lists what each process other than control serves. A region's workers have "".
     group_size = max(settings.workers, 1)
@@ -212,7 +237,7 @@ def open_node(options: NodeOptions, start: StartConfig, inherited: Inherited) ->
     dns_tcp = open_group(dns_addresses, socket.SOCK_STREAM, group_size, inherited)
     http: list[list[socket.socket]] = [[] for _ in range(serves.count(DNS))]
     http += open_listeners(settings.listeners, group_size, inherited)
-    [admin_tcp] = open_group([split(settings.admin)], socket.SOCK_STREAM, 1, inherited, early=False)
+    admin_tcp, admin_problem = _open_admin_address(settings.admin, inherited)
 
     secret = start.config.secrets.dns_cookie
     context = NodeContext(
@@ -233,7 +258,10 @@ def open_node(options: NodeOptions, start: StartConfig, inherited: Inherited) ->
         cookie_secret=secret.encode() if secret else secrets.token_bytes(16),
         old_workers=inherited.old_workers,
         old_workers_s=settings.old_workers_s,
-        accepted=start.accepted,
+        revisions=start.revisions,
+        admin_listen=settings.admin,
+        admin_problem=admin_problem,
+        restart=partial(os.kill, os.getpid(), signal.SIGUSR2) if settings.workers else None,
     )
     if start.is_fallback:
         log.error("the new configuration is not applied yet: the node starts with its last one")

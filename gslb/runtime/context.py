@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import socket
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Literal
 from gslb.common.events import EVENTS_MAX, Event, current_events
 from gslb.common.logs import NodeLog, current_log
 from gslb.common.tasks import BackgroundTasks, current_tasks
-from gslb.config.files.accepted import Accepted
+from gslb.config.compile.plan import NodeSettings, edge_settings, region_settings
+from gslb.config.files.revisions import Revisions
 from gslb.config.files.source import KeyChecks
-from gslb.config.files.texts import ConfigTexts, PackedTexts
+from gslb.config.files.texts import ConfigTexts, Revision
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.config.load import load
 from gslb.config.schema.config import Config
@@ -47,8 +48,8 @@ class Sockets:
     before the HTTP workers. `dns_udp` has two sockets for each address: see dns_sockets.py.
 
     Attributes:
-        admin: The sockets of the admin API, which control serves: TCP, then the Unix socket if
-            there is one.
+        admin: The sockets of the admin API, which control serves: TCP, then the Unix socket.
+            Either may be missing.
         admin_path: The path of that Unix socket.
     """
 
@@ -200,8 +201,13 @@ class NodeOptions:
             current_tasks.reset(tasks_token)
             current_events.reset(events_token)
 
+    def settings(self, config: Config, cpu_count: int = 1) -> NodeSettings:
+        """Return the settings for this node's processes and sockets."""
+        settings_of = edge_settings if self.role == "edge" else region_settings
+        return settings_of(config, self.name, cpu_count=cpu_count)
+
     def read(
-        self, kept: PackedTexts | None = None, *, geo_files: bool = False
+        self, kept: Revision | None = None, *, geo_files: bool = False
     ) -> tuple[Config, ConfigTexts]:
         """Load the configuration, and return it with the texts of its files.
 
@@ -246,9 +252,12 @@ class NodeContext(NodeOptions):
         tls: The listeners with TLS, by address.
         old_workers: The workers from before a restart in place, the oldest first.
         old_workers_s: How long they may serve after the new workers are ready.
-        accepted: The texts of `config`.
+        revisions: The texts of `config`.
         published: Control's latest messages, for new processes.
         clock_problem: Why this host's clock may be wrong. ReportSync sets it.
+        admin_listen: The admin address.
+        admin_problem: Why the node doesn't listen there; "" if it does.
+        restart: Control calls it to request a restart in place; None in a single process.
     """
 
     config: Config
@@ -262,9 +271,12 @@ class NodeContext(NodeOptions):
     tls: Mapping[str, TlsTerminator] = field(default_factory=dict)
     old_workers: tuple[int, ...] = ()
     old_workers_s: float = 60.0
-    accepted: Accepted = field(default_factory=Accepted)
+    revisions: Revisions = field(default_factory=Revisions)
     published: dict[str, SealedMemory] = field(default_factory=dict)
     clock_problem: str = ""
+    admin_listen: str = ""
+    admin_problem: str = ""
+    restart: Callable[[], None] | None = None
     clock: NodeClock = field(default_factory=NodeClock)
 
     def now_ms(self) -> int:

@@ -46,6 +46,7 @@ class Inherited:
         old_worker_table: The shared memory in which these workers report their connections.
         rate_limits: The counters of the rate limits, which old and new workers share.
         dry_run: Whether this program should only check that it can start.
+        admin_listen: The predecessor's admin address, even if it couldn't listen there.
     """
 
     sockets: dict[Key, deque[socket.socket]] = field(default_factory=lambda: defaultdict(deque))
@@ -54,6 +55,7 @@ class Inherited:
     old_worker_table: OldWorkerTable | None = None
     rate_limits: RateLimitMemory | None = None
     dry_run: bool = False
+    admin_listen: str = ""
 
     def has(self, kind: int, host: str, port: int) -> bool:
         """Whether there is a socket of this address that is not taken yet."""
@@ -122,6 +124,7 @@ def pack(context: NodeContext, old_workers: tuple[int, ...], *, dry_run: bool) -
             "old_worker_table": table,
             "rate_limits": rate_limits,
             "dry_run": dry_run,
+            "admin": context.admin_listen,
         }
     )
 
@@ -140,6 +143,7 @@ def unpack(environment: MutableMapping[str, str]) -> Inherited:
         if values["from"] not in {os.getpid(), os.getppid()}:
             return Inherited()  # it was for another process
         inherited = Inherited(old_workers=tuple(values["old_workers"]), dry_run=values["dry_run"])
+        inherited.admin_listen = values["admin"]
         for descriptor in values["sockets"]:
             sock = socket.socket(fileno=descriptor)
             sock.set_inheritable(False)

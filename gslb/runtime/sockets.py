@@ -141,7 +141,7 @@ def open_socket(
     return sock
 
 
-def _is_local(host: str) -> bool:
+def is_local(host: str) -> bool:
     """Whether this machine has the address."""
     with socket.socket(
         socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM
@@ -200,8 +200,9 @@ def open_group(
         _check_address_free(host, port, kind, inherited, early=early)
         if (
             kind == socket.SOCK_STREAM
+            and not inherited.dry_run
             and not inherited.has(kind, host, port)
-            and not _is_local(host)
+            and not is_local(host)
         ):
             log.warning(
                 "this machine doesn't have the address %s: "
@@ -232,20 +233,21 @@ def open_listeners(
 ) -> list[list[socket.socket]]:
     """Return the sockets of each worker, in the order of `listeners`. Unix sockets are shared."""
     unix_listeners = [listener for listener in listeners if listener.address.startswith(UNIX)]
+    tcp_addresses = [split(each.address) for each in listeners if each not in unix_listeners]
+    tcp_sockets = open_group(tcp_addresses, socket.SOCK_STREAM, workers, inherited)
+
+    if inherited.dry_run:
+        for listener in unix_listeners:
+            if not inherited.sockets.get((socket.SOCK_STREAM, listener.address)):
+                open_unix(listener.address.removeprefix(UNIX), listener.mode).close()
+        return tcp_sockets
+
     unix_sockets = {
         listener.address: _inherit_or_open_unix(
             listener.address.removeprefix(UNIX), listener.mode, inherited
         )
         for listener in unix_listeners
     }
-
-    tcp_addresses = [
-        split(listener.address) for listener in listeners if listener.address not in unix_sockets
-    ]
-    tcp_sockets = open_group(tcp_addresses, socket.SOCK_STREAM, workers, inherited)
-
-    if inherited.dry_run:
-        return tcp_sockets
 
     # Interleave the two kinds of sockets, to restore the order of `listeners`.
     return [

@@ -22,7 +22,7 @@ def test_the_size_limit_of_an_upload(small):
 
     with running(small.cluster(), "edge-1"):
         until(lambda: bool(small.status()), 30, "the edge")
-        cluster = client.request_json(url, "/bundle")["cluster"]
+        cluster = client.request_json(url, "/rollout")["cluster"]
 
         # Other endpoints keep their small limit.
         for path, size_bytes in (("/bundle", BUNDLE_BYTES_MAX + 1), ("/overrides", 5000)):

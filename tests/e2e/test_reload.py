@@ -47,7 +47,7 @@ def test_a_new_control_continues_with_the_active_configuration_and_gets_signals(
 
         until(has_new_plan, 20, "the Plan of a new control")
         assert small.region_of() == "us-east"
-        assert small.gslb("reload", "--rollback", "--node", small.admin).returncode == 0
+        assert small.gslb("rollback", "--yes", "--node", small.admin).returncode == 0
         assert small.region_of() == "eu-west"
 
         file.set(STEERING, [{"failover": {"order": ["us-east", "eu-west"]}}])

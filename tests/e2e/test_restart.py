@@ -276,6 +276,19 @@ def test_wrong_files_refuse_a_restart_and_old_workers_end_after_the_time_that_th
     assert_totals_begin_at_zero(box)
 
 
+def test_a_revision_that_does_not_start_is_refused(small):
+    with running(small.cluster(), "edge-1"), socket.create_server(("127.0.0.1", 0)) as taken:
+        until(lambda: small.region_of() == "eu-west", 20, "the edge")
+        version = small.status()["configuration"]["version"]
+        address = f"127.0.0.1:{taken.getsockname()[1]}"
+        small.file("gslb.yaml").set("edge/admin/listen", address)
+        refused = small.gslb_here("reload", "--node", small.admin)
+        assert refused.exit_code == 2
+        assert f"can't listen on {address}: the address is in use" in refused.stdout
+        assert small.status()["configuration"]["version"] == version
+        assert small.region_of() == "eu-west"
+
+
 @pytest.mark.needs("ss")
 def test_a_node_that_listens_on_one_address_can_listen_on_all_and_back(small):
     """The node itself is no other program that has the address, and under load no client notices the change."""
@@ -291,12 +304,9 @@ def test_a_node_that_listens_on_one_address_can_listen_on_all_and_back(small):
             file.set("edge/dns/listen", [f"{new}:{small.ports['5300']}"])
             file.set("edge/frontdoor/listen", [f"{new}:{small.ports['8080']}"])
             file.set("edge/admin/listen", f"{new}:{small.ports['9470']}")
-            reload = small.gslb("reload")
-            assert reload.returncode == 0, reload.stderr
-            assert "needs a restart" in reload.stdout
             incarnation = small.status()["incarnation"]
             with Load(ask) as load:
-                done = restarted(small, "9470")
+                done = small.gslb_here("reload", "--node", small.admin)
                 assert done.exit_code == 0, done.stdout
                 load.wait_for(10)
             assert load.failed == []

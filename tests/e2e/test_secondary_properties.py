@@ -410,7 +410,7 @@ def test_an_alias_whose_target_fails(tmp_path):
         last_good = scenario.last_good
         scenario.change_apex("192.0.2.1")
         scenario.wait_until_quiet()
-        assert scenario.box.gslb("reload", "--rollback").returncode == 0
+        assert scenario.box.gslb("rollback", "--yes").returncode == 0
         scenario.apex, scenario.last_good = target, last_good
         scenario.wait_until_quiet()
 

@@ -87,24 +87,17 @@ def test_the_last_reload_wins_and_all_that_wait_share_one(box):
         send_to(box, "typo")
         others = [post(box) for _ in range(15)]
         send_to(box, "us-east")
-        box.file("gslb.yaml").set("edge/workers", 2)
         others += [post(box) for _ in range(15)]
         cluster.signal("edge-1", signal.SIGHUP)
         assert box.status()["reloads"] == {"ok": 0, "refused": 0}  # the node answers meanwhile
 
         slow.finish()
-        applied = {"pending": "", "canary": "", "source": "files"}
-        assert outcome(first) == (200, {"plan_generation": 2, "needs_restart": [], **applied})
+        applied = {"pending": "", "canary": "", "node": "edge-1"}
+        assert outcome(first) == (200, {"plan_generation": 2, **applied})
         outcomes = [outcome(one) for one in others]
-        assert (
-            outcomes
-            == [(200, {"plan_generation": 3, "needs_restart": ["workers changed"], **applied})] * 30
-        )
+        assert outcomes == [(200, {"plan_generation": 3, **applied})] * 30
         assert box.status()["reloads"] == {"ok": 2, "refused": 0}
         until(lambda: box.region_of() == "us-east", 5, "the newest files")
-        box.file("gslb.yaml").add("log", {"level": "warning"})
-        noted = ["workers changed", "log changed"]
-        assert outcome(post(box))[1]["needs_restart"] == noted  # until it is restarted
 
 
 def test_the_command_waits_for_the_outcome_also_of_a_new_control(box, monkeypatch, capsys):
@@ -124,7 +117,7 @@ def test_the_command_waits_for_the_outcome_also_of_a_new_control(box, monkeypatc
         )
         os.kill(box.status()["processes"][0]["pid"], signal.SIGKILL)
         assert code.result(30) == 0
-        assert "uses this configuration" in capsys.readouterr().out
+        assert "edge-1: done" in capsys.readouterr().out
         until(lambda: box.region_of() == "eu-west", 5, "the new files")
         slow.finish()
 

@@ -10,16 +10,17 @@ from types import SimpleNamespace
 from typing import Any
 
 from gslb.admin import client
-from gslb.cli import apply
-from gslb.config.files.accepted import Accepted
+from gslb.cli import apply, rollout
 from gslb.config.files.bundle import Manifest, bundle_version, serialized, sign
-from gslb.config.files.texts import PackedTexts
+from gslb.config.files.revisions import Revisions
+from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
 from gslb.control.plans.component import Plans
 from gslb.control.rollout.bundles.component import BundleSync
-from gslb.control.rollout.bundles.models import BUNDLE, MANIFEST, BundleOverview
-from gslb.control.rollout.bundles.progress import newest_manifest
+from gslb.control.rollout.bundles.models import MANIFEST
 from gslb.control.rollout.bundles.transfers import BundleTransfers
+from gslb.control.rollout.models import RolloutOverview
+from gslb.control.rollout.progress import bundle_in_use, newest_manifest
 from tests.simulation.bundles import (
     DEPLOY_KEY,
     FUTURE,
@@ -50,10 +51,10 @@ class BundleOperator(Operator):
 
     def __init__(self, cluster: Cluster, play_others: Callable[[float], None]) -> None:
         super().__init__(cluster)
-        self._signed: list[PackedTexts] = []
+        self._signed: list[Revision] = []
         self._announced: dict[str, bytes] = {}  # the false bundle in the reports of a host
         use_bundles(cluster)
-        apply.time = SimpleNamespace(time=time.time, monotonic=time.monotonic, sleep=play_others)
+        rollout.time = SimpleNamespace(time=time.time, monotonic=time.monotonic, sleep=play_others)
         self._record_bundles()
         self._falsify_reports()
 
@@ -83,29 +84,25 @@ class BundleOperator(Operator):
         options = ["--yes", "--json", "--timeout", f"{TIMEOUT_S:g}s"]
         return (yield from self._run(step.on, "rollback", *options))
 
-    def sees_refusal(self) -> bool:
-        views = self._overviews().values()
-        return super().sees_refusal() or any(view.nodes[view.node].refused for view in views)
-
-    def _overviews(self) -> dict[str, BundleOverview]:
+    def _overviews(self) -> dict[str, RolloutOverview]:
         views = {}
         for node in self._topology.nodes:
             with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
-                document = self._cluster.api("/bundle", on=node)
-                views[node] = client.parse(BundleOverview, document, node)
+                document = self._cluster.api("/rollout", on=node)
+                views[node] = client.parse(RolloutOverview, document, node)
         return views
 
     def disagreements(self) -> Iterator[str]:
         """Describe each node that doesn't use the newest bundle, or the one before its rollback."""
         views = self._overviews()
-        states = {node: view.nodes[view.node] for node, view in views.items()}
+        states = {node: view.own for node, view in views.items()}
         newest = newest_manifest(list(views.values()))
         if newest is None:
             return
-        is_rolled_back = any(state.rolled_back for state in states.values())
+        is_rolled_back = any(state.rolled_back == newest.version for state in states.values())
         expected = newest.replaces if is_rolled_back else newest.version
         for node, state in states.items():
-            if (state.uses, state.newest) != (expected, newest.version):
+            if (bundle_in_use(state), state.latest) != (expected, newest.version):
                 yield f"{node} should use {expected or 'its files'}: {state}"
 
     # The attacker
@@ -129,7 +126,7 @@ class BundleOperator(Operator):
         del self._announced[step.peer]
         return is_accepted
 
-    def _known_to(self, node: str) -> list[PackedTexts]:
+    def _known_to(self, node: str) -> list[Revision]:
         """Return the bundles that a node has used, the oldest first."""
         used = {use.version for use in self._cluster.trace.used_bundles if use.node == node}
         return sorted(
@@ -159,20 +156,22 @@ class BundleOperator(Operator):
         trace = self._cluster.trace
         apply_config = Plans.apply
 
-        def sign_and_record(manifest: Manifest, *arguments: Any, **options: bool) -> PackedTexts:
+        def sign_and_record(manifest: Manifest, *arguments: Any, **options: bool) -> Revision:
             bundle = sign(manifest, *arguments, **options)
             if not options.get("preview"):
                 self._signed.append(bundle)
                 trace.signed_bundles[manifest.version] = manifest.replaces
             return bundle
 
-        def apply_and_record(plans: Plans, config: Config, accepted: Accepted, *others: str) -> Any:
-            texts = accepted.current
+        def apply_and_record(
+            plans: Plans, config: Config, revisions: Revisions, *others: str
+        ) -> Any:
+            texts = revisions.active
             is_signed = not texts.manifest or texts in self._signed
             host = current_process.get().host.name
             use = UsedBundle(clock.elapsed_s, host, bundle_version(texts), is_signed)
             trace.used_bundles.append(use)
-            return apply_config(plans, config, accepted, *others)
+            return apply_config(plans, config, revisions, *others)
 
         apply.sign = sign_and_record
         Plans.apply = apply_and_record
@@ -187,7 +186,7 @@ class BundleOperator(Operator):
             if data is None:
                 return fields
             manifest = data.decode().partition("\n")[0]
-            return {BUNDLE.name: fields[BUNDLE.name] | {"newest": FUTURE}, MANIFEST.name: manifest}
+            return {MANIFEST.name: manifest}
 
         def false_texts(transfers: BundleTransfers) -> Any:
             data = self._announced.get(current_process.get().host.name)

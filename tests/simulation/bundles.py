@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from gslb.config.files.deploy_keys import PRIVATE_FILE, PUBLIC_FILE, DeployKey
-from gslb.config.files.texts import PackedTexts
+from gslb.config.files.texts import Revision
 from gslb.control.rollout.bundles.models import BUNDLE_TEXTS
 from tests.simulation.cluster import Cluster
 
@@ -36,7 +36,7 @@ def apply_command(cluster: Cluster, *options: str) -> list[str]:
 def packed_configuration(cluster: Cluster) -> str:
     """Return the operator's configuration as the texts of a bundle."""
     texts = {path.name: path.read_bytes() for path in config_directory(cluster).glob("*.yaml")}
-    return PackedTexts.of(texts).packed
+    return Revision.of(texts).packed
 
 
 def supply(data: bytes, report: Mapping[str, Any]) -> dict[str, Any]:

@@ -70,7 +70,8 @@ def start(cluster: Cluster) -> None:
 
     def is_ready(node: str) -> bool:
         cluster.raise_crashes()
-        return set(region_states(cluster, node).values()) <= {"up"}
+        is_serving = node_status(cluster, node)["processes"][0]["ready"]
+        return is_serving and set(region_states(cluster, node).values()) <= {"up"}
 
     cluster.start()
     for node in cluster.nodes:

@@ -16,7 +16,6 @@ from aiohttp import web
 
 from gslb.admin.operators import fingerprint
 from gslb.config.files.zone_cache import ZoneCache
-from gslb.control.rollout.start_config import Starter
 from gslb.model.identifiers import NodeId
 from gslb.node.control import Control
 from gslb.node.start import open_node
@@ -71,6 +70,8 @@ class Node(Program):
         config_directory: The host's own copy of the configuration.
         environment: The environment variables of its next start.
         cluster_key: The key of its next start.
+        restarts_in_place: Whether it restarts when a revision needs that, as a node with workers
+            does. There is no dry run, and no old worker.
     """
 
     def __init__(self, host: Host, node_id: NodeId, folder: Path) -> None:
@@ -80,6 +81,7 @@ class Node(Program):
         self.state_directory = folder / "state"
         self.environment: dict[str, str] = {}
         self.cluster_key = CLUSTER_KEY
+        self.restarts_in_place = False
         self._context: NodeContext | None = None
         self._stop = asyncio.Event()
         self._control: Control
@@ -105,8 +107,15 @@ class Node(Program):
         )
         self._stop = asyncio.Event()
         with options.activate():
-            self._context = open_node(options, Starter(options).choose(Inherited()), Inherited())
+            self._context = open_node(options, Inherited())
+        if self.restarts_in_place:
+            self._context.restart = self._restart
         await serve(self._context, self._stop, self._on_ready)
+
+    def _restart(self) -> None:
+        loop = asyncio.get_running_loop()
+        loop.call_later(1, self.kill, context=contextvars.Context())
+        loop.call_later(2, self.start, context=contextvars.Context())
 
     def _on_ready(self, control: Control) -> None:
         self._control = control

@@ -8,11 +8,11 @@ from functools import partial
 import pytest
 
 from gslb.admin import client
-from gslb.config.files.bundle import Manifest, manifest_of, serialized, sign
+from gslb.config.files.bundle import Manifest, serialized, sign
 from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.control.plans.component import Plans
 from gslb.control.rollout.bundles.component import BundleSync
-from gslb.control.rollout.bundles.models import BUNDLE, MANIFEST
+from gslb.control.rollout.bundles.models import MANIFEST
 from gslb.control.rollout.bundles.transfers import BundleTransfers
 from tests.simulation.bundles import (
     DEPLOY_KEY,
@@ -88,15 +88,14 @@ def stored(cluster, version):
 
 
 def announce(monkeypatch, node, data):
-    """Make a node claim that it uses a bundle, and that this is the newest of all."""
+    """Make a node claim that a bundle is the newest of all."""
     manifest = data.decode().partition("\n")[0]
     report = BundleSync.report
 
     def false_report(self):
         if self._context.node != node:
             return report(self)
-        state = {"newest": FUTURE, "uses": manifest_of(manifest).version}
-        return {BUNDLE.name: state, MANIFEST.name: manifest}
+        return {MANIFEST.name: manifest}
 
     monkeypatch.setattr(BundleSync, "report", false_report)
 
@@ -115,7 +114,7 @@ def test_apply_follows_the_canary_and_rollback_undoes_it(new_cluster):
     began_s = clock.elapsed_s
     output = cluster.output(*apply_command(cluster))
     assert clock.elapsed_s - began_s >= CANARY_S
-    assert "edge-2: waiting: edge-1 is the canary until" in output
+    assert output.count("edge-2: waiting: edge-1 is the canary until") == 1
     [first] = versions(cluster)
     assert output.endswith(f"All reachable nodes use version {first}.\n")
     assert "Nothing to change" in cluster.output(*apply_command(cluster))
@@ -129,7 +128,6 @@ def test_apply_follows_the_canary_and_rollback_undoes_it(new_cluster):
     (config_directory(cluster).parent / "deploy.key").unlink()
     for edge in ("edge-2", "edge-1"):  # the second one changes nothing
         assert run(cluster, "rollback", "--yes", on=edge)["replaces"] == first
-        cluster.output("reload", "--rollback", on=edge)
         cluster.wait(2)
         assert versions(cluster) == {first}
     assert not cluster.problems()
@@ -171,7 +169,7 @@ def test_a_node_that_was_off_for_three_versions_catches_up_from_an_empty_redis(n
     cluster.until(lambda: versions(cluster) == {third["version"]}, CATCH_UP_S, poll_s=1)
     assert cluster.resolve(edge="edge-2") == ["virginia"]
     cluster.wait(6)  # it also fetches the second version
-    cluster.output("reload", "--rollback", on="edge-2")
+    cluster.output("rollback", "--yes", on="edge-2")
     assert configuration(cluster, "edge-2")["version"] == second
 
 
@@ -193,7 +191,7 @@ def test_of_two_applies_with_the_same_plan_the_second_fails(new_cluster, monkeyp
         upload(cluster, serialized(signed(cluster, "20000101000000-000000")))
         cluster.wait(1)
 
-    monkeypatch.setattr("gslb.cli.apply._Session.confirm", let_another_apply)
+    monkeypatch.setattr("gslb.cli.rollout.Session.confirm", let_another_apply)
     result = run(cluster, *apply_command(cluster), exit_code=1)
     assert "bob has applied the version 20000101000000-000000 meanwhile" in result["summary"]
     cluster.until(lambda: versions(cluster) == {"20000101000000-000000"}, within_s=3)
@@ -215,7 +213,8 @@ def test_of_two_applies_across_a_partition_one_wins_everywhere(new_cluster):
 def test_without_redis_each_named_node_gets_the_bundle(new_cluster):
     cluster = started(new_cluster, edge_count=1, has_redis=False)
     change(cluster, 1)
-    result = run(cluster, *apply_command(cluster))
+    result = run(cluster, *apply_command(cluster), exit_code=1)
+    assert result["summary"].startswith("No region uses")
     states = {node: progress["state"] for node, progress in result["nodes"].items()}
     assert states == {"edge-1": "done", "dublin": "unreachable"}
     assert result["summary"].endswith("can't catch up without Redis: dublin.")
@@ -252,7 +251,7 @@ def test_a_compromised_node_can_not_introduce_a_bundle(new_cluster, monkeypatch)
         announce(monkeypatch, "dublin/a", data)
         cluster.wait(1.5)
         assert configuration(cluster, "edge-1")["version"] == version
-        assert cluster.api("/bundle")["highest"] == newest
+        assert cluster.api("/rollout")["highest"] == newest
 
 
 def test_a_new_node_gets_the_newest_bundle_despite_a_compromised_node(new_cluster, monkeypatch):
@@ -424,11 +423,11 @@ def test_a_later_rollback_of_an_older_bundle_hides_no_rollback_of_the_newest(new
     with cluster.partition("edge-2", STORE):
         cluster.wait(1)
         upload(cluster, serialized(signed(cluster, FUTURE, replaces=first)))
-        cluster.output("reload", "--rollback")
+        cluster.api("/rollback", method="POST")
         cluster.wait(1)
-        cluster.output("reload", "--rollback", on="edge-2")
+        cluster.api("/rollback", method="POST", on="edge-2")
     cluster.until(lambda: versions(cluster) == {first}, CATCH_UP_S, poll_s=1)
-    assert cluster.api("/bundle", on="edge-2")["nodes"]["edge-2"]["rolled_back"]
+    assert cluster.api("/rollout", on="edge-2")["own"]["rolled_back"] == FUTURE
 
 
 def test_a_rollback_fails_on_a_node_that_can_not_go_back_so_far(new_cluster):

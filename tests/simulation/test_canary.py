@@ -53,7 +53,7 @@ def test_the_second_edge_applies_a_change_when_the_first_one_has_tried_it(new_cl
     deploy_change(cluster)
     assert "then edge-2 can follow" in cluster.output("reload", on="edge-1")
     output = cluster.output("reload", on="edge-2")
-    assert "the new configuration is pending: edge-1 is the canary until" in output
+    assert "edge-2: waiting: edge-1 is the canary until" in output
     assert "without Redis" not in output
     assert "edge-1 is the canary until" in configuration(cluster, "edge-2")["pending"]
     status = cluster.gslb("status", "--node", admin_url(cluster.nodes["edge-2"]), on="edge-2")
@@ -83,7 +83,7 @@ def test_a_rollback_at_one_edge_reaches_all_nodes_and_is_not_undone_by_a_reload(
     assert configuration(cluster, "dublin")["version"] != old_version
     assert answers(cluster) == ["virginia", "virginia"]
 
-    cluster.output("reload", "--rollback", on="edge-2")
+    cluster.output("rollback", "--yes", on="edge-2")
     cluster.wait(2)
     assert answers(cluster) == ["dublin", "dublin"]
     assert {configuration(cluster, node)["version"] for node in cluster.nodes} == {old_version}
@@ -103,7 +103,7 @@ def test_a_rollback_at_the_waiting_edge_ends_the_canary(new_cluster):
     for edge in EDGES:
         cluster.output("reload", on=edge)
     assert answers(cluster) == ["virginia", "dublin"]
-    cluster.output("reload", "--rollback", on="edge-2")
+    cluster.output("rollback", "--yes", on="edge-2")
     cluster.until(lambda: answers(cluster) == ["dublin", "dublin"], within_s=2)
     cluster.wait(CANARY_S)
     assert answers(cluster) == ["dublin", "dublin"]
@@ -117,7 +117,7 @@ def test_a_change_with_a_problem_stops_at_the_first_edge_until_an_operator_insis
     deploy_change(cluster)
     for edge in reversed(EDGES):  # a tool reloads them in any order
         cluster.nodes[edge].hang_up()
-    cluster.until(lambda: answers(cluster) == ["virginia", "dublin"], within_s=1)
+    cluster.until(lambda: answers(cluster) == ["virginia", "dublin"], within_s=2)
 
     cluster.kill("dublin", "virginia")  # the first edge can't tell whether the change is to blame
     refusal = cluster.until(lambda: configuration(cluster, "edge-2")["refused"], within_s=20)

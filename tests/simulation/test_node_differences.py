@@ -94,10 +94,9 @@ def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(new_
     file.set("state/redis", redis_urls)
     cluster.deploy()
     output = cluster.output("reload", "--node", first_url)
-    assert "  needs a restart: state.redis changed\n" in output
+    assert "edge-1: done: stop and start it to change state.redis\n" in output
     output = cluster.output("reload", on="edge-2")
     assert "without Redis the result is unknown: this node waits until" in output
-    assert "  needs a restart after that: state.redis changed\n" in output
 
     restart("edge-1")
     restart("edge-2")  # it starts with the previous configuration, since the new one is pending

@@ -110,12 +110,12 @@ def test_a_dry_run_reports_what_a_reload_would_report(cluster):
     assert cluster.resolve() == ["dublin"]
 
     assert "plan_generation" in post("/reload", accept="yes")
-    dry_run = post("/reload/rollback", dry_run="yes")
+    dry_run = post("/rollback", dry_run="yes")
     assert dry_run["allowed"]
     assert any("virginia → dublin" in text for text in dry_run["changes"])
     assert cluster.resolve() == ["virginia"]
 
-    post("/reload/rollback")
+    post("/rollback")
     assert "has rolled back" in problems_of_dry_run_and_reload()[0]
     file = cluster.file("gslb.yaml")
     file.add("servicse", file.remove("services"))
@@ -124,7 +124,7 @@ def test_a_dry_run_reports_what_a_reload_would_report(cluster):
 
 def test_a_reload_that_changes_too_much_needs_a_confirmation(cluster):
     start(cluster)
-    assert "no previous configuration" in cluster.gslb("reload", "--rollback").stdout
+    assert "no previous configuration" in cluster.gslb("rollback", "--yes").stdout
     send_all_clients_to(cluster, "virginia")
     cluster.deploy()
     reload = cluster.gslb("reload")
@@ -159,7 +159,7 @@ def test_a_rollback_works_after_a_crash_and_without_the_files(cluster):
     edge = cluster.nodes["edge-1"]
     (edge.config_directory / "gslb.yaml").unlink()
     for _ in range(2):  # the second rollback changes nothing
-        cluster.output("reload", "--rollback", "--node", admin_url(edge))
+        cluster.output("rollback", "--yes", "--node", admin_url(edge))
         assert cluster.resolve() == ["dublin"]
     cluster.deploy()
     cluster.output("reload", "--accept")

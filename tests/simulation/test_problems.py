@@ -225,7 +225,7 @@ def test_a_rollback_and_a_refused_reload_are_explained_in_full(new_cluster):
     assert "this has a large impact on clients" in refusal
 
     cluster.output("reload", "--accept", "--skip-canary")
-    cluster.output("reload", "--rollback")
+    cluster.output("rollback", "--yes")
     cluster.wait(1)
     rollback = shown(cluster, "config_refused").text
     assert "has rolled back this configuration" in rollback

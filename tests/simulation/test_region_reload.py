@@ -193,7 +193,7 @@ def test_a_node_rolls_back_the_configuration_that_it_started_with_if_its_servers
     reload = cluster.gslb("reload", on="dublin-a")  # as by a tool that finds the same files there
     assert reload.exit_code == 2
     assert "this node has rolled back this configuration" in reload.stdout
-    cluster.output("reload", "--rollback", on="dublin-a")  # so that all other nodes do the same
+    cluster.output("rollback", "--yes", on="dublin-a")  # so that all other nodes do the same
     refusal = configuration(cluster, "dublin-a")["refused"]
     assert f"{operator()} has rolled back this configuration" in refusal
 

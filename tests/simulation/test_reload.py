@@ -133,7 +133,7 @@ def test_a_start_keeps_the_last_configuration_if_the_new_one_is_risky_or_broken(
     assert cluster.resolve() == ["virginia"]
     assert status(cluster)["reloads"]["refused"] == 1
     assert "nearst" in status(cluster)["configuration"]["refused"]
-    assert reload_edge(cluster, "--rollback").exit_code == 0
+    cluster.output("rollback", "--yes")
     assert cluster.resolve() == ["dublin"]
     restart_edge(cluster)
     assert cluster.resolve() == ["dublin"]

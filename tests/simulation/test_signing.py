@@ -117,7 +117,7 @@ def test_every_answer_during_a_reload_is_valid(new_cluster):
         return validated(f"mail.{ZONE}")
 
     cluster.until(has_mail, within_s=5, poll_s=0)
-    cluster.output("reload", "--rollback")
+    cluster.output("rollback", "--yes")
     assert not has_mail()
 
 

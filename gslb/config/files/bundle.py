@@ -20,7 +20,7 @@ from hashlib import sha256
 
 from gslb.common.json_documents import dumps, from_json
 from gslb.config.files.deploy_keys import PUBLIC_FILE, DeployKey
-from gslb.config.files.texts import PackedTexts
+from gslb.config.files.texts import Revision
 from gslb.errors import InvalidBundle
 from gslb.store.signatures import is_valid_signature
 
@@ -69,14 +69,14 @@ def digest_of(packed: str) -> str:
     return sha256(packed.encode()).hexdigest()
 
 
-def sign(manifest: Manifest, packed: str, key: DeployKey, *, preview: bool = False) -> PackedTexts:
+def sign(manifest: Manifest, packed: str, key: DeployKey, *, preview: bool = False) -> Revision:
     """Return the bundle of compressed texts. The manifest's `key` and `digest` are set here."""
     body = dumps(replace(manifest, key=key.public, digest=digest_of(packed)))
     signature = base64.b64encode(key.sign(_CONTEXTS[preview] + body.encode())).decode()
-    return PackedTexts(manifest.version, packed, f"{signature} {body}")
+    return Revision(manifest.version, packed, f"{signature} {body}")
 
 
-def serialized(bundle: PackedTexts) -> bytes:
+def serialized(bundle: Revision) -> bytes:
     """Return a bundle as it is sent and stored. `verified` is the inverse."""
     return f"{bundle.manifest}\n{bundle.packed}".encode()
 
@@ -103,9 +103,7 @@ def verified_manifest(
     return manifest
 
 
-def verified(
-    data: bytes, keys: Sequence[str], cluster: str, *, preview: bool = False
-) -> PackedTexts:
+def verified(data: bytes, keys: Sequence[str], cluster: str, *, preview: bool = False) -> Revision:
     """Verify a whole bundle, without decompressing it. Raises `InvalidBundle`."""
     if len(data) > BUNDLE_BYTES_MAX:
         raise InvalidBundle(f"the bundle is larger than {PACKED_BYTES_MAX >> 20} MiB")
@@ -113,7 +111,7 @@ def verified(
     manifest = verified_manifest(signed, keys, cluster, preview=preview)
     if digest_of(packed) != manifest.digest:
         raise InvalidBundle("the bundle is incomplete, or was changed after it was signed")
-    return PackedTexts(manifest.version, packed, signed)
+    return Revision(manifest.version, packed, signed)
 
 
 @lru_cache(maxsize=16)
@@ -122,7 +120,7 @@ def manifest_of(signed: str) -> Manifest:
     return from_json(Manifest, json.loads(signed.partition(" ")[2]))
 
 
-def bundle_version(texts: PackedTexts) -> str:
+def bundle_version(texts: Revision) -> str:
     """Return the version of a bundle; "" for texts that came from files."""
     return texts.version if texts.manifest else ""
 

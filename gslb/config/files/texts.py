@@ -65,16 +65,16 @@ class ConfigTexts:
 
     @property
     def version(self) -> str:
-        """The version of these texts; see `PackedTexts`."""
+        """The version of these texts; see `Revision`."""
         return _version(self.contents)
 
-    def pack(self) -> PackedTexts:
-        return PackedTexts.of(self.contents)
+    def pack(self) -> Revision:
+        return Revision.of(self.contents)
 
 
 @dataclass(frozen=True, slots=True)
-class PackedTexts:
-    """Compressed texts, for the state directory.
+class Revision:
+    """One version of the configuration, as compressed texts.
 
     ``version`` is a hash of the texts, so it is equal on all nodes. It is "" if there are none.
     A bundle (bundle.py) also has its signed ``manifest``, and the version that is written there.
@@ -84,12 +84,8 @@ class PackedTexts:
     packed: str = ""
     manifest: str = ""
 
-    def to_json(self) -> list[str]:
-        """Return the arguments of the constructor."""
-        return [self.version, self.packed, *filter(None, [self.manifest])]
-
     @classmethod
-    def of(cls, texts: Mapping[str, bytes]) -> PackedTexts:
+    def of(cls, texts: Mapping[str, bytes]) -> Revision:
         data = json.dumps(
             {name: texts[name].decode(errors="surrogateescape") for name in sorted(texts)}
         ).encode()

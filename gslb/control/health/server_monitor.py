@@ -248,7 +248,7 @@ class ServerMonitor(Component):
 
     def report(self) -> JsonObject:
         """Return the fields of the region's self-report that other nodes read."""
-        if self._balancer is None:
+        if self._balancer is None or not self._publisher.number:  # it doesn't serve yet
             return {}
         status = self._publisher.status
         return {

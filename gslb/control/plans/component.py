@@ -17,15 +17,15 @@ from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
-from gslb.admin.reload_responses import ReloadResult
 from gslb.balancer.own_address import without_own
 from gslb.common.events import emit
+from gslb.common.json_documents import to_json
 from gslb.common.tasks import SerialExecutor
 from gslb.common.telemetry import SERVER_CELLS, SeriesTable
 from gslb.common.text import some_names
 from gslb.config.compile.plan import compile_plan, needs_restart
-from gslb.config.files.accepted import STATE_FILE, Accepted
-from gslb.config.files.texts import PackedTexts
+from gslb.config.files.revisions import STATE_FILE, Revisions
+from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
 from gslb.control.plans.changed_settings import changed_settings
 from gslb.control.plans.geo_database_copy import GeoDatabaseCopies
@@ -39,7 +39,6 @@ from gslb.http.probe_token import probe_tokens
 from gslb.model import UNIX, Balancer, Discovery, GeoSource, Plan, Pool, Server, ServerKey
 from gslb.model.answer_sample import AnswersResponse
 from gslb.model.problems import Problem
-from gslb.model.units import host_port
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.link import unpack
@@ -50,7 +49,7 @@ from gslb.steering.geo.locate import Locator
 
 # The names under which the supervisor keeps values for the next control process.
 CONFIG = "config"
-ACCEPTED = "accepted"
+REVISIONS = "revisions"
 SERVERS = "servers"
 _ZEROED_SERVER_CELLS = array("q", bytes(8 * SERVER_CELLS))
 
@@ -75,7 +74,7 @@ class Plans(Component):
         plan: The current Plan.
         locator: Finds the locations of clients for that Plan.
         config: The active configuration.
-        accepted: The source texts of the active configuration and of the previous one.
+        revisions: The source texts of the active configuration and of the previous one.
         since_ms: When the active configuration was applied, on the node's clock.
         reload_lock: Held while a configuration or a GeoIP database is read and applied.
         registry_rows: The servers that were registered or changed through the admin API.
@@ -103,15 +102,15 @@ class Plans(Component):
         inherited = {
             name: unpack(file)
             for name, file in context.published.items()
-            if name in {CONFIG, ACCEPTED, SERVERS}
+            if name in {CONFIG, REVISIONS, SERVERS}
         }
         context.published.clear()
-        accepted, since_ms, replaced = inherited.get(
-            ACCEPTED, (context.accepted, context.now_ms(), 0)
+        revisions, since_ms, replaced = inherited.get(
+            REVISIONS, (context.revisions, context.now_ms(), 0)
         )
         series, rows = inherited.get(SERVERS, (SeriesTable(), {}))
         self.config: Config = inherited.get(CONFIG, context.config)
-        self.accepted: Accepted = accepted
+        self.revisions: Revisions = revisions
         self.since_ms: int = since_ms
         # How many processes the supervisor had replaced when the configuration was applied.
         self._replaced_processes_at_apply: int = replaced
@@ -133,7 +132,7 @@ class Plans(Component):
             for listener in context.listeners
             if not listener.address.startswith(UNIX)
         ]
-        admin = [host_port(*sock.getsockname()[:2]) for sock in context.sockets.admin[:1]]
+        admin = [context.admin_listen]
         # The admin address in use. After a reload, the configuration may name another one.
         self._own_admin_addresses = list(map(split, admin))
         addresses = (*listeners, *admin)
@@ -147,7 +146,8 @@ class Plans(Component):
 
     async def run(self) -> None:
         """Save the configuration that the node has chosen at its start."""
-        await asyncio.to_thread(self._save)
+        async with self.reload_lock:
+            await asyncio.to_thread(self._save)
 
     @property
     def own_addresses(self) -> Sequence[tuple[str, int]]:
@@ -167,6 +167,13 @@ class Plans(Component):
     def needs_restart_for(self, config: Config) -> list[str]:
         """Return the settings of `config` that a reload can't change."""
         return needs_restart(self._context.config, config, self._context.role, self._context.name)
+
+    def must_restart_for(self, config: Config) -> bool:
+        """Return whether `config` needs a restart in place, and this node can do that."""
+        context = self._context
+        if context.restart is None or (context.workers and not context.settings(config).workers):
+            return False
+        return bool(self.needs_restart_for(config))
 
     def servers(self) -> Iterable[ServerKey]:
         """Return every configured, discovered and registered server, once."""
@@ -312,9 +319,7 @@ class Plans(Component):
 
     # For the rollout
 
-    async def read(
-        self, saved: PackedTexts | None = None, *, is_new: bool = False
-    ) -> tuple[Config, PackedTexts]:
+    async def read(self, saved: Revision | None = None) -> tuple[Config, Revision]:
         """Load the files on disk, or a `saved` copy, and return the configuration and its texts.
 
         The GeoIP files must exist, except for a saved copy that isn't new: the node has its own.
@@ -322,9 +327,10 @@ class Plans(Component):
         Raises:
             ConfigError: It is invalid, or doesn't contain this node.
         """
+        is_new = saved not in (self.revisions.active, self.revisions.previous)
 
-        def read() -> tuple[Config, PackedTexts]:
-            config, texts = self._context.read(saved, geo_files=is_new or saved is None)
+        def read() -> tuple[Config, Revision]:
+            config, texts = self._context.read(saved, geo_files=is_new)
             return config, saved or texts.pack()
 
         try:
@@ -357,21 +363,20 @@ class Plans(Component):
         """Open the GeoIP files of `config` as they are now, for the next Plan."""
         await asyncio.to_thread(self.geo.open, config.geo.database, config.geo.asn_database)
 
-    async def apply(self, config: Config, accepted: Accepted, author: str = "") -> ReloadResult:
-        """Apply `config`, whose texts are in `accepted`, for the operator `author` if known."""
+    async def apply(self, config: Config, revisions: Revisions, author: str = "") -> None:
+        """Apply `config`, whose texts are in `revisions`, for the operator `author` if known."""
         plan = self._compile(config)
         previous = self.config
         self.config = config
         self._set_plan(plan)
         self._publisher.keep(CONFIG, config)
-        if accepted.current.version != self.accepted.current.version:
+        if revisions.active.version != self.revisions.active.version:
             self._mark_applied()
         self._on_plan()
-        await self.save_accepted(accepted)
+        await self.save_revisions(revisions)
 
-        notes = [f"{key} changed" for key in self.needs_restart_for(config)]
-        for note in notes:
-            log.warning("a reload can't change this: restart the node", extra={"reason": note})
+        if self.needs_restart and revisions.phase == "serving":
+            log.warning("stop and start the node to change %s", ", ".join(self.needs_restart))
         changed = await asyncio.to_thread(changed_settings, previous, config)
         emit(
             log,
@@ -383,13 +388,12 @@ class Plans(Component):
             level=logging.INFO,
             reason=f"changed {some_names(changed)}" if changed else "no setting has changed",
         )
-        return ReloadResult(self.plan.generation, notes)
 
     async def use_new_databases(self) -> None:
         """Build a new Plan after `geo` has opened other databases."""
         self._set_plan(self._compile(self.config))
         self._mark_applied()
-        await self.save_accepted(self.accepted)
+        await self.save_revisions(self.revisions)
         self._on_plan()
 
     def _mark_applied(self) -> None:
@@ -401,21 +405,23 @@ class Plans(Component):
         """Return whether a process has died or hung since the configuration was applied."""
         return self._context.scoreboard.replaced > self._replaced_processes_at_apply
 
-    async def save_accepted(self, accepted: Accepted) -> None:
-        """Store `accepted` for the next control process, and on disk for the next start."""
-        changed = accepted != self.accepted
-        self.accepted = accepted
-        self._publisher.keep(ACCEPTED, (accepted, self.since_ms, self._replaced_processes_at_apply))
+    async def save_revisions(self, revisions: Revisions) -> None:
+        """Store `revisions` for the next control process, and on disk for the next start."""
+        changed = revisions != self.revisions
+        self.revisions = revisions
+        self._publisher.keep(
+            REVISIONS, (revisions, self.since_ms, self._replaced_processes_at_apply)
+        )
         # Hand it over now. By the next tick, the operator has a response, and control may be dead.
         self._publisher.settle()
         if changed:
             await asyncio.to_thread(self._save)
 
     def _save(self) -> None:
-        """Write the accepted configuration to the state directory, unless it is there already."""
+        """Write the revisions to the state directory, unless it is there already."""
         directory = self._context.directory
-        if self.accepted.current.version and self.accepted != Accepted.saved(directory):
-            directory.save(STATE_FILE, self.accepted.to_json())
+        if self.revisions.active.version and self.revisions != Revisions.saved(directory):
+            directory.save(STATE_FILE, to_json(self.revisions))
 
     # Status and metrics
 
@@ -424,7 +430,10 @@ class Plans(Component):
             services = snapshot.plan.services.values()
             geo_missing = snapshot.status.geo_missing
             yield geo_database_unusable(self.geo.problem, services, geo_missing=geo_missing)
-        if self.needs_restart:
+        if self._context.admin_problem:
+            text = f"{{nodes}} serves without its admin address: {self._context.admin_problem}"
+            yield Problem("config_refused", "admin address", text)
+        if self.needs_restart and self.revisions.phase == "serving":
             yield restart_needed(self._context.node, self.needs_restart)
 
     def describe(self) -> PlanStatus:

@@ -12,16 +12,20 @@ after the canary node has used it for the configured time without a problem.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
 from enum import Enum
 
 from gslb.common.text import quoted
 from gslb.control.cluster.members import ranked
+from gslb.control.rollout.models import ConfigurationReport
 from gslb.model import NodeId
+from gslb.model.identifiers import region_of_node
 
 # A node refuses a new configuration if its canary node hasn't applied it within this time.
 BEGIN_MAX_MS = 600_000
+
+Reports = Mapping[str, ConfigurationReport]  # by node, with times on the clock of this node
 
 
 class CanaryStep(Enum):
@@ -33,23 +37,6 @@ class CanaryStep(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class NodeConfiguration:
-    """What a node reports about its configuration.
-
-    Attributes:
-        version: The version that it uses.
-        since_ms: Since when, converted to the clock of this node (runtime/clock.py).
-        problem: What has gone wrong since then; "" if nothing.
-        refused: A newer version that would leave its clients without servers.
-    """
-
-    version: str
-    since_ms: int
-    problem: str = ""
-    refused: str = ""
-
-
-@dataclass(frozen=True, slots=True)
 class Canary:
     """The canary of a new configuration, as one node follows it.
 
@@ -58,12 +45,14 @@ class Canary:
         requested_ms: When this node received the reload, on its clock.
         duration_ms: The duration of a canary.
         canary_node: The canary node, once it has reported that it uses this version.
+        outlasts_refusal: An operator has confirmed it here, and may yet do so at the canary node.
     """
 
     version: str
     requested_ms: int
     duration_ms: int
     canary_node: str = ""
+    outlasts_refusal: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,21 +64,19 @@ class CanaryDecision:
         reason: The reason, for operators.
         until_ms: When the canary ends; 0 if it hasn't begun.
         canary_node: The node that is the canary; "" if that is not settled yet.
-        is_canary_behind: It is the canary node's turn, but that node lacks the configuration.
     """
 
     step: CanaryStep
     reason: str = ""
     until_ms: int = 0
     canary_node: str = ""
-    is_canary_behind: bool = False
 
 
 def evaluate_canary(
     canary: Canary,
     node: str,
     order: Sequence[str],
-    reports: Mapping[str, NodeConfiguration] | None,
+    reports: Reports | None,
     now_ms: int,
 ) -> CanaryDecision:
     """Decide what a node does with a new configuration.
@@ -114,10 +101,18 @@ def evaluate_canary(
         return CanaryDecision(CanaryStep.APPLY, canary_node=node)
 
     report = reports.get(canary_node)
-    if report is not None and report.refused == canary.version:
-        reason = f"{canary_node} doesn't accept this configuration: see `gslb status`"
-        return CanaryDecision(CanaryStep.REFUSE, reason)
-    if report is None or report.version != canary.version:
+    if report is not None and report.state.latest == canary.version:
+        if report.state.activating:
+            return CanaryDecision(CanaryStep.WAIT, f"{canary_node} goes first", 0, canary_node)
+        if _has_refused(report, canary.version) and not canary.outlasts_refusal:
+            upstream = evaluate_canary(
+                replace(canary, canary_node=""), canary_node, order, reports, now_ms
+            )
+            if upstream.step is CanaryStep.REFUSE:
+                return upstream  # it names the cause
+            reason = f"{canary_node} doesn't accept this configuration: see `gslb status`"
+            return CanaryDecision(CanaryStep.REFUSE, reason)
+    if report is None or report.state.version != canary.version:
         if canary.canary_node:
             outcome = "no longer uses it" if report else "is unreachable"
             return CanaryDecision(
@@ -140,7 +135,7 @@ def _before_canary(
     canary: Canary,
     canary_node: str,
     order: Sequence[str],
-    reports: Mapping[str, NodeConfiguration],
+    reports: Reports,
     now_ms: int,
 ) -> CanaryDecision:
     """Decide what to do while the canary node hasn't applied the configuration yet.
@@ -152,37 +147,76 @@ def _before_canary(
         return upstream_decision
     if upstream_decision.step is CanaryStep.WAIT:
         if not upstream_decision.until_ms:
-            return upstream_decision
+            return CanaryDecision(CanaryStep.WAIT, upstream_decision.reason)
         reason = f"{canary_node} is the next canary"
         return CanaryDecision(
             CanaryStep.WAIT, reason, upstream_decision.until_ms + canary.duration_ms
         )
     if now_ms >= max(canary.requested_ms, upstream_decision.until_ms) + BEGIN_MAX_MS:
         reason = f"{canary_node} must apply it first, but has another one"
-        return CanaryDecision(CanaryStep.REFUSE, reason, is_canary_behind=True)
+        return CanaryDecision(CanaryStep.REFUSE, reason)
     reason = f"{canary_node} must apply it first"
-    return CanaryDecision(CanaryStep.WAIT, reason, is_canary_behind=True)
+    return CanaryDecision(CanaryStep.WAIT, reason)
 
 
-def has_passed_canary(
-    version: str, others: Iterable[NodeConfiguration], canary_ms: int, now_ms: int
-) -> bool:
-    """Return whether another node has used a bundle for a whole canary, without a problem.
+def _has_refused(report: ConfigurationReport, version: str) -> bool:
+    state = report.state
+    return state.latest == version != state.version and bool(state.refused) and not state.pending
 
-    A node that learns of the bundle only then was off during its rollout, and needn't wait. Its own
-    canary node may have had an unrelated problem since.
+
+def _of_same_region(node: str, reports: Reports) -> Reports:
+    region = region_of_node(node)
+    return {other: each for other, each in reports.items() if region_of_node(other) == region}
+
+
+def has_missed_canary(canary: Canary, node: str, reports: Reports) -> bool:
+    """Return whether a canary had passed before this node got the revision, so it needn't wait.
+
+    Its own canary node may have had an unrelated problem since.
     """
+    neighbours = _of_same_region(node, reports)
+    is_first = ranked({node, *neighbours})[0] == node
     return any(
-        other.version == version and not other.problem and now_ms >= other.since_ms + canary_ms
-        for other in others
+        report.state.version == canary.version
+        and not (report.problem or report.state.activating)
+        and canary.requested_ms >= report.since_ms + canary.duration_ms
+        for report in (reports if is_first else neighbours).values()
     )
+
+
+def restarts_before(version: str, node: str, order: Sequence[str], reports: Reports) -> str:
+    """Return a node that must finish its restart for a version before this one begins, or ""."""
+    places = {name: place for place, name in enumerate(order)}
+    queue = ranked({node, *reports}, lambda each: places.get(NodeId.parse(each).name, len(order)))
+    for other in queue[: queue.index(node)]:
+        state = reports[other].state
+        if state.latest == version and (
+            state.activating or (state.pending and state.needs_restart)
+        ):
+            return other
+    return ""
+
+
+def refusal_by_peers(version: str, node: str, reports: Reports, earlier: str) -> str:
+    """Return why a starting node must not serve with a version; "" if it may.
+
+    The nodes of its own region count, if it has any, since they share its clients. An `earlier`
+    refusal lasts even if they have moved on to another version.
+    """
+    peers = _of_same_region(node, reports) or reports
+    if not peers or any(report.state.version == version for report in peers.values()):
+        return ""
+    for peer, report in sorted(peers.items()):
+        if _has_refused(report, version):
+            return f"{peer} has refused the version {version}: {quoted(report.state.refused)}"
+    return earlier
 
 
 def evaluate_file_canary(
     canary: Canary,
     node: str,
     order: Sequence[str],
-    reports: Mapping[str, NodeConfiguration] | None,
+    reports: Reports | None,
     now_ms: int,
 ) -> CanaryDecision:
     """Decide what an edge does with a file that each edge finds itself, such as a GeoIP database.

@@ -11,7 +11,7 @@ import contextlib
 from pathlib import Path
 
 from gslb.config.files.texts import volume_version
-from gslb.control.rollout.component import Reloads
+from gslb.control.rollout.component import Rollout
 from gslb.errors import ConfigError
 from gslb.runtime.component import Component
 
@@ -21,7 +21,7 @@ POLL_S = 1.0
 class ConfigMapReloads(Component):
     """Starts an ordinary reload, with its checks and its canary, when the volume has changed."""
 
-    def __init__(self, directory: Path, reloads: Reloads) -> None:
+    def __init__(self, directory: Path, reloads: Rollout) -> None:
         self._directory = directory
         self._reloads = reloads
 
@@ -46,4 +46,4 @@ class ConfigMapReloads(Component):
             _, texts = await plans.read()
         except ConfigError:
             return True
-        return texts.version != plans.accepted.current.version
+        return texts.version != plans.revisions.active.version

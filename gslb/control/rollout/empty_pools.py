@@ -25,9 +25,9 @@ def lost_pools(
     after = _pools_by_route(new)
     served = {route for route, pools in before.items() if not set(pools) <= set(dead)}
     unserved = {route for route, pools in after.items() if set(pools) <= set(failing)}
+    if served:
+        served |= after.keys() - before.keys()  # a new route takes its clients from the others
     lost = unserved & served
-    if not lost and served and len(unserved) == len(after):
-        lost = unserved  # all routes have changed, and none has a server
     return tuple(sorted({pool for route in lost for pool in after[route]}))
 
 

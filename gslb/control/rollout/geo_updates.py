@@ -10,8 +10,8 @@ from gslb.common.events import emit
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import refuse_database
 from gslb.control.rollout.canary import Canary, CanaryDecision, CanaryStep, evaluate_file_canary
-from gslb.control.rollout.config_versions import ConfigVersions
 from gslb.control.rollout.decisions import canary_order
+from gslb.control.rollout.peers import Peers
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 
@@ -23,13 +23,13 @@ log = logging.getLogger("gslb.control")
 class GeoUpdates(Component):
     """Polls the GeoIP files of one node, and switches to a file that has been replaced.
 
-    `versions` provides the reports of the other nodes, which show whether the canary is healthy.
+    `peers` provides the reports of the other nodes, which show whether the canary is healthy.
     """
 
-    def __init__(self, context: NodeContext, plans: Plans, versions: ConfigVersions) -> None:
+    def __init__(self, context: NodeContext, plans: Plans, peers: Peers) -> None:
         self._context = context
         self._plans = plans
-        self._versions = versions
+        self._peers = peers
 
     async def run(self) -> None:
         geo = self._plans.geo
@@ -61,7 +61,7 @@ class GeoUpdates(Component):
             return CanaryDecision(CanaryStep.APPLY)
         canary = Canary("", changed_ms, int(config.reload.canary * 1000))
         order = canary_order(config, context.role)
-        reports = self._versions.running()
+        reports = self._peers.running()
         return evaluate_file_canary(canary, context.node, order, reports, context.now_ms())
 
     async def _apply(self) -> None:

@@ -6,31 +6,54 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, Literal
 
+from annotated_types import MaxLen
+from pydantic import Strict
+
 from gslb.common.report_fields import Displayed, ReportField, Row, UnixMilliseconds, declare_field
-from gslb.config.files.accepted import AUTHOR_MAX, VERSION_MAX
+from gslb.config.files.bundle import Manifest
+from gslb.config.files.revisions import AUTHOR_MAX, VERSION_MAX
 from gslb.model.keys import doc
 
-PROBLEM_MAX = 1000  # characters
+TEXT_MAX = 1000  # characters
+KEY_PREFIX = 8  # this many characters of a public key identify it in a report
+NAMES_MAX = 20  # settings or keys in a report
 
 # An overlong text is cut: a node without a valid report would count as stopped.
 Version = Annotated[str, Displayed(VERSION_MAX)]
+Text = Annotated[str, Displayed(TEXT_MAX)]
+Names = Annotated[tuple[Version, ...], MaxLen(NAMES_MAX)]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConfigurationState:
+    """The active revision of a node, and how far it has got with the latest one."""
+
+    version: Annotated[Version, doc("a digest of the active files, or the bundle's version")] = ""
+    latest: Annotated[Version, doc("the last version from its source")] = ""
+    source: Annotated[Literal["files", "bundles"], doc("`gslb apply` sends bundles")] = "files"
+    pending: Annotated[Text, doc("what the latest version waits for")] = ""
+    refused: Annotated[Text, doc("why the node has refused it")] = ""
+    activating: Annotated[bool, Strict(), doc("whether it is switching or restarting")] = False
+    rolled_back: Annotated[Version, doc("the version of the last rollback")] = ""
+    needs_restart: Annotated[Names, doc("the changed settings that need a restart")] = ()
+    keys: Annotated[Names, doc("the beginning of each key in `deploy.pub`")] = ()
+    reload_due: Annotated[
+        bool, Strict(), doc("whether the node has just started, and has yet to reload")
+    ] = False
 
 
 @dataclass(frozen=True, slots=True)
 class ConfigurationReport:
-    """The configuration that a node uses.
+    """What a node tells the others.
 
     Attributes:
-        since_ms: When the node began to use it, on the node's own clock.
+        since_ms: When it has activated its revision, on its own clock.
         problem: What has been wrong since then; "" if nothing.
-        refused: The version of a newer configuration that would leave its clients without servers,
-            or of a bundle that it has refused for any reason.
     """
 
+    state: ConfigurationState
     since_ms: UnixMilliseconds
-    version: Version = ""
-    problem: Annotated[str, Displayed(PROBLEM_MAX)] = ""
-    refused: Version = ""
+    problem: Text = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,21 +77,21 @@ ROLLBACK: ReportField[RollbackReport | None] = declare_field(
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ConfigurationState:
-    """The active configuration of a node, and the state of a new one."""
+class RolloutOverview:
+    """The revisions in the cluster, as one node sees them."""
 
-    version: Annotated[str, doc("a digest of the active files, or the version of the bundle")] = ""
-    source: Annotated[
-        Literal["files", "bundles"], doc("where it comes from; `gslb apply` sends bundles")
-    ] = "files"
-    refused: Annotated[str, doc("why the configuration on disk was refused; otherwise empty")] = ""
-    pending: Annotated[str, doc("what a new configuration waits for; empty if there is none")] = ""
-    needs_restart: Annotated[
-        Sequence[str], doc("the changed settings that take effect only after a restart")
-    ] = ()
-    reload_due: Annotated[
-        bool, doc("whether the node has just started, and has yet to reload its configuration")
-    ] = False
+    node: Annotated[str, doc("the node that responds")]
+    cluster: str
+    own: Annotated[ConfigurationState, doc("its state")]
+    others: Annotated[dict[str, ConfigurationState], doc("the other nodes that report")]
+    highest: Annotated[str, doc("a new bundle needs a higher version")] = ""
+    newest: Annotated[Manifest | None, doc("the newest bundle")] = None
+    unreachable: Annotated[Sequence[str], doc("the silent nodes, edges and regions")] = ()
+    report_age_s: Annotated[
+        dict[str, float], doc("the time since the last report of each other node arrived")
+    ] = field(default_factory=dict)
+    has_redis: Annotated[bool, doc("whether nodes can pass changes to each other")] = True
+    is_starting: Annotated[bool, doc("whether reports of other nodes may yet arrive")] = False
 
 
 @dataclass(frozen=True, slots=True)

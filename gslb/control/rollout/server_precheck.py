@@ -16,6 +16,7 @@ from dataclasses import replace
 
 from gslb.balancer.availability import eligible, of_pool
 from gslb.common.resolver.client import NoReply
+from gslb.config.files.revisions import Baseline
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import RegionFile
 from gslb.control.balancing.servers.discovery import resolve
@@ -25,7 +26,7 @@ from gslb.control.health.region_monitor import region_target
 from gslb.control.health.server_monitor import server_targets
 from gslb.control.plans.component import Plans
 from gslb.control.rollout.empty_pools import lost_pools
-from gslb.errors import ACCEPT_HINT, ConfigProblem, KubernetesError, TlsError
+from gslb.errors import ACCEPT_HINT, ConfigError, ConfigProblem, KubernetesError, TlsError
 from gslb.health.check import CHECKS
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.prober import Prober
@@ -33,9 +34,10 @@ from gslb.health.probing.probes import ProbeResult, ProbeTarget
 from gslb.health.probing.timeout import DEFAULT_MAX_S
 from gslb.health.tracker import Tracker
 from gslb.http.tls.material import TlsSecrets
-from gslb.model import HealthCheck, Plan, Pool, Server, ServerKey, ServerTls, State
+from gslb.model import UNIX, HealthCheck, Plan, Pool, Server, ServerKey, ServerTls, State
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
+from gslb.runtime.sockets import is_local, split
 
 # A server must pass its check within this time, unless its failures decide sooner.
 PROBING_MAX_S = 10.0
@@ -66,21 +68,37 @@ class ServerPreCheck:
         self._publisher = publisher
         # When the watch after a reload ends, on the monotonic clock.
         self._watched_until = 0.0
-        self._confirmed = False
-        # The pools that had a server before the last reload.
-        self._previously_served_pools: Collection[str] = ()
+        self.baseline = Baseline()
         # The dead pools that were already compared with the previous configuration.
         self._compared_dead_pools: Collection[str] = ()
 
-    async def check(self, config: Config) -> list[ConfigProblem]:
-        """Return why clients would lose their last server with `config`; [] if they wouldn't.
+    async def check(self, config: Config) -> None:
+        """Raise ConfigError if clients would lose this node, or their last server, with `config`.
 
         At an edge, it checks that no region that is up would go down. Only what changes is probed,
         so most reloads wait for nothing.
         """
+        check = self._check_regions if self._context.role == "edge" else self._check_pools
+        if problems := self._check_addresses(config) or await check(config):
+            raise ConfigError(problems)
+
+    def _check_addresses(self, config: Config) -> list[ConfigProblem]:
+        """Find new addresses that the host lacks. A node starts with them, but gets no clients."""
+
+        def hosts(of: Config) -> set[str]:
+            settings = self._context.settings(of)
+            listen = [settings.admin, *settings.dns_listen]
+            listen += [listener.address for listener in settings.listeners]
+            return {split(address)[0] for address in listen if not address.startswith(UNIX)}
+
+        return [
+            self._config_problem("listen", f"this machine doesn't have the address {host}")
+            for host in sorted(hosts(config) - hosts(self._plans.config))
+            if not is_local(host)
+        ]
+
+    async def _check_pools(self, config: Config) -> list[ConfigProblem]:
         old = self._plans.plan
-        if old.balancer is None:
-            return await self._check_regions(config)
         new = await self._plans.draft(config)
         dead = self._dead_pools()
         unchanged = set(map(_check_inputs, _pools(old)))
@@ -130,13 +148,8 @@ class ServerPreCheck:
         ]
 
     def _config_problem(self, key: str, text: str) -> ConfigProblem:
-        return ConfigProblem(
-            str(self._context.config_directory),
-            0,
-            key,
-            text,
-            f"correct it, or {ACCEPT_HINT}",
-        )
+        directory = str(self._context.config_directory)
+        return ConfigProblem(directory, 0, key, text, f"correct it, or {ACCEPT_HINT}")
 
     async def _probe_twice(self, target: ProbeTarget) -> ProbeResult:
         """Probe a target, and once more if that fails."""
@@ -159,26 +172,22 @@ class ServerPreCheck:
 
     # After a reload
 
-    def watch(self, for_s: float, *, confirmed: bool = False) -> None:
-        """Start to watch the servers, just before a new configuration is applied.
+    def served_pools(self) -> tuple[str, ...]:
+        """Return the pools that have a server."""
+        return tuple(sorted({pool.name for pool in _pools(self._plans.plan)} - self._dead_pools()))
 
-        Args:
-            for_s: How long `lost_servers` compares it with the previous one.
-            confirmed: An operator has confirmed it, so `lost_servers` never reports anything.
-        """
-        self._watched_until = time.monotonic() + for_s
-        self._confirmed = confirmed
+    def watch(self, baseline: Baseline) -> None:
+        """Start to watch the servers, just before a new configuration is applied."""
+        self.baseline = baseline
+        self._watched_until = time.monotonic() + baseline.watch_s
         self._compared_dead_pools = ()
-        self._previously_served_pools = {
-            pool.name for pool in _pools(self._plans.plan)
-        } - self._dead_pools()
 
     def problem(self) -> str:
         """Return which pools have lost all servers since the last reload; "" if none has.
 
         Other nodes read this in the report, and then don't apply the same configuration.
         """
-        down = set(self._previously_served_pools) & self._dead_pools()
+        down = set(self.baseline.served_pools) & self._dead_pools()
         return f"clients of {', '.join(sorted(down)[:LISTED_MAX])} have no server" if down else ""
 
     async def lost_servers(self) -> list[ConfigProblem]:
@@ -190,9 +199,8 @@ class ServerPreCheck:
         Raises:
             ConfigError: The previous configuration can't be loaded.
         """
-        previous_texts = self._plans.accepted.previous
-        is_over = self._confirmed or time.monotonic() > self._watched_until
-        if is_over or previous_texts.version in {"", self._plans.accepted.current.version}:
+        previous_texts = self._plans.revisions.previous
+        if time.monotonic() >= self._watched_until or not previous_texts.version:
             return []
         dead = self._dead_pools()
         if dead <= set(self._compared_dead_pools):

@@ -1,4 +1,4 @@
-"""Where a node's configuration comes from: its files, or bundles (docs/howto/apply.md).
+"""Where a node's revisions come from: its files, or bundles. The rollout doesn't know which.
 
 A node with a `deploy.pub` uses bundles from the moment when it learns of the first one. The newest
 bundle then takes the place of the files: it is what a reload reads.
@@ -10,12 +10,16 @@ import asyncio
 import logging
 from collections.abc import Callable
 from pathlib import Path
+from typing import Literal
 
-from gslb.common.json_documents import JsonObject
-from gslb.config.files.accepted import BUNDLE_FILE, Accepted
-from gslb.config.files.bundle import Manifest, manifest_of, serial_at
+from gslb.common.json_documents import JsonObject, from_json, to_json
+from gslb.config.files.bundle import Manifest, bundle_version, manifest_of, serial_at
 from gslb.config.files.deploy_keys import has_public_keys, read_public_keys
-from gslb.config.files.texts import PackedTexts
+from gslb.config.files.revisions import BUNDLE_FILE, Revisions
+from gslb.config.files.texts import Revision
+from gslb.control.rollout.bundles.decisions import is_out_of_reach
+from gslb.control.rollout.decisions import ReloadRequest, objection
+from gslb.control.rollout.models import KEY_PREFIX, ConfigurationState
 from gslb.errors import ConfigError
 from gslb.store.directory import StateDirectory
 
@@ -27,7 +31,7 @@ class ConfigSource:
 
     Args:
         config_directory: Has `deploy.pub`.
-        accepted: Returns the node's current and previous configuration.
+        revisions: Returns the node's current and previous configuration.
         unix_s: Returns the time.
 
     Attributes:
@@ -38,17 +42,18 @@ class ConfigSource:
     """
 
     def __init__(
-        self, config_directory: Path, accepted: Callable[[], Accepted], unix_s: Callable[[], float]
+        self,
+        config_directory: Path,
+        revisions: Callable[[], Revisions],
+        unix_s: Callable[[], float],
     ) -> None:
         self._config_directory = config_directory
-        self._accepted = accepted
+        self._revisions = revisions
         self._unix_s = unix_s
         self._has_key_file = False
         self.keys: tuple[str, ...] = ()
-        self.newest = PackedTexts()
+        self.newest = Revision()
         self.highest = ""
-        # Remembered here, because the `Rollback` of an older bundle may arrive at the same time.
-        self._rolled_back = ""
         self._saved = self._to_json()
         self._save_lock = asyncio.Lock()
 
@@ -62,7 +67,7 @@ class ConfigSource:
             self._has_key_file = True
             log.error("this node accepts no bundle", extra={"reason": str(error)})
         # The file may be lost or outdated, as after a full disk.
-        current = self._accepted().current
+        current = self._revisions().active
         if current.manifest and manifest_of(current.manifest).key in self.keys:
             self.offer(current)
 
@@ -74,12 +79,12 @@ class ConfigSource:
             # A thief of the key may have signed the highest possible version. Versions begin with
             # the time, so this admits new bundles, but no old ones.
             self.highest = min(self.highest, serial_at(self._unix_s()))
-            self.newest = PackedTexts()
+            self.newest = Revision()
 
     @property
     def is_bundles(self) -> bool:
         """Whether the node ignores its YAML files."""
-        return self._has_key_file and bool(self.highest or self._accepted().current.manifest)
+        return self._has_key_file and bool(self.highest or self._revisions().active.manifest)
 
     @property
     def manifest(self) -> Manifest | None:
@@ -90,11 +95,9 @@ class ConfigSource:
     def is_rolled_back(self) -> bool:
         """Whether an operator has rolled back the newest bundle."""
         version = self.newest.version
-        if version and version == self._accepted().rollback.version:
-            self._rolled_back = version
-        return bool(version) and version == self._rolled_back
+        return bool(version) and version == self._revisions().rollback.version
 
-    def offer(self, bundle: PackedTexts) -> None:
+    def offer(self, bundle: Revision) -> None:
         """Make a verified bundle the newest one if its version is higher. It may lack its texts."""
         if bundle.version > self.highest:
             self.highest = bundle.version
@@ -102,13 +105,25 @@ class ConfigSource:
         elif bundle.version == self.newest.version and bundle.packed:
             self.newest = bundle
 
-    def texts(self) -> PackedTexts | None:
+    # For the rollout
+
+    @property
+    def latest(self) -> str:
+        """The last version from this source, which is the one that a rollback undoes."""
+        return self.newest.version if self.is_bundles else self._revisions().latest
+
+    @property
+    def has_unfinished_reload(self) -> bool:
+        """Whether a new control process must reload. BundleSync first asks for newer bundles."""
+        return not self.is_bundles and self.latest != self._revisions().active.version
+
+    def revision(self) -> Revision | None:
         """Return what a reload reads; None for the files on disk."""
         if not self.is_bundles:
             return None
         if self.newest.packed and not self.is_rolled_back:
             return self.newest
-        return self._accepted().current
+        return self._revisions().active
 
     def allows(self, version: str) -> bool:
         """Return whether a configuration may be applied or rolled back.
@@ -116,6 +131,41 @@ class ConfigSource:
         Of all bundles, only the newest may. So no series of rollbacks goes back more than one step.
         """
         return not self.is_bundles or version == self.newest.version
+
+    def options(self, revision: Revision) -> ReloadRequest:
+        """Return the options that the author of a new revision has signed."""
+        if not revision.manifest or revision.version == self._revisions().active.version:
+            return ReloadRequest()
+        manifest = manifest_of(revision.manifest)
+        return ReloadRequest(manifest.accept, manifest.skip_canary, manifest.author)
+
+    def skips_active(self, revision: Revision) -> bool:
+        """Return whether a revision replaces the previous one: only canaries got the active one."""
+        revisions = self._revisions()
+        if not revision.manifest or not revisions.previous.version:
+            return False
+        replaced = manifest_of(revision.manifest).replaces
+        return replaced == bundle_version(revisions.previous) != bundle_version(revisions.active)
+
+    def describe(self) -> ConfigurationState:
+        """Return the fields of the node's state that depend on the source."""
+        revisions = self._revisions()
+        keys = tuple(key[:KEY_PREFIX] for key in self.keys)
+        source: Literal["files", "bundles"] = "bundles" if self.is_bundles else "files"
+        pending = ""
+        refused = ""
+        if self.manifest and self.is_rolled_back:
+            if is_out_of_reach(self.manifest, revisions):
+                refused = "it goes back at most to its own previous version: apply the older files"
+        elif self.manifest and not self.newest.packed:
+            pending = "it needs the bundle from another node"
+        elif self.latest:
+            refused = objection(revisions, self.latest)
+        return ConfigurationState(
+            latest=self.latest, source=source, keys=keys, pending=pending, refused=refused
+        )
+
+    # The state directory
 
     async def save(self, directory: StateDirectory) -> None:
         """Write the state to the disk, if it has changed."""
@@ -126,18 +176,13 @@ class ConfigSource:
                 await asyncio.to_thread(directory.save, BUNDLE_FILE, state)
 
     def _to_json(self) -> JsonObject:
-        return {
-            "newest": self.newest.to_json(),
-            "highest": self.highest,
-            "rolled_back": self.is_rolled_back,
-        }
+        return {"newest": to_json(self.newest), "highest": self.highest}
 
     def _from_json(self, data: JsonObject) -> None:
         if not data:
             return
-        newest = PackedTexts(*map(str, data["newest"]))
+        newest = from_json(Revision, data["newest"])
         if newest.manifest:
             manifest_of(newest.manifest)  # raises ValueError if the file is broken
         self.highest = str(data["highest"])
         self.newest = newest
-        self._rolled_back = newest.version if data["rolled_back"] else ""

@@ -1,34 +1,35 @@
-"""Chooses the configuration with which a node starts: the files on disk, or its last one.
+"""Chooses the revision with which a node starts: its files, the active one, or the previous one.
 
 When a host reboots, its files may be invalid, or have changes that nobody has confirmed yet. So
-they are compared with the node's last configuration, as in a reload. If the node starts with the
-last one, control then reloads the files and reports what is wrong.
-
-A node that has switched to bundles always starts with its last configuration. Its files only name
-the state directory.
+they are compared with the active revision, as in a reload. If the node starts without them, control
+then reloads, and reports what is wrong. With bundles, the files only name the state directory.
 """
 
 from __future__ import annotations
 
-import logging
+import contextlib
 import os
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from gslb.config.files.accepted import BUNDLE_FILE, STATE_FILE, Accepted
-from gslb.config.files.deploy_keys import has_public_keys
+from gslb.config.files.bundle import manifest_of
+from gslb.config.files.deploy_keys import has_public_keys, read_public_keys
 from gslb.config.files.key_directory import KeyDirectory
+from gslb.config.files.revisions import BUNDLE_FILE, STATE_FILE, Revisions
+from gslb.config.files.revocations import without_revoked
+from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
 from gslb.control.dns.dnssec.rings import newest_ring, saved_zones
-from gslb.errors import ConfigError, UnknownName
+from gslb.control.rollout import decisions
+from gslb.errors import ConfigError, NodeError, UnknownName
 from gslb.runtime.context import NodeOptions
 from gslb.runtime.handover import Inherited
 from gslb.store.directory import StateDirectory
 
 # The image of about 3,000 records. An edge signs these before it begins to answer.
 SIGNED_AT_START_BYTES_MAX = 200_000
-
-log = logging.getLogger("gslb.supervisor")
+_UNUSABLE = (ConfigError, UnknownName, NodeError)
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,115 +39,121 @@ class StartConfig:
     Attributes:
         config: The loaded configuration.
         directory: The node's state directory, already opened.
-        accepted: The source texts of this configuration and of the previous one.
+        revisions: The source texts of this configuration and of the previous one.
         is_fallback: Whether this is the node's last configuration instead of the one on disk. The
             reload after the start reports the reason.
     """
 
     config: Config
     directory: StateDirectory
-    accepted: Accepted
+    revisions: Revisions
     is_fallback: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Starter:
-    """Chooses the configuration with which one node starts."""
+def choose_start(
+    node: NodeOptions, inherited: Inherited, check: Callable[[Config], None]
+) -> StartConfig:
+    """Return the newest revision that loads, and for which `check` raises no NodeError.
 
-    node: NodeOptions
+    A dry run doesn't fall back after an error, since the running node is the better fallback.
 
-    def choose(self, inherited: Inherited) -> StartConfig:
-        """Return the configuration with which the node should start.
-
-        The files on disk are used if the node has no earlier configuration, or if they don't need
-        an operator's confirmation. Otherwise the node starts with its last configuration.
-
-        Raises:
-            ConfigError, UnknownName, StateError: The node can't start.
-        """
-        try:
-            config, texts = self.node.read()
-        except (ConfigError, UnknownName) as error:
-            return self._fall_back(error, inherited)
-        directory = self._open_state(config.state.directory, inherited)
-        accepted = Accepted.saved(directory)
-        if start := self._start_with_bundle(directory, accepted):
-            return start
-        version = texts.version
-        if accepted.current.version == version:
-            return StartConfig(config, directory, accepted)
-        if not inherited.dry_run and accepted.current.version:
-            last_config = self._load_last_config(accepted)
-            was_held_back = version in {
-                accepted.pending,
-                accepted.rollback.version,
-                accepted.auto_rolled_back,
-            }
-            if last_config is not None and (
-                was_held_back or _needs_confirmation(last_config, config, self.node, directory)
-            ):
-                return StartConfig(last_config, directory, accepted, is_fallback=True)
-        return StartConfig(config, directory, accepted.using(texts.pack()))
-
-    def _fall_back(self, error: ConfigError | UnknownName, inherited: Inherited) -> StartConfig:
-        """Fall back to the last configuration. Raises `error` if there is none."""
+    Raises:
+        ConfigError, UnknownName, NodeError, StateError: The node can't start.
+    """
+    name = node.name if node.role == "edge" else f"{node.name}-{node.node_id}"
+    try:
+        config, texts = node.read()
+    except (ConfigError, UnknownName) as error:
         usable = getattr(error, "usable", None)
-        state = self.node.command_line.state_directory
-        if state is None and isinstance(usable, Config):
-            state = Path(usable.state.directory)
-        if (
-            (inherited.dry_run and not has_public_keys(self.node.config_directory))
-            or state is None
-            or not (state / self._state_name / STATE_FILE).is_file()
-        ):
-            raise error
-        directory = self._open_state(state, inherited)
-        accepted = Accepted.saved(directory)
-        if start := self._start_with_bundle(directory, accepted):
-            return start
-        config = None if inherited.dry_run else self._load_last_config(accepted)
-        if config is None:
-            raise error
-        return StartConfig(config, directory, accepted, is_fallback=True)
+        path = node.command_line.state_directory
+        if path is None and isinstance(usable, Config):
+            path = Path(usable.state.directory)
+        if path is None or not (path / name / STATE_FILE).is_file():
+            raise
+        directory = StateDirectory(path, name, inherited.lock_of)
+        return _Starter(node, directory, check, dry_run=inherited.dry_run).without_files(error)
+    directory = StateDirectory(config.state.directory, name, inherited.lock_of)
+    starter = _Starter(node, directory, check, dry_run=inherited.dry_run)
+    return starter.with_files(config, texts.pack())
 
-    def _start_with_bundle(
-        self, directory: StateDirectory, accepted: Accepted
-    ) -> StartConfig | None:
-        """Return the last configuration if this node has switched to bundles.
 
-        Raises:
-            ConfigError: It can't be used any more. The files are no substitute: they may be old.
-        """
-        knows_bundle = accepted.current.manifest or (directory.path / BUNDLE_FILE).exists()
-        if (
-            accepted.current.version
-            and knows_bundle
-            and has_public_keys(self.node.config_directory)
-        ):
-            return StartConfig(self.node.read(accepted.current)[0], directory, accepted)
-        return None
+class _Starter:
+    def __init__(
+        self,
+        node: NodeOptions,
+        state: StateDirectory,
+        check: Callable[[Config], None],
+        *,
+        dry_run: bool,
+    ) -> None:
+        self._node = node
+        self._state = state
+        self._check = check
+        self._dry_run = dry_run
+        self._saved = Revisions.saved(state)
+        active = self._saved.active
+        knows_bundle = active.manifest or (active.version and (state.path / BUNDLE_FILE).exists())
+        self._ignores_files = bool(knows_bundle) and has_public_keys(node.config_directory)
+        self._is_pinned = self._ignores_files or self._saved.phase == "restarting"
 
-    def _load_last_config(self, accepted: Accepted) -> Config | None:
-        """Load the last configuration; return None if it can't be used any more."""
+    def with_files(self, config: Config, files: Revision) -> StartConfig:
+        if self._ignores_files:
+            return self._resume()
+        revisions = decisions.activated(self._saved, files)
+        if files.version != self._saved.active.version:
+            if self._is_pinned or self._needs_reload(config, files):
+                return self._resume()
+            revisions = replace(revisions, phase="joining")
         try:
-            return self.node.read(accepted.current)[0]
-        except (ConfigError, UnknownName, ValueError) as error:
-            # This happens, for example, if the file of a secret has been deleted.
-            log.warning(
-                "the last configuration can't be used any more",
-                extra={"reason": str(error)},
-            )
-            return None
+            self._check(config)
+        except NodeError as error:
+            return self._fall_back(revisions, error)
+        return StartConfig(config, self._state, revisions)
 
-    @property
-    def _state_name(self) -> str:
-        """The name of the node's state directory."""
-        if self.node.role == "edge":
-            return self.node.name
-        return f"{self.node.name}-{self.node.node_id}"
+    def without_files(self, error: Exception) -> StartConfig:
+        if not self._saved.active.version or (self._dry_run and not self._is_pinned):
+            raise error
+        return self._resume()
 
-    def _open_state(self, path: Path | str, inherited: Inherited) -> StateDirectory:
-        return StateDirectory(Path(path), self._state_name, inherited.lock_of)
+    def _needs_reload(self, config: Config, files: Revision) -> bool:
+        """Return whether new files must go through a reload, from a revision that works."""
+        saved = self._saved
+        if not saved.active.version or (saved.phase == "joining" and not saved.previous.version):
+            return False
+        try:
+            active = self._load(saved).config
+        except _UNUSABLE:
+            return False
+        was_held_back = files.version in {saved.latest, saved.rollback.version}
+        return was_held_back or _needs_confirmation(active, config, self._node, self._state)
+
+    def _load(self, revisions: Revisions) -> StartConfig:
+        config, _ = self._node.read(revisions.active)
+        self._check(config)
+        return StartConfig(config, self._state, revisions, is_fallback=not self._ignores_files)
+
+    def _resume(self) -> StartConfig:
+        try:
+            return self._load(self._saved)
+        except _UNUSABLE as error:
+            return self._fall_back(self._saved, error)
+
+    def _fall_back(self, revisions: Revisions, error: Exception) -> StartConfig:
+        """Start with the previous revision, or else raise the error of the active one."""
+        if revisions.previous.version and not self._dry_run and self._trusts(revisions.previous):
+            previous = without_revoked(revisions.previous, revisions.active)
+            failure = f"it doesn't start: {getattr(error, 'summary', error)}"
+            with contextlib.suppress(*_UNUSABLE):
+                return self._load(
+                    decisions.reverted(replace(revisions, previous=previous), failure)
+                )
+        raise error
+
+    def _trusts(self, revision: Revision) -> bool:
+        """Return False for a bundle whose deploy key has been revoked."""
+        if not revision.manifest:
+            return True
+        return manifest_of(revision.manifest).key in read_public_keys(self._node.config_directory)
 
 
 def _must_be_signed_first(zone: str, old: Config, new: Config) -> bool:

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import logging
-import os
 import platform
-import signal
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import is_dataclass, replace
@@ -23,7 +21,7 @@ from gslb.common.telemetry import Collector, Gauges
 from gslb.control.cluster.nodes.models import NodeStatus, ProcessStatus, ServiceStateSummary
 from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
 from gslb.control.health.region_monitor import RegionMonitor
-from gslb.control.rollout.component import Reloads
+from gslb.control.rollout.component import Rollout
 from gslb.control.rollout.decisions import ReloadRequest
 from gslb.control.rollout.previews import ReloadPreviews
 from gslb.control.status.explain import CompiledZones, ExplainInput, explain
@@ -65,7 +63,7 @@ class AdminView:
     def __init__(
         self,
         context: NodeContext,
-        reloads: Reloads,
+        reloads: Rollout,
         publisher: Publisher,
         workers: WorkerMonitor,
         regions: RegionMonitor,
@@ -206,11 +204,11 @@ class AdminView:
 
     async def preview_rollback(self) -> ReloadPreview:
         """Preview a rollback."""
-        return await self._previews.rollback(self._reloads.describe().configuration.pending)
+        return await self._previews.rollback()
 
     async def preview_restart(self) -> ReloadPreview:
         """Preview a restart, which applies a new configuration however much it changes."""
-        if not self._context.workers:
+        if self._context.restart is None:
             return ReloadPreview(allowed=False, problems=[NO_WORKERS])
         return await self._previews.reload(accept=True)
 
@@ -223,7 +221,7 @@ class AdminView:
         Raises:
             NodeError: If the node runs without workers.
         """
-        if not self._context.workers:
+        if self._context.restart is None:
             raise NodeError(NO_WORKERS)
         node = self._context.node
         emit(
@@ -235,7 +233,7 @@ class AdminView:
             author=author,
             level=logging.INFO,
         )
-        os.kill(os.getppid(), signal.SIGUSR2)
+        self._context.restart()
         return RestartAccepted(
             node=node,
             version=__version__,

@@ -14,7 +14,8 @@ import signal
 import subprocess
 import sys
 
-from gslb.common.events import emit
+from gslb.common import linux
+from gslb.common.events import RESTART_REFUSED, emit
 from gslb.runtime import handover
 from gslb.runtime.context import NodeContext
 from gslb.runtime.stall_timer import StallTimer
@@ -22,6 +23,7 @@ from gslb.runtime.stall_timer import StallTimer
 # The timeout of a dry run. It is measured by StallTimer, which doesn't count the time spent waiting
 # for a CPU, because an overloaded node may be the one that needs the restart most.
 DRY_RUN_MAX_S = 30.0
+OUTPUT_BYTES_MAX = 65_536  # of a dry run that has failed
 
 log = logging.getLogger("gslb.supervisor")
 
@@ -40,6 +42,7 @@ class InPlaceRestart:
         self._context = context
         self._dry_run: subprocess.Popen[bytes] | None = None
         self._stall_timer = StallTimer(0.0)
+        self._output = linux.memfd_create("gslb-dry-run")  # unlike a pipe, it never fills up
         self.refused = 0
 
     def start(self, now: float) -> None:
@@ -48,11 +51,14 @@ class InPlaceRestart:
             return
         log.info("restarting in place: starting a dry run of the new program")
         environment = self._environment((), dry_run=True)
+        os.ftruncate(self._output, 0)
+        os.lseek(self._output, 0, os.SEEK_SET)
         try:
             self._dry_run = subprocess.Popen(  # noqa: S603 - this program's own command line
                 _command(),
                 env=environment,
                 stdin=subprocess.DEVNULL,
+                stderr=self._output,
                 pass_fds=handover.descriptors(self._context),
             )
         except OSError as error:
@@ -75,7 +81,11 @@ class InPlaceRestart:
             return False
         self._dry_run = None
         if code:
-            self._refuse(f"the dry run ended with {code}: its messages are above")
+            output = os.pread(self._output, OUTPUT_BYTES_MAX, 0).decode(errors="replace")
+            *lines, last = output.splitlines() or [""]
+            for line in lines:
+                log.error("the dry run: %s", line)
+            self._refuse(f"{last} (the dry run ended with {code})")
         return code == 0
 
     def abandon(self) -> None:
@@ -113,7 +123,7 @@ class InPlaceRestart:
             log,
             "node",
             self._context.node,
-            "restart refused",
+            RESTART_REFUSED,
             text,
             level=logging.ERROR,
             reason=reason,

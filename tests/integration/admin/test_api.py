@@ -431,7 +431,7 @@ PATHS = (
     "/v1/v1/status",
     "/reload",
     "/v1/reload",
-    "/v1/reload/rollback",
+    "/v1/rollback",
     "/v1/restart",
     "/page/../reload",
     "/v1/session/../reload",
@@ -483,7 +483,7 @@ async def test_path_obfuscation_does_not_bypass_authorization(
 
 async def test_who_may_only_read_may_ask_what_a_change_would_do(guarded):
     bob = {"Authorization": "Bearer bob's"}
-    for path in ("/v1/reload", "/v1/reload/rollback", "/v1/restart"):
+    for path in ("/v1/reload", "/v1/rollback", "/v1/restart"):
         status, body, _ = await guarded.ask(f"{path}?dry_run=yes", method="POST", headers=bob)
         assert (status, body["allowed"]) == (200, False)
         for query in (

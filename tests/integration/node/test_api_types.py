@@ -15,7 +15,6 @@ from gslb.admin.operators import V1
 from gslb.common.json_documents import from_json
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.control.plans import prefix_table_builder
-from gslb.control.rollout.start_config import Starter
 from gslb.node.control import Control
 from gslb.node.start import open_node
 from gslb.runtime.component import Component
@@ -39,7 +38,7 @@ async def control(request, tmp_path, monkeypatch):
         environment={},
         zones=ZoneCache(tmp_path / "state"),
     )
-    context = open_node(options, Starter(options).choose(Inherited()), Inherited())
+    context = open_node(options, Inherited())
     with context.activate():
         control = Control(context, 0)
         await control.start()

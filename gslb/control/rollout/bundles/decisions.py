@@ -11,8 +11,8 @@ from collections import Counter
 from collections.abc import Iterable
 from enum import Enum
 
-from gslb.config.files.accepted import Accepted
 from gslb.config.files.bundle import Manifest, bundle_version
+from gslb.config.files.revisions import Revisions
 from gslb.errors import GslbError
 
 YEAR = 10**10  # in a serial number
@@ -27,32 +27,32 @@ class BundleStep(Enum):
     USE_REPLACED = "use the replaced bundle"
 
 
-def next_step(newest: Manifest, accepted: Accepted, *, is_given_up: bool) -> BundleStep:
+def next_step(newest: Manifest, revisions: Revisions, *, is_given_up: bool) -> BundleStep:
     """Decide what a node does that has no pending configuration.
 
     It never goes to a lower version, except to its own previous one.
 
     Args:
         newest: The newest bundle.
-        accepted: What the node uses now, and has used before.
+        revisions: What the node uses now, and has used before.
         is_given_up: Whether the node has tried the newest bundle, or that was rolled back.
     """
-    current = bundle_version(accepted.current)
-    previous = bundle_version(accepted.previous)
+    current = bundle_version(revisions.active)
+    previous = bundle_version(revisions.previous)
     if current == newest.version:
         return BundleStep.KEEP_REPLACED if newest.replaces > previous else BundleStep.NOTHING
     if not is_given_up:
         return BundleStep.TRY_NEWEST
-    is_previous = bool(accepted.previous.version) and newest.replaces == previous
+    is_previous = bool(revisions.previous.version) and newest.replaces == previous
     if newest.replaces > current or (newest.replaces != current and is_previous):
         return BundleStep.USE_REPLACED
     return BundleStep.NOTHING
 
 
-def is_out_of_reach(newest: Manifest, accepted: Accepted) -> bool:
+def is_out_of_reach(newest: Manifest, revisions: Revisions) -> bool:
     """Return whether a node that doesn't use the newest bundle can't use the replaced one, either."""
-    is_other = bundle_version(accepted.current) not in {newest.version, newest.replaces}
-    return is_other and next_step(newest, accepted, is_given_up=True) is BundleStep.NOTHING
+    is_other = bundle_version(revisions.active) not in {newest.version, newest.replaces}
+    return is_other and next_step(newest, revisions, is_given_up=True) is BundleStep.NOTHING
 
 
 # For `gslb apply`

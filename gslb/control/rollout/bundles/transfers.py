@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 
 from gslb.common.json_documents import json_fields
 from gslb.config.files.bundle import verified
-from gslb.config.files.texts import PackedTexts
+from gslb.config.files.texts import Revision
 from gslb.control.cluster.members import Members, ranked
 from gslb.control.rollout.bundles.models import BUNDLE_REQUEST, BUNDLE_TEXTS, BundleRequest
 from gslb.control.rollout.source import ConfigSource
@@ -42,7 +42,7 @@ class BundleTransfers(Component):
         cluster: str,
         source: ConfigSource,
         members: Members,
-        held: Callable[[], Mapping[str, PackedTexts]],
+        held: Callable[[], Mapping[str, Revision]],
     ) -> None:
         self.wants = ""
         self._cluster = cluster
@@ -53,12 +53,12 @@ class BundleTransfers(Component):
         self._asked_at: dict[str, float] = {}  # by supplier, for the wanted version
         members.watch(lambda _: members.own_changed.send(), BUNDLE_REQUEST)
 
-    async def verify(self, data: bytes, *, preview: bool = False) -> PackedTexts:
+    async def verify(self, data: bytes, *, preview: bool = False) -> Revision:
         """Verify a bundle in a thread. Raises InvalidBundle."""
         keys = self._source.keys
         return await asyncio.to_thread(verified, data, keys, self._cluster, preview=preview)
 
-    async def fetch(self, version: str) -> PackedTexts | None:
+    async def fetch(self, version: str) -> Revision | None:
         """Return a verified bundle if it has arrived. Call it until then, and `cancel` at last."""
         if version != self.wants:
             self.cancel()

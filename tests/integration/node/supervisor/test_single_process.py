@@ -18,7 +18,6 @@ from gslb.common.tasks import Contained, NodeLocal, keep_thread, run_once, watch
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.control.plans import prefix_table_builder
 from gslb.control.problems.component import ProblemList
-from gslb.control.rollout.start_config import Starter
 from gslb.http.scheduler import get_scheduler
 from gslb.node.start import open_node
 from gslb.node.supervisor.single_process import serve
@@ -40,7 +39,7 @@ async def running_edge(box, name, on_ready, stream=None):
         zones=ZoneCache(state),
         log=logs.NodeLog(stream),
     )
-    context = open_node(options, Starter(options).choose(Inherited()), Inherited())
+    context = open_node(options, Inherited())
     stop = asyncio.Event()
     started = asyncio.get_running_loop().create_future()
 

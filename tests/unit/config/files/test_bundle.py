@@ -11,14 +11,14 @@ from gslb.config.files.bundle import (
     verified,
 )
 from gslb.config.files.deploy_keys import DeployKey
-from gslb.config.files.texts import PackedTexts
+from gslb.config.files.texts import Revision
 from gslb.errors import InvalidBundle
 
 KEY = DeployKey(bytes(range(32)))
 OTHER_KEY = DeployKey(bytes(32))
 MANIFEST = Manifest(cluster="test", version="20260102030405-0a1b2c", author="Zoë")
 TEXTS = {"gslb.yaml": b"cluster: test\n", "zones/example.zone": b"; \xff\n"}
-PACKED = PackedTexts.of(TEXTS).packed
+PACKED = Revision.of(TEXTS).packed
 BUNDLE = serialized(sign(MANIFEST, PACKED, KEY))
 
 
@@ -48,7 +48,7 @@ def test_a_forged_manifest_is_refused(data):
 
 
 def test_other_texts_under_a_genuine_manifest_are_refused():
-    other = PackedTexts.of({"gslb.yaml": b"cluster: evil\n"}).packed
+    other = Revision.of({"gslb.yaml": b"cluster: evil\n"}).packed
     with pytest.raises(InvalidBundle, match="was changed"):
         verified(BUNDLE.replace(PACKED.encode(), other.encode()), [KEY.public], "test")
 

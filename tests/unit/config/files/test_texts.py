@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from gslb.config.files.texts import ConfigTexts, PackedTexts
+from gslb.config.files.texts import ConfigTexts, Revision
 from gslb.config.load import load
 from gslb.errors import ConfigError
 from tests.support.sandbox import ROOT
@@ -28,9 +28,7 @@ def test_kept_texts_are_the_same_configuration(tmp_path):
 
 
 def test_a_version_changes_with_a_text_and_not_with_the_folder(tmp_path):
-    versions = {
-        PackedTexts.of(texts).version for texts in ({"a": b"1"}, {"a": b"2"}, {"b": b"1"}, {})
-    }
+    versions = {Revision.of(texts).version for texts in ({"a": b"1"}, {"a": b"2"}, {"b": b"1"}, {})}
     assert len(versions) == 4
     for name in ("one", "two"):
         (tmp_path / name).mkdir()
@@ -50,4 +48,4 @@ def test_stored_texts_without_gslb_yaml_raise_config_error(tmp_path):
 @pytest.mark.parametrize("packed", ["", "?", "AAAA"])
 def test_damaged_texts_are_a_value_error(packed):
     with pytest.raises(ValueError):  # noqa: PT011 - any
-        PackedTexts("1", packed).unpack()
+        Revision("1", packed).unpack()

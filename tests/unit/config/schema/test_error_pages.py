@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.config.files.bundle_texts import packed_for_bundle
-from gslb.config.files.texts import ConfigTexts, PackedTexts
+from gslb.config.files.texts import ConfigTexts, Revision
 from gslb.config.load import load
 from gslb.config.schema.error_pages import PAGE_BYTES_MAX
 from tests.support.config_files import EAST, FILES, problems, write
@@ -17,7 +17,7 @@ def test_a_page_of_the_largest_size_reaches_another_host_in_a_bundle(tmp_path):
     load(tmp_path, environment={}, texts=texts)
 
     host = tmp_path / "without files"
-    received = ConfigTexts(host, PackedTexts(packed=packed_for_bundle(texts)).unpack())
+    received = ConfigTexts(host, Revision(packed=packed_for_bundle(texts)).unpack())
     config = load(host, environment={}, texts=received)
     assert config.balancers["east"].error_pages["503"].body == page
 

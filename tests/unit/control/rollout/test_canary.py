@@ -6,17 +6,24 @@ from gslb.control.rollout.canary import (
     BEGIN_MAX_MS,
     Canary,
     CanaryStep,
-    NodeConfiguration,
     evaluate_canary,
     evaluate_file_canary,
+    has_missed_canary,
+    refusal_by_peers,
 )
-from gslb.control.rollout.models import CONFIGURATION
+from gslb.control.rollout.models import CONFIGURATION, ConfigurationReport, ConfigurationState
 
 EDGES = ("b", "a", "c")  # the configured order counts, not the alphabet
 NEW = "new"
 MINUTE = 60_000
 CANARY = Canary(NEW, 1_000, MINUTE)
-OLD = NodeConfiguration("old", 0)
+
+
+def report(version, since_ms, problem="", **state):
+    return ConfigurationReport(ConfigurationState(version=version, **state), since_ms, problem)
+
+
+OLD = report("old", 0)
 
 
 def step(node, configurations, now_ms, canary=CANARY, edges=EDGES):
@@ -25,7 +32,7 @@ def step(node, configurations, now_ms, canary=CANARY, edges=EDGES):
 
 def test_first_edge_applies_config_at_once_and_others_after_the_canary_period():
     assert step("b", {"a": OLD, "c": OLD}, 1_000) is CanaryStep.APPLY
-    tried = {"b": NodeConfiguration(NEW, 2_000), "a": OLD}
+    tried = {"b": report(NEW, 2_000), "a": OLD}
     for node in ("a", "c"):
         assert step(node, {"b": OLD}, 1_500) is CanaryStep.WAIT
         verdict = evaluate_canary(CANARY, node, EDGES, tried, 2_500)
@@ -45,7 +52,7 @@ def test_an_edge_that_is_not_running_keeps_nobody_waiting():
 @pytest.mark.parametrize(
     ("configurations", "reason"),
     [
-        ({"b": NodeConfiguration(NEW, 2_000, "a worker died")}, "a worker died"),
+        ({"b": report(NEW, 2_000, "a worker died")}, "a worker died"),
         ({"b": OLD}, "no longer uses it"),
         ({}, "is unreachable"),
     ],
@@ -75,8 +82,8 @@ def test_a_file_that_each_edge_finds_is_used_by_the_first_one_first():
     def file_step(node, configurations, now_ms):
         return evaluate_file_canary(CANARY, node, EDGES, configurations, now_ms).step
 
-    good = {"b": NodeConfiguration("any", 0)}
-    bad = {"b": NodeConfiguration("any", 0, "a worker died")}
+    good = {"b": report("any", 0)}
+    bad = {"b": report("any", 0, "a worker died")}
     assert file_step("b", {}, 1_000) is CanaryStep.APPLY
     for configurations in (good, bad, None):
         assert file_step("a", configurations, 1_000) is CanaryStep.WAIT
@@ -126,13 +133,26 @@ def test_the_first_node_of_the_first_region_goes_first_then_that_of_each_other_r
         assert steps == {
             node: CanaryStep.APPLY if node in expected else CanaryStep.WAIT for node in waiting
         }
-        configurations |= {node: NodeConfiguration(NEW, now_ms) for node in expected}
+        configurations |= {node: report(NEW, now_ms) for node in expected}
 
 
 def test_a_configuration_that_the_first_node_refuses_for_its_servers_is_refused_by_all():
-    configurations = {"eu/a": NodeConfiguration("old", 0, refused=NEW), "eu/b": OLD, "us/a": OLD}
+    configurations = {"eu/a": report("old", 0, latest=NEW, refused="no"), "eu/b": OLD, "us/a": OLD}
     for node in ("eu/b", "us/a", "us/b"):
         assert region_step(node, configurations, 1_000) is CanaryStep.REFUSE
+
+
+def test_a_late_node_still_follows_the_canary_of_its_own_region():
+    late = Canary(NEW, 2 * MINUTE, MINUTE)
+    assert has_missed_canary(late, "us/a", {"eu/a": report(NEW, 0), "us/b": OLD})
+    assert not has_missed_canary(late, "us/b", {"eu/a": report(NEW, 0), "us/a": OLD})
+
+
+def test_a_new_node_goes_by_the_peers_that_share_its_clients():
+    reports = {"eu/a": report(NEW, 0), "us/a": report("old", 0, latest=NEW, refused="no")}
+    assert refusal_by_peers(NEW, "us/b", reports, "") == "us/a has refused the version new: no"
+    assert refusal_by_peers(NEW, "eu/b", reports, "earlier") == ""
+    assert refusal_by_peers(NEW, "us/b", {"us/a": OLD}, "earlier") == "earlier"
 
 
 def test_without_the_store_the_first_region_goes_first():

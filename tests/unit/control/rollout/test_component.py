@@ -6,39 +6,40 @@ from types import SimpleNamespace
 
 import pytest
 
-from gslb.config.files.accepted import Accepted
-from gslb.config.files.texts import PackedTexts
+from gslb.config.files.revisions import Revisions
+from gslb.config.files.texts import Revision
 from gslb.control.cluster.members import DISCOVERY_S, Members
 from gslb.control.rollout import component as reloads
-from gslb.control.rollout import config_versions
-from gslb.control.rollout.component import Reloads
+from gslb.control.rollout import peers
+from gslb.control.rollout.component import Rollout
 from gslb.errors import ConfigError
 from gslb.runtime.shared_memory import HUPS, HUPS_ANSWERED
 from tests.support.members import hear
 from tests.support.node_clock import clock_fields
 
-OLD = PackedTexts("old")
-NEW = PackedTexts("new")
+OLD = Revision("old")
+NEW = Revision("new")
 
 
 class Plans:
     """The Plans of edge-2, which uses the old files and reads the new ones."""
 
     recent = SimpleNamespace(sample=dict)
+    needs_restart = ()
 
     def __init__(self):
-        self.accepted = Accepted(OLD)
+        self.revisions = Revisions(OLD)
         self.plan = SimpleNamespace(generation=4)
         self.reload_lock = asyncio.Lock()
 
-    async def read(self):
+    async def read(self, saved):
         return SimpleNamespace(reload=SimpleNamespace(canary=60.0), edges=("edge-1", "edge-2")), NEW
 
     async def in_thread(self, work):
         """Skips the comparison of what clients get."""
 
-    async def save_accepted(self, accepted):
-        self.accepted = accepted
+    async def save_revisions(self, revisions):
+        self.revisions = revisions
 
     def needs_restart_for(self, config):
         return []
@@ -68,13 +69,13 @@ def second(tmp_path):
     )
     members = Members("edge-2", has_store=True)
     members.connected_at = time.monotonic() - DISCOVERY_S
-    others = config_versions.ConfigVersions(context, members)
-    return Reloads(context, Plans(), Servers(), None, None, others, None)
+    others = peers.Peers(context, SimpleNamespace(members=members, has_heard_all=None))
+    return Rollout(context, Plans(), Servers(), None, None, others, None)
 
 
 def first_reports(second, texts, problem=""):
     configuration = {
-        "version": texts.version,
+        "state": {"version": texts.version},
         "since_ms": int(time.time() * 1000),
         "problem": problem,
     }
@@ -97,15 +98,15 @@ async def test_a_configuration_with_which_the_canary_has_a_problem_is_refused(se
         match='edge-1 has had a problem since it applied this configuration: "a worker died"',
     ):
         await second.reload()
-    assert "gslb reload --skip-canary" in second.refused
-    assert second.plans.accepted.pending == NEW.version, "a restart would use them"
+    assert "gslb reload --skip-canary" in second.state().refused
+    assert second.plans.revisions.latest == NEW.version, "a restart would use them"
 
 
 async def test_an_edge_that_was_not_reloaded_is_named_after_a_short_time(second, monkeypatch):
     monkeypatch.setattr(reloads, "REPORT_WAIT_MAX_S", 0.1)
     first_reports(second, OLD)
     result = await asyncio.wait_for(second.reload(), 60)
-    assert result.pending == "edge-1 must apply it first: run `gslb reload` there, too"
+    assert result.pending == "edge-1 must apply it first"
 
 
 async def test_an_edge_whose_values_have_not_arrived_is_still_the_canary(second, monkeypatch):

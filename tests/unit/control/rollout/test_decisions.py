@@ -1,47 +1,40 @@
-"""What reloads and rollbacks do with the versions of the configuration."""
+"""The transitions between the revisions of a node."""
 
-import pytest
+from dataclasses import replace
 
-from gslb.config.files.accepted import Accepted, Rollback
-from gslb.config.files.texts import PackedTexts
-from gslb.control.rollout.decisions import (
-    after_reload,
-    is_rolled_back,
-    must_roll_back,
-    requested_rollback,
-)
+from gslb.config.files.revisions import Revisions, Rollback
+from gslb.config.files.texts import Revision
+from gslb.control.rollout import decisions
+from gslb.control.rollout.decisions import ReloadRequest
 
-OLD = PackedTexts("old")
-NEW = PackedTexts("new")
-EARLIER = Rollback("new", 5000, "bob")
+OLD = Revision("old")
+NEW = Revision("new")
+CHANGED = Revisions(NEW, OLD, "new")
 
 
-@pytest.mark.parametrize(
-    ("accepted", "pending", "rollback"),
-    [
-        (Accepted(OLD), "", None),
-        (Accepted(OLD), "new", Rollback("new", 1000, "ada")),
-        (Accepted(NEW, OLD), "", Rollback("new", 1000, "ada")),
-        (Accepted(OLD, OLD, auto_rolled_back="new"), "", Rollback("new", 1000, "ada")),
-        (Accepted(OLD, OLD, rollback=EARLIER), "", EARLIER),  # a second rollback
-        (Accepted(NEW, OLD, rollback=EARLIER), "", Rollback("new", 5001, "ada")),  # a slow clock
-    ],
-)
-def test_which_version_is_rolled_back(accepted, pending, rollback):
-    assert requested_rollback(accepted, pending, "ada", now_ms=1000) == rollback
+def test_previous_is_the_last_other_revision_that_has_served():
+    assert decisions.activated(Revisions(OLD), NEW) == CHANGED
+    assert decisions.activated(CHANGED, NEW) == CHANGED
+    assert decisions.activated(replace(CHANGED, phase="joining"), Revision("next")).previous == OLD
 
 
-def test_a_node_follows_only_rollbacks_of_its_active_or_pending_version():
-    assert must_roll_back(Accepted(NEW, OLD), "", EARLIER)
-    assert must_roll_back(Accepted(OLD), "new", EARLIER)
-    assert not must_roll_back(Accepted(NEW), "", EARLIER), "it has nothing to go back to"
-    assert not must_roll_back(Accepted(OLD, NEW), "", EARLIER)
-    assert not must_roll_back(Accepted(NEW, OLD), "", Rollback("", 6000))
+def test_no_series_of_rollbacks_goes_back_more_than_one_step():
+    reverted = decisions.reverted(CHANGED)
+    assert (reverted.active, reverted.latest) == (OLD, "new")
+    assert decisions.can_roll_back(reverted, "new")
+    assert not decisions.can_roll_back(reverted, "old")
 
 
-def test_only_a_confirmation_lifts_a_rollback():
-    accepted = Accepted(OLD, OLD, rollback=EARLIER, auto_rolled_back="new")
-    assert is_rolled_back(accepted, "new")
-    assert after_reload(accepted, NEW, 6000, confirmed=False).rollback == EARLIER
-    confirmed = after_reload(accepted, NEW, 6000, confirmed=True)
-    assert confirmed == Accepted(NEW, OLD, rollback=Rollback("", 6000))
+def test_only_a_confirmation_lifts_a_rollback_or_a_failure():
+    rolled_back = decisions.reverted(replace(CHANGED, rollback=Rollback("new", 5000, "bob")))
+    failed = decisions.reverted(CHANGED, "no port")
+    for revisions, reason in ((rolled_back, "bob has rolled back"), (failed, "no port")):
+        assert reason in decisions.objection(decisions.offered(revisions, "new"), "new")
+        assert not decisions.objection(decisions.offered(revisions, "next"), "next")
+        assert not decisions.objection(decisions.confirmed(revisions, 1000), "new")
+    assert decisions.confirmed(rolled_back, 1000).rollback == Rollback("", 5001)  # a slow clock
+
+
+def test_a_shared_reload_names_who_has_confirmed_it():
+    confirmation = ReloadRequest(accept=True, author="ada")
+    assert decisions.merged([ReloadRequest(author="bob"), confirmation]) == confirmation

@@ -37,7 +37,8 @@ def plan(*pools, paths=None):
             ("web", "shop"),
             ("web",),
         ),
-        (plan("web"), plan("web", "new"), (), ("new",), ()),  # its servers may start later
+        (plan("web"), plan("web", "new"), (), ("new",), ("new",)),  # a new route
+        (plan("web"), plan("web", "new"), ("web",), ("web", "new"), ()),
         (plan("web", paths=["/a"]), plan("web", paths=["/b"]), (), ("web",), ("web",)),
     ],
 )

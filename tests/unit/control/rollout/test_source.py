@@ -4,10 +4,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from gslb.config.files.accepted import Accepted, Rollback
 from gslb.config.files.bundle import Manifest, sign
 from gslb.config.files.deploy_keys import DeployKey
-from gslb.control.rollout.decisions import after_reload
+from gslb.config.files.revisions import Revisions, Rollback
+from gslb.control.rollout.decisions import supersedes
 from gslb.control.rollout.source import ConfigSource
 from gslb.store.directory import StateDirectory
 
@@ -27,41 +27,42 @@ def node(tmp_path):
     directory = StateDirectory(tmp_path, "edge-1")
 
     def start():
-        source = ConfigSource(tmp_path, lambda: node.accepted, lambda: START_OF_2026_S)
+        source = ConfigSource(tmp_path, lambda: node.revisions, lambda: START_OF_2026_S)
         source.restore(directory)
         return source
 
-    node = SimpleNamespace(accepted=Accepted(), directory=directory, start=start)
+    node = SimpleNamespace(revisions=Revisions(), directory=directory, start=start)
     yield node
     directory.close()
 
 
 async def test_the_version_only_rises_also_across_a_restart(node):
     source = node.start()
-    assert source.texts() is None
+    assert source.revision() is None
     source.offer(bundle(2024))
     await source.save(node.directory)
     source = node.start()
     source.offer(bundle(2023))
-    assert source.texts() == bundle(2024)
+    assert source.revision() == bundle(2024)
 
 
 async def test_an_outdated_state_file_does_not_lead_back(node):
     source = node.start()
     source.offer(bundle(2023))
     await source.save(node.directory)
-    node.accepted = Accepted(bundle(2024))
-    assert node.start().texts() == bundle(2024)
+    node.revisions = Revisions(bundle(2024))
+    assert node.start().revision() == bundle(2024)
 
 
 async def test_a_rollback_can_not_be_lifted_or_continued(node):
     source = node.start()
     source.offer(bundle(2024))
-    node.accepted = Accepted(bundle(2023), bundle(2022), rollback=Rollback(bundle(2024).version))
+    node.revisions = Revisions(bundle(2023), bundle(2022), rollback=Rollback(bundle(2024).version))
     await source.save(node.directory)
-    node.accepted = Accepted(bundle(2023), bundle(2022))
+    lifted = Rollback("", at_ms=1)
+    assert not supersedes(lifted, node.revisions.rollback, source.newest.version)
     source = node.start()
-    assert source.texts() == bundle(2023)
+    assert source.revision() == bundle(2023)
     assert not source.allows(bundle(2023).version)
 
 
@@ -73,14 +74,10 @@ def test_removing_a_key_admits_new_bundles_but_no_old_ones(node, tmp_path):
     source.offer(bundle(2025, key=OTHER_KEY))
     assert (source.is_bundles, source.manifest) == (True, None)
     source.offer(bundle(2026, key=OTHER_KEY))
-    assert source.texts() == bundle(2026, key=OTHER_KEY)
+    assert source.revision() == bundle(2026, key=OTHER_KEY)
 
 
-def test_a_bundle_that_has_reached_only_the_canary_is_no_target_for_a_rollback():
-    in_use = bundle(2022)
-    at_canary = Accepted(bundle(2023, in_use.version), in_use)
-    assert (
-        after_reload(at_canary, bundle(2024, in_use.version), 0, confirmed=False).previous == in_use
-    )
-    successor = bundle(2024, at_canary.current.version)
-    assert after_reload(at_canary, successor, 0, confirmed=False).previous == at_canary.current
+def test_a_bundle_that_has_reached_only_the_canary_is_no_target_for_a_rollback(node):
+    node.revisions = Revisions(bundle(2023), bundle(2022))
+    assert node.start().skips_active(bundle(2024, bundle(2022).version))
+    assert not node.start().skips_active(bundle(2024, bundle(2023).version))

@@ -16,7 +16,6 @@ from gslb.control.alerts.component import AlertManager
 from gslb.control.cluster.sync.component import ReportSync
 from gslb.control.cluster.sync.outbox import INLINE
 from gslb.control.overrides.component import OverrideControl
-from gslb.control.rollout.start_config import Starter
 from gslb.node import start
 from gslb.node.control import Control
 from gslb.runtime.context import CommandLineSettings, NodeOptions

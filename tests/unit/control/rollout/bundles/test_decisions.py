@@ -2,9 +2,9 @@
 
 import pytest
 
-from gslb.config.files.accepted import Accepted
 from gslb.config.files.bundle import Manifest
-from gslb.config.files.texts import PackedTexts
+from gslb.config.files.revisions import Revisions
+from gslb.config.files.texts import Revision
 from gslb.control.rollout.bundles.decisions import (
     BundleStep,
     next_serial,
@@ -18,7 +18,7 @@ NOW = "20260102030405"
 
 
 def texts(version):
-    return PackedTexts(version, "texts", "" if version in {FILES, ""} else "manifest")
+    return Revision(version, "texts", "" if version in {FILES, ""} else "manifest")
 
 
 @pytest.mark.parametrize(
@@ -42,8 +42,8 @@ def test_next_step_depends_on_accepted_and_newest_bundle_versions(
     current, previous, replaces, is_given_up, step
 ):
     newest = Manifest(cluster="test", version="5", replaces=replaces)
-    accepted = Accepted(texts(current), texts(previous))
-    assert next_step(newest, accepted, is_given_up=is_given_up) is step
+    revisions = Revisions(texts(current), texts(previous))
+    assert next_step(newest, revisions, is_given_up=is_given_up) is step
 
 
 @pytest.mark.parametrize(

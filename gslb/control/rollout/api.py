@@ -1,4 +1,4 @@
-"""The endpoints of `gslb apply`: the state of the cluster's bundles, the plan, and the upload."""
+"""The endpoints for the state of a rollout, and for the plan and the upload of `gslb apply`."""
 
 from __future__ import annotations
 
@@ -12,13 +12,14 @@ from gslb.admin.handlers import Operations
 from gslb.common.events import emit
 from gslb.config.files.bundle import BUNDLE_BYTES_MAX, manifest_of
 from gslb.config.files.deploy_keys import PUBLIC_FILE
-from gslb.config.files.texts import PackedTexts
+from gslb.config.files.texts import Revision
 from gslb.control.cluster.members import Members
 from gslb.control.plans.changed_settings import changed_settings
 from gslb.control.rollout.bundles.component import BundleSync
-from gslb.control.rollout.bundles.models import BundleOverview, BundlePreview, BundleQuery
+from gslb.control.rollout.bundles.models import BundlePreview, BundleQuery
 from gslb.control.rollout.client_precheck import check_clients
-from gslb.control.rollout.component import Reloads
+from gslb.control.rollout.component import Rollout
+from gslb.control.rollout.models import RolloutOverview
 from gslb.control.rollout.previews import describe_changes
 from gslb.errors import ChangeRefused, ConfigError
 from gslb.model.identifiers import NodeId
@@ -30,20 +31,21 @@ SETTINGS_MAX = 200  # in a preview
 log = logging.getLogger("gslb.control")
 
 
-class BundleApi(Component):
+class RolloutApi(Component):
     """Accepts bundles from operators. A token allows the upload, but only a signature counts."""
 
     def __init__(
-        self, context: NodeContext, reloads: Reloads, bundles: BundleSync, members: Members
+        self, context: NodeContext, reloads: Rollout, bundles: BundleSync, members: Members
     ) -> None:
         self._context = context
+        self._rollout = reloads
         self._plans = reloads.plans
         self._source = reloads.source
         self._bundles = bundles
         self._members = members
 
     def add_routes(self, api: Operations) -> None:
-        api.get(BUNDLE_PATH, "The newest bundle, and the version on each node", self._overview)
+        api.get("/rollout", "The revision on each node, and the newest bundle", self._overview)
         api.change(
             "POST",
             BUNDLE_PATH,
@@ -52,28 +54,30 @@ class BundleApi(Component):
             self._preview,
         )
 
-    def _overview(self) -> BundleOverview:
+    def _overview(self) -> RolloutOverview:
         config = self._plans.config
         now = time.monotonic()
         members = self._members.known
         self._bundles.read_manifests()
-        others = self._bundles.others()
-        nodes = {**others, self._context.node: self._bundles.state()}
-        known = {node for node, member in members.items() if not member.has_left} - nodes.keys()
+        reports = self._rollout.peers.reports()
+        others = {node: report.state for node, report in reports.items()}
+        nodes = {*others, self._context.node}
+        known = {node for node, member in members.items() if not member.has_left} - nodes
         sites = {NodeId.parse(node).name for node in (*nodes, *known)}
-        return BundleOverview(
+        return RolloutOverview(
             node=self._context.node,
             cluster=self._context.config.cluster,
             highest=self._source.highest,
             newest=self._source.manifest,
-            nodes=nodes,
+            own=self._rollout.state(),
+            others=others,
             unreachable=sorted(known | ({*config.edges, *config.balancers} - sites)),
             report_age_s={node: now - members[node].heard_at for node in others},
             has_redis=bool(self._context.config.state.redis),
-            is_starting=self._bundles.is_starting,
+            is_starting=self._rollout.peers.is_starting,
         )
 
-    async def _read(self, request: web.Request, *, preview: bool) -> PackedTexts:
+    async def _read(self, request: web.Request, *, preview: bool) -> Revision:
         if not self._source.keys:
             raise ChangeRefused(
                 f"this node takes its configuration from files: it has no key in {PUBLIC_FILE}; "
@@ -89,7 +93,7 @@ class BundleApi(Component):
         Servers aren't probed: a check may run a program, and the operator hasn't agreed yet.
         """
         plans = self._plans
-        config, _ = await plans.read(await self._read(request, preview=True), is_new=True)
+        config, _ = await plans.read(await self._read(request, preview=True))
         problems = []
         try:
             await check_clients(plans, config, self._context.config_directory)
@@ -105,7 +109,7 @@ class BundleApi(Component):
             needs_confirmation=problems,
         )
 
-    async def _accept(self, request: web.Request, query: BundleQuery) -> BundleOverview:
+    async def _accept(self, request: web.Request, query: BundleQuery) -> RolloutOverview:
         """Make a bundle the newest one. Its rollout continues in the background."""
         bundle = await self._read(request, preview=False)
         if bundle.version != self._source.newest.version:
@@ -119,7 +123,7 @@ class BundleApi(Component):
         self._members.own_changed.send()
         return self._overview()
 
-    def _check_version(self, bundle: PackedTexts, after: str) -> None:
+    def _check_version(self, bundle: Revision, after: str) -> None:
         """Raise ChangeRefused unless this bundle is known to be newer than all others."""
         self._bundles.read_manifests()
         highest = self._source.highest
@@ -127,7 +131,7 @@ class BundleApi(Component):
             newest = self._source.manifest
             author = "an operator" if newest is None else newest.author
             raise ChangeRefused(f"{author} has applied the version {highest} meanwhile", 409)
-        has_heard_others = self._members.is_connected and not self._bundles.is_starting
+        has_heard_others = self._members.is_connected and not self._rollout.peers.is_starting
         if not highest and self._context.config.state.redis and not has_heard_others:
             raise ChangeRefused(
                 "this node has no bundle yet, and can't ask the others through Redis whether this "

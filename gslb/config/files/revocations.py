@@ -1,0 +1,58 @@
+"""Keeps keys and tokens revoked when a node falls back to an older revision.
+
+The files of secrets are always read from the disk. But a revision also lists who is trusted.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+
+from gslb.common.json_documents import JsonObject
+from gslb.config.files.texts import Revision
+from gslb.config.files.yaml_reader import read
+from gslb.config.schema.config import MAIN_FILE
+
+
+def without_revoked(older: Revision, newer: Revision) -> Revision:
+    """Return `older` without the credentials that `newer` has removed or replaced.
+
+    Secrets that `newer` has only added are left out: a missing one may be why it doesn't start.
+    """
+    old = _settings(older)
+    new = _settings(newer)
+    old.setdefault("admin", {})["operators"] = new.get("admin", {}).get("operators", {})
+    if new.get("state", {}).get("require_signatures", True):
+        old.get("state", {}).pop("require_signatures", None)
+    if new.get("node_keys"):
+        for name in old.get("node_keys", ()):
+            old["node_keys"][name] = new["node_keys"].get(name, [])
+
+    secrets = old.get("secrets", {})
+    for name in list(secrets):
+        replacement = new.get("secrets", {}).get(name)
+        if name in {"cluster", "cookie"}:
+            # Without any key, nothing would be verified.
+            secrets[name] = _common(secrets[name], replacement) or replacement or secrets[name]
+        elif name == "admin_token" and secrets[name] != replacement:
+            del secrets[name]
+        elif replacement:
+            secrets[name] = replacement
+
+    for name, zone in old.get("zones", {}).items():
+        for key in zone.keys() & {"updates", "secondaries"}:
+            zone[key] = _common(zone[key], new.get("zones", {}).get(name, {}).get(key))
+
+    texts = older.unpack() | {MAIN_FILE: json.dumps(old, ensure_ascii=False).encode()}
+    return replace(older, packed=Revision.of(texts).packed)
+
+
+def _settings(revision: Revision) -> JsonObject:
+    return dict(read(MAIN_FILE, revision.unpack()[MAIN_FILE]).tree)
+
+
+def _common(old: object, new: object) -> list[object]:
+    """Return the entries of both lists. A single value stands for a list."""
+    old_entries = old if isinstance(old, list) else [old]
+    new_entries = new if isinstance(new, list) else [new]
+    return [entry for entry in old_entries if entry in new_entries]
