@@ -1,4 +1,4 @@
-"""The job of docs/howto/deploy.md that checks new files before a merge, run as CI would: without any secret."""
+"""The job of docs/howto/apply.md that checks new files before a merge, run as CI would: without any secret."""
 
 import os
 import re
@@ -18,7 +18,7 @@ SECRETS = {"cluster": {"env": "CLUSTER_KEY"}, "cookie": {"file": "/run/secrets/c
 @pytest.fixture
 def job(tmp_path):
     """Runs the job's steps up to the first that fails: how many succeeded, and what they printed."""
-    page = (ROOT / "docs/howto/deploy.md").read_text()
+    page = (ROOT / "docs/howto/apply.md").read_text()
     shown = re.search(r"^```yaml\n(# \.github/.*?)^```", page, re.MULTILINE | re.DOTALL)[1]
     [steps] = [one["steps"] for one in YAML(typ="safe", pure=True).load(shown)["jobs"].values()]
     for folder in (tmp_path, tmp_path / "old"):

@@ -87,7 +87,7 @@ async def running_control(folder, monkeypatch, role, name):
         zones=ZoneCache(folder / "state"),
     )
     inherited = unpack({})
-    context = start.open_node(options, Starter(options).choose(inherited), inherited)
+    context = start.open_node(options, inherited)
     # Failures that control would only log fail the test.
     monkeypatch.setattr(Contained, "__exit__", lambda *_: False)
     # Each report with a new override would wait for the disk.
