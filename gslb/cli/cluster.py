@@ -26,7 +26,7 @@ from gslb.admin.operators import CONFIG
 from gslb.cli import options
 from gslb.cli.answers import is_local, request_first
 from gslb.config.files.deploy_keys import has_public_keys
-from gslb.config.files.texts import ConfigTexts, PackedTexts
+from gslb.config.files.texts import ConfigTexts, Revision
 from gslb.config.files.zone_cache import NoZones
 from gslb.config.load import NAME_FOLDER, load
 from gslb.config.schema.config import Config
@@ -156,7 +156,7 @@ def active_config(urls: Iterable[AdminUrl]) -> tuple[AdminUrl, ActiveConfig]:
 def texts_of(active: ActiveConfig, directory: Path) -> ConfigTexts:
     """Unpack a node's configuration. Its paths become relative to ``directory``."""
     try:
-        return ConfigTexts(directory, PackedTexts(packed=active.packed).unpack())
+        return ConfigTexts(directory, Revision(packed=active.packed).unpack())
     except (ValueError, AttributeError) as error:
         raise client.InvalidResponse(f"{active.node} has sent a damaged configuration") from error
 

@@ -8,7 +8,7 @@ import re
 from gslb.admin.config_responses import ActiveConfig, AdminUrls, configured_nodes
 from gslb.admin.handlers import Operations
 from gslb.admin.operators import CONFIG
-from gslb.config.files.texts import PackedTexts
+from gslb.config.files.texts import Revision
 from gslb.control.plans.component import Plans
 from gslb.runtime.component import Component
 
@@ -32,7 +32,7 @@ class ConfigApi(Component):
         api.get("/admin-urls", "The admin URLs of all configured nodes", self._admin_urls)
 
     async def _config(self) -> ActiveConfig:
-        active = self._plans.accepted.current
+        active = self._plans.revisions.active
         packed = await asyncio.to_thread(_redacted, active)
         return ActiveConfig(self._node, active.version, bool(active.manifest), packed)
 
@@ -40,11 +40,11 @@ class ConfigApi(Component):
         return AdminUrls(self._node, configured_nodes(self._plans.config))
 
 
-def _redacted(revision: PackedTexts) -> str:
+def _redacted(revision: Revision) -> str:
     """Return the packed texts without passwords, and without the paths of webhooks."""
     texts = revision.unpack()
     for name in texts:
         if name.endswith(".yaml"):
             for pattern in _SECRETS_IN_URLS:
                 texts[name] = pattern.sub(rb"\1REDACTED", texts[name])
-    return PackedTexts.of(texts).packed
+    return Revision.of(texts).packed

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gslb.config.files.texts import PackedTexts
+from gslb.config.files.texts import Revision
 from gslb.control.status.config_api import _redacted
 
 
@@ -18,5 +18,5 @@ from gslb.control.status.config_api import _redacted
     ],
 )
 def test_a_secret_in_a_url_is_redacted(line, secret):
-    packed = _redacted(PackedTexts.of({"gslb.yaml": line % secret}))
-    assert PackedTexts(packed=packed).unpack() == {"gslb.yaml": line % b"REDACTED"}
+    packed = _redacted(Revision.of({"gslb.yaml": line % secret}))
+    assert Revision(packed=packed).unpack() == {"gslb.yaml": line % b"REDACTED"}
