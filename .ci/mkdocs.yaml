@@ -65,6 +65,7 @@ nav:
           - Send alerts: howto/alerts.md
           - Review the history: howto/history.md
           - Run failover drills: howto/drills.md
+          - Back up and restore: howto/backup.md
       - Manage servers:
           - Add and remove servers: howto/registry.md
           - Discover servers: howto/discovery.md

@@ -1,4 +1,4 @@
-"""Hosts of a `Network` that run a real systemd, with gslb installed in /opt/gslb as docs/howto/deploy.md describes.
+"""Hosts of a `Network` that run a real systemd, with this checkout mounted as the gslb in /opt/gslb.
 
 Each is a container. Its root is an overlay of this machine's, so it can change any file, and nothing remains. It boots
 only the journal and the units that were enabled on it. `ssh` and `scp` for these hosts are small scripts, and the user
@@ -11,6 +11,7 @@ import compileall
 import contextlib
 import os
 import shlex
+import shutil
 import subprocess
 import sys
 import sysconfig
@@ -39,8 +40,10 @@ mount -t proc proc proc
 mount --bind -o ro proc/sys proc/sys
 mount -t sysfs -o ro sysfs sys
 mount -t cgroup2 cgroup2 sys/fs/cgroup
-for name in dev run tmp opt; do mount -t tmpfs -o mode=755 tmpfs $name; done
+for name in dev run tmp; do mount -t tmpfs -o mode=755 tmpfs $name; done
 chmod 1777 tmp
+mkdir -p ../opt
+mount --bind ../opt opt
 for name in null zero full random urandom tty; do cp -a /dev/$name dev/; done
 mkdir dev/pts dev/shm
 mount -t devpts -o newinstance,ptmxmode=666 devpts dev/pts
@@ -51,32 +54,40 @@ for name in system-generators system/sysinit.target.wants system/multi-user.targ
     system/sockets.target.wants system/timers.target.wants system/local-fs.target.wants system/getty.target.wants; do
     [ ! -d usr/lib/systemd/$name ] || mount -t tmpfs tmpfs usr/lib/systemd/$name
 done
+prefix=/usr
+[ "$PYTHON_PREFIX" = /usr ] || { prefix=/opt/python; share "$PYTHON_PREFIX" opt/python; }
 if [ ! -d ".$HOME" ]; then  # the first boot
     rm -rf etc/systemd etc/gslb etc/resolv.conf etc/hostname etc/machine-id var/log/journal
     mkdir -p etc/systemd/system/sysinit.target.wants ".$HOME"
     ln -s /usr/lib/systemd/system/systemd-journald.service etc/systemd/system/sysinit.target.wants/
     ln -s /usr/lib/systemd/system/systemd-journal-flush.service etc/systemd/system/sysinit.target.wants/
     tr -d - < /proc/sys/kernel/random/uuid > etc/machine-id
+    echo "$NAME" > etc/hostname
+    printf '#!/bin/sh\nexec "$@"\n' > usr/local/bin/sudo
+    chmod 755 usr/local/bin/sudo
+
+    # The result of deploy/install, which would take half a minute.
+    venv=opt/gslb/versions/checkout
+    mkdir -p $venv/bin $venv/lib/$PYTHON/site-packages
+    echo "home = $prefix/bin" > $venv/pyvenv.cfg
+    printf '/opt/source\n/opt/packages\n' > $venv/lib/$PYTHON/site-packages/gslb.pth
+    ln -s $prefix/bin/$PYTHON $venv/bin/python3
+    printf '#!/%s/bin/python3\nfrom gslb.cli.main import main\nmain()\n' $venv > $venv/bin/gslb
+    chmod 755 $venv/bin/gslb
+    install "$SOURCE/deploy/uninstall" $venv/bin/gslb-uninstall
+    ln -s /$venv/bin opt/gslb/bin
+    ln -sf /opt/gslb/bin/gslb /opt/gslb/bin/gslb-uninstall usr/local/bin
+    install -D -m 644 -t usr/local/lib/systemd/system "$SOURCE"/deploy/systemd/*
 fi
 printf '[Manager]\nDefaultEnvironment=SSL_CERT_FILE=/opt/trusted.pem LD_LIBRARY_PATH=/opt/python/lib\n' \
     > etc/systemd/system.conf
 printf '[Journal]\nStorage=persistent\nReadKMsg=no\nAudit=no\n' > etc/systemd/journald.conf
 cat /etc/resolv.conf > etc/resolv.conf
-echo "$NAME" > etc/hostname
 install -m 644 "$TRUSTED" opt/trusted.pem
 
 for name in gslb deploy; do share "$SOURCE/$name" opt/source/$name; done
 install -p -D -m 644 "$GEO" opt/source/data/gslb-geo.mmdb
 share "$PACKAGES" opt/packages
-prefix=/usr
-[ "$PYTHON_PREFIX" = /usr ] || { prefix=/opt/python; share "$PYTHON_PREFIX" opt/python; }
-mkdir -p opt/gslb/bin opt/gslb/lib/$PYTHON/site-packages
-echo "home = $prefix/bin" > opt/gslb/pyvenv.cfg
-printf '/opt/source\n/opt/packages\n' > opt/gslb/lib/$PYTHON/site-packages/gslb.pth
-ln -s $prefix/bin/$PYTHON opt/gslb/bin/python3
-printf '#!/opt/gslb/bin/python3\nfrom gslb.cli.main import main\nmain()\n' > opt/gslb/bin/gslb
-printf '#!/bin/sh\nexec "$@"\n' > opt/gslb/bin/sudo
-chmod 755 opt/gslb/bin/gslb opt/gslb/bin/sudo
 
 pivot_root . mnt
 umount --lazy /mnt
@@ -87,7 +98,7 @@ _SSH = f"""#!/bin/sh
 [ "$1" != -t ] || shift
 pid=$(cat "$(dirname "$0")/$1.pid") || exit 255
 shift
-exec nsenter --target "$pid" --all env -i HOME={HOME} PATH=/opt/gslb/bin:/usr/sbin:/usr/bin \\
+exec nsenter --target "$pid" --all env -i HOME={HOME} PATH=/opt/python/bin:/usr/local/bin:/usr/sbin:/usr/bin \\
     LD_LIBRARY_PATH=/opt/python/lib sh -c "cd && $*"
 """
 _SCP = f"""#!/bin/sh
@@ -184,6 +195,16 @@ class SystemdHosts:
                 umask=0o022,
             )
         until(lambda: self._has_booted(name), BOOT_S, f"{name} has booted")
+
+    def is_running(self, name: str) -> bool:
+        """False also after `systemctl reboot`, which only ends a container."""
+        return name in self._running and self._running[name].poll() is None
+
+    def erase(self, name: str) -> None:
+        """Gives a host that is off a new disk. Its journal remains as `name`.erased.log."""
+        log = self._network.folder / f"{name}.log"
+        log.rename(log.with_suffix(".erased.log"))
+        shutil.rmtree(self._disks / name)
 
     def _pid_file(self, name: str) -> Path:
         return self.programs / f"{self._network.addresses[name]}.pid"

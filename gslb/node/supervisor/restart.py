@@ -122,4 +122,8 @@ class InPlaceRestart:
 
 def _command() -> list[str]:
     """The command line that started this program, with the interpreter that is installed now."""
+    is_script = sys.argv == sys.orig_argv[1:]
+    if is_script and os.access(sys.argv[0], os.X_OK):
+        # After an upgrade, its first line names the interpreter of another virtual environment.
+        return sys.argv
     return [sys.executable, *sys.orig_argv[1:]]

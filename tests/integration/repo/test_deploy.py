@@ -131,7 +131,7 @@ def test_a_units_documentation_is_installed(unit):
         r"^Documentation=file:/usr/share/doc/gslb/(.*)$", unit.read_text(), re.MULTILINE
     )
     assert (ROOT / "docs" / name).exists()
-    assert "cp -r docs /usr/share/doc/gslb\n" in (ROOT / "docs/howto/deploy.md").read_text()
+    assert " docs /usr/share/doc/gslb\n" in (DEPLOY / "install").read_text()
 
 
 # The image

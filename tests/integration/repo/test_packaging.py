@@ -271,7 +271,7 @@ def test_the_lock_files_allow_only_wheels() -> None:
 
 
 def test_locked_installations_resolve_nothing_and_are_checked() -> None:
-    scripts = [ROOT / name for name in ("Makefile", ".ci/venv", "deploy/Dockerfile")]
+    scripts = [ROOT / name for name in ("Makefile", ".ci/venv", "deploy/Dockerfile", "deploy/install")]
     for file in (*scripts, *ROOT.glob("docs/**/*.md"), *ROOT.glob(".github/workflows/*")):
         text = file.read_text()
         for command in re.findall(r"pip.*install.* (?:-r|--requirement) .*", text):

@@ -1,5 +1,6 @@
-"""The time that the dry run of a restart may take."""
+"""The program that a restart executes, and the time that its dry run may take."""
 
+import subprocess
 import sys
 from types import SimpleNamespace
 
@@ -37,3 +38,12 @@ def test_a_dry_run_is_killed_if_it_hangs_but_not_on_an_overloaded_machine(
     assert started.refused == 0
     assert not any(started.ready(poll / 4) for poll in range(POLLS, 2 * POLLS))
     assert started.refused == refused
+
+
+def test_a_restart_uses_the_interpreter_that_the_upgraded_script_names(tmp_path, monkeypatch):
+    script = tmp_path / "gslb"
+    script.write_text('#!/bin/sh\necho new "$@"\n')
+    script.chmod(0o755)
+    monkeypatch.setattr(sys, "argv", [str(script), "edge"])
+    monkeypatch.setattr(sys, "orig_argv", [sys.executable, *sys.argv])
+    assert subprocess.check_output(restart._command()) == b"new edge\n"
