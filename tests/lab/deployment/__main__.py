@@ -8,7 +8,7 @@ import signal
 import statistics
 import sys
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from gslb.cli.terminal import escape, new_console
 from tests.lab.deployment.control import ControlServer
 from tests.lab.deployment.deployment import Deployment, log
 from tests.lab.deployment.monitor import Monitor
+from tests.lab.deployment.routine import STEPS, Routine
 from tests.lab.deployment.scenario import FAILURES, Scenario
 from tests.lab.deployment.sites import NAMES, Site, sites_named
 from tests.lab.deployment.tutorial import Reader
@@ -39,6 +40,7 @@ def parse_options() -> argparse.Namespace:
     add("--cut-seconds", type=float, default=60, help="of each cut (default: 60)")
     add = parser.add_mutually_exclusive_group().add_argument
     add("--only", nargs="+", choices=PARTS, default=PARTS, help="the tutorial always runs")
+    add("--routine", nargs="*", choices=STEPS, help="the tasks of an operator (default: all)")
     add("--short", action="store_true", help="for CI: plain processes, and one power-off")
     add(
         "--up",
@@ -51,6 +53,8 @@ def parse_options() -> argparse.Namespace:
     options = parser.parse_args()
     if len(set(options.sites)) < 2:
         parser.error("--sites needs at least two sites")
+    if options.routine is not None and set(options.sites) != set(NAMES):
+        parser.error("--routine needs all sites")
     if options.runs < 1:
         parser.error("--runs must be at least 1")
     need = "namespaces" if options.short else "containers"
@@ -92,12 +96,11 @@ def checks(
         yield "distant Redis", scenario.check_distant_redis
 
 
-def run_scenario(deployment: Deployment, monitor: Monitor, options: argparse.Namespace) -> bool:
-    """Returns whether all checks have passed."""
-    scenario = Scenario(deployment, monitor)
+def run_checks(deployment: Deployment, selected: Iterable[tuple[str, Callable[[], str]]]) -> bool:
+    """Prints the results, and returns whether all checks have passed."""
     results = Table("check", "result", "remark", box=box.MARKDOWN)
     has_passed = True
-    for title, check in checks(scenario, deployment.sites, options):
+    for title, check in selected:
         log(f"== {title}")
         try:
             remark = check()
@@ -106,16 +109,21 @@ def run_scenario(deployment: Deployment, monitor: Monitor, options: argparse.Nam
             results.add_row(title, "FAILED", escape(str(error).partition("\n")[0]))
             log(f"FAILED: {error}")
             log(deployment.run("gslb status --all", exit_codes=(0, 1, 2)))
-            if check == scenario.check_tutorial:
+            if title == "tutorial":
                 break  # all others need a cluster that works
         else:
             results.add_row(title, "ok", remark)
             log(f"ok: {remark}")
 
-    console = new_console(width=120)
-    console.print(results)
+    new_console(width=120).print(results)
+    return has_passed
+
+
+def run_scenario(deployment: Deployment, monitor: Monitor, options: argparse.Namespace) -> bool:
+    scenario = Scenario(deployment, monitor)
+    has_passed = run_checks(deployment, checks(scenario, deployment.sites, options))
     if scenario.last_wrong_answers_s:
-        console.print(failover_table(scenario))
+        new_console(width=120).print(failover_table(scenario))
     return has_passed
 
 
@@ -173,7 +181,13 @@ def main() -> int:
         stack.callback(ignore_stop_signals)
 
         # On a busy machine, one late probe would fail the canary.
-        Reader(deployment, canary=not options.short).set_up(monitor.webhook_url)
+        reader = Reader(deployment, canary=not options.short)
+        if options.routine is not None:
+            reader.set_up(monitor.webhook_url, deployment.sites[:2])
+            selected = Routine(deployment, monitor).checks(options.routine or STEPS)
+            with contextlib.closing(selected):  # stops the clients
+                return 0 if run_checks(deployment, selected) else 1
+        reader.set_up(monitor.webhook_url, deployment.sites)
         if options.up is None:
             return 0 if run_scenario(deployment, monitor, options) else 1
         with ControlServer(deployment, monitor) as server:

@@ -94,6 +94,8 @@ class Deployment:
         self.working_directory = self.home
         self.nodes = [host for site in sites for host in site.hosts]
         self.powered_off: set[Site] = set()
+        self.delegation = ""  # the records in the parent zone
+        self._hosts_off: set[str] = set()
         self._trusted = folder / "trusted.pem"
         self._round_trip_ms = round_trip_ms
         self._loss = 0.0
@@ -144,6 +146,9 @@ class Deployment:
 
     def delegate(self, records: str) -> None:
         """Serves the parent zone with these records."""
+        if self.delegation:
+            self.network.stop("nsd")
+        self.delegation = records
         zones = {"example.com": PARENT_ZONE + records}
         self.network.start("nsd", PROVIDER, *nsd(self.folder / "nsd", ADDRESSES[PROVIDER], zones))
         self.wait_for(f"dig @{ADDRESSES[PROVIDER]} example.com SOA", ["hostmaster"])
@@ -256,11 +261,25 @@ class Deployment:
             self.hosts.power_on(host)
         self.start_application(site)
 
+    @contextlib.contextmanager
+    def host_off(self, host: str) -> Iterator[None]:
+        """A single host is silent during the block, and boots after it."""
+        self._hosts_off.add(host)
+        self._update_links()
+        self.hosts.power_off(host)
+        self.network.reset_host(host)
+        yield
+        self._hosts_off.remove(host)
+        self._update_links()
+        self.hosts.power_on(host)
+
     def _update_links(self) -> None:
         pairs = itertools.permutations(self.network.addresses, 2)
         self.network.set_links({pair: self._link(*pair) for pair in pairs})
 
     def _link(self, source: str, target: str) -> Link:
+        if {source, target} & self._hosts_off:
+            return Link(loss=1.0)
         for site in self.powered_off:
             if source in site.hosts or target in site.hosts:
                 return Link(loss=1.0)

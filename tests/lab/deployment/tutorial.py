@@ -2,7 +2,7 @@
 
 import re
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from tests.lab.deployment.deployment import Deployment, log
@@ -64,11 +64,11 @@ class Reader:
             self._type(step)
             log(f"{time.monotonic() - started:5.1f} s  {step.command[:100]}")
 
-    def set_up(self, webhook_url: str) -> None:
-        """Follows the page until all hosts run, with the sites of the deployment."""
+    def set_up(self, webhook_url: str, sites: Sequence[Site]) -> None:
+        """Follows the page until all hosts run, with these sites."""
         deployment = self._deployment
         options = []
-        for site in deployment.sites:
+        for site in sites:
             options.append(f"--edge {site.edge_address}")
             options.append(f'--region "{site.city}" {site.region_address} 127.0.0.1:8000')
         init = HOST_OPTIONS.sub(" ".join(options), step_with("gslb init").command)
@@ -78,14 +78,14 @@ class Reader:
         self._edit("gslb.yaml", "\nzones:\n", f"\n{alerts}\n\nzones:\n")
         # The default depends on the cores of this machine.
         self._edit("gslb.yaml", "\nedge:\n", "\nedge:\n  workers: 2\n")
-        for site in deployment.sites:
+        for site in sites:
             self._edit(f"{site.name}.yaml", "\nbalancer:\n", "\nbalancer:\n  workers: 2\n")
 
         if deployment.has_systemd:
-            self.follow(step_with("http.server").at(site) for site in deployment.sites)
+            self.follow(step_with("http.server").at(site) for site in sites)
             self.follow(Step(command) for command in self._installations)
             return
-        for site in deployment.sites:
+        for site in sites:
             deployment.start_application(site)
         for host in deployment.nodes:
             deployment.hosts.power_on(host)

@@ -1,0 +1,262 @@
+"""The routine tasks of an operator, with the commands of the guides. None may fail a request or page anybody."""
+
+import contextlib
+import re
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Collection, Iterator
+from functools import partial
+
+from gslb import __version__
+from tests.lab.deployment.clients import Clients
+from tests.lab.deployment.deployment import DOMAIN, WAIT_S, Deployment, log
+from tests.lab.deployment.monitor import Monitor
+from tests.lab.deployment.scenario import CURL, FAILURES, afterwards
+from tests.lab.deployment.tutorial import RECORD, step_with, steps
+from tests.support.config_file import ConfigFile
+from tests.support.sandbox import ROOT, until
+from tests.support.small_geo import small_geo
+from tests.support.systemd_hosts import HOME
+
+STEPS = (
+    "add-region",
+    "add-edge",
+    "local-drill",
+    "live-drill",
+    "rotate-key",
+    "replace-host",
+    "upgrade",
+    "failed-upgrade",
+    "restore",
+    "bad-admin-address",
+    "bad-dns-address",
+    "reboot",
+    "remove-region",
+    "remove-edge",
+)
+DOWNTIME_S = 30.0  # of a host that reboots; long enough for its alerts
+AFTERMATH_S = 12.0  # longer than the TTL, so that a step's last answers are used within the step
+QUIET_S = 120.0
+NEW_VERSION = f"{__version__}.post1"
+WHEELS = ROOT / ".cache/wheels"
+MISSING_ADDRESS = "203.0.113.9"
+
+
+def section(page: str, heading: str) -> str:
+    """The text of a guide from this heading to the next one."""
+    _, found, text = (ROOT / "docs/howto" / page).read_text().partition(f"## {heading}\n")
+    assert found, f"{page} has no heading {heading!r}"
+    return text.partition("\n##")[0]
+
+
+def commands(page: str, heading: str) -> list[str]:
+    """The commands of a section that run on the laptop."""
+    return [step.command for step in steps(section(page, heading))]
+
+
+def script(page: str, heading: str) -> str:
+    """The commands of a section that run on a host."""
+    [block] = re.findall(r"```sh\n(.*?)\n```", section(page, heading), re.DOTALL)
+    return block
+
+
+class Routine:
+    """Begins with the tutorial's cluster. The hosts of the third site are empty."""
+
+    def __init__(self, deployment: Deployment, monitor: Monitor) -> None:
+        self._deployment = deployment
+        self._monitor = monitor
+        self._clients = Clients(deployment)
+        self._frankfurt, new_york, self._sydney = deployment.sites
+        self._hosts = [*self._frankfurt.hosts, *new_york.hosts]
+        self._regions = {site.name: site for site in deployment.sites}
+        self._is_upgraded = False
+
+    def checks(self, names: Collection[str]) -> Iterator[tuple[str, Callable[[], str]]]:
+        self._wait_until_quiet()
+        with self._clients.running():
+            for name in STEPS:
+                if name in names:
+                    yield name, partial(self._measure, getattr(self, name.replace("-", "_")))
+
+    def _measure(self, step: Callable[[], None]) -> str:
+        started_s = time.monotonic()
+        earlier_requests = len(self._clients.requests)
+        earlier_alerts = len(self._monitor.alerts)
+        failure = ""
+        try:
+            step()
+            time.sleep(AFTERMATH_S)
+            self._wait_until_quiet()
+        except FAILURES as error:
+            failure = f"; {error}"
+
+        requests = self._clients.requests[earlier_requests:]
+        failed = sum(request.has_failed for request in requests)
+        slowest_s = max((request.duration_s for request in requests), default=0)
+        alerts = self._monitor.alerts[earlier_alerts:]
+        levels = [alert.level for alert in alerts if alert.status == "firing"]
+        remark = (
+            f"{time.monotonic() - started_s:.0f} s, {failed} of {len(requests)} requests failed, "
+            f"slowest {slowest_s:.1f} s, {levels.count('page')} pages, "
+            f"{levels.count('ticket')} tickets{failure}"
+        )
+        if failure or failed or not requests or "page" in levels:
+            raise AssertionError(remark)
+        return remark
+
+    # HOSTS
+
+    # The package
+
+    def upgrade(self) -> None:
+        for host in self._hosts:
+            self._copy_release(host)
+            output = self._install(host)
+            assert f"{__version__} → {NEW_VERSION}" in output, output
+        self._is_upgraded = True
+
+    def failed_upgrade(self) -> None:
+        host = self._frankfurt.edge
+        state = f"readlink /opt/gslb/bin && systemctl show -p MainPID gslb-edge@{host}"
+        before = self._run(state, host=host)
+        for damage, message in (
+            ("rm wheels/uvloop*", "No matching distribution"),
+            ("echo 'raise SystemExit(1)' >> gslb/node/start.py", "previous version stays"),
+        ):
+            self._copy_release(host)
+            self._run(f"cd release && {damage}", host=host)
+            self._install(host, shown=[message], exit_codes=[1])
+            assert self._run(state, host=host) == before, "the installation has changed"
+        self._run("gslb restart", host=host)
+
+    def _copy_release(self, host: str) -> None:
+        """Copies this repository with a higher version, and its packages: the hosts have no Internet."""
+        release = self._deployment.folder / "release"
+        if not release.exists():
+            download = [sys.executable, "-m", "pip", "download", "-qq", "--no-deps"]
+            subprocess.run([*download, "-r", "requirements.txt", "-d", WHEELS], cwd=ROOT, check=True)
+            ignored = shutil.ignore_patterns(".*", "__pycache__", "build", "tests")
+            shutil.copytree(ROOT, release, ignore=ignored)
+            shutil.copytree(WHEELS, release / "wheels")
+            shutil.copy(small_geo(), release / "data/gslb-geo.mmdb")
+            (release / "gslb/__init__.py").write_text(f'__version__ = "{NEW_VERSION}"\n')
+        address = self._deployment.network.addresses[host]
+        self._run(f"scp -r {release} {address}:")
+
+    def _install(self, host: str, **expected: Collection) -> str:
+        offline = f"PIP_NO_INDEX=1 PIP_FIND_LINKS={HOME}/release/wheels"
+        command = f"cd release && {offline} {script('deploy.md', 'Installation')}"
+        return self._run(command, host=host, **expected)
+
+    # Backups
+
+    def restore(self) -> None:
+        deployment = self._deployment
+        self._run(*commands("backup.md", "The cluster's folder"))
+        restore = " && ".join(commands("backup.md", "Restoring the folder"))
+        self._run(f"cd && rm -r my-cluster && {restore}")
+
+        host = self._frankfurt.edge
+        ssh = f"ssh {self._frankfurt.edge_address}"
+        state = f"/var/lib/gslb-edge-{host}/{host}"
+        query = f"connect('{state}/timeline.db').execute('SELECT * FROM events').fetchone()"
+        first_event = f'python3 -c "import sqlite3; print(sqlite3.{query})"'
+        before = self._run(first_event, host=host)
+        self._run(script("backup.md", "The state of a node"), host=host)
+        self._run(f"{ssh} cat gslb-state.tar.gz > ~/state")
+        with self._maintenance(host):
+            self._replace_machine(host)
+            self._run(f"{ssh} 'cat > gslb-state.tar.gz' < ~/state")
+            self._run(script("backup.md", "Restoring the state"), host=host)
+            self._run(f"gslb hosts install {host}")
+        assert self._run(first_event, host=host) == before, "the history is lost"
+        assert ".broken" not in deployment.run(f"ls {state}", host=host), "a file was refused"
+
+    # Bad revisions
+
+    def bad_admin_address(self) -> None:
+        self._apply_missing_address(9470)
+
+    def bad_dns_address(self) -> None:
+        self._apply_missing_address(53)
+
+    def _apply_missing_address(self, port: int) -> None:
+        """The command must fail, and the canary must survive a reboot before the correction."""
+        config = ConfigFile(self._deployment.cluster / "config/gslb.yaml")
+        good = f'"0.0.0.0:{port}"'
+        bad = f'"{MISSING_ADDRESS}:{port}"'
+        apply = step_with("gslb apply").command
+        config.replace_text(good, bad)
+        with afterwards(self._run, apply), afterwards(config.replace_text, bad, good):
+            self._run(apply, shown=[MISSING_ADDRESS], exit_codes=[1, 2])
+            self._reboot(self._frankfurt.edge, downtime_s=0)
+
+    # Maintenance
+
+    def reboot(self) -> None:
+        for host in self._hosts:
+            self._reboot(host, DOWNTIME_S)
+
+    def _reboot(self, host: str, downtime_s: float) -> None:
+        with self._maintenance(host) as reboot:
+            with self._shut_down(host, reboot):
+                time.sleep(downtime_s)
+            if host in self._regions:
+                self._deployment.start_application(self._regions[host])
+
+    def _replace_machine(self, host: str) -> None:
+        address = self._deployment.network.addresses[host]
+        with self._shut_down(host, f"ssh {address} sudo systemctl poweroff"):
+            self._deployment.hosts.erase(host)
+        self._run(f"echo new-{host} > /etc/hostname && hostname new-{host}", host=host)
+        if self._is_upgraded:
+            self._copy_release(host)
+            self._install(host)
+
+    @contextlib.contextmanager
+    def _maintenance(self, host: str) -> Iterator[str]:
+        """Follows the guide to planned maintenance, and yields its command for a reboot."""
+        address = self._deployment.network.addresses[host]
+        heading = "A region" if host in self._regions else "An edge"
+        begin, reboot, _status, end = commands("deploy.md", heading)
+        with afterwards(self._run, end.replace("frankfurt", host)):
+            self._run(begin.replace("frankfurt", host))
+            yield re.sub(r"192\.0\.2\.\d+", address, reboot)
+            self._wait_for_nodes()
+
+    @contextlib.contextmanager
+    def _shut_down(self, host: str, command: str) -> Iterator[None]:
+        self._run(f"{command} || true")  # the shutdown may end the session
+        hosts = self._deployment.hosts
+        until(lambda: not hosts.is_running(host), WAIT_S, f"{host} has shut down")
+        with self._deployment.host_off(host):
+            yield
+
+    # The operator
+
+    def _run(self, command: str, **options: Collection) -> str:
+        log(f"{options.get('host', '')}$ {command}")
+        output = self._deployment.run(command, **options)
+        print(output, end="", flush=True)
+        return output
+
+    def _wait_for_nodes(self) -> None:
+        deployment = self._deployment
+        nodes = len(self._hosts)
+        for site in deployment.sites:
+            if site.edge in self._hosts:
+                deployment.wait_for(f"dig +time=1 @{site.edge_address} {DOMAIN}", ["NOERROR"])
+        deployment.wait_for("gslb status", [f"{nodes} of {nodes} nodes reporting"])
+
+    def _wait_until_quiet(self) -> None:
+        """Each region has its clients, and no problem or alert is left."""
+        deployment = self._deployment
+        self._wait_for_nodes()
+        for site in deployment.sites:
+            if site.name in self._hosts:
+                deployment.wait_for(f"{CURL} https://{DOMAIN}", [site.city], host=site.client)
+        until(lambda: "Problems" not in deployment.run("gslb status"), QUIET_S, "no problems")
+        until(lambda: not self._monitor.firing(), QUIET_S, "all alerts are resolved")
