@@ -12,18 +12,19 @@ import click
 
 from gslb.admin.access_file import ACCESS_FILE
 from gslb.cli.answers import show
-from gslb.cli.options import DIRECTORY, exit_on_signals, json_option
+from gslb.cli.options import DIRECTORY, exit_on_signals, json_option, together
 from gslb.config.files.deploy_keys import PRIVATE_FILE
 from gslb.config.schema.config import Config
-from gslb.config.validate.notes import notes
+from gslb.config.validate.notes import alert_notes, notes
 from gslb.errors import GslbError
 from gslb.model import Record
 from gslb.tools.delegation.formats import zone_file
 from gslb.tools.delegation.parent_records import delegation_records, parent_zone
 from gslb.tools.init import folder, redis_files
+from gslb.tools.init.host_folders import CONFIG, HOSTS, SECRETS
 from gslb.tools.init.layout import (
     ClusterLayout,
-    NewHost,
+    Host,
     NewRegion,
     Site,
     parse_acme_directory,
@@ -31,6 +32,7 @@ from gslb.tools.init.layout import (
     parse_domain,
     parse_email,
     parse_health_path,
+    parse_receiver,
     parse_servers,
     parse_site,
     parse_targets,
@@ -44,15 +46,13 @@ LETS_ENCRYPT_TERMS = "the terms of Let's Encrypt (https://letsencrypt.org/reposi
 
 @dataclass(frozen=True, slots=True)
 class HostInstructions:
-    """What to do for one host: the ports to open, and the commands to run in the new directory."""
+    """The ports to open on one host."""
 
     name: str
     addresses: Sequence[str]
-    folder: str
     public_ports: Sequence[str]
     cluster_ports: Sequence[str]
     operator_ports: Sequence[str]
-    commands: Sequence[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +75,34 @@ class InitSummary:
     notes: Sequence[str]
 
 
+host_options = together(
+    click.option(
+        "--edge",
+        "edges",
+        multiple=True,
+        metavar="ADDRESS",
+        help="The public address of an edge: IPv4, IPv6, or both with a comma; repeatable.",
+    ),
+    click.option(
+        "--region",
+        "regions",
+        multiple=True,
+        nargs=3,
+        metavar="CITY ADDRESS SERVERS",
+        help="A region: its city, the public address of its host, and its servers, such as "
+        "10.0.0.1:8000,10.0.0.2:8000; repeatable.",
+    ),
+    click.option(
+        "--balancer",
+        "balancers",
+        multiple=True,
+        nargs=2,
+        metavar="CITY ADDRESS",
+        help="A region with an existing load balancer, by address or host name; repeatable.",
+    ),
+)
+
+
 @click.command()
 @click.argument("directory", type=DIRECTORY, default=".")
 @click.option(
@@ -82,36 +110,21 @@ class InitSummary:
     metavar="NAME",
     help="The name that clients use, such as app.example.com. You delegate it to the edges.",
 )
-@click.option(
-    "--edge",
-    "edges",
-    multiple=True,
-    metavar="ADDRESS",
-    help="The public address of an edge: IPv4, IPv6, or both with a comma; repeatable.",
-)
-@click.option(
-    "--region",
-    "regions",
-    multiple=True,
-    nargs=3,
-    metavar="CITY ADDRESS SERVERS",
-    help="A region: its city, the public address of its host, and its servers, such as "
-    "10.0.0.1:8000,10.0.0.2:8000; repeatable.",
-)
-@click.option(
-    "--balancer",
-    "balancers",
-    multiple=True,
-    nargs=2,
-    metavar="CITY ADDRESS",
-    help="A region with an existing load balancer, by address or host name; repeatable.",
-)
+@host_options
 @click.option(
     "--health-path",
     default="/",
     show_default=True,
     metavar="PATH",
     help="The path at which a healthy server responds with 200 to 399.",
+)
+@click.option(
+    "--alerts",
+    default="",
+    envvar="GSLB_ALERTS",
+    metavar="URL",
+    help="Where alerts go: a webhook, such as one of Slack, or an integration key of PagerDuty "
+    "[default: $GSLB_ALERTS].",
 )
 @click.option(
     "--agree-to-terms",
@@ -128,13 +141,15 @@ class InitSummary:
     help="The certificate authority [default: Let's Encrypt].",
 )
 @json_option
-def init(
+def init(  # noqa: PLR0913 - the options of the command
+    *,
     directory: Path,
     domain: str | None,
     edges: Sequence[str],
     regions: Sequence[tuple[str, str, str]],
     balancers: Sequence[tuple[str, str]],
     health_path: str,
+    alerts: str,
     agree_to_terms: bool,
     email: str,
     acme_directory: str,
@@ -142,8 +157,8 @@ def init(
 ) -> None:
     """Create the configuration and the secrets of a new cluster.
 
-    Writes them into DIRECTORY [default: the current one], with a folder for each host, and prints
-    the next steps. Never overwrites a file.
+    Writes them into DIRECTORY [default: the current one], and prints the next steps. Never
+    overwrites a file.
 
     Asks questions, unless --domain, --edge, --region or --balancer is given.
 
@@ -156,6 +171,7 @@ def init(
         health_path=parse_health_path(health_path),
         email=parse_email(email),
         acme_directory=parse_acme_directory(acme_directory),
+        receiver=parse_receiver(alerts),
     )
     if domain is None and not (edges or regions or balancers):
         _ask_questions(layout, has_agreed=agree_to_terms)
@@ -184,6 +200,16 @@ def _read_options(
             f"missing: {', '.join(missing)}. Without options, init asks for them"
         )
     layout.domain = parse_domain(domain or "")
+    add_hosts(layout, edges, regions, balancers)
+
+
+def add_hosts(
+    layout: ClusterLayout,
+    edges: Sequence[str],
+    regions: Sequence[tuple[str, str, str]],
+    balancers: Sequence[tuple[str, str]],
+) -> None:
+    """Add the values of the `host_options` to a layout."""
     for addresses in edges:
         layout.add_edge(parse_addresses(addresses))
     for city, address, servers in regions:
@@ -215,6 +241,9 @@ def _ask_questions(layout: ClusterLayout, *, has_agreed: bool) -> None:
 
     _explain("")
     layout.health_path = _ask("Path for health checks", parse_health_path, layout.health_path)
+    if layout.receiver is None:
+        question = "Where do alerts go? A webhook's URL, or a PagerDuty key (Enter: nowhere)"
+        layout.receiver = _ask(question, parse_receiver, "")
     if layout.needs_certificates and not has_agreed:
         question = f"gslb gets certificates automatically. Do you agree to {_terms(layout)}?"
         if not click.confirm(question, err=True):
@@ -289,31 +318,24 @@ def _summarize(directory: Path, layout: ClusterLayout, config: Config) -> InitSu
         domain=domain,
         services=layout.services,
         regions={name: _describe_site(region.site) for name, region in layout.regions.items()},
-        hosts=[_instructions(host) for host in layout.hosts],
+        hosts=[host_instructions(host) for host in layout.hosts],
         parent=parent_zone(domain),
         records=delegation_records(domain, nameservers, int(config.zones[domain].ttl)),
-        notes=[*_layout_notes(layout), *notes(config)],
+        notes=[*_layout_notes(layout), *notes(config), *alert_notes(config)],
     )
 
 
-def _instructions(host: NewHost) -> HostInstructions:
-    address = host.addresses[0]
-    scp_host = f"[{address}]" if ":" in address else address
-    path = f"{folder.HOSTS}/{host.name}"
+def host_instructions(host: Host) -> HostInstructions:
+    """Return the ports that the nodes of a host need."""
     public_ports = ["53/udp", "53/tcp"] if host.edge else []
     if host.region:
         public_ports += ["80/tcp", "443/tcp"]
     return HostInstructions(
         name=host.name,
         addresses=host.addresses,
-        folder=path,
         public_ports=public_ports,
         cluster_ports=[f"{redis_files.PORT}/tcp"] if host.edge else [],
         operator_ports=[f"{ADMIN_PORT}/tcp"] if host.edge else [],
-        commands=[
-            shlex.join(("scp", "-r", path, f"{scp_host}:")),
-            f"ssh -t {address} sudo gslb install {host.name}",
-        ],
     )
 
 
@@ -321,18 +343,23 @@ def _family(address: str) -> str:
     return "IPv6" if ":" in address else "IPv4"
 
 
+def redis_notes(hosts: Sequence[Host]) -> Iterator[str]:
+    """Note the hosts that lack the address family of a Redis, which has its edge's first address."""
+    for host in hosts:
+        family = _family(host.addresses[0])
+        cut_off = [other.name for other in hosts if family not in map(_family, other.addresses)]
+        if host.edge and cut_off:
+            yield (
+                f"the Redis of {host.edge} is reached by {family}: make sure that "
+                f"{', '.join(cut_off)} can connect to {host.addresses[0]}"
+            )
+
+
 def _layout_notes(layout: ClusterLayout) -> Iterator[str]:
     domain = layout.domain
     if len(layout.edges) == 1:
         yield f"there is only one edge: while it is down, {domain} can't be resolved"
-    for edge, addresses in layout.edges.items():
-        # Its Redis is reached at its first address.
-        family = _family(addresses[0])
-        if cut_off := [h.name for h in layout.hosts if family not in map(_family, h.addresses)]:
-            yield (
-                f"the Redis of {edge} is reached by {family}: make sure that "
-                f"{', '.join(cut_off)} can connect to {addresses[0]}"
-            )
+    yield from redis_notes(layout.hosts)
     if not parent_zone(domain):
         yield (
             f"the edges will answer for all of {domain}. If it has other records, such as those "
@@ -346,11 +373,25 @@ def _layout_notes(layout: ClusterLayout) -> Iterator[str]:
             )
 
 
+def format_ports(hosts: Sequence[HostInstructions]) -> Iterator[str]:
+    """Yield a line for each host."""
+    width = max(len(host.name) for host in hosts)
+    for host in hosts:
+        audiences = {
+            "everyone": host.public_ports,
+            "all hosts of the cluster": host.cluster_ports,
+            "you": host.operator_ports,
+        }
+        rules = (f"{', '.join(ports)} for {who}" for who, ports in audiences.items() if ports)
+        yield f"  {host.name:{width}}  {'; '.join(rules)}"
+
+
 def _format_summary(summary: InitSummary) -> Iterator[str]:
     yield f"Created and checked the cluster for {', '.join(summary.services)}:"
     regions = ", ".join(f"{name} ({place})" for name, place in summary.regions.items())
-    yield f"  {folder.CONFIG}/      the configuration, with the regions {regions}"
-    yield f"  {folder.HOSTS}/       a folder for each host, with its secrets"
+    yield f"  {CONFIG}/      the configuration, with the regions {regions}"
+    yield f"  {SECRETS}/     the secrets that all hosts get"
+    yield f"  {HOSTS}/       those of each host"
     yield f"  {PRIVATE_FILE}   signs changes of the configuration: keep it safe, and off the hosts"
     yield f"  {ACCESS_FILE}  your token for the edges"
     for note in summary.notes:
@@ -363,22 +404,13 @@ def _format_summary(summary: InitSummary) -> Iterator[str]:
     yield zone_file(summary.records)
 
     yield "\n2. Open these ports:\n"
-    width = max(len(host.name) for host in summary.hosts)
-    for host in summary.hosts:
-        audiences = {
-            "everyone": host.public_ports,
-            "all of these hosts": host.cluster_ports,
-            "you": host.operator_ports,
-        }
-        rules = (f"{', '.join(ports)} for {who}" for who, ports in audiences.items() if ports)
-        yield f"  {host.name:{width}}  {'; '.join(rules)}"
+    yield from format_ports(summary.hosts)
 
     yield "\n3. Install gslb on each host, and redis-server on the edges (docs/tutorials/tutorial.md). Then:\n"
     if summary.directory != ".":
         yield f"  cd {shlex.quote(summary.directory)}"
-    for host in summary.hosts:
-        yield f"  {' && '.join(host.commands)}"
+    yield "  gslb hosts install"
 
-    yield f"\n4. Open https://{summary.domain}. To change something, edit {folder.CONFIG}/, and run:\n"
-    yield f"  gslb apply {folder.CONFIG}"
+    yield f"\n4. Open https://{summary.domain}. To change something, edit {CONFIG}/, and run:\n"
+    yield f"  gslb apply {CONFIG}"
     yield "\nIn this folder, `gslb status` shows the cluster, and `gslb drain` empties a region."

@@ -12,7 +12,7 @@ import click
 
 from gslb.cli.options import json_option, own_config_option
 from gslb.config.files.deploy_keys import PRIVATE_FILE, PUBLIC_FILE, DeployKey
-from gslb.errors import ConfigError, GslbError, UnknownName
+from gslb.errors import SECRET_PERMISSIONS, ConfigError, GslbError, UnknownName
 from gslb.tools.credentials import NodeKeyPair, generate_key_pair, new_token
 
 
@@ -58,6 +58,10 @@ def keys(names: tuple[str, ...], deploy: bool, directory: Path, as_json: bool) -
         click.echo(json.dumps(pairs, indent=2))
     else:
         click.echo("\n".join(_steps(generated, listed)))
+        click.echo(
+            "In a cluster from `gslb init`, send gslb.yaml with `gslb apply`. Write each key to "
+            "hosts/NAME/node.key, and send it with `gslb hosts install`."
+        )
 
 
 def _write_deploy_key(*, as_json: bool) -> None:
@@ -78,7 +82,7 @@ def _write_deploy_key(*, as_json: bool) -> None:
         return
     click.echo(
         f"1. Keep {PRIVATE_FILE} secret, and never copy it to a node. It can run programs on all.\n"
-        f"2. Copy {PUBLIC_FILE} beside gslb.yaml on all hosts, and run `gslb reload` on each.\n"
+        f"2. Run `gslb hosts install`, or copy {PUBLIC_FILE} beside gslb.yaml on all hosts and reload.\n"
         "3. From then on, change the configuration with `gslb apply`: see docs/howto/apply.md."
     )
 
@@ -132,7 +136,7 @@ def _listed_keys(directory: Path, names: Iterable[str]) -> Mapping[str, tuple[st
     from gslb.config.schema.config import Config  # noqa: PLC0415 - slow import
 
     try:
-        config = load(directory, environment=dict(os.environ))
+        config = load(directory, environment=None)
     except ConfigError as error:  # the only error may be the lack of the key to be generated
         if not isinstance(error.usable, Config):
             raise
@@ -151,8 +155,8 @@ def _steps(
     public_keys = {name: [*listed.get(name, ()), pair.public] for name, pair in generated.items()}
     private_lines = [f"  {name}: {pair.private}" for name, pair in generated.items()]
     write_key = (
-        "On each host, write its private key to node.key beside gslb.yaml, readable only by gslb "
-        "(0600)"
+        "On each host, write its private key to node.key beside gslb.yaml, and "
+        f"{SECRET_PERMISSIONS}"
     )
     yaml = [
         "  node_keys:",

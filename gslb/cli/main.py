@@ -25,6 +25,7 @@ COMMANDS_BY_TASK = {
     "Get started": (
         ("demo", "demo", "Run a sample cluster on this host."),
         ("init", "init", "Create the configuration and secrets of a new cluster."),
+        ("hosts", "hosts", "Add, install and remove edges and regions."),
         ("install", "install", "Install this host's folder, and start its services."),
         ("generate", "generate", "Generate signing keys, a token or a JSON Schema."),
     ),

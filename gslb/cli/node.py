@@ -20,7 +20,7 @@ from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
 from gslb.config.schema.config import Config
 from gslb.config.validate.acme import planned_certificates
-from gslb.config.validate.notes import notes
+from gslb.config.validate.notes import alert_notes, notes
 from gslb.control.status.explain import ExplainError, ExplainInput
 from gslb.control.status.explain import explain as explain_answer
 from gslb.errors import GeoError, GslbError
@@ -80,7 +80,7 @@ def check(
         region_names=sorted(plan.services.keys() - config.services.keys()),
         regions=sorted(plan.regions),
         automatic_certificates=planned_certificates(config, plan),
-        notes=notes(config),
+        notes=[*notes(config), *alert_notes(config)],
         unchecked=["secrets", "certificates", "GeoIP databases"] if without_secrets else [],
     )
     show(summary, print_check_summary, as_json=as_json)

@@ -85,7 +85,7 @@ def read_text(path: Path, size_max: int) -> str:
         with path.open("rb") as file:
             data = file.read(size_max + 1)
     except OSError as error:
-        raise ValueError(f"can't read {path}: {error.strerror}") from None
+        raise ValueError(f"can't read {path}: {error.strerror}") from error
     if len(data) > size_max:
         raise ValueError(f"{path} is longer than {size_max} bytes")
     try:

@@ -111,6 +111,9 @@ async def _post_webhook(hook: Hook, body: bytes) -> bytes:
             return content
     except aiohttp.ClientConnectorError as error:
         raise HookFailed(f"can't connect: {error}") from error
+    except (aiohttp.ClientResponseError, aiohttp.InvalidURL) as error:
+        # Their messages have the URL, which may be a secret.
+        raise HookFailed(f"no response: {type(error).__name__}") from None
     except (aiohttp.ClientError, OSError) as error:
         reason = str(error) or type(error).__name__
         raise HookFailed(f"no response: {reason}") from error

@@ -14,7 +14,7 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated, Any, Literal, Protocol, TypedDict, cast
-from urllib.parse import urlsplit
+from urllib.parse import quote, unquote_plus, urlsplit
 
 from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import (
@@ -27,6 +27,7 @@ from pydantic import (
 )
 from pydantic_core import PydanticCustomError
 
+from gslb.errors import SECRET_PERMISSIONS
 from gslb.model.keys import FromText, Hint, TextLike, WrittenAs, fitting, refusal
 from gslb.model.units import (
     Duration,
@@ -451,9 +452,10 @@ def _read_secret(value: object, info: ValidationInfo) -> str:
         try:
             text = context.read_secret(context.resolve(source))
         except ValueError as error:
-            raise refusal(
-                str(error), "write the secret into that file, or name another one"
-            ) from None
+            remedy = "write the secret into that file, or name another one"
+            if isinstance(error.__cause__, PermissionError):
+                remedy = f"use sudo for a command; for a node, {SECRET_PERMISSIONS}"
+            raise refusal(str(error), remedy) from None
     else:
         text = context.variable(source) or ""
     if not text.strip():
@@ -481,8 +483,14 @@ def _read_keys(value: object, info: ValidationInfo) -> tuple[str, ...]:
 
 
 def _cluster_keys(value: object, info: ValidationInfo) -> tuple[str, ...]:
-    """Read keys, which must be too long to be guessed from their signatures."""
-    keys = _read_keys(value, info)
+    """Read keys, which must be too long to be guessed from their signatures.
+
+    A file may have one on each line, so that a rotation doesn't change the configuration.
+    """
+    lines = "\n".join(_read_keys(value, info)).splitlines()
+    keys = tuple(filter(None, map(str.strip, lines)))
+    if len(keys) > KEYS_MAX:
+        raise refusal(f"there are more than {KEYS_MAX} keys", "remove the old ones")
     if min(map(len, keys)) < CLUSTER_KEY_MIN:
         raise refusal(
             f"a key is shorter than {CLUSTER_KEY_MIN} characters",
@@ -509,14 +517,26 @@ def _tsig_secret(value: object, info: ValidationInfo) -> str:
     return text
 
 
-def _slack_url(value: object, info: ValidationInfo) -> str:
-    """Read a Slack URL. It is a secret, since anyone who knows it can post to the channel."""
+def _secret_url(value: object, info: ValidationInfo) -> str:
+    """Read the URL of a webhook as a secret, since anyone who knows it can post there."""
     text = _read_secret(value, info)
     try:
         return _hook_url(text) if context_of(info).has_secrets else text
     except PydanticCustomError:  # its message would reveal the URL
-        remedy = "copy it from Slack, such as https://hooks.slack.com/services/…"
+        remedy = "copy it from the receiver, such as https://hooks.slack.com/services/…"
         raise refusal("this is not the URL of an incoming webhook", remedy) from None
+
+
+def _webhook_url(value: object, info: ValidationInfo) -> str:
+    return _hook_url(value) if isinstance(value, str) else _secret_url(value, info)
+
+
+_REDIS_FILE = re.compile(r"([?&]ssl_(?:ca_certs|certfile|keyfile)=)([^&]+)")
+
+
+def _resolve_redis_files(text: str, info: ValidationInfo) -> str:
+    """Make the paths in a Redis URL absolute, like all others in the configuration."""
+    return _REDIS_FILE.sub(lambda match: match[1] + quote(path(unquote_plus(match[2]), info)), text)
 
 
 def _redis_secret(value: object, info: ValidationInfo) -> object:
@@ -541,7 +561,12 @@ Workers = Annotated[
 Word = Annotated[str, StringConstraints(max_length=4096, pattern=r"^[^\x00]*$")]  # of a command
 SecretText = Annotated[str, PlainValidator(_read_secret), WrittenAs(_SecretForm), Hint("secret")]
 Secret = Annotated[str | None, PlainValidator(_read_secret), WrittenAs(_SecretForm), Hint("secret")]
-SlackUrl = Annotated[str | None, PlainValidator(_slack_url), WrittenAs(_SecretForm), Hint("secret")]
+SlackUrl = Annotated[
+    str | None, PlainValidator(_secret_url), WrittenAs(_SecretForm), Hint("secret")
+]
+WebhookUrl = Annotated[
+    str, PlainValidator(_webhook_url), WrittenAs(str, _SecretForm), Hint("URL or secret")
+]
 TsigSecret = Annotated[str, PlainValidator(_tsig_secret), WrittenAs(_SecretForm), Hint("secret")]
 _Keys = Annotated[
     tuple[str, ...], WrittenAs(_SecretForm, list[_SecretForm]), Hint("secret, or a list of them")
@@ -552,6 +577,7 @@ RedisUrl = Annotated[
     str,
     BeforeValidator(_redis_secret),
     AfterValidator(_redis_url),
+    AfterValidator(_resolve_redis_files),
     WrittenAs(str, _SecretForm),
     Hint("URL or secret"),
 ]

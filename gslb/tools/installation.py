@@ -1,6 +1,6 @@
-"""Installs the folder that ``gslb init`` wrote for a host, and starts its systemd services.
+"""Installs the folder of a host, and starts its systemd services.
 
-The steps are those that docs/howto/deploy.md describes. Repeating them with the same folder is harmless.
+On a running host, it updates the secrets. The configuration is then left to ``gslb apply``.
 """
 
 from __future__ import annotations
@@ -20,20 +20,22 @@ from gslb.admin import client
 from gslb.common.packaged_data import systemd_directory
 from gslb.config.compile.plan import edge_settings
 from gslb.config.files.source import KeyChecks
+from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load
 from gslb.config.schema.config import MAIN_FILE
 from gslb.errors import GslbError
 from gslb.tools.credentials import public_key_of
 from gslb.tools.init import redis_files
+from gslb.tools.init.host_folders import ADMIN_CERTIFICATE, NODE_KEY
 
 # The units have these paths and this group.
 PROGRAM = Path("/opt/gslb/bin/gslb")
 CONFIG_DIRECTORY = Path("/etc/gslb")
 GROUP = "gslb"
-KEY_FOLDER = "dnssec"  # the default of `secrets.dnssec`, and the only subfolder
 UNIT_DIRECTORY = Path("/etc/systemd/system")
 SYSTEMD_MARK = Path("/run/systemd/system")  # exists if systemd runs: sd_booted(3)
 REDIS_UNIT = "gslb-redis.service"
+REDIS_FILES = (*redis_files.SERVER_FILES, redis_files.CLIENT_FILE)
 
 START_S = 120.0
 POLL_S = 0.2
@@ -60,7 +62,7 @@ def services_of(folder: Path) -> list[HostService]:
     Raises:
         GslbError: If the folder is invalid, or belongs to no node.
     """
-    remedy = "name one of the folders that `gslb init` has written into hosts/"
+    remedy = "name a folder that `gslb hosts export` has written"
     if not (folder / MAIN_FILE).is_file():
         raise GslbError(f"{folder} has no {MAIN_FILE}: {remedy}")
     config = load(folder, environment={})
@@ -93,14 +95,27 @@ def install_host(folder: Path, report: Callable[[str], object]) -> None:
         services = services_of(folder)
         files = read_folder(folder)
         _check_requirements(services)
-        _refuse_other_cluster(files)
+        _refuse_other_host(files)
 
+        nodes = [service for service in services if service.admin_url]
+        running = [node for node in nodes if _is_running(node)]
+        if running == nodes:
+            # Their reload would activate edits that nobody has applied.
+            files = _without_configuration(folder, files)
+        else:
+            _remove_old_regions(files)
+        has_new_redis = any(_differs(name, files) for name in REDIS_FILES)
         _install_files(files, _group_id())
-        report(f"{CONFIG_DIRECTORY} has the configuration and the secrets")
+        report(f"{CONFIG_DIRECTORY} has the current secrets")
+
         for service in services:
             if not os.path.lexists(UNIT_DIRECTORY / service.unit_file):  # it may have been edited
                 shutil.copy(systemd_directory() / service.unit_file, UNIT_DIRECTORY)
         _run("systemctl", "daemon-reload")
+        if has_new_redis and HostService(REDIS_UNIT) in services:
+            _run("systemctl", "try-restart", REDIS_UNIT)
+        for node in running:
+            _reload(node)
         for service in services:
             _start(service)
             report(f"{service.unit} is running, and starts at boot")
@@ -115,13 +130,13 @@ def read_folder(folder: Path) -> dict[str, bytes]:
     reveal that file. And whoever can write to the folder can run programs with the nodes' secrets.
     """
     files = {}
-    # With descriptors, the subfolder can't be replaced by a link while it is read.
+    # With descriptors, a subfolder can't be replaced by a link while it is read.
     for root, folders, names, descriptor in os.fwalk(f"{folder}/"):
         _refuse_writable(Path(root), os.fstat(descriptor).st_mode)
         for name in sorted(folders + names):
             path = Path(root, name)
             mode = os.lstat(name, dir_fd=descriptor).st_mode
-            if path == folder / KEY_FOLDER and stat.S_ISDIR(mode):
+            if stat.S_ISDIR(mode):
                 continue
             if not stat.S_ISREG(mode):
                 raise GslbError(f"{path} is not a regular file: replace it with one, or remove it")
@@ -155,17 +170,59 @@ def _check_requirements(services: list[HostService]) -> None:
         raise GslbError("this host needs redis-server: on Debian, run `apt install redis-server`")
 
 
-def _refuse_other_cluster(files: dict[str, bytes]) -> None:
-    if not CONFIG_DIRECTORY.exists():
+def _differs(name: str, files: dict[str, bytes]) -> bool:
+    """Return whether a file is installed with another content."""
+    path = CONFIG_DIRECTORY / name
+    return path.exists() and path.read_bytes() != files.get(name)
+
+
+def _refuse_other_host(files: dict[str, bytes]) -> None:
+    """Two files identify a host, so that either of them can be replaced."""
+    if not _differs(MAIN_FILE, files) and not _differs(NODE_KEY, files):
         return
-    for path in (*CONFIG_DIRECTORY.iterdir(), *CONFIG_DIRECTORY.glob(f"{KEY_FOLDER}/*")):
-        name = str(path.relative_to(CONFIG_DIRECTORY))
-        is_part = name in files or path.suffix == ".yaml"
-        if is_part and path.read_bytes() != files.get(name):
-            raise GslbError(
-                f"{path} is not from this folder, and nothing is ever overwritten. To change the "
-                f"configuration, use `gslb apply`. To start over, see docs/howto/init.md"
-            )
+    for name in (NODE_KEY, ADMIN_CERTIFICATE):
+        if (CONFIG_DIRECTORY / name).exists() and not _differs(name, files):
+            return
+    raise GslbError(
+        f"{CONFIG_DIRECTORY} belongs to another host or cluster. To start over, run "
+        "`sudo gslb-uninstall --purge`, and install the package again"
+    )
+
+
+def _without_configuration(folder: Path, files: dict[str, bytes]) -> dict[str, bytes]:
+    """Return the files that `gslb apply` doesn't send."""
+    texts = ConfigTexts(folder)
+    load(folder, environment={}, texts=texts)
+    return {name: content for name, content in files.items() if name not in texts.contents}
+
+
+def _remove_old_regions(files: dict[str, bytes]) -> None:
+    for path in CONFIG_DIRECTORY.glob("*.yaml"):
+        if path.name not in files:
+            path.unlink()
+
+
+def _is_running(node: HostService) -> bool:
+    """Return whether a node responds, healthy or not. One in a crash loop doesn't."""
+    if _main_process(node) == "0":
+        return False
+    try:
+        client.request_json(node.admin_url, "/status", timeout_s=START_S)
+    except client.NodeUnreachable as error:
+        return error.was_connected
+    return True
+
+
+def _reload(node: HostService) -> None:
+    """Make a node read its secrets again. Unlike a signal, this tells whether it has."""
+    try:
+        client.request_json(
+            node.admin_url, "/reload", method="POST", timeout_s=START_S, author=client.operator()
+        )
+    except GslbError as error:
+        raise GslbError(
+            f"{node.unit} may still use the old secrets: {error}. `gslb status` shows the reason"
+        ) from None
 
 
 def _group_id() -> int:
@@ -181,12 +238,11 @@ def _install_files(files: dict[str, bytes], group_id: int) -> None:
     """Write the files, each atomically. Only root and the nodes can read the secrets."""
     CONFIG_DIRECTORY.mkdir(exist_ok=True)
     CONFIG_DIRECTORY.chmod(0o755)
-    if any(name.startswith(f"{KEY_FOLDER}/") for name in files):
-        keys = CONFIG_DIRECTORY / KEY_FOLDER
-        keys.mkdir(exist_ok=True)
-        os.chown(keys, 0, group_id)
-        keys.chmod(0o750)
     for name, content in files.items():
+        for parent in reversed(Path(name).parents[:-1]):
+            (CONFIG_DIRECTORY / parent).mkdir(exist_ok=True)
+            os.chown(CONFIG_DIRECTORY / parent, 0, group_id)
+            (CONFIG_DIRECTORY / parent).chmod(0o750)
         with tempfile.NamedTemporaryFile(dir=CONFIG_DIRECTORY, prefix=".", delete=False) as file:
             file.write(content)
             os.fchown(file.fileno(), 0, group_id)
@@ -198,6 +254,8 @@ def file_mode(name: str, content: bytes) -> int:
     """Return the mode of an installed file. A private key may have any name, as in privkey.pem."""
     if name == redis_files.KEY_FILE:
         return 0o600  # systemd passes it to Redis
+    if content.startswith((b"#!", b"\x7fELF")):
+        return 0o750  # the program of a check or a hook
     is_public = name.endswith((".yaml", ".pem", ".pub")) and b"PRIVATE KEY-----" not in content
     return 0o644 if is_public else 0o640
 

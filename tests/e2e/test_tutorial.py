@@ -91,15 +91,20 @@ def test_tutorial_steps_work_as_documented(deployment, monkeypatch):
     reader.follow(steps(rest))
 
     # Other accounts on a host can't read its secrets.
-    for name in ("node.key", "admin.key", "redis.key", "redis-edge-1.url"):
+    for name in ("node.key", "admin.key", "redis.key", "redis-client.key"):
         read = deployment.hosts.ssh(
             "edge-1", f"setpriv --reuid 65534 --regid 65534 --clear-groups cat /etc/gslb/{name}"
         )
         assert "Permission denied" in read.stderr
 
-    # The same folder can be installed again, but not that of another host.
-    assert deployment.hosts.ssh("edge-1", "gslb install edge-1").returncode == 0
-    output = deployment.run(
-        "scp -r hosts/edge-2 192.0.2.53: && ssh 192.0.2.53 gslb install edge-2", exit_codes=[2]
-    )
-    assert "is not from this folder, and nothing is ever overwritten" in output
+    # A running host gets new secrets without a restart, but no configuration that wasn't applied.
+    process = "systemctl show -p MainPID gslb-edge@edge-1 gslb-redis; cat /etc/gslb/gslb.yaml"
+    before = deployment.run(process, host="edge-1")
+    deployment.run("echo '# a draft' >> config/gslb.yaml; printf '%064d' 7 >> secrets/cluster.key")
+    deployment.run("gslb hosts install edge-1")
+    assert deployment.run(process, host="edge-1") == before
+    deployment.run("cat /etc/gslb/cluster.key", [f"{7:064}"], host="edge-1")
+    assert "gslb-install" not in deployment.run("ls", host="edge-1")
+
+    deployment.run("gslb hosts export edge-2 other && scp -r other 192.0.2.53:")
+    deployment.run("gslb install other", ["belongs to another host"], host="edge-1", exit_codes=[2])

@@ -8,7 +8,7 @@ import stat
 from pathlib import Path
 
 from gslb.common.json_documents import from_json
-from gslb.errors import ConfigError, ConfigProblem
+from gslb.errors import SECRET_PERMISSIONS, ConfigError, ConfigProblem
 from gslb.model.public_keys import KeyRing, PublicKey
 
 RING_BYTES_MAX = 16_384
@@ -70,5 +70,4 @@ class KeyDirectory:
                     path, "all accounts have access to this key", "run `chmod o=` on it"
                 )
             if not os.access(path, os.R_OK):
-                remedy = "give it the group of the edge, and the mode 0640"
-                raise key_error(path, "this account can't read the private key", remedy)
+                raise key_error(path, "this account can't read the private key", SECRET_PERMISSIONS)

@@ -19,6 +19,7 @@ from gslb.model.types import (
     Secret,
     ShortTime,
     SlackUrl,
+    WebhookUrl,
     Word,
 )
 from gslb.model.units import Share, ShareRange, format_duration
@@ -92,8 +93,8 @@ class ReceiverSection(Section):
     `alertmanager`.
     """
 
-    webhook: HookUrl | None = Field(
-        None, description="URL that gets a POST request with a JSON body"
+    webhook: WebhookUrl | None = Field(
+        None, repr=False, description="URL that gets a POST request with a JSON body"
     )
     token: Secret = Field(None, repr=False, description="sent in the field `Authorization: Bearer`")
     ca: FilePath | None = Field(

@@ -54,6 +54,16 @@ NAMES_MAX = 5
 COMMON_MISTAKES = {"UK": "GB", "EL": "GR"}
 
 
+def alert_notes(config: Config) -> Iterator[str]:
+    """Note that nobody would learn of an outage."""
+    receivers = config.alerts.receivers.values()
+    if all(receiver.level == "ticket" for receiver in receivers):
+        yield (
+            f"{'pages' if receivers else 'alerts'} go nowhere, unless Prometheus passes them on: "
+            "add a receiver to `alerts.receivers`, see docs/howto/alerts.md"
+        )
+
+
 def notes(config: Config) -> list[str]:
     """Return all notes about a configuration."""
     external = sorted(config.regions.keys() - config.balancers.keys())

@@ -16,7 +16,7 @@ from gslb.common.tasks import Contained
 from gslb.model.identifiers import is_region_node, region_of_node
 
 ALIVE_S = 10.0  # a member without a new heartbeat for this time is silent
-FORGET_S = 3600.0  # then it counts as removed, or as replaced under another name
+FORGET_S = 3600.0  # then it counts as removed
 DISCOVERY_S = 5.0  # a node that has connected to Redis hears all others within this time
 DISCOVERY_MAX_S = 30.0  # after a start; a Redis that keeps losing its data must not prolong it
 MEMBERS_MAX = 2048
@@ -101,6 +101,7 @@ class Members:
         self.rejected: set[str] = set()
         self.own: Mapping[str, object] = {}
         self.connected_until = math.inf
+        self._joined_at: dict[str, float] = {}  # the new nodes of regions: see `forget_retired`
         self._judged_at = -math.inf  # when this node could last tell who has failed
         self.wanted: set[tuple[str, str]] = set()
         self.own_changed: Signal[[]] = Signal()
@@ -167,6 +168,8 @@ class Members:
 
     def record_heartbeat(self, node: str, now: float, *, ahead_ms: int, is_signed: bool) -> Member:
         """Record a new heartbeat."""
+        if node not in self.known and is_region_node(node) and self.knows_enough(now):
+            self._joined_at[node] = now
         member = self.known.pop(node, None) or Member(node, now, now)
         if not member.is_alive(now):
             member.since = now
@@ -193,6 +196,26 @@ class Members:
             if len(self.known) <= MEMBERS_MAX and now - oldest.heard_at < FORGET_S:
                 return
             del self.known[oldest.node]
+            self._joined_at.pop(oldest.node, None)
+
+    def forget_retired(self, is_configured: Callable[[str], bool], now: float) -> None:
+        """Forget the silent members that were removed, or replaced under another host name.
+
+        Each new node of a region replaces one: the last that fell silent before it joined.
+        """
+        for member in list(self.known.values()):
+            if not member.is_alive(now) and not is_configured(member.node):
+                del self.known[member.node]
+        if not self.hears_all:
+            return  # a silent member may be running on the other side of a partition
+        for node, joined_at in list(self._joined_at.items()):
+            if now - joined_at <= ALIVE_S or self.connected_s(now) < ALIVE_S:
+                continue
+            del self._joined_at[node]
+            for member in reversed(self.known.values()):
+                if member.region == region_of_node(node) and member.heard_at < joined_at:
+                    del self.known[member.node]
+                    break
 
 
 def ranked(nodes: Iterable[str], prefer: Callable[[str], Any] = lambda _: 0) -> list[str]:

@@ -1,1 +1,1 @@
-"""``gslb init``: turns a few answers into a configuration, and a folder for each host."""
+"""``gslb init`` and ``gslb hosts``: create and change the folder of a cluster."""

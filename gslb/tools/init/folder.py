@@ -6,13 +6,19 @@ import json
 import os
 import secrets
 import shutil
+import ssl
 import tempfile
 import time
 from collections.abc import Iterable, Mapping
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from gslb.admin.access_file import ACCESS_FILE, Access, new_admin_certificate
+from gslb.admin.access_file import (
+    ACCESS_FILE,
+    Access,
+    certificate_fingerprint,
+    new_admin_certificate,
+)
 from gslb.admin.operators import fingerprint
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.deploy_keys import PRIVATE_FILE, PUBLIC_FILE, DeployKey
@@ -22,17 +28,24 @@ from gslb.config.load import load
 from gslb.config.schema.config import Config
 from gslb.errors import ConfigError, GslbError
 from gslb.model.units import host_port
-from gslb.tools.credentials import generate_key_pair, new_token
-from gslb.tools.init.layout import ClusterLayout
-from gslb.tools.init.redis_files import new_redis
-from gslb.tools.init.yaml_files import ADMIN_PORT, redis_url_file, yaml_files
+from gslb.tools.credentials import generate_key_pair, new_token, public_key_of
+from gslb.tools.init import redis_files
+from gslb.tools.init.host_folders import (
+    ADMIN_CERTIFICATE,
+    CONFIG,
+    HOSTS,
+    NODE_KEY,
+    SECRETS,
+    ClusterFolder,
+    write_host_folder,
+)
+from gslb.tools.init.layout import ClusterLayout, Host
+from gslb.tools.init.yaml_files import ADMIN_PORT, ALERTS_FILE, yaml_files
 
-CONFIG = "config"
-HOSTS = "hosts"
 SCHEMA = "schema"
 GITIGNORE = ".gitignore"
-SECRET_ENTRIES = (PRIVATE_FILE, ACCESS_FILE, HOSTS)
-ENTRIES = (CONFIG, SCHEMA, GITIGNORE, *SECRET_ENTRIES)
+SECRET_ENTRIES = (PRIVATE_FILE, redis_files.AUTHORITY_KEY_FILE, ACCESS_FILE, SECRETS, HOSTS)
+ENTRIES = (CONFIG, SCHEMA, GITIGNORE, PUBLIC_FILE, *SECRET_ENTRIES)
 
 
 def refuse_existing(directory: Path) -> None:
@@ -60,8 +73,8 @@ def create_cluster(directory: Path, layout: ClusterLayout) -> Config:
                     path.mkdir()
                     undo.callback(_remove_if_empty, path)
             with tempfile.TemporaryDirectory(prefix=".gslb-init-", dir=directory) as staging:
-                _write_files(Path(staging), files)
-                config = _check(Path(staging), layout)
+                write_files(Path(staging), files)
+                config = _check(Path(staging))
                 for name in ENTRIES:
                     _move(Path(staging, name), directory / name, undo)
             undo.pop_all()
@@ -72,44 +85,55 @@ def create_cluster(directory: Path, layout: ClusterLayout) -> Config:
 
 def _generate_files(layout: ClusterLayout) -> dict[str, str]:
     """Return the text of each file by its path, with new secrets."""
-    hosts = layout.hosts
-    node_keys = {host: generate_key_pair() for host in hosts}
-    public_keys = {node: node_keys[host].public for host in hosts for node in host.nodes}
-    redis = {edge: new_redis(addresses[0]) for edge, addresses in layout.edges.items()}
-    certificates = {host: new_admin_certificate() for host in hosts}
-    admin_urls = {
-        f"https://{host_port(host.addresses[0], ADMIN_PORT)}": certificates[host].fingerprint
-        for host in hosts
-        if host.edge
-    }
-    deploy_key = DeployKey.generate()
-    token = new_token()
-    config = yaml_files(layout, public_keys, fingerprint(token))
-    for_all_hosts = {
-        **config,
-        **{redis_url_file(edge): f"{server.url}\n" for edge, server in redis.items()},
-        PUBLIC_FILE: deploy_key.public_text,
+    authority_key = redis_files.new_key()
+    shared = {
         "cluster.key": f"{secrets.token_hex(32)}\n",
         "cookie.key": f"{secrets.token_hex(32)}\n",
+        **redis_files.client_files(authority_key),
     }
+    if layout.receiver:
+        shared[ALERTS_FILE] = f"{layout.receiver.secret}\n"
+    files = below(SECRETS, shared)
 
-    files = {
+    public_keys: dict[str, str] = {}
+    admin_urls: dict[str, str] = {}
+    for host in layout.hosts:
+        own = new_host_files(host, authority_key)
+        files |= below(f"{HOSTS}/{host.name}", own)
+        public_keys |= dict.fromkeys(host.nodes, public_key_of(own[NODE_KEY].strip()))
+        if host.edge:
+            admin_urls |= admin_url(host, own[ADMIN_CERTIFICATE])
+
+    deploy_key = DeployKey.generate()
+    token = new_token()
+    return files | {
         PRIVATE_FILE: deploy_key.private_text,
+        PUBLIC_FILE: deploy_key.public_text,
+        redis_files.AUTHORITY_KEY_FILE: authority_key,
         ACCESS_FILE: Access(admin_urls, token).text,
         GITIGNORE: _gitignore(SECRET_ENTRIES),
-        **_below(CONFIG, config),
+        **below(CONFIG, yaml_files(layout, public_keys, fingerprint(token))),
         **{f"{SCHEMA}/{kind}.json": json.dumps(json_schema(kind), indent=2) for kind in FILES},
     }
-    for host in hosts:
-        own = {
-            "node.key": f"{node_keys[host].private}\n",
-            "admin.pem": certificates[host].certificate,
-            "admin.key": certificates[host].key,
-        }
-        if host.edge:
-            own |= redis[host.edge].files
-        files |= _below(f"{HOSTS}/{host.name}", for_all_hosts | own)
+
+
+def new_host_files(host: Host, authority_key: str) -> dict[str, str]:
+    """Generate the files that only this host has."""
+    admin = new_admin_certificate()
+    files = {
+        NODE_KEY: f"{generate_key_pair().private}\n",
+        ADMIN_CERTIFICATE: admin.certificate,
+        "admin.key": admin.key,
+    }
+    if host.edge:
+        files |= redis_files.server_files(host.addresses[0], authority_key)
     return files
+
+
+def admin_url(host: Host, certificate: str) -> dict[str, str]:
+    """Return the entry of an edge in the access file."""
+    url = f"https://{host_port(host.addresses[0], ADMIN_PORT)}"
+    return {url: certificate_fingerprint(ssl.PEM_cert_to_DER_cert(certificate))}
 
 
 def _gitignore(names: Iterable[str]) -> str:
@@ -117,12 +141,13 @@ def _gitignore(names: Iterable[str]) -> str:
     return header + "".join(f"/{name}\n" for name in names)
 
 
-def _below(directory: str, files: Mapping[str, str]) -> dict[str, str]:
+def below(directory: str, files: Mapping[str, str]) -> dict[str, str]:
+    """Put a directory before the name of each file."""
     return {f"{directory}/{name}": text for name, text in files.items()}
 
 
-def _write_files(directory: Path, files: Mapping[str, str]) -> None:
-    """Write files. Only their owner can read the secrets, also after `scp` has copied them."""
+def write_files(directory: Path, files: Mapping[str, str]) -> None:
+    """Write files. Only their owner can read the secrets."""
     for name, text in files.items():
         path = Path(name)
         is_secret = path.parts[0] in SECRET_ENTRIES
@@ -132,14 +157,17 @@ def _write_files(directory: Path, files: Mapping[str, str]) -> None:
         (directory / path).write_text(text, encoding="utf-8")
 
 
-def _check(directory: Path, layout: ClusterLayout) -> Config:
+def _check(directory: Path) -> Config:
     """Check the folder of each host as `gslb check` does there, and then the configuration."""
     now = time.time()
     try:
-        config = load(directory / CONFIG, environment=None, keys=KeyChecks(None, now, files=False))
-        for host in layout.hosts:
+        folder = ClusterFolder(directory)
+        config = folder.config
+        for name, host in folder.hosts.items():
+            derived = directory / f"check-{name}"
+            write_host_folder(derived, folder.files_for(name))
             for node in host.nodes:
-                load(directory / HOSTS / host.name, environment={}, keys=KeyChecks(node, now))
+                load(derived, environment={}, keys=KeyChecks(node, now))
     except ConfigError as error:
         reasons = (f"{one.path}: {one.message} ({one.remedy})" for one in error.problems)
         raise GslbError(f"nothing was written: {'; '.join(reasons)}") from None

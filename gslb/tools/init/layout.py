@@ -20,7 +20,7 @@ from gslb.config.schema.plugins import validate
 from gslb.errors import GslbError
 from gslb.health.checks.http import HttpCheck
 from gslb.model import Location
-from gslb.model.types import PORT_MAX, Address, Domain, ServerHost, Target
+from gslb.model.types import PORT_MAX, Address, Domain, HookUrl, ServerHost, Target
 from gslb.model.units import host_port
 from gslb.steering.geo.cities import COORDINATES_HINT, find_city, slug
 from gslb.tools.delegation.parent_records import parent_zone
@@ -31,6 +31,8 @@ DOMAIN_MAX = 190  # leaves room for _acme-challenge and the name of a region
 _is_region_name = re.compile(r"[a-z](?:[a-z0-9-]{0,38}[a-z0-9])?").fullmatch
 # These are the names of gslb.yaml, of a service, of the name servers and of the edges.
 _is_reserved = re.compile(r"gslb|www|ns\d+|edge-\d+").fullmatch
+_EDGE = re.compile(r"edge-(\d+)")
+_is_pagerduty_key = re.compile(r"[A-Za-z0-9]{32}").fullmatch
 _COORDINATES = re.compile(r"([+-]?\d{1,3}(?:\.\d{1,20})?)[, ]{1,5}([+-]?\d{1,3}(?:\.\d{1,20})?)")
 
 
@@ -53,7 +55,7 @@ class NewRegion:
 
 
 @dataclass(frozen=True, slots=True)
-class NewHost:
+class Host:
     """A machine that runs an edge, a region's node, or both. A missing one is ""."""
 
     addresses: tuple[str, ...]
@@ -66,7 +68,15 @@ class NewHost:
 
     @property
     def name(self) -> str:
-        return "_".join(self.nodes)
+        return self.nodes[0]
+
+
+@dataclass(frozen=True, slots=True)
+class NewReceiver:
+    """Where alerts go. ``kind`` is the setting of the receiver that takes the ``secret``."""
+
+    kind: str
+    secret: str = field(repr=False)
 
 
 @dataclass(slots=True)
@@ -80,6 +90,7 @@ class ClusterLayout:
         health_path: The path that health checks request.
         email: The contact for the certificate authority, or "".
         acme_directory: The URL of the certificate authority, or "" for the default.
+        receiver: Where alerts go.
     """
 
     domain: str
@@ -88,6 +99,7 @@ class ClusterLayout:
     health_path: str = "/"
     email: str = ""
     acme_directory: str = ""
+    receiver: NewReceiver | None = None
 
     def add_edge(self, addresses: tuple[str, ...]) -> None:
         """Add the next edge, or raise `GslbError`."""
@@ -95,7 +107,8 @@ class ClusterLayout:
             raise GslbError(f"a zone can have at most {NAMESERVERS_MAX} edges")
         for name, others in self.edges.items():
             _refuse_shared(addresses, others, name)
-        self.edges[f"edge-{len(self.edges) + 1}"] = addresses
+        numbers = [int(match[1]) for match in map(_EDGE.fullmatch, self.edges) if match]
+        self.edges[f"edge-{max(numbers, default=0) + 1}"] = addresses
 
     def add_region(self, region: NewRegion) -> None:
         """Add a region, or raise `GslbError`."""
@@ -122,7 +135,7 @@ class ClusterLayout:
     @property
     def nameservers(self) -> dict[str, tuple[str, ...]]:
         """The addresses of the edges, by their names in the zone."""
-        return {f"ns{number}": edge for number, edge in enumerate(self.edges.values(), 1)}
+        return {nameserver_of(edge): addresses for edge, addresses in self.edges.items()}
 
     @property
     def needs_certificates(self) -> bool:
@@ -130,15 +143,20 @@ class ClusterLayout:
         return any(region.servers for region in self.regions.values())
 
     @property
-    def hosts(self) -> list[NewHost]:
+    def hosts(self) -> list[Host]:
         """The machines. An edge and a region with a common address share one."""
         regions = {name: one.addresses for name, one in self.regions.items() if one.servers}
         hosts = []
         for edge, addresses in self.edges.items():
             region = next((name for name in regions if set(regions[name]) & set(addresses)), "")
             regions.pop(region, None)
-            hosts.append(NewHost(addresses, edge, region))
-        return [*hosts, *(NewHost(addresses, region=name) for name, addresses in regions.items())]
+            hosts.append(Host(addresses, edge, region))
+        return [*hosts, *(Host(addresses, region=name) for name, addresses in regions.items())]
+
+
+def nameserver_of(edge: str) -> str:
+    """Return the name of an edge in the zone."""
+    return edge.replace("edge-", "ns")
 
 
 def _refuse_shared(addresses: tuple[str, ...], others: tuple[str, ...], owner: str) -> None:
@@ -235,6 +253,22 @@ def parse_email(text: str) -> str:
 def parse_acme_directory(text: str) -> str:
     """Parse the URL of an ACME directory, which may be empty."""
     return text and _validate(AcmeSection, {"directory": text}).directory
+
+
+def parse_receiver(text: str) -> NewReceiver | None:
+    """Parse the URL of a webhook or the key of a PagerDuty service, which may be empty."""
+    if not text:
+        return None
+    if _is_pagerduty_key(text):
+        return NewReceiver("pagerduty", text)
+    try:
+        validate(HookUrl, text)
+    except ValidationError:  # its message would reveal the secret
+        raise GslbError(
+            "alerts can't go there: write the URL of a webhook, such as one of Slack, or an "
+            "integration key of PagerDuty. docs/howto/alerts.md has more receivers"
+        ) from None
+    return NewReceiver("slack" if text.startswith("https://hooks.slack.com/") else "webhook", text)
 
 
 def _words(text: str) -> list[str]:

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from gslb.config.schema.config import MAIN_FILE
 from gslb.model.types import NAME_MAX
+from gslb.tools.init import redis_files
 from gslb.tools.init.layout import ClusterLayout, NewRegion
 
 COMMENT_COLUMN = 44
 ADMIN_PORT = 9470
+ALERTS_FILE = "alerts.key"
 _is_plain = re.compile(r"[a-z/][a-z0-9./@-]*|\d+\.\d+\.\d+\.\d+").fullmatch
 
 
@@ -25,39 +27,42 @@ def yaml_files(
         public_keys: The public key of each edge and region.
         token_hash: The fingerprint of the operator's token.
     """
-    files = {MAIN_FILE: _cluster_file(layout, public_keys, token_hash)}
+    files = {MAIN_FILE: _join(_cluster_file(layout, public_keys, token_hash))}
     for name, region in layout.regions.items():
-        files[f"{name}.yaml"] = _region_file(layout, region)
-    return {name: _join(lines) for name, lines in files.items()}
+        files[f"{name}.yaml"] = region_file(layout, region)
+    return files
 
 
-def redis_url_file(edge: str) -> str:
-    """Return the name of the file with the URL of the Redis on an edge's host."""
-    return f"redis-{edge}.url"
+def region_file(layout: ClusterLayout, region: NewRegion) -> str:
+    """Return the text of a region's file."""
+    return _join(_region_lines(layout, region))
 
 
 def _cluster_file(
     layout: ClusterLayout, public_keys: Mapping[str, str], token_hash: str
 ) -> list[str]:
     addresses = [address for edge in layout.edges.values() for address in edge]
-    regions = _list(layout.regions)
+    dns = _dns_listen(addresses)
+    admin = _admin_listen(addresses[0])
+    regions = flow_list(layout.regions)
     return [
         "# yaml-language-server: $schema=../schema/cluster.json",
         "# Settings for all nodes. Each other file here is a region. After a change: gslb apply config",
-        f"cluster: {_text(layout.domain[:NAME_MAX].rstrip('.-'))}",
+        f"cluster: {scalar(layout.domain[:NAME_MAX].rstrip('.-'))}",
         "",
         "edge:",
-        f"  dns: {{listen: {_list(f'{host}:53' for host in _wildcards(addresses))}}}",
-        f"  admin: {_admin(next(iter(layout.edges.values())))}\t# for gslb apply and the dashboard",
+        f"  dns: {{listen: {flow_list(dns)}}}",
+        f"  admin: {{listen: {scalar(admin)}}}\t# for gslb apply and the dashboard",
         "edges:\t# what differs from `edge`",
-        *_edge_entries(layout),
+        *(f"  {edge_entry(name, edge, admin, dns)}" for name, edge in layout.edges.items()),
         "reload: {canary: 20s}\t# how long one node tries a change before the others",
         "",
         *_acme_section(layout),
-        "# The files that are named here are secrets. They exist only on the hosts.",
+        "# The files that are named here are in ../secrets or ../hosts. After a change: gslb hosts install",
+        *_alerts_section(layout),
         "state:",
         "  redis:\t# one on the host of each edge; any one of them is enough",
-        *(f"    - {{file: {redis_url_file(edge)}}}" for edge in layout.edges),
+        *(f"    - {scalar(redis_files.url(edge[0]))}" for edge in layout.edges.values()),
         "secrets:",
         "  cluster: {file: cluster.key}\t# signs what the nodes share",
         "  cookie: {file: cookie.key}\t# signs session cookies and forwarded requests",
@@ -65,33 +70,52 @@ def _cluster_file(
         "admin:",
         "  tls: {certificates: [{certificate: admin.pem, key: admin.key}]}",
         "  operators:\t# the token is in access.json; `gslb generate token` makes more",
-        f"    owner: {{token: {_text(token_hash)}, scope: operate}}",
+        f"    owner: {{token: {scalar(token_hash)}, scope: operate}}",
         "node_keys:\t# public keys, so that no host can impersonate another",
-        *(f"  {_text(name)}: {json.dumps(key)}" for name, key in public_keys.items()),
+        *(f"  {key_entry(name, key)}" for name, key in public_keys.items()),
         "",
         "zones:",
-        f"  {_text(layout.domain)}:",
+        f"  {scalar(layout.domain)}:",
         "    nameservers:\t# the edges",
-        *(f"      {name}: {_list(edge)}" for name, edge in layout.nameservers.items()),
+        *(f"      {name}: {flow_list(edge)}" for name, edge in layout.nameservers.items()),
         "",
         "services:\t# each client gets the nearest region that is up",
-        *(f"  {_text(name)}: {{regions: {regions}}}" for name in layout.services),
+        *(f"  {scalar(name)}: {{regions: {regions}}}" for name in layout.services),
     ]
 
 
-def _edge_entries(layout: ClusterLayout) -> list[str]:
-    """List the edges. One without IPv4 may need another admin address than the first."""
-    common = _admin(next(iter(layout.edges.values())))
+def edge_entry(name: str, addresses: Sequence[str], admin: str, dns: Sequence[str]) -> str:
+    """Return an entry of `edges`. ``admin`` and ``dns`` are the listening addresses in `edge`."""
+    own = []
+    if _admin_listen(addresses[0]) != admin:
+        own.append(f"admin: {{listen: {scalar(_admin_listen(addresses[0]))}}}")
+    if not set(_dns_listen(addresses)) <= set(dns):
+        own.append(f"dns: {{listen: {flow_list(_dns_listen(addresses))}}}")
+    return f"{name}: {{{', '.join(own)}}}"
+
+
+def key_entry(node: str, public_key: str) -> str:
+    """Return an entry of `node_keys`."""
+    return f"{scalar(node)}: {json.dumps(public_key)}"
+
+
+def _admin_listen(address: str) -> str:
+    [wildcard] = _wildcards([address])
+    return f"{wildcard}:{ADMIN_PORT}"
+
+
+def _dns_listen(addresses: Iterable[str]) -> list[str]:
+    return [f"{wildcard}:53" for wildcard in _wildcards(addresses)]
+
+
+def _alerts_section(layout: ClusterLayout) -> list[str]:
+    if layout.receiver is None:
+        return []
     return [
-        f"  {name}: {{}}" if _admin(edge) == common else f"  {name}: {{admin: {_admin(edge)}}}"
-        for name, edge in layout.edges.items()
+        "alerts:",
+        "  receivers:",
+        f"    ops: {{{layout.receiver.kind}: {{file: {ALERTS_FILE}}}}}",
     ]
-
-
-def _admin(addresses: tuple[str, ...]) -> str:
-    """Return the admin settings of an edge, which operators reach at its first address."""
-    [wildcard] = _wildcards(addresses[:1])
-    return f'{{listen: "{wildcard}:{ADMIN_PORT}"}}'
 
 
 def _acme_section(layout: ClusterLayout) -> list[str]:
@@ -99,32 +123,32 @@ def _acme_section(layout: ClusterLayout) -> list[str]:
         return []
     lines = ["acme:\t# for `certificates: auto`", "  agree_to_terms: true"]
     if layout.email:
-        lines.append(f"  email: {_text(layout.email)}")
+        lines.append(f"  email: {scalar(layout.email)}")
     if layout.acme_directory:
-        lines.append(f"  directory: {_text(layout.acme_directory)}")
+        lines.append(f"  directory: {scalar(layout.acme_directory)}")
     return [*lines, ""]
 
 
-def _region_file(layout: ClusterLayout, region: NewRegion) -> list[str]:
+def _region_lines(layout: ClusterLayout, region: NewRegion) -> list[str]:
     site = region.site
     point = f"latitude: {site.location.latitude:.2f}, longitude: {site.location.longitude:.2f}"
     country = f", country: {site.location.country}" if site.location.country else ""
-    check = f"type: http, path: {_text(layout.health_path)}"
+    check = f"type: http, path: {scalar(layout.health_path)}"
     lines = [
         "# yaml-language-server: $schema=../schema/region.json",
-        f"region: {_text(site.name)}" + (f"\t# {site.city}" if site.city else ""),
+        f"region: {scalar(site.name)}" + (f"\t# {site.city}" if site.city else ""),
         f"location: {{{point}{country}}}",
         f"url: https://{site.name}.{layout.domain}\t# the region's own name, for other nodes",
     ]
     if not region.servers:
         return [
             *lines,
-            f"targets: {_list(region.addresses)}\t# your load balancer",
-            f"check: {{{check}, url: {_text(f'https://{layout.domain}')}, expect: 200-399}}",
+            f"targets: {flow_list(region.addresses)}\t# your load balancer",
+            f"check: {{{check}, url: {scalar(f'https://{layout.domain}')}, expect: 200-399}}",
         ]
 
     lines += [
-        f"addresses: {_list(region.addresses)}\t# in DNS answers",
+        f"addresses: {flow_list(region.addresses)}\t# in DNS answers",
         "",
         "balancer:",
         "  listen:",
@@ -138,9 +162,9 @@ def _region_file(layout: ClusterLayout, region: NewRegion) -> list[str]:
         *lines,
         "  pools:\t# without `routes`, the only pool gets all requests",
         "    web:",
-        f"      health: {{{check}, host: {_text(layout.domain)}}}",
+        f"      health: {{{check}, host: {scalar(layout.domain)}}}",
         "      servers:",
-        *(f"        - {{host: {_text(host)}, port: {port}}}" for host, port in region.servers),
+        *(f"        - {{host: {scalar(host)}, port: {port}}}" for host, port in region.servers),
     ]
 
 
@@ -149,15 +173,16 @@ def _wildcards(addresses: Iterable[str]) -> list[str]:
     return sorted({"[::]" if ":" in address else "0.0.0.0" for address in addresses})
 
 
-def _text(value: str) -> str:
+def scalar(value: str) -> str:
     """Format a text for YAML, in quotes unless it is certain to be read as this text."""
     return (
         value if _is_plain(value) and value not in {"true", "false", "null"} else json.dumps(value)
     )
 
 
-def _list(values: Iterable[str]) -> str:
-    return f"[{', '.join(map(_text, values))}]"
+def flow_list(values: Iterable[str]) -> str:
+    """Format texts as a YAML list on one line."""
+    return f"[{', '.join(map(scalar, values))}]"
 
 
 def _join(lines: Iterable[str]) -> str:

@@ -13,6 +13,7 @@ import contextlib
 import json
 import os
 import random
+import shutil
 import ssl
 import subprocess
 import sys
@@ -41,7 +42,9 @@ from gslb.model.identifiers import NodeId, region_of_node
 from gslb.store.encoding import ValueKey, claimed_order, cursor, decode_value
 from gslb.store.redis import RedisStore, Round
 from gslb.store.signatures import Signer
-from gslb.tools.init.redis_files import PORT, new_redis
+from gslb.tools.init import redis_files
+from gslb.tools.init.host_folders import ClusterFolder, write_host_folder
+from gslb.tools.init.redis_files import PORT
 from tests.lab.bench.machine import Processes, children, cpu_seconds, tree
 from tests.support.certificates import Authority
 from tests.support.config_file import ConfigFile
@@ -88,7 +91,6 @@ class Cluster:
         hosts = range(1, size.nodes_per_region + 1)
         self.nodes = [*self.edges, *(f"{name}/host-{n}" for name in self.regions for n in hosts)]
         self.services = [DOMAIN, *(f"service-{n}.{DOMAIN}" for n in range(1, size.services))]
-        self.urls = [self._start_redis(f"198.18.3.{n + 1}") for n in range(size.stores)]
         self.authority = Authority(self.folder / "ca")
         self.certificate = self.authority.issue(DOMAIN, f"*.{DOMAIN}")
 
@@ -97,6 +99,10 @@ class Cluster:
         for number, (name, address) in enumerate(self.regions.items()):
             command += ["--region", f"{name}=40,{number * 14 - 170}", address, "127.0.0.1:8000"]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+        cluster = ClusterFolder(self.folder)
+        for name in cluster.hosts:
+            write_host_folder(self._host(name), cluster.files_for(name))
+        self.urls = [self._start_redis(f"198.18.3.{n + 1}") for n in range(size.stores)]
         for address in self.edges.values():  # the real edge answers for all name servers
             ip("address", "add", address, "dev", "lo")
         self.pids = {node: self._start_node(node, has_checks=has_checks) for node in REAL}
@@ -109,17 +115,16 @@ class Cluster:
         self.checkers = {name: choose(name, self.observers, vantages) for name in checked}
 
     def _host(self, node: str) -> Path:
-        return self.folder / "hosts" / NodeId.parse(node).name
+        return self.folder / NodeId.parse(node).name
 
     def _start_redis(self, address: str) -> str:
-        redis = new_redis(address)
-        folder = self.folder / address
-        folder.mkdir()
-        for name, text in redis.files.items():
+        key = (self.folder / redis_files.AUTHORITY_KEY_FILE).read_text()
+        folder = shutil.copytree(self.folder / "secrets", self.folder / address)
+        for name, text in redis_files.server_files(address, key).items():
             (folder / name).write_text(text)
         command = ["redis-server", folder / "redis.conf", "--dir", folder, "--bind", address]
         self.processes.start(address, command, CORES)
-        return redis.url
+        return redis_files.url(address).replace("=", f"={folder}/")
 
     def _start_node(self, node: str, *, has_checks: bool) -> int:
         folder = self._host(node)

@@ -57,7 +57,10 @@ class PlainHosts:
         self._trusted = trusted
 
     def power_on(self, host: str) -> None:
-        folder = self._cluster / "hosts" / host
+        folder = self._network.folder / f"{host}-files"
+        if not folder.exists():
+            export = [sys.executable, "-m", "gslb", "hosts", "export", host, folder]
+            subprocess.run(export, cwd=self._cluster, check=True)
         role = "region"
         if (folder / "redis.conf").exists():
             role = "edge"

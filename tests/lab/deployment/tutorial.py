@@ -16,7 +16,7 @@ CONSOLE = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 QUERY = re.compile(r"curl |dig |gslb zone delegation |gslb status")
 HOST_OPTIONS = re.compile(r"--edge .*:8000")
 RECORD = re.compile(r"^\S+ +3600 IN .*\n", re.MULTILINE)
-INSTALLATION = re.compile(r"scp -r .* gslb install .*")
+ALERTS = re.compile(r"--alerts \S+")
 
 
 @dataclass(frozen=True)
@@ -56,7 +56,6 @@ class Reader:
     def __init__(self, deployment: Deployment, *, canary: bool = True) -> None:
         self._deployment = deployment
         self._canary = canary
-        self._installations: list[str] = []  # the commands that `gslb init` has printed
 
     def follow(self, steps: Iterable[Step]) -> None:
         for step in steps:
@@ -72,10 +71,9 @@ class Reader:
             options.append(f"--edge {site.edge_address}")
             options.append(f'--region "{site.city}" {site.region_address} 127.0.0.1:8000')
         init = HOST_OPTIONS.sub(" ".join(options), step_with("gslb init").command)
+        init = ALERTS.sub(f"--alerts {webhook_url}", init)
         self.follow([Step(init), step_with("cd ")])
 
-        alerts = f'alerts: {{receivers: {{monitor: {{webhook: "{webhook_url}"}}}}}}'
-        self._edit("gslb.yaml", "\nzones:\n", f"\n{alerts}\n\nzones:\n")
         # The default depends on the cores of this machine.
         self._edit("gslb.yaml", "\nedge:\n", "\nedge:\n  workers: 2\n")
         for site in deployment.sites:
@@ -83,7 +81,7 @@ class Reader:
 
         if deployment.has_systemd:
             self.follow(step_with("http.server").at(site) for site in deployment.sites)
-            self.follow(Step(command) for command in self._installations)
+            self.follow([step_with("gslb hosts install")])
             return
         for site in deployment.sites:
             deployment.start_application(site)
@@ -98,18 +96,15 @@ class Reader:
         elif QUERY.match(step.command):
             self._deployment.wait_for(step.command, step.shown)
         else:
-            assert "gslb install" not in step.command or step.command in self._installations
             self._deployment.run(step.command, step.shown)
 
     def _init(self, step: Step) -> None:
         command = f"{step.command} --acme-directory {self._deployment.pebble.url}"
         output = self._deployment.run(command, step.shown)
-        self._installations = INSTALLATION.findall(output)
         self._deployment.delegate("".join(RECORD.findall(output)))
         if not self._canary:
             self._edit("gslb.yaml", "canary: 20s", "canary: 0s")
 
     def _edit(self, name: str, old: str, new: str) -> None:
-        """Changes a file, and each host's copy. The layout stays, since the page appends a line."""
-        for path in self._deployment.cluster.rglob(name):
-            ConfigFile(path).replace_text(old, new)
+        """Changes a file. The layout stays, since the page appends a line."""
+        ConfigFile(self._deployment.cluster / "config" / name).replace_text(old, new)

@@ -1,5 +1,6 @@
 """`gslb init`, and what `gslb install` makes of its folders. tests/e2e/test_tutorial.py runs the result."""
 
+import contextlib
 import errno
 import json
 import re
@@ -34,6 +35,13 @@ def gslb(line, *more, answers=None):
     )
 
 
+def exported(directory, host):
+    target = Path(f"exported-{host}").absolute()
+    with contextlib.chdir(directory):
+        assert gslb(f"hosts export {host} {target}").exit_code == 0
+    return target
+
+
 def files_in(directory):
     paths = (path for path in directory.rglob("*") if path.is_file())
     return {path.relative_to(directory).as_posix(): path.read_text() for path in paths}
@@ -53,7 +61,7 @@ def cluster(tmp_path_factory):
     return directory, json.loads(result.stdout)
 
 
-def test_the_summary_has_the_records_the_ports_and_the_commands(cluster):
+def test_the_summary_has_the_records_and_the_ports(cluster):
     directory, summary = cluster
     options = f"--config {directory}/config --json"
     delegation = json.loads(gslb(f"zone delegation app.example.com {options}").stdout)
@@ -63,7 +71,6 @@ def test_the_summary_has_the_records_the_ports_and_the_commands(cluster):
         ("edge-2", ["53/udp", "53/tcp"]),
         ("frankfurt", ["80/tcp", "443/tcp"]),
     ]
-    assert summary["hosts"][2]["commands"][1] == "ssh -t 192.0.2.80 sudo gslb install frankfurt"
     assert "new-york is down until its load balancer serves HTTPS" in summary["notes"][0]
 
 
@@ -71,7 +78,7 @@ def test_the_configuration_is_valid_without_secrets_and_on_each_host(cluster):
     directory, _ = cluster
     assert "is valid" in gslb(f"check {directory}/config").output
     for host in ("edge-1", "frankfurt"):
-        assert gslb(f"check --config {directory}/hosts/{host} --for {host}").exit_code == 0
+        assert gslb(f"check --config {exported(directory, host)} --for {host}").exit_code == 0
 
 
 def test_the_files_name_a_schema_that_accepts_them(cluster):
@@ -94,20 +101,14 @@ def test_each_secret_is_only_where_it_is_needed(cluster):
     assert holders(access.token) == {"access.json"}
     own = [name for name in files if name.endswith(("node.key", "admin.key", "redis.key"))]
     assert len(own) == 8
-    for name in ("deploy.key", *own):
+    shared = [name for name in files if name.startswith("secrets/")]
+    for name in ("deploy.key", "redis-ca.key", *own, *shared):
         assert holders(files[name]) == {name}
-    password = re.search(r"gslb:(\w+)@", files["hosts/edge-1/redis-edge-1.url"])[1]
-    for secret in (password, files["hosts/edge-1/cluster.key"], files["hosts/edge-1/cookie.key"]):
-        assert {Path(name).parent.name for name in holders(secret)} == {
-            "edge-1",
-            "edge-2",
-            "frankfurt",
-        }
 
     config = load(directory / "config", environment=None)
     assert config.admin.operators["owner"].token == fingerprint(access.token)
     public = DeployKey.read(directory / "deploy.key").public
-    assert read_public_keys(directory / "hosts/frankfurt") == (public,)
+    assert read_public_keys(exported(directory, "frankfurt")) == (public,)
 
 
 def test_secrets_are_private_and_ignored_by_git(cluster):
@@ -116,9 +117,11 @@ def test_secrets_are_private_and_ignored_by_git(cluster):
     assert {path.name for path in directory.iterdir()} - {*ignored} == {
         ".gitignore",
         "config",
+        "deploy.pub",
         "schema",
     }
     secrets = [*(directory / name for name in ignored), *(directory / "hosts").rglob("*")]
+    secrets += [*(directory / "secrets").iterdir(), *exported(directory, "edge-1").iterdir()]
     assert {stat.S_IMODE(path.stat().st_mode) for path in secrets} == {0o600, 0o700}
 
 
@@ -133,11 +136,11 @@ def test_questions_give_the_same_configuration_and_are_repeated_after_a_mistake(
         *("192.0.2.53", "192.0.2.53", "198.51.100.53", ""),
         *("Frankfort", "Frankfurt", "n", "192.0.2.80", "10.0.0.1", "10.0.0.1:8000 10.0.0.2:8000"),
         *("New York", "y", "198.51.100.80", ""),
-        *("", "y", ""),
+        *("", "ops", "", "y", ""),
     ]
     result = gslb("init", answers="\n".join(answers) + "\n")
     assert result.exit_code == 0, result.output
-    assert result.stderr.count("Error: ") == 4
+    assert result.stderr.count("Error: ") == 5
     assert "ns2.app.example.com. 3600 IN A  198.51.100.53" in result.stdout
 
     def without_keys(directory):
@@ -148,7 +151,7 @@ def test_questions_give_the_same_configuration_and_are_repeated_after_a_mistake(
 
 @pytest.mark.parametrize("consent", ["\n", "n\n", ""], ids=["Enter", "no", "end of input"])
 def test_nothing_is_written_without_consent(here, consent):
-    answers = "app.example.com\n192.0.2.53\n\nParis\nn\n192.0.2.80\na:1\n\n\n"
+    answers = "app.example.com\n192.0.2.53\n\nParis\nn\n192.0.2.80\na:1\n\n\n\n"
     result = gslb("init", answers=answers + consent)
     assert "Do you agree to the terms of Let's Encrypt" in result.stderr
     assert (result.exit_code != 0, list(here.iterdir())) == (True, [])
@@ -168,7 +171,6 @@ def test_ipv6_coordinates_and_a_host_with_two_nodes(here):
     edges = "--edge 2001:db8::1,192.0.2.1 --edge 2001:db8::2"
     regions = "--region null=-33.9,18.4 192.0.2.1 [::1]:81 --region Oslo 2001:db8::3 true:81"
     result = gslb(f"init --domain a.example.com {edges} {regions} --agree-to-terms")
-    assert "scp -r hosts/edge-2 '[2001:db8::2]:' && ssh -t 2001:db8::2 " in result.output
     assert re.findall(r"note: the Redis of .*", result.output) == [
         "note: the Redis of edge-1 is reached by IPv4: make sure that edge-2, oslo can connect to 192.0.2.1"
     ]
@@ -182,7 +184,7 @@ def test_ipv6_coordinates_and_a_host_with_two_nodes(here):
         "[::]:9470",
     )
     assert [one.address for one in config.balancers["oslo"].listen] == ["[::]:443", "[::]:80"]
-    assert [service.unit for service in installation.services_of(here / "hosts/edge-1_null")] == [
+    assert [service.unit for service in installation.services_of(exported(here, "null"))] == [
         "gslb-redis.service",
         "gslb-edge@edge-1.service",
         "gslb-region@null.service",
@@ -200,11 +202,33 @@ def test_ipv6_coordinates_and_a_host_with_two_nodes(here):
 )
 def test_install_refuses_a_folder_that_another_account_may_have_prepared(here, tamper, error):
     assert gslb(f"init {OPTIONS}").exit_code == 0
-    folder = min((here / "hosts").iterdir())
+    folder = exported(here, "edge-1")
     assert "node.key" in installation.read_folder(folder)
     tamper(folder)
     with pytest.raises(GslbError, match=error):
         installation.read_folder(folder)
+
+
+@pytest.mark.parametrize(
+    ("kind", "secret"),
+    [
+        ("slack", "https://hooks.slack.com/services/T0/B0/x"),
+        ("webhook", "https://hooks.example.com/x?y"),
+        ("pagerduty", "a1" * 16),
+    ],
+)
+def test_the_receiver_of_alerts_is_a_secret(here, kind, secret):
+    assert secret not in gslb(f"init {OPTIONS} --alerts {secret}").output
+    assert [name for name, text in files_in(here).items() if secret in text] == [
+        "secrets/alerts.key"
+    ]
+    config = load(exported(here, "edge-1"), environment={})
+    assert getattr(config.alerts.receivers["ops"], kind) == secret
+    assert "go nowhere" not in gslb("check config").output
+
+
+def test_check_warns_if_alerts_go_nowhere(cluster):
+    assert "alerts go nowhere" in gslb(f"check {cluster[0]}/config").output
 
 
 def test_odd_but_valid_values_are_written_literally(here):
@@ -301,13 +325,14 @@ def test_an_interruption_leaves_nothing(here, monkeypatch, error):
 def test_install_explains_a_wrong_folder_and_a_host_without_systemd(cluster, here, monkeypatch):
     directory, _ = cluster
     monkeypatch.setattr(installation, "SYSTEMD_MARK", here / "missing")
-    assert "name one of the folders" in gslb(f"install {directory}").stderr
+    assert "`gslb hosts export`" in gslb(f"install {directory}").stderr
     assert "cluster.key: No such file" in gslb(f"install {directory}/config").stderr
-    assert "doesn't run systemd" in gslb(f"install {directory}/hosts/edge-1").stderr
+    assert "doesn't run systemd" in gslb(f"install {exported(directory, 'edge-1')}").stderr
 
 
 def test_install_hides_a_private_key_in_a_pem_file_from_other_accounts():
-    certificate, key = redis_files.self_signed_certificate("192.0.2.1")
+    key = redis_files.new_key()
+    certificate = redis_files.client_files(key)["redis-ca.pem"]
     assert installation.file_mode("fullchain.pem", certificate.encode()) == 0o644
     assert installation.file_mode("privkey.pem", key.encode()) == 0o640
     assert installation.file_mode("combined.pem", (certificate + key).encode()) == 0o640

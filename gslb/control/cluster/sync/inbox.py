@@ -98,11 +98,12 @@ class Inbox:
     def refresh(self, now: float) -> None:
         """Forget the senders that are gone, and follow a change of `Members.wanted`."""
         self._members.expire(now)
+        self._members.forget_retired(self._signer.senders.lists, now)
         self.watchers.expire(now)
         self._peers = {
             node: peer
             for node, peer in self._peers.items()
-            if now - peer.member.heard_at <= SENDER_S
+            if now - peer.member.heard_at <= SENDER_S and peer.member.node in peer.table.known
         }
         if self._wanted != self._members.wanted:
             self._wanted = set(self._members.wanted)

@@ -100,3 +100,12 @@ def test_nodes_rank_by_preference_then_edges_first_then_by_name():
     nodes = ["ap/a", "edge-2", "edge-1"]
     assert ranked(nodes) == ["edge-1", "edge-2", "ap/a"]
     assert ranked(nodes, lambda node: node == "edge-1") == ["edge-2", "ap/a", "edge-1"]
+
+
+@pytest.mark.parametrize(("hears_all", "failed"), [(True, {"eu/a"}), (False, {"eu/a", "eu/b"})])
+def test_a_new_node_replaces_one_silent_node_of_its_region(node, hears_all, failed):
+    node.members.hears_all = hears_all
+    for heard in (["eu/a", "eu/b", "eu/c", "us/a"], ["eu/c", "eu/new"], ["eu/c", "eu/new"]):
+        node.run(2 * ALIVE_S, "a", "b", *heard)
+        node.members.forget_retired(lambda _: True, node.now)
+    assert node.run(1) == {"us/a", *failed}

@@ -1,0 +1,164 @@
+"""``gslb hosts``: adds, installs and removes the hosts of a cluster from ``gslb init``."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import click
+
+from gslb.cli.init import add_hosts, format_ports, host_instructions, host_options, redis_notes
+from gslb.cli.options import DIRECTORY, exit_on_signals
+from gslb.config.files.zone_names import nameservers
+from gslb.config.schema.config import Config
+from gslb.errors import GslbError, UnknownName
+from gslb.tools.delegation.formats import zone_file
+from gslb.tools.delegation.parent_records import delegation_records, parent_zone
+from gslb.tools.init import redis_files
+from gslb.tools.init.changes import ClusterChange, current_layout
+from gslb.tools.init.host_folders import CONFIG, ClusterFolder, write_host_folder
+from gslb.tools.init.remote import install_remotely
+
+
+@click.group()
+def hosts() -> None:
+    """Add, install and remove edges and regions.
+
+    Run these commands in the folder that gslb init has written. NAME is an edge or a region.
+    """
+
+
+@contextlib.contextmanager
+def _cluster_folder() -> Iterator[ClusterFolder]:
+    try:
+        with exit_on_signals():
+            yield ClusterFolder(Path())
+    except OSError as error:
+        raise GslbError(f"{error.filename or Path.cwd()}: {error.strerror}") from None
+
+
+@hosts.command()
+@click.argument("names", nargs=-1, metavar="[NAME]...")
+@click.option("--user", help="The account for ssh [default: as in your ssh configuration].")
+def install(names: Sequence[str], user: str | None) -> None:
+    """Set up hosts with ssh, or update their secrets.
+
+    Sends each host its files, and runs `sudo gslb install` there. Without NAME, it does this for
+    all hosts in turn. A running host loses no request.
+    """
+    failed = []
+    with _cluster_folder() as folder:
+        for name in dict.fromkeys(map(folder.host_of, names)) or folder.hosts:
+            host = folder.hosts[name]
+            address = host.addresses[0]
+            click.echo(f"{' and '.join(host.nodes)} at {address}:")
+            try:
+                install_remotely(f"{user}@{address}" if user else address, folder.files_for(name))
+            except GslbError as error:  # a dead host must not keep new keys from the others
+                click.echo(error, err=True)
+                failed.append(host.name)
+    if failed:
+        raise GslbError(f"not all hosts are done: repeat `gslb hosts install {' '.join(failed)}`")
+
+
+@hosts.command()
+@click.argument("name")
+@click.argument("directory", type=DIRECTORY)
+def export(name: str, directory: Path) -> None:
+    """Write the files of a host into a new directory.
+
+    This is for hosts that you set up in another way, such as with Ansible or in a container.
+    """
+    with _cluster_folder() as folder:
+        write_host_folder(directory, folder.files_for(folder.host_of(name)))
+
+
+@hosts.command()
+@host_options
+def add(
+    edges: Sequence[str],
+    regions: Sequence[tuple[str, str, str]],
+    balancers: Sequence[tuple[str, str]],
+) -> None:
+    """Add edges and regions to the files, and print the next steps.
+
+    The options are those of gslb init. A region joins the services that have all other regions.
+    """
+    if not (edges or regions or balancers):
+        raise click.UsageError("missing: --edge, --region or --balancer")
+    with _cluster_folder() as folder:
+        layout = current_layout(folder)
+        add_hosts(layout, edges, regions, balancers)
+        change = ClusterChange(folder)
+        added = change.add(layout)
+        config = change.commit()
+
+    for name in sorted(config.regions.keys() - folder.config.regions.keys()):
+        services = [key for key, service in config.services.items() if name in service.regions]
+        click.echo(
+            f"{CONFIG}/{name}.yaml is new, and serves {', '.join(services) or 'nothing yet'}."
+        )
+    if regions and any(balancer.routes for balancer in folder.config.balancers.values()):
+        click.echo("note: other regions have `routes`. Copy them and their pools before you apply")
+    for note in redis_notes([*folder.hosts.values(), *added]):
+        click.echo(f"note: {note}")
+
+    steps = [f"Apply the change:\n  gslb apply {CONFIG} --accept"]
+    if added:
+        ports = "\n".join(format_ports([host_instructions(host) for host in added]))
+        names = " ".join(host.name for host in added)
+        steps = [
+            f"Open {redis_files.PORT}/tcp of all edges for each new host, and these ports:\n{ports}",
+            *steps,
+            f"Install the package on each new host, as in the tutorial. Then:\n  gslb hosts install {names}",
+        ]
+    _print_steps([*steps, *_delegation_steps("add", config, folder.config)])
+
+
+@hosts.command()
+@click.argument("name")
+def remove(name: str) -> None:
+    """Remove an edge or a region from the files, and print the next steps.
+
+    This deletes the region's file, and the keys of the host. The cluster doesn't change yet.
+    """
+    with _cluster_folder() as folder:
+        before = folder.config
+        if name not in before.edges and name not in before.regions:
+            raise UnknownName("edge or region", name, [*before.edges, *before.regions])
+        change = ClusterChange(folder)
+        change.remove(name)
+        config = change.commit()
+
+    if name in before.edges:
+        steps = [*_delegation_steps("delete", before, config), "Wait for the TTL of these records."]
+        units = f"gslb-edge@{name} gslb-redis"
+    else:
+        steps = [f"Move its clients, and wait until they have left:\n  gslb drain {name} --for 1d"]
+        units = f"gslb-region@{name}"
+    # A node that still ran after the apply would be ignored by the others, and send alerts.
+    for host in folder.hosts.values():
+        if name in host.nodes:
+            command = f"ssh -t {host.addresses[0]} sudo systemctl disable --now {units}"
+            steps.append(f"Stop it:\n  {command}")
+    _print_steps([*steps, f"Apply the change:\n  gslb apply {CONFIG} --accept"])
+
+
+def _delegation_steps(verb: str, larger: Config, smaller: Config) -> Iterator[str]:
+    """Yield a step for each zone that has more name servers in one configuration."""
+    for origin, zone in larger.zones.items():
+        common = nameservers(smaller.zones[origin], origin)
+        extra = {
+            name: glue for name, glue in nameservers(zone, origin).items() if name not in common
+        }
+        if extra:
+            where = f"In {parent_zone(origin)}" if parent_zone(origin) else "At your registrar"
+            records = zone_file(delegation_records(origin, extra, int(zone.ttl)))
+            yield f"{where}, {verb} these records:\n{records}"
+
+
+def _print_steps(steps: Sequence[str]) -> None:
+    click.echo("The files are changed and checked. Next:")
+    for number, step in enumerate(steps, 1):
+        click.echo(f"\n{number}. {step}")

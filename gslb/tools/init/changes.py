@@ -1,0 +1,235 @@
+"""Adds edges and regions to the folder of a cluster, and removes them: all files change, or none."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+from collections.abc import Mapping
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from gslb.admin.access_file import ACCESS_FILE, Access
+from gslb.config.compile.plan import compile_plan
+from gslb.config.files import yaml_reader
+from gslb.config.files.texts import ConfigTexts
+from gslb.config.files.zone_names import absolute, nameservers
+from gslb.config.schema.config import MAIN_FILE, Config
+from gslb.errors import ConfigError, GslbError
+from gslb.health.checks.http import HttpCheck
+from gslb.model.types import host_name
+from gslb.model.units import host_port
+from gslb.tools.credentials import public_key_of
+from gslb.tools.init import redis_files, yaml_files
+from gslb.tools.init.folder import admin_url, below, new_host_files, write_files
+from gslb.tools.init.host_folders import (
+    ADMIN_CERTIFICATE,
+    CONFIG,
+    HOSTS,
+    NODE_KEY,
+    ClusterFolder,
+    load_without_secrets,
+)
+from gslb.tools.init.layout import ClusterLayout, Host, NewRegion, Site, nameserver_of
+from gslb.tools.init.yaml_edit import YamlText
+
+
+def current_layout(folder: ClusterFolder) -> ClusterLayout:
+    """Describe a cluster as far as needed to add to it. The servers of its regions are left out."""
+    config = folder.config
+    layout = ClusterLayout(folder.domain)
+    for edge in config.edges:
+        layout.edges[edge] = folder.edge_addresses(edge)
+    for name, region in config.regions.items():
+        site = Site(name, region.location)
+        layout.regions[name] = NewRegion(site, region.addresses or region.targets)
+
+    pools = [pool for balancer in config.balancers.values() for pool in balancer.pools.values()]
+    checks = [pool.health.check for pool in pools if pool.health]
+    checks += [region.check for region in config.regions.values() if region.check]
+    layout.health_path = next((one.path for one in checks if isinstance(one, HttpCheck)), "/")
+    return layout
+
+
+class ClusterChange:
+    """Collects changes of a cluster's folder until `commit`. Raises `GslbError` and `OSError`."""
+
+    def __init__(self, folder: ClusterFolder) -> None:
+        self._folder = folder
+        self._texts = dict(folder.texts.contents)
+        self._main = YamlText(f"{CONFIG}/{MAIN_FILE}", self._texts[MAIN_FILE].decode())
+        self._access = Access.read(folder.path / ACCESS_FILE)
+        self._admin_urls = dict(self._access.nodes)
+        self._added: dict[str, str] = {}  # by path in the folder
+        self._removed: list[str] = []
+
+    # Adding
+
+    def add(self, layout: ClusterLayout) -> list[Host]:
+        """Add what `layout` has beyond the `current_layout`. Return the hosts with their new nodes."""
+        config = self._folder.config
+        added = replace(
+            layout,
+            edges={name: one for name, one in layout.edges.items() if name not in config.edges},
+            regions={
+                name: one for name, one in layout.regions.items() if name not in config.regions
+            },
+        )
+        for name, addresses in added.edges.items():
+            self._add_edge(name, addresses)
+        for name, region in added.regions.items():
+            self._add_region(name, yaml_files.region_file(layout, region))
+        for host in added.hosts:
+            self._add_host(host)
+        return added.hosts
+
+    def _add_edge(self, name: str, addresses: tuple[str, ...]) -> None:
+        config = self._folder.config
+        common = config.edge
+        entry = yaml_files.edge_entry(name, addresses, common.admin.listen, common.dns.listen)
+        self._main.append(["edges"], entry)
+        self._main.append(["state", "redis"], yaml_files.scalar(redis_files.url(addresses[0])))
+
+        # Each zone gets it in the way in which it lists the first edge: by address, or by name.
+        for zone, listed in self._nameserver_entries(next(iter(config.edges))).items():
+            entry = f"{nameserver_of(name)}: {yaml_files.flow_list(addresses)}"
+            if not config.zones[host_name(zone)].nameservers[listed.lower()]:
+                entry = f"{nameserver_of(name)}.{self._folder.domain}.: []"
+            self._append_once(["zones", zone, "nameservers"], entry.partition(":")[0], entry)
+
+    def _add_region(self, name: str, text: str) -> None:
+        self._texts[f"{name}.yaml"] = text.encode()
+        self._added[f"{CONFIG}/{name}.yaml"] = text
+        for service in self._main.names("services"):
+            path = ["services", service, "regions"]
+            # A service that leaves out a region does so on purpose.
+            if self._folder.config.regions.keys() <= set(self._main.names(*path)):
+                self._append_once(path, name, yaml_files.scalar(name))
+
+    def _append_once(self, path: list[str], name: str, entry: str) -> None:
+        if name not in self._main.names(*path):  # with an alias, several paths lead to one list
+            self._main.append(path, entry)
+
+    def _add_host(self, host: Host) -> None:
+        folder = self._folder
+        files = new_host_files(host, (folder.path / redis_files.AUTHORITY_KEY_FILE).read_text())
+        existing = {}
+        own = f"{HOSTS}/{host.name}"
+        for name, other in folder.hosts.items():
+            if set(other.addresses) & set(host.addresses):  # its second node shares the keys
+                own = f"{HOSTS}/{name}"
+                paths = (folder.path / own / file for file in files)
+                existing = {path.name: path.read_text() for path in paths if path.exists()}
+        self._added |= below(own, {name: files[name] for name in files if name not in existing})
+
+        files |= existing
+        for node in host.nodes:
+            entry = yaml_files.key_entry(node, public_key_of(files[NODE_KEY].strip()))
+            self._main.append(["node_keys"], entry)
+        if host.edge:
+            self._admin_urls |= admin_url(host, files[ADMIN_CERTIFICATE])
+
+    # Removing
+
+    def remove(self, node: str) -> None:
+        """Remove an edge or a region, and its host unless that runs another node."""
+        if node in self._folder.config.edges:
+            self._remove_edge(node)
+        else:
+            self._remove_region(node)
+        self._main.remove(["node_keys"], node.__eq__)
+        for name, host in self._folder.hosts.items():
+            if host.nodes == (node,):
+                self._removed.append(f"{HOSTS}/{name}")
+            elif host.edge == node:
+                self._removed += [f"{HOSTS}/{name}/{file}" for file in redis_files.SERVER_FILES]
+
+    def _remove_edge(self, name: str) -> None:
+        if len(self._folder.config.edges) == 1:
+            raise GslbError(f"{name} is the only edge: add another one first")
+        addresses = self._folder.edge_addresses(name)
+        self._main.remove(["edges"], name.__eq__)
+        redis = tuple(f"rediss://{host_port(one, redis_files.PORT)}/" for one in addresses)
+        self._main.remove(["state", "redis"], lambda url: url.startswith(redis))
+        for zone, listed in self._nameserver_entries(name).items():
+            self._main.remove(["zones", zone, "nameservers"], listed.__eq__)
+        for url in self._access.nodes:
+            if urlsplit(url).hostname in addresses:
+                del self._admin_urls[url]
+
+    def _remove_region(self, name: str) -> None:
+        for file, data in self._folder.texts.contents.items():
+            if file.endswith(".yaml") and yaml_reader.read(file, data).tree.get("region") == name:
+                del self._texts[file]
+                self._removed.append(f"{CONFIG}/{file}")
+        # Policies that name it need a decision, so the check reports them.
+        for service in self._main.names("services"):
+            for key in ("regions", "urls", "addresses"):
+                self._main.remove(["services", service, key], name.__eq__)
+
+    def _nameserver_entries(self, edge: str) -> dict[str, str]:
+        """Return an edge's key in `nameservers` by zone, both as they are written."""
+        folder = self._folder
+        own_name = f"{nameserver_of(edge)}.{folder.domain}"
+        addresses = set(folder.edge_addresses(edge))
+        entries = {}
+        for zone in self._main.names("zones"):
+            origin = host_name(zone)
+            glue = nameservers(folder.config.zones[origin], origin)
+            for key in self._main.names("zones", zone, "nameservers"):
+                name = absolute(key.lower(), origin)
+                if name == own_name or addresses.intersection(glue[name]):
+                    entries[zone] = key
+        return entries
+
+    # Writing
+
+    def commit(self) -> Config:
+        """Check the new configuration, change the files, and return it."""
+        directory = self._folder.path
+        for name in self._added:
+            if os.path.lexists(directory / name):
+                raise GslbError(
+                    f"nothing was changed: {name} exists already. Rename it or its folder"
+                )
+        texts = ConfigTexts(directory / CONFIG, self._texts | {MAIN_FILE: self._main.text.encode()})
+        try:
+            config = load_without_secrets(texts)
+        except ConfigError as error:
+            raise GslbError(
+                f"nothing was changed, since the result would be invalid:\n{error}"
+            ) from None
+        for region in (None, *config.balancers):
+            compile_plan(config, generation=1, region=region, geo=None)
+
+        changed = {
+            ACCESS_FILE: replace(self._access, nodes=self._admin_urls).text,
+            f"{CONFIG}/{MAIN_FILE}": self._main.text,
+        }
+        _replace_files(directory, self._added | changed, self._removed)
+        return config
+
+
+def _replace_files(directory: Path, files: Mapping[str, str], removed: list[str]) -> None:
+    """Write and remove files. After an error or an interruption, all are as they were."""
+    with (
+        tempfile.TemporaryDirectory(prefix=".gslb-", dir=directory) as staging,
+        ExitStack() as undo,
+    ):
+        write_files(Path(staging), files)
+        for number, name in enumerate([*files, *removed]):
+            # A link to a changed file stays a link.
+            path = (directory / name).resolve() if name in files else directory / name
+            if path.exists():
+                backup = Path(staging, str(number))
+                shutil.move(path, backup)
+                undo.callback(shutil.move, backup, path)
+            if name in files:
+                if not path.parent.exists():
+                    path.parent.mkdir(0o700)
+                    undo.callback(path.parent.rmdir)
+                undo.callback(path.unlink, missing_ok=True)
+                shutil.move(Path(staging, name), path)
+        undo.pop_all()

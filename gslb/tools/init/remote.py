@@ -1,0 +1,37 @@
+"""Runs ``gslb install`` on another host, with ssh."""
+
+from __future__ import annotations
+
+import io
+import secrets
+import subprocess
+import tarfile
+from collections.abc import Mapping
+
+from gslb.errors import GslbError
+
+
+def install_remotely(destination: str, files: Mapping[str, bytes]) -> None:
+    """Copy a host's files to it, install them, and remove the copy. Raises `GslbError`."""
+    folder = f"gslb-install-{secrets.token_hex(4)}"
+    # These are two sessions, because sudo may need a terminal, which would garble the archive.
+    _ssh(destination, f"umask 077 && mkdir {folder} && tar -xmf - -C {folder}", data=_tar(files))
+    cleanup = f"trap 'rm -r {folder}' EXIT; trap 'exit 1' HUP INT TERM"
+    _ssh("-t", destination, f"{cleanup}; sudo gslb install {folder}")
+
+
+def _tar(files: Mapping[str, bytes]) -> bytes:
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w") as archive:
+        for name, data in files.items():
+            member = tarfile.TarInfo(name)
+            member.size = len(data)
+            archive.addfile(member, io.BytesIO(data))
+    return buffer.getvalue()
+
+
+def _ssh(*arguments: str, data: bytes | None = None) -> None:
+    command = ["ssh", *arguments]
+    code = subprocess.run(command, input=data, check=False).returncode  # noqa: S603 - our own commands
+    if code != 0:
+        raise GslbError(f"ssh has exited with {code}")

@@ -1,0 +1,194 @@
+"""`gslb hosts`. tests/e2e/test_tutorial.py installs real hosts."""
+
+import errno
+import shlex
+import shutil
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from gslb.admin.access_file import Access
+from gslb.cli.main import cli
+from gslb.config.load import load
+from gslb.errors import ConfigError
+from gslb.tools import installation
+from gslb.tools.init.yaml_edit import YamlText
+from tests.support.config_file import ConfigFile
+
+PARIS = "--region Paris 203.0.113.80 10.0.0.1:8000"
+MAIN = Path("config/gslb.yaml")
+
+
+def gslb(line, exit_code=0):
+    result = CliRunner().invoke(cli, shlex.split(line), catch_exceptions=False)
+    assert result.exit_code == exit_code, result.output
+    return result.output
+
+
+def snapshot(directory="."):
+    paths = Path(directory).rglob("*")
+    return {str(one.relative_to(directory)): one.is_dir() or one.read_text() for one in paths}
+
+
+def export(name):
+    shutil.rmtree("../host", ignore_errors=True)
+    gslb(f"hosts export {name} ../host")
+    return Path("../host")
+
+
+def units(name):
+    return [one.unit.removesuffix(".service") for one in installation.services_of(export(name))]
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("hosts")
+    gslb(
+        f"init {directory} --domain app.example.com --edge 192.0.2.53 --edge 198.51.100.53 "
+        "--region Oslo 192.0.2.80 a:1 --region Rome 198.51.100.80 a:1 --health-path /up --agree-to-terms"
+    )
+    main = ConfigFile(directory / MAIN)
+    main.replace_text(
+        "\nservices:",
+        """  Example.ORG.: {nameservers: {ns1.app.example.com.: [], NS2.app.example.com.: []}}
+services:
+  a.app.example.com:   # für später
+      regions: &all
+      - oslo   # first
+      - rome
+      # the end
+  b.app.example.com: {regions: *all}
+  c.app.example.com: {regions: [oslo]}
+""",
+    )
+    return directory
+
+
+@pytest.fixture(autouse=True)
+def cluster(original, tmp_path, monkeypatch):
+    monkeypatch.chdir(shutil.copytree(original, tmp_path / "cluster"))
+
+
+def test_a_new_region_joins_the_services_that_have_all_others():
+    before = snapshot()
+    output = gslb(f"hosts add {PARIS}")
+    assert "serves a.app.example.com, b.app.example.com, app.example.com." in output
+    assert "paris  80/tcp, 443/tcp for everyone" in output
+    assert "path: /up" in Path("config/paris.yaml").read_text()
+    assert units("paris") == ["gslb-region@paris"]
+    assert "gslb drain paris" in gslb("hosts remove paris")
+    assert snapshot() == before
+
+
+def test_a_new_edge_needs_no_new_file_on_other_hosts():
+    before = snapshot()
+    oslo = snapshot(export("oslo"))
+    output = " ".join(gslb("hosts add --edge 2001:db8::53").split())
+    assert "ns3.app.example.com. 3600 IN AAAA 2001:db8::53" in output
+    assert "example.org. 3600 IN NS ns3.app.example.com." in output
+    assert snapshot(export("oslo")) == oslo | {"gslb.yaml": MAIN.read_text()}
+    config = load(export("oslo"), environment={})
+    assert config.state.redis[2].startswith("rediss://[2001:db8::53]:6380/")
+    assert config.edges["edge-3"].dns.listen == ("[::]:53",)
+    assert "https://[2001:db8::53]:9470" in Access.read(Path("access.json")).nodes
+    assert units("edge-3") == ["gslb-redis", "gslb-edge@edge-3"]
+    assert "In example.com, delete these records" in gslb("hosts remove edge-3")
+    assert snapshot() == before
+
+
+def test_two_nodes_share_a_host_and_leave_it_separately():
+    gslb("hosts add --edge 192.0.2.80 --region Paris 192.0.2.53 a:1")
+    assert units("edge-3") == ["gslb-redis", "gslb-region@oslo", "gslb-edge@edge-3"]
+    gslb("hosts remove edge-1")
+    assert units("paris") == ["gslb-region@paris"]
+    assert "gslb hosts install edge-4" in gslb("hosts add --edge 203.0.113.53")
+
+
+@pytest.mark.parametrize(
+    ("command", "message"),
+    [
+        ("add --edge 192.0.2.53", "is the address of edge-1"),
+        ("add --region Rome 203.0.113.80 a:1", "there already is a region rome"),
+        (f"add {PARIS} --balancer Bern app.example.com", "bern.yaml:5"),
+        ("remove oslo", "c.app.example.com"),
+        ("remove olso", "unknown edge or region"),
+        ("export oslo config", "config: File exists"),
+    ],
+)
+def test_an_error_changes_nothing(command, message):
+    before = snapshot()
+    assert message in gslb(f"hosts {command}", exit_code=2)
+    assert snapshot() == before
+
+
+def test_a_failure_at_the_last_file_restores_the_others(monkeypatch):
+    move = shutil.move
+
+    def fail(source, target):
+        if source.name == target.name == "gslb.yaml":
+            raise OSError(errno.ENOSPC, "disk full")
+        move(source, target)
+
+    before = snapshot()
+    monkeypatch.setattr(shutil, "move", fail)
+    assert "disk full" in gslb(f"hosts add {PARIS} --edge 203.0.113.53", exit_code=2)
+    assert snapshot() == before
+
+
+def test_a_host_gets_the_current_files_and_only_its_own_keys(tmp_path):
+    gslb("dnssec init app.example.com --config config")
+    (tmp_path / "live").mkdir()
+    (tmp_path / "live/site.pem").write_text("mine")
+    Path("secrets/tls").symlink_to(tmp_path / "live")
+    Path("secrets/cluster.key").write_text(f"{'n' * 32}\n{'o' * 32}\n")
+
+    assert "dnssec/app.example.com.json" in installation.read_folder(export("edge-1"))
+    files = installation.read_folder(export("oslo"))
+    assert files["tls/site.pem"] == b"mine"
+    keys = {name.removesuffix(".key") for name in files if name.endswith(".key")}
+    assert keys == {"node", "admin", "cluster", "cookie", "redis-client"}
+    assert load(export("oslo"), environment={}).secrets.cluster == ("n" * 32, "o" * 32)
+
+
+def test_install_continues_after_a_dead_host_and_names_it(tmp_path, monkeypatch):
+    ssh = tmp_path / "ssh"
+    ssh.write_text('#!/bin/sh\n[ "$1" != -t ] || echo "$2" >> done\n[ "$1" != me@192.0.2.53 ]\n')
+    ssh.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert "repeat `gslb hosts install edge-1`" in gslb("hosts install --user me", exit_code=2)
+    assert Path("done").read_text() == "me@198.51.100.53\nme@192.0.2.80\nme@198.51.100.80\n"
+
+
+def test_the_advised_mode_is_one_that_the_units_can_read(monkeypatch):
+    advice = "gslb with systemd) and the mode 0640"
+    assert advice in gslb("generate keys oslo --config config")
+    open_path = Path.open
+
+    def deny(path, *arguments, **options):
+        if path.name == "node.key":
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return open_path(path, *arguments, **options)
+
+    folder = export("oslo")
+    monkeypatch.setattr(Path, "open", deny)
+    with pytest.raises(ConfigError) as raised:
+        load(folder, environment={})
+    assert advice in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("k: [x, a]", "k: [a]"),
+        ("k: [a,  # one, two\n  'x']", "k: [a,  # one, two\n  ]"),
+        ("k: [x  # one, two\n  , a]", "k: [  # one, two\n  a]"),
+        ("k:\n  x:\n  - 1\n  # about a\n  a: 2", "k:\n  # about a\n  a: 2"),
+        ("k:\n  x: {\n    b: 1\n  }\n  a: 2", "k:\n  a: 2"),
+        ("k:\r\n  x: 1\r\nz: 2\r", "z: 2\r"),
+    ],
+)
+def test_an_entry_is_removed_in_any_style(before, after):
+    text = YamlText("gslb.yaml", before)
+    text.remove(["k"], "x".__eq__)
+    assert text.text == f"{after}\n"
