@@ -135,7 +135,7 @@ def remove(name: str) -> None:
         steps = [*_delegation_steps("delete", before, config), "Wait for the TTL of these records."]
         units = f"gslb-edge@{name} gslb-redis"
     else:
-        steps = [f"Move its clients, and wait until they have left:\n  gslb drain {name} --for 1d"]
+        steps = [f"Move its clients:\n  gslb drain {name} --for 1d --wait 5m"]
         units = f"gslb-region@{name}"
     # A node that still ran after the apply would be ignored by the others, and send alerts.
     for host in folder.hosts.values():

@@ -1,6 +1,6 @@
-"""Locates the sample configuration, the databases and the systemd units that ship with gslb.
+"""Locates the sample configuration and the databases that ship with gslb.
 
-In a checkout, they are in ``regions/``, ``data/`` and ``deploy/``. A wheel has them side by side in
+In a checkout, they are in ``regions/`` and ``data/``. A wheel has them side by side in
 ``gslb/_shipped/``, so that ``../data/gslb-geo.mmdb`` in ``gslb.yaml`` works in either.
 """
 
@@ -29,8 +29,3 @@ def geo_database() -> Path:
 def cities_file() -> Path:
     """Return the path of the table of cities."""
     return _root() / "data" / "cities.csv"
-
-
-def systemd_directory() -> Path:
-    """Return the directory of the systemd units."""
-    return _root() / "deploy" / "systemd"

@@ -17,7 +17,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from gslb.admin import client
-from gslb.common.packaged_data import systemd_directory
 from gslb.config.compile.plan import edge_settings
 from gslb.config.files.source import KeyChecks
 from gslb.config.files.texts import ConfigTexts
@@ -32,7 +31,6 @@ from gslb.tools.init.host_folders import ADMIN_CERTIFICATE, NODE_KEY
 PROGRAM = Path("/opt/gslb/bin/gslb")
 CONFIG_DIRECTORY = Path("/etc/gslb")
 GROUP = "gslb"
-UNIT_DIRECTORY = Path("/etc/systemd/system")
 SYSTEMD_MARK = Path("/run/systemd/system")  # exists if systemd runs: sd_booted(3)
 REDIS_UNIT = "gslb-redis.service"
 REDIS_FILES = (*redis_files.SERVER_FILES, redis_files.CLIENT_FILE)
@@ -48,12 +46,6 @@ class HostService:
 
     unit: str
     admin_url: str = ""
-
-    @property
-    def unit_file(self) -> str:
-        """The name of the unit's file, or of its template."""
-        template, is_instance, _ = self.unit.partition("@")
-        return f"{template}@.service" if is_instance else self.unit
 
 
 def services_of(folder: Path) -> list[HostService]:
@@ -108,10 +100,6 @@ def install_host(folder: Path, report: Callable[[str], object]) -> None:
         _install_files(files, _group_id())
         report(f"{CONFIG_DIRECTORY} has the current secrets")
 
-        for service in services:
-            if not os.path.lexists(UNIT_DIRECTORY / service.unit_file):  # it may have been edited
-                shutil.copy(systemd_directory() / service.unit_file, UNIT_DIRECTORY)
-        _run("systemctl", "daemon-reload")
         if has_new_redis and HostService(REDIS_UNIT) in services:
             _run("systemctl", "try-restart", REDIS_UNIT)
         for node in running:
@@ -163,9 +151,7 @@ def _check_requirements(services: list[HostService]) -> None:
     if os.geteuid() != 0:
         raise GslbError("only root can install services: use sudo")
     if not PROGRAM.exists():
-        raise GslbError(
-            f"the services need {PROGRAM}: install gslb as in docs/tutorials/tutorial.md"
-        )
+        raise GslbError(f"the services need {PROGRAM}: run `sudo deploy/install`")
     if HostService(REDIS_UNIT) in services and not shutil.which("redis-server"):
         raise GslbError("this host needs redis-server: on Debian, run `apt install redis-server`")
 

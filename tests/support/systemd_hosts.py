@@ -85,7 +85,7 @@ printf '[Journal]\nStorage=persistent\nReadKMsg=no\nAudit=no\n' > etc/systemd/jo
 cat /etc/resolv.conf > etc/resolv.conf
 install -m 644 "$TRUSTED" opt/trusted.pem
 
-for name in gslb deploy; do share "$SOURCE/$name" opt/source/$name; done
+share "$SOURCE/gslb" opt/source/gslb
 install -p -D -m 644 "$GEO" opt/source/data/gslb-geo.mmdb
 share "$PACKAGES" opt/packages
 

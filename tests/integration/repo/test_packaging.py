@@ -83,7 +83,7 @@ def test_samples_data_and_licences_travel(unpacked: Path) -> None:
         path.relative_to(unpacked).as_posix() for path in unpacked.rglob("*") if path.is_file()
     }
     shipped = unpacked / "gslb/_shipped"
-    for folder in ("regions", "data", "deploy/systemd"):
+    for folder in ("regions", "data"):
         for name in set(tracked(folder)) - set(tracked("data/geoip")):
             assert (shipped / name).read_bytes() == (ROOT / name).read_bytes()
     assert {"gslb/_shipped/regions/gslb.yaml", "gslb/_shipped/data/gslb-geo.mmdb"} <= names
@@ -271,7 +271,9 @@ def test_the_lock_files_allow_only_wheels() -> None:
 
 
 def test_locked_installations_resolve_nothing_and_are_checked() -> None:
-    scripts = [ROOT / name for name in ("Makefile", ".ci/venv", "deploy/Dockerfile", "deploy/install")]
+    scripts = [
+        ROOT / name for name in ("Makefile", ".ci/venv", "deploy/Dockerfile", "deploy/install")
+    ]
     for file in (*scripts, *ROOT.glob("docs/**/*.md"), *ROOT.glob(".github/workflows/*")):
         text = file.read_text()
         for command in re.findall(r"pip.*install.* (?:-r|--requirement) .*", text):

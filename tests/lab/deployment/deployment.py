@@ -181,6 +181,7 @@ class Deployment:
         # The empty environment keeps this machine's proxy settings away from curl.
         command += ["env", "--ignore-environment", f"--chdir={self.working_directory}"]
         command += [f"PATH={path}", f"HOME={self.home}", f"CURL_CA_BUNDLE={self._trusted}"]
+        command += [f"SSL_CERT_FILE={self._trusted}"]
         return [*command, "LANG=C.UTF-8", "TERM=xterm", "bash", "-c"]
 
     def run(

@@ -21,8 +21,7 @@ from tests.support.small_geo import small_geo
 from tests.support.systemd_hosts import HOME
 
 STEPS = (
-    "add-region",
-    "add-edge",
+    "add-hosts",
     "local-drill",
     "live-drill",
     "rotate-key",
@@ -42,6 +41,9 @@ QUIET_S = 120.0
 NEW_VERSION = f"{__version__}.post1"
 WHEELS = ROOT / ".cache/wheels"
 MISSING_ADDRESS = "203.0.113.9"
+FIRST_EVENT = (
+    "import sqlite3; print(next(sqlite3.connect('timeline.db').execute('SELECT * FROM events')))"
+)
 
 
 def section(page: str, heading: str) -> str:
@@ -53,7 +55,9 @@ def section(page: str, heading: str) -> str:
 
 def commands(page: str, heading: str) -> list[str]:
     """The commands of a section that run on the laptop."""
-    return [step.command for step in steps(section(page, heading))]
+    found = [step.command for step in steps(section(page, heading))]
+    assert found, f"{page} has no commands under {heading!r}"
+    return found
 
 
 def script(page: str, heading: str) -> str:
@@ -107,7 +111,69 @@ class Routine:
             raise AssertionError(remark)
         return remark
 
-    # HOSTS
+    def _follow(self, page: str, heading: str) -> str:
+        """Runs the commands of a section as they are, and returns their output."""
+        return "".join(self._run(command) for command in commands(page, heading))
+
+    # Hosts and keys
+
+    def add_hosts(self) -> None:
+        self._run(step_with("http.server").at(self._sydney).command)
+        output = self._follow("init.md", "Adding a region or an edge")
+        self._hosts += self._sydney.hosts
+        self._deployment.delegate(self._deployment.delegation + "".join(RECORD.findall(output)))
+        self._verify_delegation()
+
+    def remove_region(self) -> None:
+        self._follow("init.md", "Removing a region or an edge")
+        self._uninstall(self._sydney.name)
+
+    def remove_edge(self) -> None:
+        """Follows the steps that the command prints, but doesn't wait an hour for the TTL."""
+        output = self._run(f"gslb hosts remove {self._sydney.edge}")
+        records = self._deployment.delegation
+        for record in RECORD.findall(output):
+            records = records.replace(record, "")
+        self._deployment.delegate(records)
+        stop, apply = re.findall(r"^  ((?:ssh|gslb) .*)", output, re.MULTILINE)
+        self._run(stop)
+        self._run(f"{apply} --yes")
+        self._uninstall(self._sydney.edge)
+        self._verify_delegation()
+
+    def _verify_delegation(self) -> None:
+        verify = step_with("gslb zone delegation")
+        self._deployment.wait_for(verify.command, verify.shown)
+
+    def replace_host(self) -> None:
+        drain, *_ = commands("deploy.md", "A region")
+        self._run(drain)
+        self._replace_machine(self._frankfurt.name)
+        self._run(step_with("http.server").command)
+        self._follow("init.md", "Replacing a host")
+
+    def rotate_key(self) -> None:
+        old_key = self._deployment.run("cat secrets/cluster.key").strip()
+        self._follow("init.md", "Rotating the cluster key")
+        for host in self._hosts:
+            keys = self._deployment.run("cat /etc/gslb/cluster.key", host=host)
+            assert old_key not in keys, f"{host} still has the old key"
+
+    # Drills
+
+    def local_drill(self) -> None:
+        started_s = time.monotonic()
+        self._follow("drills.md", "Local drills")
+        assert not self._has_frankfurt_moved(started_s), "the drill has moved real clients"
+
+    def live_drill(self) -> None:
+        started_s = time.monotonic()
+        self._follow("drills.md", "Live drills")
+        assert self._has_frankfurt_moved(started_s), "the drill has moved no clients"
+
+    def _has_frankfurt_moved(self, since_s: float) -> bool:
+        answers = self._monitor.answers_since(since_s)
+        return not all(answer.is_nearest for answer in answers if answer.client == self._frankfurt)
 
     # The package
 
@@ -137,7 +203,9 @@ class Routine:
         release = self._deployment.folder / "release"
         if not release.exists():
             download = [sys.executable, "-m", "pip", "download", "-qq", "--no-deps"]
-            subprocess.run([*download, "-r", "requirements.txt", "-d", WHEELS], cwd=ROOT, check=True)
+            subprocess.run(
+                [*download, "-r", "requirements.txt", "-d", WHEELS], cwd=ROOT, check=True
+            )
             ignored = shutil.ignore_patterns(".*", "__pycache__", "build", "tests")
             shutil.copytree(ROOT, release, ignore=ignored)
             shutil.copytree(WHEELS, release / "wheels")
@@ -151,19 +219,30 @@ class Routine:
         command = f"cd release && {offline} {script('deploy.md', 'Installation')}"
         return self._run(command, host=host, **expected)
 
+    def _uninstall(self, host: str) -> None:
+        self._hosts.remove(host)
+        self._run("cp /usr/local/bin/gslb-uninstall .", host=host)
+        self._run(script("deploy.md", "Uninstalling"), host=host)
+        self._run("ls /etc/gslb/node.key /var/lib/gslb-*/*/certificates", host=host)
+        self._run("./gslb-uninstall --purge", host=host)
+        folders = "/etc /run /usr/local /usr/share/doc /var/lib /var/cache /var/log"
+        left = self._run(
+            f"find /opt -maxdepth 1 -name gslb; find {folders} -maxdepth 4 -name 'gslb*'", host=host
+        )
+        assert not left, f"files remain on {host}"
+
     # Backups
 
     def restore(self) -> None:
         deployment = self._deployment
-        self._run(*commands("backup.md", "The cluster's folder"))
+        self._follow("backup.md", "The cluster's folder")
         restore = " && ".join(commands("backup.md", "Restoring the folder"))
         self._run(f"cd && rm -r my-cluster && {restore}")
 
         host = self._frankfurt.edge
         ssh = f"ssh {self._frankfurt.edge_address}"
         state = f"/var/lib/gslb-edge-{host}/{host}"
-        query = f"connect('{state}/timeline.db').execute('SELECT * FROM events').fetchone()"
-        first_event = f'python3 -c "import sqlite3; print(sqlite3.{query})"'
+        first_event = f'cd {state} && python3 -c "{FIRST_EVENT}"'
         before = self._run(first_event, host=host)
         self._run(script("backup.md", "The state of a node"), host=host)
         self._run(f"{ssh} cat gslb-state.tar.gz > ~/state")
