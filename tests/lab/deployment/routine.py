@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
 
 from gslb import __version__
@@ -78,12 +78,11 @@ class Routine:
         self._regions = {site.name: site for site in deployment.sites}
         self._is_upgraded = False
 
-    def checks(self, names: Collection[str]) -> Iterator[tuple[str, Callable[[], str]]]:
+    def checks(self, names: Iterable[str]) -> Iterator[tuple[str, Callable[[], str]]]:
         self._wait_until_quiet()
         with self._clients.running():
-            for name in STEPS:
-                if name in names:
-                    yield name, partial(self._measure, getattr(self, name.replace("-", "_")))
+            for name in names:
+                yield name, partial(self._measure, getattr(self, name.replace("-", "_")))
 
     def _measure(self, step: Callable[[], None]) -> str:
         started_s = time.monotonic()
