@@ -221,7 +221,8 @@ def _reload(node: HostService) -> None:
         )
     except GslbError as error:
         raise GslbError(
-            f"{node.unit} may still use the old secrets: {error}. `gslb status` shows the reason"
+            f"{node.unit} may still use the old secrets: {error}. `gslb status` shows the reason; "
+            "if an apply has failed, run `gslb rollback` first"
         ) from None
 
 

@@ -22,6 +22,7 @@ node_keys: {edge-1: [], edge-2: [], west: [], east: []}
 alerts:
   receivers:
     ops: {webhook: "https://hooks.example.com", token: {env: HOOK_TOKEN}, ca: ca.pem}
+    hook: {webhook: {file: hook.url}}
     chat: {slack: {env: SLACK}}
     pager: {pagerduty: {file: pagerduty.key}}
     mail: {email: {server: "smtp.example.com:587", sender: a@example.com, to: [b@example.com], password: {env: MAIL}}}
