@@ -42,17 +42,17 @@ class AdminUrls:
 def configured_nodes(config: Config) -> list[NodeAddress]:
     """Return the edges, and then the regions that have nodes."""
     edges = [
-        NodeAddress(name, _admin_url(config, edge_settings(config, name).admin), is_edge=True)
+        NodeAddress(name, admin_url(config, edge_settings(config, name).admin), is_edge=True)
         for name in config.edges or ["edge-1"]
     ]
     regions = [
-        NodeAddress(name, _admin_url(config, balancer.admin), is_edge=False)
+        NodeAddress(name, admin_url(config, balancer.admin), is_edge=False)
         for name, balancer in config.balancers.items()
     ]
     return edges + regions
 
 
-def _admin_url(config: Config, address: str) -> str:
+def admin_url(config: Config, address: str) -> str:
     """Return the admin URL for a listen address. A node accepts plain HTTP from its own host."""
     is_local = is_loopback(address) or address.startswith(("0.0.0.0:", "[::]:"))
     return f"http://{address}" if config.admin.tls is None or is_local else f"https://{address}"

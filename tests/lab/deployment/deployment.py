@@ -57,7 +57,10 @@ class PlainHosts:
         self._trusted = trusted
 
     def power_on(self, host: str) -> None:
-        folder = self._cluster / "hosts" / host
+        folder = self._network.folder / f"{host}-files"
+        if not folder.exists():
+            export = [sys.executable, "-m", "gslb", "hosts", "export", host, folder]
+            subprocess.run(export, cwd=self._cluster, check=True)
         role = "region"
         if (folder / "redis.conf").exists():
             role = "edge"
@@ -94,6 +97,8 @@ class Deployment:
         self.working_directory = self.home
         self.nodes = [host for site in sites for host in site.hosts]
         self.powered_off: set[Site] = set()
+        self.delegation = ""  # the records in the parent zone
+        self._hosts_off: set[str] = set()
         self._trusted = folder / "trusted.pem"
         self._round_trip_ms = round_trip_ms
         self._loss = 0.0
@@ -144,6 +149,9 @@ class Deployment:
 
     def delegate(self, records: str) -> None:
         """Serves the parent zone with these records."""
+        if self.delegation:
+            self.network.stop("nsd")
+        self.delegation = records
         zones = {"example.com": PARENT_ZONE + records}
         self.network.start("nsd", PROVIDER, *nsd(self.folder / "nsd", ADDRESSES[PROVIDER], zones))
         self.wait_for(f"dig @{ADDRESSES[PROVIDER]} example.com SOA", ["hostmaster"])
@@ -173,6 +181,7 @@ class Deployment:
         # The empty environment keeps this machine's proxy settings away from curl.
         command += ["env", "--ignore-environment", f"--chdir={self.working_directory}"]
         command += [f"PATH={path}", f"HOME={self.home}", f"CURL_CA_BUNDLE={self._trusted}"]
+        command += [f"SSL_CERT_FILE={self._trusted}"]
         return [*command, "LANG=C.UTF-8", "TERM=xterm", "bash", "-c"]
 
     def run(
@@ -256,11 +265,25 @@ class Deployment:
             self.hosts.power_on(host)
         self.start_application(site)
 
+    @contextlib.contextmanager
+    def host_off(self, host: str) -> Iterator[None]:
+        """A single host is silent during the block, and boots after it."""
+        self._hosts_off.add(host)
+        self._update_links()
+        self.hosts.power_off(host)
+        self.network.reset_host(host)
+        yield
+        self._hosts_off.remove(host)
+        self._update_links()
+        self.hosts.power_on(host)
+
     def _update_links(self) -> None:
         pairs = itertools.permutations(self.network.addresses, 2)
         self.network.set_links({pair: self._link(*pair) for pair in pairs})
 
     def _link(self, source: str, target: str) -> Link:
+        if {source, target} & self._hosts_off:
+            return Link(loss=1.0)
         for site in self.powered_off:
             if source in site.hosts or target in site.hosts:
                 return Link(loss=1.0)
