@@ -16,7 +16,7 @@ from gslb.admin.access_file import ACCESS_FILE, Access
 from gslb.admin.reload_responses import ReloadPreview, ReloadResult
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, configured_urls, find_access
 from gslb.cli.options import DIRECTORY, FILE, duration, json_option, own_config_option, together
-from gslb.cli.rollout import NODE_ERRORS, Ended, Session
+from gslb.cli.rollout import NODE_ERRORS, Ended, RolloutSession
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.bundle import Manifest, digest_of, manifest_of, serial_at, serialized, sign
 from gslb.config.files.bundle_texts import packed_for_bundle
@@ -26,7 +26,7 @@ from gslb.config.files.source import KeyChecks
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load
 from gslb.config.schema.config import Config
-from gslb.control.rollout.bundles.decisions import next_serial, version_in_use
+from gslb.control.rollout.bundle_versions import next_serial, version_in_use
 from gslb.control.rollout.bundles.models import BundlePreview
 from gslb.control.rollout.models import RolloutOverview
 from gslb.control.rollout.progress import (
@@ -102,9 +102,9 @@ def _version_name(version: str) -> str:
     return f"version {version}" if version else "the files on the hosts"
 
 
-def _run(command: Callable[[Session], str], *, as_json: bool) -> int:
+def _run(command: Callable[[RolloutSession], str], *, as_json: bool) -> int:
     """Print the summary that a command returns, or why it has failed, and return the exit code."""
-    session = Session(as_json=as_json)
+    session = RolloutSession(as_json=as_json)
     try:
         return session.finish(EXIT_OK, command(session))
     except Ended as ended:
@@ -143,7 +143,7 @@ def apply(directory: Path, key_file: Path | None, as_json: bool, **options: Any)
 
 
 def _apply(  # noqa: PLR0913 - the options of the command
-    session: Session,
+    session: RolloutSession,
     directory: Path,
     key_file: Path | None,
     *,
@@ -198,7 +198,7 @@ def _apply(  # noqa: PLR0913 - the options of the command
 
 
 def _follow(
-    session: Session, config: Config, bundle: Manifest, kept: Goal, timeout_s: float
+    session: RolloutSession, config: Config, bundle: Manifest, kept: Goal, timeout_s: float
 ) -> str:
     others = session.follow(replace(kept, version=bundle.version, bundle=bundle), timeout_s)
     done = [node for node, progress in session.result.nodes.items() if progress.state == "done"]
@@ -232,7 +232,7 @@ def _already_in_use(
     return newest if is_used else None
 
 
-def _show_plan(session: Session, manifest: Manifest, preview_bundle: bytes) -> None:
+def _show_plan(session: RolloutSession, manifest: Manifest, preview_bundle: bytes) -> None:
     """Let each node that responds check a bundle, and print what it would change."""
     previews = [
         session.preview(url, "/bundle", BundlePreview, body=preview_bundle)
@@ -255,7 +255,7 @@ def _show_plan(session: Session, manifest: Manifest, preview_bundle: bytes) -> N
             raise Ended(EXIT_ERROR, text)
 
 
-def _send(session: Session, data: bytes, version: str, highest: str) -> None:
+def _send(session: RolloutSession, data: bytes, version: str, highest: str) -> None:
     """Send a bundle to all nodes that respond, so that they get it even without Redis.
 
     The first node that answers decides between two commands that run at once.
@@ -293,7 +293,7 @@ def rollback(directory: Path, as_json: bool, **options: Any) -> int:
 
 
 def _roll_back(
-    session: Session,
+    session: RolloutSession,
     directory: Path,
     *,
     yes: bool,

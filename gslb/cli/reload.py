@@ -26,7 +26,7 @@ from gslb.cli.answers import (
     refuse_sample_for_operator,
 )
 from gslb.cli.options import node_options
-from gslb.cli.rollout import NODE_ERRORS, Ended, Session, problems_of
+from gslb.cli.rollout import NODE_ERRORS, Ended, RolloutSession, problems_of
 from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.config.files.deploy_keys import PUBLIC_FILE, has_public_keys
@@ -137,7 +137,7 @@ def _reload_each(urls: Mapping[str, str], *, as_json: bool, **query: str) -> int
 
 
 def _follow(url: str, result: ReloadResult, *, as_json: bool) -> None:
-    session = Session(as_json=as_json, access=Access({url: ""}))
+    session = RolloutSession(as_json=as_json, access=Access({url: ""}))
     session.follow(Goal(only=[result.node]), RESTART_MAX_S)
     if result.canary:
         session.say(f"  {result.canary}")

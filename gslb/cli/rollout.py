@@ -71,7 +71,7 @@ class Ended(GslbError):
         super().__init__(summary)
 
 
-class Session:
+class RolloutSession:
     """One run of a command: its nodes, its output and its result."""
 
     def __init__(self, *, as_json: bool, access: Access | None = None) -> None:

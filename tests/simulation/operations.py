@@ -109,7 +109,7 @@ class Operator:
             self._change_harmlessly()
             accepted = yield from self.reload_everywhere()
             yield step.for_s
-            yield from self._run(step.on, "rollback", "--yes")
+            yield from self._run(step.on, "rollback", "--yes", "--timeout", "2s")
             yield RETRY_S
         yield from self.reload_everywhere()
         return accepted

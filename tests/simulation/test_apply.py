@@ -191,7 +191,7 @@ def test_of_two_applies_with_the_same_plan_the_second_fails(new_cluster, monkeyp
         upload(cluster, serialized(signed(cluster, "20000101000000-000000")))
         cluster.wait(1)
 
-    monkeypatch.setattr("gslb.cli.rollout.Session.confirm", let_another_apply)
+    monkeypatch.setattr("gslb.cli.rollout.RolloutSession.confirm", let_another_apply)
     result = run(cluster, *apply_command(cluster), exit_code=1)
     assert "bob has applied the version 20000101000000-000000 meanwhile" in result["summary"]
     cluster.until(lambda: versions(cluster) == {"20000101000000-000000"}, within_s=3)

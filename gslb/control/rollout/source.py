@@ -17,7 +17,7 @@ from gslb.config.files.bundle import Manifest, bundle_version, manifest_of, seri
 from gslb.config.files.deploy_keys import has_public_keys, read_public_keys
 from gslb.config.files.revisions import BUNDLE_FILE, Revisions
 from gslb.config.files.texts import Revision
-from gslb.control.rollout.bundles.decisions import is_out_of_reach
+from gslb.control.rollout.bundle_versions import is_out_of_reach
 from gslb.control.rollout.decisions import ReloadRequest, objection
 from gslb.control.rollout.models import KEY_PREFIX, ConfigurationState
 from gslb.errors import ConfigError

@@ -41,7 +41,11 @@ def context(tmp_path):
         group.append(local)
     directory = StateDirectory(tmp_path, "node")
     yield SimpleNamespace(
-        sockets=sockets, directory=directory, path=path, scoreboard=Scoreboard(2, 4)
+        admin_listen="",
+        sockets=sockets,
+        directory=directory,
+        path=path,
+        scoreboard=Scoreboard(2, 4),
     )
     sockets.close()
     directory.close()

@@ -19,7 +19,7 @@ from gslb.config.files.bundle import (
 )
 from gslb.config.files.texts import Revision
 from gslb.control.cluster.members import Members
-from gslb.control.rollout.bundles.decisions import BundleStep, next_step
+from gslb.control.rollout.bundle_versions import BundleStep, next_step
 from gslb.control.rollout.bundles.models import (
     MANIFEST,
 )

@@ -5,7 +5,7 @@ import pytest
 from gslb.config.files.bundle import Manifest
 from gslb.config.files.revisions import Revisions
 from gslb.config.files.texts import Revision
-from gslb.control.rollout.bundles.decisions import (
+from gslb.control.rollout.bundle_versions import (
     BundleStep,
     next_serial,
     next_step,
