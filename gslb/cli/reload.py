@@ -24,7 +24,7 @@ from gslb.cli.answers import (
 )
 from gslb.cli.cluster import find_access, host_urls
 from gslb.cli.options import node_options
-from gslb.cli.rollout import NODE_ERRORS, Ended, Session, problems_of
+from gslb.cli.rollout import NODE_ERRORS, Ended, RolloutSession, problems_of
 from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.config.files.deploy_keys import PUBLIC_FILE, has_public_keys
@@ -131,7 +131,7 @@ def _reload_each(urls: Mapping[str, AdminUrl], *, as_json: bool, **query: str) -
 
 
 def _follow(url: AdminUrl, result: ReloadResult, *, as_json: bool) -> None:
-    session = Session(as_json=as_json, urls=[url])
+    session = RolloutSession(as_json=as_json, urls=[url])
     session.follow(Goal(only=[result.node]), RESTART_MAX_S)
     if result.canary:
         session.say(f"  {result.canary}")
