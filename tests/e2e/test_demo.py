@@ -13,7 +13,7 @@ def test_a_busy_port_is_named(sandbox):
         taken.listen()
         out = sandbox.gslb("demo")
     assert out.returncode == 2
-    assert f"{sandbox.ports['8102']}): address already in use" in out.stderr
+    assert f"{sandbox.ports['8102']}: the address is in use" in out.stderr
 
 
 def test_a_configuration_without_a_front_door_is_refused(sandbox):

@@ -451,3 +451,14 @@ def test_apply_does_not_wait_for_a_bundle_that_never_arrived(new_cluster, monkey
     with_broken_edge(monkeypatch, respond)
     result = run(cluster, *apply_command(cluster, "--node", BROKEN), exit_code=1)
     assert result["summary"].startswith("No node that responds has received")
+
+
+def test_commands_on_a_host_use_the_applied_configuration_and_not_its_files(new_cluster):
+    cluster = started(new_cluster, edge_count=1)
+    cluster.file("gslb.yaml").add("zones/example.org", {"nameservers": {"ns1.example.com.": []}})
+    version = apply(cluster, "one")
+    active = run(cluster, "config")
+    assert active["version"] == version
+    assert "example.org" in active["files"]["gslb.yaml"]
+    assert "example.org" in run(cluster, "check", "--without-secrets")["zones"]
+    cluster.output("zone", "delegation", "example.org")

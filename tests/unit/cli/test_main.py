@@ -334,7 +334,7 @@ def test_a_drain_reports_its_cost_first_and_does_not_depend_on_it(run, tmp_path,
         "west: its users will have to log in"
         in run(cli, ["drain", "west", "--dry-run", *files]).output
     )
-    assert asked == ["/drain-cost"]
+    assert asked == ["/admin-urls", "/drain-cost"]
     costs.pop(0)
     done = run(cli, ["drain", "west", *files])
     assert (done.exit_code, "log in" in done.output) == (0, False)
