@@ -134,10 +134,9 @@ class Routine:
         for record in RECORD.findall(output):
             records = records.replace(record, "")
         self._deployment.delegate(records)
-        stop, apply = re.findall(r"^  ((?:ssh|gslb) .*)", output, re.MULTILINE)
-        self._run(stop)
+        [apply] = re.findall(r"gslb apply .*", output)
+        self._uninstall(self._sydney.edge)  # this must also stop it
         self._run(f"{apply} --yes")
-        self._uninstall(self._sydney.edge)
         self._verify_delegation()
 
     def _verify_delegation(self) -> None:
@@ -270,6 +269,7 @@ class Routine:
         config.replace_text(good, bad)
         with afterwards(self._run, apply), afterwards(config.replace_text, bad, good):
             self._run(apply, shown=[MISSING_ADDRESS], exit_codes=[1, 2])
+            self._run(f"{apply} --accept", exit_codes=[1, 2])
             self._reboot(self._frankfurt.edge, downtime_s=0)
 
     # Maintenance
