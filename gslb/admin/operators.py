@@ -1,13 +1,13 @@
 """Authentication and authorization for the admin API.
 
 `/healthz`, `/readyz`, `/version` and the dashboard's files are open to anyone who can reach the
-address. Clients on this host may read everything. All other requests need a token or the node's
-Unix socket, because every account on this host, and every client of a proxy on it, can reach the
-TCP address.
+address. Clients on this host may read everything but the configuration. All other requests need a
+token or the node's Unix socket, because every account on this host, and every client of a proxy on
+it, can reach the TCP address.
 
 Another website must not be able to act through an operator's browser. A request without a token is
-refused if another site sent it, or if its Host is a name (DNS rebinding). A change that uses the
-cookie must come from the dashboard itself.
+refused if another site sent it, or if its Host is a name (DNS rebinding). A browser never adds a
+token by itself, because there is no cookie.
 
 A request that came through a proxy doesn't count as local. gslb's own proxy never connects to an
 admin address that it knows (balancer/own_address.py).
@@ -30,12 +30,11 @@ from gslb.http.request import host_name
 from gslb.model import Operator, Scope
 
 V1 = "/v1"  # the prefix of all paths, except those for monitoring and browsers
-COOKIE = "__Host-gslb"
-SESSION = "/session"  # signs in and out
 # The prefix of the dashboard's static files. The dashboard itself is at /.
 DASHBOARD_PREFIX = "/page/"
 OPEN_PATHS = frozenset({"/healthz", "/readyz", "/version"})
 METRICS = "/metrics"
+CONFIG = "/config"
 STREAM = "/stream"  # lasts as long as a dashboard is open
 READING = frozenset({"GET", "HEAD"})  # the methods that change nothing
 
@@ -125,7 +124,6 @@ class AccessRequest:
         path: The path of the matching route without `/v1`; "" if no route matches. The path in
             the request isn't used, because it can be spelled in many ways.
         is_local: Whether it came from this host, or over the Unix socket.
-        cookie: Whether its token came from the cookie.
         dry_run: Whether it only previews a change.
     """
 
@@ -133,13 +131,17 @@ class AccessRequest:
     path: str
     headers: MultiMapping[str]
     is_local: bool
-    cookie: bool = False
     dry_run: bool = False
 
     @property
     def changes(self) -> bool:
         """Whether the request changes something, rather than reading or previewing."""
         return self.method not in READING and not self.dry_run
+
+    @property
+    def is_privileged(self) -> bool:
+        """Whether it needs the scope `operate`. A configured header or command may hold a token."""
+        return self.changes or self.path == CONFIG
 
     @property
     def from_dashboard(self) -> bool:
@@ -195,8 +197,6 @@ def denial(
     """
     if identity is None and VIA.decode() in ", ".join(request.headers.getall("Via", ())):
         return Denial("this is the admin address of a node: it can't be a server of a pool")
-    if request.path == SESSION and request.changes:  # anyone may sign in and out
-        return Denial(OTHER_SITE) if request.from_browser and not request.from_dashboard else None
     if identity is not None:
         return _authenticated_denial(request, identity)
     if request.is_open(metrics=metrics):
@@ -208,16 +208,14 @@ def denial(
         return Denial("use an IP address or localhost in the URL, or sign in", sign_in=True)
     if request.from_browser and not request.from_dashboard:
         return Denial(OTHER_SITE)
-    return None if socket or not request.changes else Denial(permission, sign_in=True)
+    return None if socket or not request.is_privileged else Denial(permission, sign_in=True)
 
 
 def _authenticated_denial(request: AccessRequest, identity: Identity) -> Denial | None:
     """Return why a request with a valid token is refused; None if it is allowed."""
-    if not request.changes:
-        return None
-    if identity.scope != "operate":
+    if request.is_privileged and identity.scope != "operate":
         return Denial(
             f"{identity.name} has read-only access: "
-            "to allow changes, set `scope: operate` in `admin.operators` in gslb.yaml"
+            "to allow this, set `scope: operate` in `admin.operators` in gslb.yaml"
         )
-    return Denial(OTHER_SITE) if request.cookie and not request.from_dashboard else None
+    return None

@@ -12,11 +12,14 @@ from typing import Any
 import click
 
 from gslb.admin import client
-from gslb.admin.access_file import ACCESS_FILE, Access
+from gslb.admin.access_file import AdminUrl
 from gslb.admin.reload_responses import ReloadPreview, ReloadResult
-from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, configured_urls, find_access
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
+from gslb.cli.cluster import (
+    node_urls,
+)
 from gslb.cli.options import DIRECTORY, FILE, duration, json_option, own_config_option, together
-from gslb.cli.rollout import NODE_ERRORS, Ended, Session
+from gslb.cli.rollout import NODE_ERRORS, Ended, RolloutSession
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.bundle import Manifest, digest_of, manifest_of, serial_at, serialized, sign
 from gslb.config.files.bundle_texts import packed_for_bundle
@@ -26,7 +29,7 @@ from gslb.config.files.source import KeyChecks
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load
 from gslb.config.schema.config import Config
-from gslb.control.rollout.bundles.decisions import next_serial, version_in_use
+from gslb.control.rollout.bundle_versions import next_serial, version_in_use
 from gslb.control.rollout.bundles.models import BundlePreview
 from gslb.control.rollout.models import RolloutOverview
 from gslb.control.rollout.progress import (
@@ -58,18 +61,11 @@ _cluster_options = together(
         "--author", help="The name for the history [default: the name of this user account]."
     ),
     click.option(
-        "--access",
-        "access_file",
-        type=FILE,
-        envvar="GSLB_ACCESS_FILE",
-        help=f"The file with the URLs of the edges and a token [default: {ACCESS_FILE}].",
-    ),
-    click.option(
         "--node",
         "nodes",
         multiple=True,
         metavar="URL",
-        help="The admin URL of an edge, in place of that file; repeatable.",
+        help="The admin URL of an edge; repeatable.",
     ),
     click.option(
         "--without",
@@ -81,30 +77,23 @@ _cluster_options = together(
 )
 
 
-def _find_access(nodes: Sequence[str], file: Path | None, folder: Path) -> Access | None:
-    """Return the access that the options name, or else that of the file in ``folder``."""
-    if nodes:
-        return Access(dict.fromkeys(nodes, ""))
-    if file is None and (folder / ACCESS_FILE).exists():
-        file = folder / ACCESS_FILE
-    return None if file is None else Access.read(file)
-
-
-def _without(access: Access, urls: Sequence[str]) -> Access:
-    """Return the access to the other nodes. Raises `GslbError`."""
-    others = {url: fingerprint for url, fingerprint in access.nodes.items() if url not in urls}
-    if not others or not access.nodes.keys() >= set(urls):
-        raise GslbError(f"--without must name some, but not all, of {', '.join(access.nodes)}")
-    return replace(access, nodes=others)
+def _chosen_urls(directory: Path, nodes: Sequence[str], without: Sequence[str]) -> list[AdminUrl]:
+    """Return the admin URLs for these values of --node and --without. Raises `GslbError`."""
+    urls: dict[str, AdminUrl] = {}
+    for node in nodes or [""]:
+        urls |= {str(url): url for url in node_urls(directory, node).values()}
+    if not set(without) < urls.keys():
+        raise GslbError(f"--without must name some, but not all, of {', '.join(urls)}")
+    return [url for text, url in urls.items() if text not in without]
 
 
 def _version_name(version: str) -> str:
     return f"version {version}" if version else "the files on the hosts"
 
 
-def _run(command: Callable[[Session], str], *, as_json: bool) -> int:
+def _run(command: Callable[[RolloutSession], str], *, as_json: bool) -> int:
     """Print the summary that a command returns, or why it has failed, and return the exit code."""
-    session = Session(as_json=as_json)
+    session = RolloutSession(as_json=as_json)
     try:
         return session.finish(EXIT_OK, command(session))
     except Ended as ended:
@@ -143,7 +132,7 @@ def apply(directory: Path, key_file: Path | None, as_json: bool, **options: Any)
 
 
 def _apply(  # noqa: PLR0913 - the options of the command
-    session: Session,
+    session: RolloutSession,
     directory: Path,
     key_file: Path | None,
     *,
@@ -153,7 +142,6 @@ def _apply(  # noqa: PLR0913 - the options of the command
     dry_run: bool,
     timeout_s: float,
     author: str | None,
-    access_file: Path | None,
     nodes: Sequence[str],
     without: Sequence[str],
 ) -> str:
@@ -161,9 +149,7 @@ def _apply(  # noqa: PLR0913 - the options of the command
     config, packed = _load(directory)
     folder = directory.resolve().parent
     key = DeployKey.read(key_file or folder / PRIVATE_FILE)
-    access = _find_access(nodes, access_file, folder)
-    access = access or Access(dict.fromkeys(client.admin_urls(config).values(), ""))
-    session.connect(_without(access, without))
+    session.connect(_chosen_urls(directory, nodes, without))
     # Nodes that this configuration removes have no say.
     kept = Goal(only={*config.edges, *config.balancers} if config.edges else ())
     views = {url: view for url, view in session.overviews.items() if kept.includes(view.node)}
@@ -198,7 +184,7 @@ def _apply(  # noqa: PLR0913 - the options of the command
 
 
 def _follow(
-    session: Session, config: Config, bundle: Manifest, kept: Goal, timeout_s: float
+    session: RolloutSession, config: Config, bundle: Manifest, kept: Goal, timeout_s: float
 ) -> str:
     others = session.follow(replace(kept, version=bundle.version, bundle=bundle), timeout_s)
     done = [node for node, progress in session.result.nodes.items() if progress.state == "done"]
@@ -232,7 +218,7 @@ def _already_in_use(
     return newest if is_used else None
 
 
-def _show_plan(session: Session, manifest: Manifest, preview_bundle: bytes) -> None:
+def _show_plan(session: RolloutSession, manifest: Manifest, preview_bundle: bytes) -> None:
     """Let each node that responds check a bundle, and print what it would change."""
     previews = [
         session.preview(url, "/bundle", BundlePreview, body=preview_bundle)
@@ -255,7 +241,7 @@ def _show_plan(session: Session, manifest: Manifest, preview_bundle: bytes) -> N
             raise Ended(EXIT_ERROR, text)
 
 
-def _send(session: Session, data: bytes, version: str, highest: str) -> None:
+def _send(session: RolloutSession, data: bytes, version: str, highest: str) -> None:
     """Send a bundle to all nodes that respond, so that they get it even without Redis.
 
     The first node that answers decides between two commands that run at once.
@@ -293,22 +279,18 @@ def rollback(directory: Path, as_json: bool, **options: Any) -> int:
 
 
 def _roll_back(
-    session: Session,
+    session: RolloutSession,
     directory: Path,
     *,
     yes: bool,
     dry_run: bool,
     timeout_s: float,
     author: str | None,
-    access_file: Path | None,
     nodes: Sequence[str],
     without: Sequence[str],
 ) -> str:
     """Carry out ``gslb rollback``, and return the summary of a success."""
-    access = _find_access(nodes, access_file, Path())
-    access = access or find_access(directory)
-    access = access or Access(dict.fromkeys(configured_urls(directory, None).values(), ""))
-    session.connect(_without(access, without))
+    session.connect(_chosen_urls(directory, nodes, without))
     newest = newest_manifest(session.views)
     version = newest.version if newest else session.views[0].own.latest
     urls = [url for url, view in session.overviews.items() if view.own.latest == version]

@@ -13,8 +13,7 @@ from pathlib import Path
 import click
 
 from gslb.admin import client
-from gslb.admin.access_file import Access
-from gslb.admin.client import admin_urls
+from gslb.admin.access_file import AdminUrl
 from gslb.admin.reload_responses import ReloadResult, RestartAccepted
 from gslb.cli import render
 from gslb.cli.answers import (
@@ -22,11 +21,10 @@ from gslb.cli.answers import (
     EXIT_FAILURE,
     EXIT_OK,
     Responses,
-    configured_urls,
-    refuse_sample_for_operator,
 )
+from gslb.cli.cluster import find_access, host_urls
 from gslb.cli.options import node_options
-from gslb.cli.rollout import NODE_ERRORS, Ended, Session, problems_of
+from gslb.cli.rollout import NODE_ERRORS, Ended, RolloutSession, problems_of
 from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.config.files.deploy_keys import PUBLIC_FILE, has_public_keys
@@ -95,24 +93,20 @@ def reload_nodes(directory: Path, *, node: str | None, as_json: bool, **query: s
         The exit code: 0 if all nodes use the new configuration or wait for the canary, 1 if no node
             is running, 2 if a node refused or didn't respond.
     """
-    if node:
-        urls = client.named(node, as_json=as_json)
-    elif has_public_keys(directory):  # errors in the files may not matter
-        urls = configured_urls(directory, None)
-    else:
-        refuse_sample_for_operator(directory)
+    # In these cases, the nodes may not use the files, so errors in them don't matter.
+    if not (node or has_public_keys(directory) or find_access(directory)):
         try:
             # Zone files are skipped, since the nodes read them anyway.
-            config = load(directory, environment=dict(os.environ), zones=NoZones())
+            load(directory, environment=dict(os.environ), zones=NoZones())
         except ConfigError as error:
             click.echo(str(error), err=True)
             click.echo("gslb: nothing was reloaded: every node keeps its configuration", err=True)
             return EXIT_ERROR
-        urls = admin_urls(config)
+    urls = host_urls(directory, node, as_json=as_json)
     return _reload_each(urls, as_json=as_json, **query)
 
 
-def _reload_each(urls: Mapping[str, str], *, as_json: bool, **query: str) -> int:
+def _reload_each(urls: Mapping[str, AdminUrl], *, as_json: bool, **query: str) -> int:
     """Reload one node after another, print the results, and return the exit code."""
     responses = Responses[ReloadResult]()
     problems: list[str] = []
@@ -136,8 +130,8 @@ def _reload_each(urls: Mapping[str, str], *, as_json: bool, **query: str) -> int
     return EXIT_OK if responses.received else EXIT_FAILURE
 
 
-def _follow(url: str, result: ReloadResult, *, as_json: bool) -> None:
-    session = Session(as_json=as_json, access=Access({url: ""}))
+def _follow(url: AdminUrl, result: ReloadResult, *, as_json: bool) -> None:
+    session = RolloutSession(as_json=as_json, urls=[url])
     session.follow(Goal(only=[result.node]), RESTART_MAX_S)
     if result.canary:
         session.say(f"  {result.canary}")
@@ -147,7 +141,7 @@ def _follow(url: str, result: ReloadResult, *, as_json: bool) -> None:
         )
 
 
-def _reload(name: str, url: str, **query: str) -> JsonObject:
+def _reload(name: str, url: AdminUrl, **query: str) -> JsonObject:
     """Reload a node and wait for the result, retrying if its control process is replaced."""
     started = time.monotonic()
     with _progress(name):
@@ -199,7 +193,7 @@ def restart(directory: Path, node: str | None, as_json: bool) -> int:
 
     To change environment variables, stop and start the node instead.
     """
-    urls = configured_urls(directory, node, as_json=as_json)
+    urls = host_urls(directory, node, as_json=as_json)
     code = EXIT_FAILURE
     responses = Responses[RestartResult]()
     for name, url in urls.items():
@@ -224,7 +218,7 @@ def restart(directory: Path, node: str | None, as_json: bool) -> int:
     return code
 
 
-def _wait_for_restart(url: str, before: RestartAccepted) -> RestartResult:
+def _wait_for_restart(url: AdminUrl, before: RestartAccepted) -> RestartResult:
     """Wait until a node has restarted.
 
     Args:

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 import click
 
 from gslb.admin import client
-from gslb.admin.access_file import Access
+from gslb.admin.access_file import AdminUrl
 from gslb.admin.responses import ErrorResponse
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
 from gslb.common import json_documents
@@ -71,12 +71,12 @@ class Ended(GslbError):
         super().__init__(summary)
 
 
-class Session:
+class RolloutSession:
     """One run of a command: its nodes, its output and its result."""
 
-    def __init__(self, *, as_json: bool, access: Access | None = None) -> None:
+    def __init__(self, *, as_json: bool, urls: Sequence[AdminUrl] = ()) -> None:
         self._as_json = as_json
-        self._access = access or Access({})
+        self._urls = {str(url): url for url in urls}
         self._shown: set[tuple[str, NodeProgress]] = set()
         self._names: dict[str, str] = {}  # of the nodes, by URL
         self._began = time.monotonic()
@@ -111,10 +111,7 @@ class Session:
     # Requests
 
     def request(self, url: str, path: str, response_type: type[T], **options: Any) -> T:
-        access = self._access
-        return client.request(
-            url, path, response_type, token=access.token, fingerprint=access.nodes[url], **options
-        )
+        return client.request(self._urls[url], path, response_type, **options)
 
     def post(self, url: str, path: str, response_type: type[T], **options: Any) -> T:
         """Send a change or a dry run. A refusal names the node."""
@@ -136,11 +133,11 @@ class Session:
                 lines.append(f"If {self._names[url]} itself is broken, add `--without {url}`.")
             raise GslbError("\n".join(lines)) from None
 
-    def connect(self, access: Access) -> None:
+    def connect(self, urls: Sequence[AdminUrl]) -> None:
         """Find the nodes that respond. Raises `GslbError` if none does."""
-        self._access = access
+        self._urls = {str(url): url for url in urls}
         deadline = time.monotonic() + START_MAX_S
-        errors = self.poll(list(access.nodes))
+        errors = self.poll(list(self._urls))
         while self._is_starting and time.monotonic() < deadline:
             time.sleep(POLL_S)
             errors |= self.poll(list(self.overviews))
@@ -197,7 +194,7 @@ class Session:
             A sentence about the unreachable nodes, or "".
         """
         began = responded_at = time.monotonic()
-        urls = list(self.overviews or self._access.nodes)
+        urls = list(self.overviews or self._urls)
         unfinished = ("activating", "waiting") if goal.version else ("activating",)
         finished_at = None
         while True:

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from gslb.admin import client
+from gslb.admin.config_responses import admin_url
 from gslb.config.compile.plan import edge_settings
 from gslb.config.files.source import KeyChecks
 from gslb.config.files.texts import ConfigTexts
@@ -72,7 +73,7 @@ def services_of(folder: Path) -> list[HostService]:
         else:
             unit = f"gslb-edge@{name}.service"
             admin = edge_settings(config, name).admin
-        services.append(HostService(unit, client.admin_url(config, admin)))
+        services.append(HostService(unit, admin_url(config, admin)))
     return services
 
 
