@@ -16,6 +16,7 @@ from gslb.model.keys import doc
 
 TEXT_MAX = 1000  # characters
 KEY_PREFIX = 8  # this many characters of a public key identify it in a report
+UNKNOWN_VERSION = "unknown"  # of a node whose heartbeat has arrived, but not yet its report
 NAMES_MAX = 20  # settings or keys in a report
 
 # An overlong text is cut: a node without a valid report would count as stopped.

@@ -13,6 +13,7 @@ from gslb.control.rollout.canary import Reports, canary_node_for
 from gslb.control.rollout.models import (
     CONFIGURATION,
     ROLLBACK,
+    UNKNOWN_VERSION,
     ConfigurationReport,
     ConfigurationState,
 )
@@ -21,7 +22,7 @@ from gslb.runtime.context import NodeContext
 
 RESTART_MAX_S = 60.0  # a node that restarts in place may be silent for this long
 # A node keeps its place in the order while its report is on its way.
-_UNKNOWN = ConfigurationReport(ConfigurationState(version="unknown"), 0)
+_UNKNOWN = ConfigurationReport(ConfigurationState(version=UNKNOWN_VERSION), 0)
 
 
 class Peers:

@@ -8,7 +8,12 @@ from typing import Literal
 
 from gslb.config.files.bundle import Manifest
 from gslb.config.files.deploy_keys import PUBLIC_FILE
-from gslb.control.rollout.models import KEY_PREFIX, ConfigurationState, RolloutOverview
+from gslb.control.rollout.models import (
+    KEY_PREFIX,
+    UNKNOWN_VERSION,
+    ConfigurationState,
+    RolloutOverview,
+)
 from gslb.model.identifiers import NodeId
 
 
@@ -95,6 +100,8 @@ def cluster_progress(
 
 
 def _node_progress(state: ConfigurationState, goal: Goal) -> NodeProgress:
+    if state.version == UNKNOWN_VERSION:
+        return NodeProgress("waiting")
     keys = ", ".join(state.needs_restart)
     if state.activating:
         return NodeProgress("activating", keys and f"it restarts in place for {keys}")

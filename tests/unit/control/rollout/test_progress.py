@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from gslb.config.files.bundle import Manifest
-from gslb.control.rollout.models import ConfigurationState, RolloutOverview
+from gslb.control.rollout.models import UNKNOWN_VERSION, ConfigurationState, RolloutOverview
 from gslb.control.rollout.progress import Goal, NodeProgress, cluster_progress
 
 BUNDLE = Manifest(cluster="test", version="5-0", replaces="4-0", key="AAAAAAAAaaaa")
@@ -29,6 +29,8 @@ def overview(node, nodes, unreachable=()):
         (replace(OLD, latest="5-0", refused="no secret"), False, "failed", "no secret"),
         (ConfigurationState(), False, "failed", "is missing"),
         (replace(OLD, keys=("BBBBBBBB",)), False, "failed", "doesn't have this key"),
+        (ConfigurationState(version=UNKNOWN_VERSION), False, "waiting", ""),
+        (ConfigurationState(version=UNKNOWN_VERSION), True, "waiting", ""),
         (NEW, True, "waiting", ""),
         (replace(OLD, latest="5-0", pending="the canary"), True, "waiting", ""),
         (replace(OLD, latest="5-0", refused="no secret"), True, "waiting", ""),
