@@ -222,8 +222,9 @@ def _request(
 
             # Prefer the Unix socket for changes, tokens and HTTPS. While a node is down, another
             # account can bind its TCP address. Also, its certificate may have been issued for
-            # another address.
-            prefers_unix = method != "GET" or token or secure
+            # another address. Without a token, only loopback may read over TCP.
+            is_anonymous_read = method == "GET" and not (token or secure)
+            prefers_unix = not (is_anonymous_read and is_loopback(connection.sock.getpeername()[0]))
             unix_connection = None
             if prefers_unix and not address.path.strip("/"):
                 unix_connection = _connect_unix(connection, secure=secure)

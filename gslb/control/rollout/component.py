@@ -18,7 +18,7 @@ from typing import Any
 from gslb.admin.reload_responses import ReloadResult
 from gslb.common.events import RESTART_REFUSED, emit
 from gslb.common.json_documents import to_json
-from gslb.config.files.revisions import STATE_FILE, Baseline, Revisions, Rollback
+from gslb.config.files.revisions import Baseline, Revisions, Rollback
 from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
 from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
@@ -48,7 +48,7 @@ from gslb.control.rollout.models import (
 from gslb.control.rollout.peers import Peers
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.control.rollout.source import ConfigSource
-from gslb.errors import ACCEPT_HINT, ConfigError, ConfigProblem
+from gslb.errors import ConfigError, ConfigProblem
 from gslb.model import AdminAccess
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
@@ -144,7 +144,7 @@ class Rollout(Component):
                         await self._advance(self._candidate)
                     await self._finish_restart()
                     if problems := await self._precheck.lost_servers():
-                        await self._give_up(ConfigError(problems).summary_in(self._directory))
+                        await self._give_up(f"{problems[0].path}: {problems[0].message}")
 
     def access(self) -> AdminAccess:
         """Return who may use the admin API. A candidate counts, since no client is affected."""
@@ -247,7 +247,7 @@ class Rollout(Component):
     async def check(self, config: Config, revision: Revision, options: ReloadRequest) -> None:
         """Raise ConfigError if a revision needs an operator's confirmation."""
         if objection := decisions.objection(self.plans.revisions, revision.version):
-            raise self._error(objection, f"change it, or {ACCEPT_HINT}")
+            raise self._error(objection)
         if options.accept:
             return
         if options.catches_up_with != revision.version:
@@ -394,7 +394,7 @@ class Rollout(Component):
 
     async def _restart(self) -> str:
         """Request a restart in place. This returns only if it is refused, with the reason."""
-        if STATE_FILE in self._context.directory.unsaved:
+        if self._context.directory.unsaved:
             return (
                 "the state directory can't be written"  # the new program reads the revision there
             )

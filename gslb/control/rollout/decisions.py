@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from gslb.config.files.revisions import NOTHING, Revisions, Rollback
 from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
+from gslb.errors import ACCEPT_HINT
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,10 +64,12 @@ def objection(revisions: Revisions, version: str) -> str:
     """Return why a node doesn't try a version again without a confirmation; "" if it does."""
     if version == revisions.active.version:
         return ""
+    remedy = f"change it, or {ACCEPT_HINT}"
     if version == revisions.rollback.version:
-        return f"{revisions.rollback.author or 'an operator'} has rolled back this configuration"
+        author = revisions.rollback.author or "an operator"
+        return f"{author} has rolled back this configuration ({remedy})"
     if version == revisions.latest and revisions.failure:
-        return f"this node has rolled back this configuration: {revisions.failure}"
+        return f"this node has rolled back this configuration: {revisions.failure} ({remedy})"
     return ""
 
 
