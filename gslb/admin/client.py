@@ -187,8 +187,10 @@ def _request(
 
             # Prefer the Unix socket for changes, tokens and HTTPS. While a node is down, another
             # account can bind its TCP address. Also, its certificate may have been issued for
-            # another address.
-            prefers_unix = method != "GET" or path == V1 + CONFIG or token or secure
+            # another address. Without a token, only loopback may read over TCP.
+            is_anonymous_read = method == "GET" and path != V1 + CONFIG and not (token or secure)
+            is_on_loopback = not is_unix and is_loopback(connection.sock.getpeername()[0])
+            prefers_unix = not (is_anonymous_read and is_on_loopback)
             if prefers_unix and not is_unix and not address.path.strip("/"):
                 unix_connection = _connect_unix(connection, secure=secure)
 
