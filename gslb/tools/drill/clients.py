@@ -84,11 +84,7 @@ class ClientSimulator:
     def success(self, last_s: float) -> float:
         """Return the share of successes among the requests that ended in `last_s`; 1 if none."""
         since = self.clock() - last_s
-        outcomes = [
-            request.ok
-            for request in self.requests[-1000:]
-            if request.at + request.latency_s >= since
-        ]
+        outcomes = [request.ok for request in self.requests[-1000:] if request.ended_at >= since]
         return sum(outcomes) / len(outcomes) if outcomes else 1.0
 
     def unserved(self, success_min: float) -> str:

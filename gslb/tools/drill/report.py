@@ -74,6 +74,10 @@ class DrillRequest:
     region: str = ""
     latency_s: float = 0.0
 
+    @property
+    def ended_at(self) -> float:
+        return self.at + self.latency_s
+
 
 @dataclass(frozen=True, slots=True)
 class Drill:
@@ -255,11 +259,16 @@ def _measure_recovery(drill: Drill, measurements: DrillMeasurements) -> None:
 
 def _measure_requests(drill: Drill, measurements: DrillMeasurements) -> None:
     """Measure the success rates of the simulated clients, before and during the fault."""
-    requests = [request for request in drill.requests if 0 <= request.at < drill.duration_s]
+    # The fault also hits the requests that are in flight when it begins.
+    requests = [
+        request
+        for request in drill.requests
+        if request.ended_at >= 0 and request.at < drill.duration_s
+    ]
     measurements.requests = len(requests)
     measurements.failures = failures(requests)
 
-    served = [request.ok for request in drill.requests if request.at < 0]
+    served = [request.ok for request in drill.requests if request.ended_at < 0]
     measurements.success_before = sum(served) / len(served) if served else None
 
     for client in CLIENTS:

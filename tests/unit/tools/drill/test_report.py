@@ -208,3 +208,10 @@ def test_requests_that_a_fence_keeps_in_a_region_without_servers_are_explained_a
     assert not evaluate(replace(seen, kind="drain", is_host_fenced_in=True)).ok, (
         "a region that drains serves them itself"
     )
+
+
+def test_a_request_in_flight_at_the_start_counts_as_one_during_the_fault():
+    served = DrillRequest(-1.0, "front door", True)
+    hit = DrillRequest(-0.1, "front door", False, latency_s=0.2)
+    measurements = measure(replace(drill(), requests=[served, hit]))
+    assert (measurements.success_before, measurements.success) == (1.0, {"front door": 0.0})
