@@ -84,6 +84,18 @@ def test_an_address_that_the_hosts_lack_is_refused(new_cluster):
     assert "edge-1: failed: listen: this machine doesn't have the address 192.0.2.1" in output
 
 
+def test_accept_allows_a_virtual_dns_address_but_not_the_loss_of_all_others(new_cluster):
+    cluster = with_bundles(new_cluster)
+    start(cluster)
+    cluster.file("gslb.yaml").update("edge", dns={"listen": ["192.0.2.1:5300"]})
+    output = cluster.output(*apply_command(cluster, "--accept"), exit_code=1)
+    assert "this machine has none of the addresses 192.0.2.1:5300" in output
+    assert cluster.resolve() == ["dublin"]
+
+    cluster.file("gslb.yaml").update("edge", dns={"listen": ["192.0.2.1:5300", "127.0.0.1:5300"]})
+    assert apply(cluster, "--accept")["nodes"]["edge-1"]["state"] == "done"
+
+
 def test_dns_does_not_need_the_admin_port(new_cluster):
     cluster = with_bundles(new_cluster)
     with occupy(cluster, "127.0.0.1", 9470):

@@ -245,9 +245,15 @@ class Rollout(Component):
         return ""
 
     async def check(self, config: Config, revision: Revision, options: ReloadRequest) -> None:
-        """Raise ConfigError if a revision needs an operator's confirmation."""
+        """Raise ConfigError if a revision is refused, or needs an operator's confirmation."""
         if objection := decisions.objection(self.plans.revisions, revision.version):
             raise self._error(objection)
+        # `--accept` may be meant for another part of the change, and a canary wouldn't notice this.
+        if missing := self._precheck.unusable_addresses(config):
+            raise self._error(
+                f"this machine has none of the addresses {', '.join(missing)}",
+                "behind NAT, listen on 0.0.0.0; beside a virtual address, list one of this machine",
+            )
         if options.accept:
             return
         if options.catches_up_with != revision.version:

@@ -11,7 +11,7 @@ import contextlib
 import logging
 import math
 import time
-from collections.abc import Collection, Hashable, Iterable, Mapping
+from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from gslb.balancer.availability import eligible, of_pool
@@ -81,6 +81,21 @@ class ServerPreCheck:
         check = self._check_regions if self._context.role == "edge" else self._check_pools
         if problems := self._check_addresses(config) or await check(config):
             raise ConfigError(problems)
+
+    def unusable_addresses(self, config: Config) -> Sequence[str]:
+        """Return the new addresses of DNS or of the listeners, if none that the host has is left."""
+
+        def groups(of: Config) -> list[Sequence[str]]:
+            settings = self._context.settings(of)
+            return [settings.dns_listen, [listener.address for listener in settings.listeners]]
+
+        def exists(address: str) -> bool:
+            return address.startswith(UNIX) or is_local(split(address)[0])
+
+        for old, new in zip(groups(self._plans.config), groups(config), strict=True):
+            if new and any(map(exists, old)) and not any(map(exists, new)):
+                return new
+        return ()
 
     def _check_addresses(self, config: Config) -> list[ConfigProblem]:
         """Find new addresses that the host lacks. A node starts with them, but gets no clients."""
