@@ -84,11 +84,7 @@ class ClientSimulator:
     def success(self, last_s: float) -> float:
         """Return the share of successes among the requests that ended in `last_s`; 1 if none."""
         since = self.clock() - last_s
-        outcomes = [
-            request.ok
-            for request in self.requests[-1000:]
-            if request.at + request.latency_s >= since
-        ]
+        outcomes = [request.ok for request in self.requests[-1000:] if request.ended_at >= since]
         return sum(outcomes) / len(outcomes) if outcomes else 1.0
 
     def unserved(self, success_min: float) -> str:
@@ -171,6 +167,8 @@ class ClientSimulator:
             url = urlsplit(redirect.headers.get("location", ""))
             if region not in self.environment.region_urls:
                 raise NoAnswer(f"the front door answers {redirect.status} and names no region")
+            if not url.netloc:  # the front door has forwarded the request
+                return region, redirect
             target = url.path + (f"?{url.query}" if url.query else "")
             return region, self.environment.get(
                 self.environment.region_urls[region], url.netloc, target

@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 
 from gslb.control.status.history.models import EventResponse
 
-DEMO_KINDS = ("kill", "servers", "blackhole", "slow", "flap", "partition", "redis-loss")
+LOCAL_KINDS = ("kill", "servers", "blackhole", "slow", "flap", "partition", "redis-loss")
 LIVE_KINDS = ("down", "drain")
 CLIENTS = ("TTL-respecting", "TTL-ignoring", "front door")
 LAST_WRONG_MAX_S = 8.0
@@ -35,7 +35,7 @@ class DrillSpec:
 
     Attributes:
         region: The region that fails.
-        kind: One of DEMO_KINDS or LIVE_KINDS.
+        kind: One of LOCAL_KINDS or LIVE_KINDS.
         duration_s: The duration of the fault.
         min_capacity: The share of a real cluster's capacity that must remain.
         abort_below: The minimum success rate. Below it, drills don't start and live drills abort.
@@ -73,6 +73,10 @@ class DrillRequest:
     reason: str = ""
     region: str = ""
     latency_s: float = 0.0
+
+    @property
+    def ended_at(self) -> float:
+        return self.at + self.latency_s
 
 
 @dataclass(frozen=True, slots=True)
@@ -255,11 +259,16 @@ def _measure_recovery(drill: Drill, measurements: DrillMeasurements) -> None:
 
 def _measure_requests(drill: Drill, measurements: DrillMeasurements) -> None:
     """Measure the success rates of the simulated clients, before and during the fault."""
-    requests = [request for request in drill.requests if 0 <= request.at < drill.duration_s]
+    # The fault also hits the requests that are in flight when it begins.
+    requests = [
+        request
+        for request in drill.requests
+        if request.ended_at >= 0 and request.at < drill.duration_s
+    ]
     measurements.requests = len(requests)
     measurements.failures = failures(requests)
 
-    served = [request.ok for request in drill.requests if request.at < 0]
+    served = [request.ok for request in drill.requests if request.ended_at < 0]
     measurements.success_before = sum(served) / len(served) if served else None
 
     for client in CLIENTS:
@@ -400,11 +409,10 @@ def measurement_rows(report: DrillReport) -> list[tuple[str, str]]:
             ("detected (an edge's status)", seconds(measurements.detect_s)),
             ("first answer with another region", seconds(measurements.decide_s)),
             ("last wrong answer of DNS", seconds(measurements.last_wrong_dns_s)),
-            (
-                "last wrong redirect of the front door",
-                seconds(measurements.last_wrong_front_door_s),
-            ),
         ]
+        if "front door" in measurements.success:
+            last_wrong = seconds(measurements.last_wrong_front_door_s)
+            rows.append(("last wrong redirect of the front door", last_wrong))
 
     balancer_state = "is running" if report.is_balancer_running else "is down"
     rows += [

@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.tools.drill.report import (
-    DEMO_KINDS,
     LAST_WRONG_MAX_S,
+    LOCAL_KINDS,
     Drill,
     DrillAnswer,
     DrillRequest,
@@ -138,7 +138,7 @@ REQUESTS = st.lists(
 )
 
 
-@given(st.sampled_from(DEMO_KINDS), ANSWERS, REQUESTS, st.floats(3, 25))
+@given(st.sampled_from(LOCAL_KINDS), ANSWERS, REQUESTS, st.floats(3, 25))
 def test_whatever_was_seen_the_figures_are_of_the_fault_alone(kind, answers, requests, duration_s):
     answers = sorted(answers, key=lambda answer: answer.at)
     report = evaluate(Drill("eu", kind, duration_s, answers, requests, ()))
@@ -208,3 +208,10 @@ def test_requests_that_a_fence_keeps_in_a_region_without_servers_are_explained_a
     assert not evaluate(replace(seen, kind="drain", is_host_fenced_in=True)).ok, (
         "a region that drains serves them itself"
     )
+
+
+def test_a_request_in_flight_at_the_start_counts_as_one_during_the_fault():
+    served = DrillRequest(-1.0, "front door", True)
+    hit = DrillRequest(-0.1, "front door", False, latency_s=0.2)
+    measurements = measure(replace(drill(), requests=[served, hit]))
+    assert (measurements.success_before, measurements.success) == (1.0, {"front door": 0.0})
