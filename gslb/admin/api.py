@@ -337,7 +337,7 @@ class AdminApi:
             "/healthz", "Whether this node is ready: 200 or 503", self._report_health
         )
         api.get_unversioned(
-            "/readyz", "Whether it also has its signatures and claims", self._report_startup
+            "/readyz", "Whether its start is complete, or what it waits for", self._report_startup
         )
         api.get_unversioned(
             "/metrics", "Prometheus metrics", self._serve_metrics, media="text/plain"

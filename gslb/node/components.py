@@ -71,6 +71,7 @@ from gslb.control.status.query_rate import QueryRate
 from gslb.control.status.server_table_api import ServerTables
 from gslb.health.probing.prober import Prober
 from gslb.model import ServerKey, ZoneUpdates
+from gslb.node.first_checks import FirstChecks
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.link import unpack
@@ -179,6 +180,7 @@ class Components:
             self.servers,
             self._name_servers,
             *self._probes,
+            self._first_checks(),
             self.breakers,
             # State that workers and nodes share
             SharedLimits(context, plans, publisher, self.members),
@@ -190,9 +192,14 @@ class Components:
             *self._role_specific_components(),
         ]
 
+    def _first_checks(self) -> FirstChecks:
+        monitors = (self.regions, self.services, self.servers, self.agents)
+        probes = [monitor.probes for monitor in monitors]
+        return FirstChecks(self.regions.names, self._discovery, probes, self.evidence_changed.send)
+
     def _role_specific_components(self) -> Sequence[Component]:
         """Return the components that only edges have, or only region nodes."""
-        if self._registry is None or self._scaler is None:
+        if self._discovery is None or self._registry is None or self._scaler is None:
             return [
                 ClientMoves(self.plans, self._publisher),
                 self.plans.recent,
@@ -209,7 +216,7 @@ class Components:
                 ),
                 PrefixTables(self.plans, self._publisher, self._context.cache),
             ]
-        return [ServerDiscovery(self._context, self.plans), self._registry, self._scaler]
+        return [self._discovery, self._registry, self._scaler]
 
     def _build_node_monitors(self) -> None:
         """Build the components that watch this node's processes and host, and the prober."""
@@ -307,9 +314,11 @@ class Components:
         )
         self.updates = UpdateControl(context, plans, publisher, evaluate, members, self.signing)
 
+        self._discovery: ServerDiscovery | None = None
         self._registry: ServerRegistry | None = None
         self._scaler: Autoscaler | None = None
         if context.role == "region":
+            self._discovery = ServerDiscovery(context, plans)
             self._registry = ServerRegistry(context, plans, publisher, self.servers)
             views = PoolViews(plans, publisher, self._registry, self.overrides.servers)
             self._scaler = Autoscaler(context, self._registry, views, members)

@@ -51,7 +51,7 @@ class Component:
         """Release resources, after `run` was cancelled."""
 
     def waiting_for(self) -> str:
-        """Return what a starting node still lacks for correct answers, or "". This must end."""
+        """Return what a starting node still lacks for correct answers, or "". `/readyz` lists it."""
         return ""
 
     # Among nodes

@@ -207,8 +207,10 @@ def _start(service: HostService) -> None:
     started = _run("systemctl", "enable", "--now", service.unit, check=False)
     deadline = time.monotonic() + START_S
     process = _main_process(service)
+    missing = None
     while started.returncode == 0 and process != "0" and time.monotonic() < deadline:
-        if not service.admin_url or _is_serving(service.admin_url):
+        missing = _waiting_for(service.admin_url) if service.admin_url else ""
+        if missing == "":
             return
         time.sleep(POLL_S)
         if _main_process(service) != process:
@@ -216,8 +218,9 @@ def _start(service: HostService) -> None:
     _run("journalctl", "--sync", check=False)
     options = ("--no-pager", "--quiet", "--output=cat", f"--lines={LOG_LINES}")
     log = _run("journalctl", *options, f"--unit={service.unit}", check=False).stdout
+    fault = f"is still waiting for {missing}" if missing else "doesn't start"
     raise GslbError(
-        f"{service.unit} doesn't start. Correct the cause, and repeat this command. Its log:\n"
+        f"{service.unit} {fault}. Correct the cause, and repeat this command. Its log:\n"
         + (log or started.stderr).rstrip()
     )
 
@@ -227,12 +230,15 @@ def _main_process(service: HostService) -> str:
     return _run("systemctl", "show", "--property=MainPID", "--value", service.unit).stdout.strip()
 
 
-def _is_serving(admin_url: str) -> bool:
+def _waiting_for(admin_url: str) -> str | None:
+    """Return why a node isn't ready; "" if it is, and None if it doesn't say."""
     try:
-        client.request_json(admin_url, "/healthz")
+        client.request_json(admin_url, "/readyz")
+    except client.NodeRefused as error:
+        return "; ".join(error.body.get("waiting_for", ())) or None
     except GslbError:
-        return False
-    return True
+        return None
+    return ""
 
 
 def _run(*command: str, check: bool = True) -> subprocess.CompletedProcess[str]:

@@ -8,7 +8,7 @@ from typing import Any
 
 import dns.message
 
-from gslb.tools.demo.clients import query_dns
+from gslb.tools.demo.clients import get, query_dns
 from tests.simulation.cluster import Cluster, address, admin_url
 from tests.simulation.network import DNS_PORT
 from tests.simulation.programs import HTTP_PORT
@@ -81,6 +81,18 @@ def start_without_edge(cluster: Cluster) -> None:
     """Start all programs except the edge, and wait until dublin serves requests."""
     cluster.start(*(name for name in cluster.programs if name not in cluster.topology.edges))
     wait_until_serving(cluster)
+
+
+def waiting_for(cluster: Cluster, name: str = "edge-1") -> list[str] | None:
+    """Return what `/readyz` of a node lists, or None if it doesn't respond yet."""
+    try:
+        with cluster.on(name) as node:
+            response = get(f"{admin_url(node)}/readyz")
+    except OSError:
+        return None
+    lacking: list[str] = json.loads(response.body)["waiting_for"]
+    assert response.status == (503 if lacking else 200)
+    return lacking
 
 
 def wait_until_serving(cluster: Cluster) -> None:

@@ -1,7 +1,6 @@
 """Names that clusters claim, from the watcher's publisher through Redis to the answers."""
 
 import asyncio
-import json
 import socket
 import time
 
@@ -17,9 +16,8 @@ from gslb.edge.dns import claimed_names
 from gslb.edge.dns.claimed_names import BATCH_S
 from gslb.errors import SigningError
 from gslb.store.encoding import CURSOR
-from gslb.tools.demo.clients import get
 from gslb.tools.dnssec_keys import create_ring
-from tests.simulation.cluster import address, admin_url
+from tests.simulation.cluster import address
 from tests.simulation.config_edits import use_node_keys
 from tests.simulation.helpers import (
     BERLIN,
@@ -34,6 +32,7 @@ from tests.simulation.helpers import (
     reload,
     start,
     use_other_balancer,
+    waiting_for,
 )
 from tests.simulation.http_clients import request
 from tests.simulation.network import DNS_PORT
@@ -215,18 +214,6 @@ def test_a_name_that_two_namespaces_claim_is_reported_until_a_service_settles_it
     assert cluster.metric('gslb_claims{region="dublin",state="refused"}') == 1
     assert cluster.metric('gslb_claims{region="virginia",state="ready"}') == 2
     assert cluster.metric('gslb_watchers_up{region="dublin"}') == 1
-
-
-def waiting_for(cluster):
-    """Return what `/readyz` of the edge lists, or None if it doesn't respond yet."""
-    try:
-        with cluster.on("edge-1") as node:
-            response = get(f"{admin_url(node)}/readyz")
-    except OSError:
-        return None
-    lacking = json.loads(response.body)["waiting_for"]
-    assert response.status == (503 if lacking else 200)
-    return lacking
 
 
 def test_a_new_edge_is_ready_when_it_has_the_claims(new_cluster):

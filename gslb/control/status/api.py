@@ -249,7 +249,7 @@ class AdminView:
         return Readiness(ok=bool(ready) and all(ready), workers=len(ready), ready=sum(ready))
 
     def startup(self) -> Startup:
-        """Return whether this node is serving, and has its signatures and claims."""
+        """Return whether this node is serving, and no component waits for anything."""
         missing = [component.waiting_for() for component in self._components]
         if not self.health().ok:
             missing.append("its workers")

@@ -215,6 +215,13 @@ class ProbeRunner:
         await asyncio.gather(*tasks, return_exceptions=True)
         self._groups = {}
 
+    def undecided(self) -> Iterator[str]:
+        """Yield the names of the targets that have no result yet, or whose state is changing."""
+        for group in self._groups.values():
+            for key in group.members:
+                if group.last_outcome is None or self._is_changing(key):
+                    yield name_of(key)
+
     def certificates(self) -> Iterator[tuple[Hashable, float, str]]:
         """Yield each key, the seconds until its certificate expires, and the label of that."""
         now = self._clock()
