@@ -19,6 +19,7 @@ RUN /opt/gslb/bin/pip install --no-cache-dir --disable-pip-version-check --no-de
     && ln -s "$(/opt/gslb/bin/python -P -c 'from gslb.common.packaged_data import geo_database; print(geo_database())')" /opt/gslb/gslb-geo.mmdb
 
 FROM ${PYTHON}
+RUN apt-get update && apt-get install --yes --no-install-recommends tini && rm -r /var/lib/apt/lists/*
 RUN groupadd --system --gid 10001 gslb \
     && useradd --system --uid 10001 --gid gslb --no-create-home --home-dir /var/lib/gslb gslb \
     && install -d -o gslb -g gslb -m 0700 /var/lib/gslb
@@ -32,5 +33,6 @@ HEALTHCHECK --interval=5s --timeout=3s --start-period=10s --retries=3 \
     CMD ["python", "-c", "import os, urllib.request as r; r.urlopen(os.environ['GSLB_HEALTH'], timeout=2)"]
 # The node stops its own workers, after draining them for 10 seconds.
 STOPSIGNAL SIGTERM
-ENTRYPOINT ["gslb"]
+# As PID 1, Python would miss a TERM while it starts, and leave the orphans of `exec` checks and hooks as zombies.
+ENTRYPOINT ["tini", "-s", "--", "gslb"]
 CMD ["--help"]

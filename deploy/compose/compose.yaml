@@ -11,7 +11,6 @@ name: gslb
 x-node: &node
   build: {context: ../.., dockerfile: deploy/Dockerfile}
   image: ${GSLB_IMAGE:-gslb}
-  init: true
   restart: unless-stopped
   stop_grace_period: 20s          # a node drains for 10 s
   read_only: true

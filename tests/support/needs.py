@@ -68,6 +68,7 @@ PACKAGES = {  # Debian's package for each program
     "ss": "iproute2",
     "systemd-analyze": "systemd",
     "taskset": "util-linux",
+    "tini": "tini",
     "traefik": "",  # Debian has none: `make test-all` installs it from conda-forge
     "unbound": "unbound",
     "unshare": "util-linux",

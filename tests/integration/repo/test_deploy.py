@@ -175,7 +175,7 @@ def test_the_image_runs_as_nobody_special():
     assert re.search(r"^USER (\d+):\d+$", final, re.MULTILINE)[1] != "0"
     assert final.index("USER") < final.index("ENTRYPOINT")
     assert "HEALTHCHECK" in final
-    assert 'ENTRYPOINT ["gslb"]' in final
+    assert 'ENTRYPOINT ["tini", "-s", "--", "gslb"]' in final
 
 
 def test_images_have_a_version():

@@ -8,28 +8,16 @@ import shutil
 import signal
 import subprocess
 import tempfile
-from pathlib import Path
 
 import pytest
 
 from gslb import __version__
 from gslb.tools.demo.clients import query_dns
+from tests.support.images import ROOT, build, run
 from tests.support.needs import FULL_PATH
 from tests.support.sandbox import free_port, until
 
 pytestmark = [pytest.mark.image, pytest.mark.timeout(1200)]
-
-ROOT = Path(__file__).resolve().parents[3]
-# of this machine, which may know authorities of its own
-CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
-PACKAGES = "python3,libpython3-dev,python3-venv,python-is-python3,ca-certificates"
-SOURCES = ("/etc/apt/sources.list.d/debian.sources", "/etc/apt/sources.list")
-
-
-def run(*command: str, source: bytes = b"") -> str:
-    done = subprocess.run(command, input=source, capture_output=True, check=False)
-    assert done.returncode == 0, done.stderr.decode()[-3000:]
-    return done.stdout.decode().strip()
 
 
 @pytest.fixture
@@ -49,40 +37,8 @@ def buildah(monkeypatch):
         ]
 
 
-def base(buildah: list[str], folder: Path) -> str:
-    """An image like python:3.11-slim, of this machine's release of Debian."""
-    sources = next(Path(source) for source in SOURCES if Path(source).exists())
-    hook = f"--customize-hook=copy-in {CERTIFICATES} /etc/ssl/certs"
-    run(
-        "mmdebstrap",
-        "--variant=minbase",
-        f"--include={PACKAGES}",
-        hook,
-        "",
-        str(folder / "base.tar"),
-        "-",
-        source=sources.read_bytes(),
-    )
-    container = run(*buildah, "from", "scratch")
-    run(*buildah, "add", container, str(folder / "base.tar"), "/")
-    run(*buildah, "config", "--env", f"PIP_CERT={CERTIFICATES}", container)
-    run(*buildah, "commit", "--rm", container, "localhost/python")
-    (folder / "base.tar").unlink()
-    return "localhost/python"
-
-
 def test_the_image_is_built_and_answers(buildah, tmp_path):
-    arguments = ["--isolation", "chroot", "--build-arg", f"PYTHON={base(buildah, tmp_path)}"]
-    run(
-        *buildah,
-        "bud",
-        *arguments,
-        "--file",
-        str(ROOT / "deploy/Dockerfile"),
-        "--tag",
-        "gslb",
-        str(ROOT),
-    )
+    build(buildah, "gslb", ROOT / "deploy/Dockerfile", ROOT)
     container = run(*buildah, "from", "localhost/gslb")
     inside = [
         *buildah,
