@@ -104,9 +104,11 @@ acme-faults: .venv  ## order certificates from Pebble while an edge is killed, R
 	.ci/apt pebble:pebble redis-server:redis-server unbound:unbound knotd:knot nsd:nsd
 	$(BIN)/pytest -s --require-programs tests/lab/chaos/acme_faults.py
 
-kubernetes: .venv ../../.cache/kubernetes/.installed  ## test the watcher and the Helm chart with two real Kubernetes API servers; PYTEST="-k 'not size'" is shorter
-	.ci/apt ip:iproute2 redis-server:redis-server
-	PATH="$(ROOT)/.cache/kubernetes/bin:$$PATH" $(BIN)/pytest -s -p no:randomly --require-programs tests/lab/interop/kubernetes/proof.py $(PYTEST)
+kubernetes: .venv ../../.cache/kubernetes/.installed  ## test the watcher and the Helm chart with two real Kubernetes clusters; PYTEST="-k 'not size'" is shorter
+	.ci/apt ip:iproute2 nft:nftables mmdebstrap:mmdebstrap buildah:buildah containerd:containerd runc:runc \
+		/usr/lib/cni/ptp:containernetworking-plugins
+	PATH="$(ROOT)/.cache/kubernetes/bin:$$PATH" $(BIN)/pytest -s -p no:randomly --require-programs \
+		tests/lab/interop/kubernetes/chart.py tests/lab/interop/kubernetes/watcher.py $(PYTEST)
 
 fuzz: .venv  ## search for inputs that are slow to process, for MINUTES
 	$(BIN)/python -m tests.lab.fuzz.messages --minutes $(MINUTES)

@@ -1,4 +1,4 @@
-"""A real etcd, kube-apiserver and kube-controller-manager."""
+"""A real etcd, kube-apiserver, kube-controller-manager and kube-scheduler."""
 
 import base64
 import json
@@ -20,7 +20,8 @@ from tests.support.sandbox import until
 
 TOKEN = "admin-token"
 CONTROLLERS = (
-    "deployment,replicaset,statefulset,endpointslice,serviceaccount,root-ca-cert-publisher"
+    "deployment,replicaset,statefulset,endpointslice,serviceaccount,root-ca-cert-publisher,"
+    "persistentvolume-binder,pvc-protection"
 )
 TRANSACTION_OBJECTS = 125
 ETCD_FOLDERS = {
@@ -35,7 +36,7 @@ def encoded(text):
 
 
 class ControlPlane:
-    """One cluster. `processes` also has those of its pods, and `folder` all their logs."""
+    """One cluster. `processes` also has its node, and `folder` all their logs."""
 
     def __init__(self, folder, address):
         self.folder = folder
@@ -43,7 +44,7 @@ class ControlPlane:
         self.url = f"https://{address}:6443"
         self._etcd = f"http://{address}:2379"
         self.authority = Authority(folder)
-        self._issued = self.authority.issue(address)
+        self._issued = self.authority.issue(address, "10.96.0.1")
         self.processes = {}
         self._session = requests.Session()
         self._session.trust_env = False
@@ -60,7 +61,7 @@ class ControlPlane:
         }
         (folder / "kubeconfig").write_text(json.dumps(config))
 
-    def start(self):
+    def start(self, *more_controllers):
         self.spawn(
             "etcd",
             "etcd",
@@ -70,20 +71,19 @@ class ControlPlane:
             f"--listen-peer-urls=http://{self.address}:2380",
         )
         self.start_api_server()
+        options = ("--kubeconfig=kubeconfig", "--leader-elect=false", "--secure-port=0")
+        self.spawn("scheduler", "kube-scheduler", *options)
         self.spawn(
             "controllers",
             "kube-controller-manager",
-            "--kubeconfig=kubeconfig",
-            "--leader-elect=false",
-            "--secure-port=0",
+            *options,
             f"--root-ca-file={self.authority.file}",
-            f"--controllers={CONTROLLERS}",
+            f"--controllers={','.join((CONTROLLERS, *more_controllers))}",
         )
         restricted = {"pod-security.kubernetes.io/enforce": "restricted"}
         self.apply(
             manifest("v1", "Namespace", "gslb", "", labels=restricted),
             manifest("v1", "Namespace", "shop", ""),
-            manifest("v1", "Node", "node", "", labels={"topology.kubernetes.io/zone": "zone-a"}),
         )
 
     def start_api_server(self):
@@ -101,14 +101,15 @@ class ControlPlane:
             "--service-cluster-ip-range=10.96.0.0/16",
             "--token-auth-file=tokens",
             "--authorization-mode=RBAC",
-            "--endpoint-reconciler-type=none",
+            "--kubelet-preferred-address-types=InternalIP",
+            "--disable-admission-plugins=TaintNodesByCondition",  # its controller doesn't run
         )
         until(lambda: self._send("GET", "/readyz").ok, 60, "the API server is ready")
 
-    def spawn(self, name, *command, env=None):
+    def spawn(self, name, *command):
         with (self.folder / f"{name}.log").open("ab") as log:
             self.processes[name] = subprocess.Popen(
-                command, cwd=self.folder, env=env, stdout=log, stderr=log, start_new_session=True
+                command, cwd=self.folder, stdout=log, stderr=log, start_new_session=True
             )
 
     def kill(self, name):
@@ -127,7 +128,7 @@ class ControlPlane:
             "KUBECONFIG": self.folder / "kubeconfig",
         }
         done = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stderr
+        assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
     def _send(self, method, path, body=None, media_type="json"):
@@ -187,10 +188,6 @@ class ControlPlane:
     def delete(self, *objects):
         for item in objects:
             self.request("DELETE", f"{_path(item)}?gracePeriodSeconds=0")
-
-    def pods(self, namespace, selector):
-        path = f"/api/v1/namespaces/{namespace}/pods?labelSelector={selector}"
-        return self.request("GET", path)["items"]
 
     def install_kind(self, group, kind):
         """Installs a custom resource, without a schema unless GATEWAY_CRDS is the official folder."""

@@ -4,21 +4,28 @@ In addition, the zone is signed, the order of the regions is fixed, and us-east 
 place of an ingress controller.
 """
 
+import contextlib
 import hashlib
 import json
+import re
 import shutil
 import urllib.request
+from http.client import HTTPException
 
 import dns.message
 import dns.query
+from dns.exception import DNSException
 
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.tools.dnssec_keys import create_ring
 from tests.lab.interop.kubernetes.control_plane import ControlPlane
-from tests.lab.interop.kubernetes.pods import ROOT, Application, ChartPod, WebServer
+from tests.lab.interop.kubernetes.node import TOOLS_IMAGE, Node
+from tests.lab.interop.kubernetes.web_server import WebServer
+from tests.support.background_load import Load
 from tests.support.certificates import Authority
 from tests.support.config_file import ConfigFile
-from tests.support.kubernetes_objects import host, ingress, manifest
+from tests.support.images import ROOT
+from tests.support.kubernetes_objects import host, ingress, manifest, service
 from tests.support.network import ip
 from tests.support.sandbox import until
 
@@ -26,11 +33,16 @@ HELM = ROOT / "deploy/helm"
 ZONE = "apps.example.com"
 EU, US, VMS = "eu-west", "us-east", "ap-south"
 NETWORKS = {EU: "192.0.2", US: "198.51.100", VMS: "203.0.113"}
-HOSTS = {"redis": [63], "watcher": [71, 72], "balancer": [10], "edge": [53]}  # in each network
+LOAD_BALANCERS = {"redis": 63, "balancer": 10, "edge": 53}  # in each network
 REGIONS = {f"{network}.10": region for region, network in NETWORKS.items()}
 EDGES = ("192.0.2.53", "198.51.100.53")
 BALANCER = "198.51.100.10"
 ADMIN_TOKEN = "t" * 40
+VALUES = (
+    f"image.repository=localhost/gslb,image.tag=v1,redis.image={TOOLS_IMAGE}",
+    "edge.dnssecSecret=dnssec,serviceMonitor.enabled=true",
+    "edge.resources.requests.cpu=200m,balancer.resources.requests.cpu=200m",  # for two cores
+)
 US_VALUES = "balancer.enabled=true,balancer.replicas=1,balancer.discoverNamespaces={shop}"
 
 
@@ -40,13 +52,15 @@ def fetch(url, **headers):
         return response.read().decode()
 
 
-def admin(path, node=EDGES[0]):
-    return json.loads(fetch(f"http://{node}:9470/v1{path}", Authorization=f"Bearer {ADMIN_TOKEN}"))
+def admin(path, pod):
+    return json.loads(
+        fetch(f"http://{pod.address}:9470/v1{path}", Authorization=f"Bearer {ADMIN_TOKEN}")
+    )
 
 
-def query(name, kind="A", edge=EDGES[0]):
+def query(name, kind="A", edge=EDGES[0], port=53):
     message = dns.message.make_query(host(name), kind, want_dnssec=True)
-    return dns.query.udp(message, edge, port=5300, timeout=10)
+    return dns.query.udp(message, edge, port=port, timeout=10)
 
 
 def regions_of(name):
@@ -54,15 +68,76 @@ def regions_of(name):
     return {REGIONS[item.address] for edge in EDGES for item in query(name, edge=edge).answer[0]}
 
 
+def all_are_up(edge):
+    states = {region["state"] for region in admin("/status", edge)["regions"].values()}
+    return states == {"up"}
+
+
+def moves(name, region, event=""):
+    took_s = until(lambda: regions_of(name) == {region}, 60, f"{name} is answered with {region}")
+    if event:
+        print(f"\n{event}: {took_s:.2f} s")
+    return took_s
+
+
+@contextlib.contextmanager
+def always(condition):
+    """Checks a condition again and again while the block runs."""
+
+    def check():
+        try:
+            assert condition()
+        except (OSError, HTTPException, DNSException) as error:
+            raise AssertionError(error) from error
+
+    with Load(check) as load:
+        yield load
+        load.wait_for(20)
+    assert load.failed == []
+
+
+class Application:
+    """The Deployment and the Service shop/web, with two pods."""
+
+    def __init__(self, cluster, node):
+        self._cluster = cluster
+        self._node = node
+        cluster.apply(service("web", {"selector": {"app": "web"}}))
+        self.deploy("v1")
+
+    def deploy(self, version):
+        probe = {"periodSeconds": 1, "timeoutSeconds": 10, "failureThreshold": 1}
+        container = {
+            "name": "app",
+            "image": TOOLS_IMAGE,
+            "command": ["python", "/web_server.py", version],
+            "readinessProbe": {"httpGet": {"path": "/ready", "port": 8000}, **probe},
+            "lifecycle": {"preStop": {"sleep": {"seconds": 10}}},
+        }
+        labels = {"app": "web"}
+        template = {"metadata": {"labels": labels}, "spec": {"containers": [container]}}
+        spec = {"replicas": 2, "selector": {"matchLabels": labels}, "template": template}
+        self._cluster.apply(manifest("apps/v1", "Deployment", "web", spec=spec))
+
+    def pods(self):
+        return self._node.pods("shop", "app=web")
+
+    def set_ready(self, *, is_ready):
+        for pod in self.pods():
+            fetch(f"http://{pod.address}:8000/ready={200 if is_ready else 503}")
+        until(lambda: {pod.is_ready for pod in self.pods()} == {is_ready}, 30, "their probes")
+
+
 class Installation:
     """Starts everything. `stack` is an ExitStack that stops it."""
 
-    def __init__(self, folder, stack):
+    def __init__(self, folder, images, stack):
         self._folder = folder
         self._stack = stack
         self._write_files()
         self.clusters = {}
-        self.pods = {}  # lists, by region and component
+        self._nodes = {}
+        self._values = {EU: [*VALUES], US: [*VALUES, US_VALUES]}
         self.shops = {}
         self.entries = {}  # the ingress controller of eu-west, and the balancer of the machines
         for region in (EU, VMS):
@@ -71,16 +146,19 @@ class Installation:
         for number, region in enumerate((EU, US), 2):
             cluster = self.clusters[region] = ControlPlane(folder / region, f"198.18.0.{number}")
             stack.callback(cluster.close)
-            cluster.start()
+            # The garbage collector would watch all 100,000 Ingresses that eu-west gets.
+            cluster.start(*["garbagecollector"] if region == US else [])
+            node = self._nodes[region] = Node(cluster, f"10.{200 + number}")
+            stack.callback(node.close)
+            node.start(images)
+        self.upload_files()
+        for region, cluster in self.clusters.items():
             cluster.install_kind("monitoring.coreos.com", "ServiceMonitor")
-            self.shops[region] = Application(cluster, "web")
-            stack.callback(self.shops[region].close)
+            self._nodes[region].wait_until_ready()
+            self.shops[region] = Application(cluster, self._nodes[region])
             cluster.apply(ingress("shop", "web"))
             self.install(region)
-        self.upload_files()
-        for component in HOSTS:
-            for region in (US,) if component == "balancer" else (EU, US):
-                self._start_pods(region, component)
+            self._create_load_balancers(region)
 
     def start_entry(self, region):
         self.entries[region] = WebServer(f"{NETWORKS[region]}.10", 80)
@@ -104,7 +182,7 @@ class Installation:
         region.remove("targets")
         region.remove("check")
         region.add("addresses", [BALANCER])
-        region.set("url", f"http://{BALANCER}:8080")
+        region.set("url", f"http://{BALANCER}")
         pools = {
             "web": {"discover": {"kubernetes": "shop/web"}, "retries": {"attempts": 1, "on": []}}
         }
@@ -113,10 +191,14 @@ class Installation:
 
         authority = Authority(self._folder / "redis")
         self._redis = authority.issue(*(f"{network}.63" for network in NETWORKS.values()))
-        self.secrets = {"cluster.key": "c" * 64, "redis-password": "p" * 64}
+        self.secrets = {"cluster.key": "c" * 64}
         self.secrets["redis.crt"] = authority.file.read_text()
+        self.set_redis_password("p" * 64)
+
+    def set_redis_password(self, password):
+        self.secrets["redis-password"] = password
         for name in (EU, US):
-            url = f"rediss://:{'p' * 64}@{NETWORKS[name]}.63:6379/0"
+            url = f"rediss://:{password}@{NETWORKS[name]}.63:6379/0"
             self.secrets[f"redis-{name}.url"] = f"{url}?ssl_ca_certs=/etc/gslb/redis.crt\n"
 
     def upload_files(self):
@@ -134,27 +216,60 @@ class Installation:
                 manifest("v1", "Secret", "dnssec", "gslb", stringData=files("dnssec")),
                 manifest("v1", "Secret", "redis-tls", "gslb", stringData=tls),
             )
-        for pods in self.pods.values():
-            for pod in pods:
-                pod.sync_volumes()
 
-    def install(self, region):
+    def install(self, region, *values):
+        """Installs or upgrades the chart. These values are added to the earlier ones."""
+        self._values[region] += values
         options = [f"--values={HELM}/example/values.yaml", f"--set=region={region}"]
-        options.append("--set=edge.dnssecSecret=dnssec,serviceMonitor.enabled=true")
-        if region == US:
-            options.append(f"--set={US_VALUES}")
+        options += [f"--set={value}" for value in self._values[region]]
         self.clusters[region].run("helm", "upgrade", "--install", "gslb", HELM / "gslb", *options)
 
-    def _start_pods(self, region, component):
-        cluster = self.clusters[region]
-        selector = f"app.kubernetes.io/component={component}"
-        hosts = HOSTS[component]
-        until(
-            lambda: len(cluster.pods("gslb", selector)) == len(hosts), 60, "Pod Security admits it"
-        )
-        for document, number in zip(cluster.pods("gslb", selector), hosts, strict=True):
-            pod = ChartPod(cluster, document, f"{NETWORKS[region]}.{number}")
-            self._stack.callback(pod.close)
-            self.pods.setdefault((region, component), []).append(pod)
-            pod.sync_volumes()
-            pod.start()
+    def kubectl(self, region, *arguments):
+        return self.clusters[region].run("kubectl", *arguments)
+
+    def _create_load_balancers(self, region):
+        """Does the work of a cloud provider: the addresses lead to kube-proxy."""
+        for component, number in LOAD_BALANCERS.items():
+            if (region, component) == (EU, "balancer"):
+                continue
+            address = f"{NETWORKS[region]}.{number}"
+            ip("route", "add", address, "via", self._nodes[region].address)
+            path = f"/api/v1/namespaces/gslb/services/{region}-{component}/status"
+            status = {"loadBalancer": {"ingress": [{"ip": address}]}}
+            self.clusters[region].request("PATCH", path, {"status": status}, "merge-patch+json")
+
+    def pods(self, region, components="edge,balancer,watcher,redis"):
+        return self._nodes[region].pods("gslb", f"app.kubernetes.io/component in ({components})")
+
+    def claims(self, region):
+        return admin("/status", self.edge)["claims"][region]
+
+    def watchers_report(self, region, pattern):
+        def both_do():
+            errors = self.claims(region)["watchers"].values()
+            return sum(bool(re.search(pattern, error)) for error in errors) == 2
+
+        return until(both_do, 60, f"both watchers of {region} report {pattern}")
+
+    def wait_until_well(self):
+        """Also finds `edge` and `balancer`, the pods whose admin API the tests use."""
+
+        def all_are_ready():
+            pods = (*self.pods(EU), *self.pods(US))
+            return all(pod.is_ready and not pod.is_terminating for pod in pods)
+
+        for region in (EU, US):
+            self.kubectl(region, "rollout", "status", "deployment,statefulset", "--timeout=5m")
+        until(all_are_ready, 120, "all pods are ready")
+        self.edge = self.pods(EU, "edge")[0]
+        self.balancer = self.pods(US, "balancer")[0]
+        for region in (EU, US):
+            self.watchers_report(region, "^$")
+            for edge in self.pods(region, "edge"):
+                assert query(
+                    "shop", edge=edge.address, port=5300
+                ).answer  # so it has signed the zone
+                until(lambda edge=edge: all_are_up(edge), 60, "all regions are up")
+        self_report = f"http://{BALANCER}/.well-known/gslb"
+        until(lambda: json.loads(fetch(self_report))["share"] == 1, 60, "us-east takes all clients")
+        moves("shop", EU)

@@ -1,11 +1,10 @@
-"""gslb with real Kubernetes API servers (`make -C tests/lab kubernetes`). It prints the times that it measures.
+"""The watcher at real Kubernetes API servers (`make -C tests/lab kubernetes`). It prints the times that it measures.
 
 The tests share one installation, and run in the order of this file: the largest come last.
 """
 
 import contextlib
 import itertools
-import json
 import os
 import re
 import signal
@@ -27,13 +26,13 @@ from tests.lab.interop.kubernetes.installation import (
     US,
     VMS,
     ZONE,
-    Installation,
     admin,
+    always,
     fetch,
+    moves,
     query,
     regions_of,
 )
-from tests.support.background_load import Load
 from tests.support.kubernetes_objects import (
     GATEWAY_GROUP,
     UNREADABLE_FIELDS,
@@ -45,90 +44,21 @@ from tests.support.kubernetes_objects import (
     route,
     service,
 )
-from tests.support.private_network import enter_private_network
 from tests.support.sandbox import until
 from tests.support.signed_zones import texts, validate
 
 pytestmark = [
-    pytest.mark.needs("containers", "ip", "helm", "redis-server"),
-    pytest.mark.timeout(900),
+    pytest.mark.needs("containers", "ip", "helm"),
+    pytest.mark.timeout(1800),
 ]
 MEMORY_MAX_MB = 150
 IDLE_S = 20
 
 
-@pytest.fixture(scope="module")
-def installed(tmp_path_factory):
-    assert not enter_private_network().network.is_loopback
-    Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
-    with contextlib.ExitStack() as stack:
-        yield Installation(tmp_path_factory.mktemp("kubernetes"), stack)
-
-
-@pytest.fixture
-def site(installed):
-    """The installation, when all is well."""
-    for region in (EU, US):
-        watchers_report(region, "^$")
-    for region in (EU, US):
-        for pod in installed.pods[region, "watcher"]:
-            until(lambda pod=pod: pod.passes("readinessProbe"), 60, f"{pod.name} is ready")
-        for pod in installed.pods[region, "edge"]:
-            until(lambda pod=pod: pod.passes("startupProbe"), 60, f"{pod.name} has started")
-            assert query("shop", edge=pod.address).answer
-    for edge in EDGES:
-        until(lambda edge=edge: all_are_up(edge), 60, "all regions are up")
-    self_report = f"http://{BALANCER}:8080/.well-known/gslb"
-    until(lambda: json.loads(fetch(self_report))["share"] == 1, 60, "us-east takes all its clients")
-    moves("shop", EU)
-    return installed
-
-
-def all_are_up(edge):
-    """Until a new edge has signed the zone, it answers with SERVFAIL."""
-    states = {region["state"] for region in admin("/status", edge)["regions"].values()}
-    return states == {"up"} and bool(query("shop", edge=edge).answer)
-
-
-def claims(region):
-    return admin("/status")["claims"][region]
-
-
-def watchers_report(region, pattern):
-    def both_do():
-        errors = claims(region)["watchers"].values()
-        return sum(bool(re.search(pattern, error)) for error in errors) == 2
-
-    return until(both_do, 60, f"both watchers of {region} report {pattern}")
-
-
-def moves(name, region, event=""):
-    took_s = until(lambda: regions_of(name) == {region}, 60, f"{name} is answered with {region}")
-    if event:
-        print(f"\n{event}: {took_s:.2f} s")
-    return took_s
-
-
-def readiness(name):
+def readiness(site, name):
     """Which backends are ready in each region that claims the name."""
-    names = admin(f"/claims?search={host(name)}")["names"]
+    names = admin(f"/claims?search={host(name)}", site.edge)["names"]
     return {item["region"]: item["readiness"] for each in names for item in each["regions"]}
-
-
-@contextlib.contextmanager
-def always(condition):
-    """Checks a condition again and again while the block runs."""
-
-    def check():
-        try:
-            assert condition()
-        except OSError as error:
-            raise AssertionError(error) from error
-
-    with Load(check) as load:
-        yield load
-        load.wait_for(20)
-    assert load.failed == []
 
 
 def test_a_name_of_one_cluster_is_answered_and_signed_by_all_edges(site):
@@ -144,7 +74,7 @@ def test_a_name_of_one_cluster_is_answered_and_signed_by_all_edges(site):
 def test_a_dead_ingress_controller_is_noticed_although_the_pods_are_ready(site):
     site.entries[EU].close()
     moves("shop", US, "a dead ingress controller")
-    assert readiness("shop")[EU] == "all"
+    assert readiness(site, "shop")[EU] == "all"
     site.start_entry(EU)
 
 
@@ -154,7 +84,7 @@ def test_clients_follow_ready_pods_and_then_go_to_the_virtual_machines(site):
     assert regions_of("other") == {EU}
     site.shops[US].set_ready(is_ready=False)
     moves("shop", VMS, "unready pods in both clusters")
-    until(lambda: not pool_servers(), 20, "the pool is empty")
+    until(lambda: not pool_servers(site), 20, "the pool is empty")
     for shop in site.shops.values():
         shop.set_ready(is_ready=True)
     moves("shop", EU, "ready pods")
@@ -178,7 +108,9 @@ def test_every_kind_of_object_claims_names_also_if_the_gateway_api_comes_later(s
     )
     wanted = dict.fromkeys(("canary", "grpc", "shop", "external", "mqtt"), "all")
     wanted |= {"partial": "some", "rejected": None, "unresolved": "none"}
-    until(lambda: {name: readiness(name).get(EU) for name in wanted} == wanted, 30, "all claims")
+    until(
+        lambda: {name: readiness(site, name).get(EU) for name in wanted} == wanted, 30, "all claims"
+    )
     assert regions_of("partial") == {EU}
     site.clusters[US].apply(ingress("partial", "web"))
     moves("partial", US)
@@ -191,7 +123,7 @@ def test_bad_claims_are_refused_and_affect_no_other_name(site):
         ingress("stolen", "web", namespace="default"),
         service("invalid", {"type": "LoadBalancer"}, annotations=names),
     )
-    until(lambda: claims(US)["refused_count"] == 5, 20, "five refusals")
+    until(lambda: site.claims(US)["refused_count"] == 5, 20, "five refusals")
     moves("valid", US)
     assert regions_of("stolen") == regions_of("shop") == {EU}
 
@@ -209,14 +141,14 @@ def test_an_object_that_the_api_server_cannot_send_delays_no_other_namespace(sit
     cluster.create_unwatchable_slice("default", "nested")
     site.shops[EU].set_ready(is_ready=False)
     moves("shop", US, "unready pods after an object that stalls the watch")
-    for pod in site.pods[EU, "watcher"]:
+    for pod in site.pods(EU, "watcher"):
         until(lambda pod=pod: "namespaces/default/endpointslices at" in pod.log(), 20, "a warning")
     site.shops[EU].set_ready(is_ready=True)
     moves("shop", EU)
 
 
 def test_a_flood_of_requests_neither_fills_a_watcher_nor_fails_its_probe(site):
-    watcher = site.pods[US, "watcher"][0]
+    watcher = site.pods(US, "watcher")[0]
     before_mb = peak_memory_mb(watcher)
     head = b"GET /readyz HTTP/1.1\r\n" + b"".join(b"A%d: %08000d\r\n" % (n, 0) for n in range(120))
     with contextlib.ExitStack() as stack:
@@ -224,37 +156,42 @@ def test_a_flood_of_requests_neither_fills_a_watcher_nor_fails_its_probe(site):
             connection = stack.enter_context(socket.create_connection((watcher.address, 9470), 10))
             with contextlib.suppress(ConnectionError):
                 connection.sendall(head)
-        assert watcher.passes("readinessProbe")
+        assert fetch(f"http://{watcher.address}:9470/readyz")
     assert peak_memory_mb(watcher) < before_mb + 200
 
 
-def pool_servers():
-    return {server["host"]: server for server in admin("/servers", BALANCER)["servers"]}
+def pool_servers(site):
+    return {server["host"]: server for server in admin("/servers", site.balancer)["servers"]}
 
 
 def test_a_rolling_deploy_fails_no_request_even_without_retries(site):
     shop = site.shops[US]
-    old = set(shop.servers)
-    assert [server["zone"] for server in pool_servers().values()] == ["zone-a"] * 2
+    old = {pod.address for pod in shop.pods()}
+    assert [server["zone"] for server in pool_servers(site).values()] == ["zone-a"] * 2
     site.clusters[US].apply(ingress("rolling", "web"))
     site.clusters[EU].apply(ingress("rolling", "web", "missing"))
     moves("rolling", US)
     responders = []
 
     def is_served():
-        responders.append(fetch(f"http://{BALANCER}:8080/", Host=host("rolling")))
+        responders.append(fetch(f"http://{BALANCER}/", Host=host("rolling")))
         return regions_of("rolling") == {US}
 
+    drained = set()
+
+    def is_replaced():
+        servers = pool_servers(site)
+        drained.update(address for address in servers if servers[address]["state"] == "draining")
+        return old.isdisjoint(servers) and len(shop.pods()) == 2
+
     with always(is_served) as load, always(is_served), always(is_served):
-        shop.deploy("v2", 2)
-        while old & shop.servers.keys():
-            until(lambda: shop.start_new_pods() or shop.terminating(), 30, "a pod terminates")
-            pod = shop.terminating()[0]
-            load.wait_for(100)  # its preStop hook
-            assert pool_servers()[shop.address(pod)]["state"] == "draining"
-            shop.end(pod)
+        shop.deploy("v2")
+        until(is_replaced, 120, "the old pods have ended")
         load.wait_for(100)
-    assert set(responders[-20:]) == set(map(shop.address, shop.servers)) == pool_servers().keys()
+    assert drained == old
+    assert (
+        set(responders[-20:]) == {pod.address for pod in shop.pods()} == pool_servers(site).keys()
+    )
     print(f"\na rolling deploy: {len(responders)} requests, none failed")
 
 
@@ -265,31 +202,36 @@ def test_a_changed_config_map_is_applied(site):
     site.upload_files()
     until(lambda: all(query("note", "TXT", edge).answer for edge in EDGES), 30, "the record")
     assert texts(query("note", "TXT").answer, "TXT") == ['"changed"']
-    until(lambda: discovery()["name"] == "shop/web:http", 30, "the region node has reloaded")
+    until(lambda: discovery(site)["name"] == "shop/web:http", 30, "the region node has reloaded")
 
 
-def discovery():
-    return admin("/status", BALANCER)["discovery"]["web"]
+def discovery(site):
+    return admin("/status", site.balancer)["discovery"]["web"]
 
 
 def test_a_changed_key_is_applied(site):
     site.secrets["cluster.key"] = "d" * 64
     site.upload_files()
-    for pod in site.pods[US, "edge"]:  # this one certainly has only the new key
-        pod.kill()
-        pod.start()
-    until(lambda: all_are_up(EDGES[1]), 60, "the edge is back")
+    site.kubectl(US, "delete", "pod", "us-east-edge-0")  # the next one has only the new key
+    site.wait_until_well()
     site.clusters[US].apply(ingress("rekeyed", "web"))
     moves("rekeyed", US)
 
 
 def test_one_watcher_is_enough(site):
-    for number, watcher in enumerate(site.pods[US, "watcher"]):
-        os.kill(watcher.pid, signal.SIGTERM)
-        assert site.clusters[US].processes[watcher.name].wait(30) == 0
+    def has_restarted(number):
+        pod = site.pods(US, "watcher")[number]
+        return (
+            pod.is_ready and pod.container["lastState"].get("terminated", {}).get("exitCode") == 0
+        )
+
+    for number, watcher in enumerate(site.pods(US, "watcher")):
+        watcher.kill(signal.SIGSTOP)  # the kubelet would restart one that has ended
         site.clusters[US].apply(ingress(f"alone-{number}", "web"))
         moves(f"alone-{number}", US)
-        watcher.start()
+        watcher.kill(signal.SIGTERM)
+        watcher.kill(signal.SIGCONT)
+        until(lambda number=number: has_restarted(number), 60, "it ends with 0, and is restarted")
 
 
 def test_nothing_changes_without_rights_or_with_a_revoked_token(site):
@@ -300,16 +242,16 @@ def test_nothing_changes_without_rights_or_with_a_revoked_token(site):
         without_slices = '--patch=[{"op": "remove", "path": "/rules/1"}]'
         role = "clusterrole/gslb:gslb:us-east-watcher"
         cluster.run("kubectl", "patch", role, "--type=json", without_slices)
-        watchers_report(US, "endpointslices: status 403")
-        assert not any(watcher.passes("readinessProbe") for watcher in site.pods[US, "watcher"])
+        site.watchers_report(US, "endpointslices: status 403")
+        until(lambda: not any(pod.is_ready for pod in site.pods(US, "watcher")), 60, "their probes")
         cluster.apply(ingress("later", "web"))
         cluster.run("kubectl", "delete", role, "serviceaccount/us-east-watcher")
-        watchers_report(US, "status 401")
+        site.watchers_report(US, "status 401")
         assert regions_of("later") == {EU}
 
         site.install(US)
-        for watcher in site.pods[US, "watcher"]:
-            watcher.sync_volumes()
+        # The kubelet renews a token only when it is about to expire.
+        cluster.run("kubectl", "rollout", "restart", "deployment/us-east-watcher")
         moves("later", US, "new rights and a new token")
 
 
@@ -318,15 +260,14 @@ def test_an_api_server_freezes_and_returns_with_a_compacted_history(site):
     deleted = ingress("deleted", "web")
     cluster.apply(ingress("stays", "web"), deleted)
     moves("deleted", US)
-    servers = discovery()["servers"]
+    servers = discovery(site)["servers"]
+    watcher = site.pods(US, "watcher")[0]
     with always(lambda: regions_of("stays") == {US}):
         cluster.processes["api"].send_signal(signal.SIGSTOP)
-        print(f"\na frozen API server is reported: {watchers_report(US, 'respond'):.1f} s")
-        until(lambda: discovery()["problem"], 30, "the region node notices it")
-        assert discovery()["servers"] == servers
-        for watcher in site.pods[US, "watcher"][:1]:
-            watcher.kill()
-            watcher.start()
+        print(f"\na frozen API server is reported: {site.watchers_report(US, 'respond'):.1f} s")
+        until(lambda: discovery(site)["problem"], 30, "the region node notices it")
+        assert discovery(site)["servers"] == servers
+        watcher.kill()
 
         cluster.store([ingress("added", "web")])
         revision = cluster.etcd("deleterange", key=etcd_key(deleted))["header"]["revision"]
@@ -365,15 +306,15 @@ def cpu_s(pod):
 def measure(site, title, objects):
     """Measures a watcher of eu-west, also while it holds the old and the new list of everything."""
     cluster = site.clusters[EU]
-    watcher = site.pods[EU, "watcher"][0]
+    watcher = site.pods(EU, "watcher")[0]
     cluster.apply(ingress("measured", "measured"))
     site.clusters[US].apply(ingress("measured", "web"))
     for new in (objects, []):
         cluster.kill("api")
-        watchers_report(EU, ".")
+        site.watchers_report(EU, ".")
         cluster.store(new)
         cluster.start_api_server()
-        print(f"\n{title}: listed after {watchers_report(EU, '^$'):.1f} s")
+        print(f"\n{title}: listed after {site.watchers_report(EU, '^$'):.1f} s")
     moves("measured", US)
     for region in (EU, US) * 3:
         cluster.apply(endpoint_slice("measured", endpoint("10.9.0.1", serving=region == EU)))
@@ -386,7 +327,7 @@ def measure(site, title, objects):
 
 
 def test_size_5000_names_and_50000_endpoints(site):
-    before = claims(EU)["names"]
+    before = site.claims(EU)["names"]
     objects = []
     for number in range(5000):
         name = f"application-{number}"
@@ -396,8 +337,8 @@ def test_size_5000_names_and_50000_endpoints(site):
             item["metadata"]["namespace"] = f"team-{number % 2}"
             objects.append(item)
     memory_mb, load = measure(site, "5,000 names", objects)
-    assert claims(EU)["names"] == before + 5001  # with "measured"
-    assert readiness("application-4999") == {EU: "all"}
+    assert site.claims(EU)["names"] == before + 5001  # with "measured"
+    assert readiness(site, "application-4999") == {EU: "all"}
     assert memory_mb < MEMORY_MAX_MB
     assert load < 0.02
 
@@ -408,9 +349,9 @@ def test_size_100000_ingresses_of_one_namespace_affect_no_other_name(site):
     objects = [ingress(f"flood-{number}", "web", namespace="team-x") for number in range(100_000)]
     objects.append(ingress("older", "web", namespace="team-x", created="2025-01-01T00:00:00Z"))
     memory_mb, _ = measure(site, "100,000 more Ingresses", objects)
-    assert readiness("older") and readiness("shop")[EU] == "all"
-    assert claims(EU)["full_namespaces"] == ["team-x"]
-    assert "team-x has reached the limit" in site.pods[EU, "watcher"][0].log()
+    assert readiness(site, "older") and readiness(site, "shop")[EU] == "all"
+    assert site.claims(EU)["full_namespaces"] == ["team-x"]
+    assert "team-x has reached the limit" in site.pods(EU, "watcher")[0].log()
     assert memory_mb < MEMORY_MAX_MB
 
 
@@ -426,7 +367,7 @@ def test_size_no_name_waits_while_the_flooded_namespace_is_listed_again(site):
         cluster.apply(endpoint_slice("measured", endpoint("10.9.0.1", serving=region == EU)))
         times_s.append(moves("measured", region))
     print(f"\nduring that list: {len(times_s)} changes of readiness, at most {max(times_s):.2f} s")
-    assert not readiness("older")
+    assert not readiness(site, "older")
 
     site.clusters[US].apply(ingress("after-flood", "web"))
     moves("after-flood", US, "a new name")
