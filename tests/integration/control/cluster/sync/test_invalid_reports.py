@@ -16,7 +16,6 @@ from gslb.control.alerts.component import AlertManager
 from gslb.control.cluster.sync.component import ReportSync
 from gslb.control.cluster.sync.outbox import INLINE
 from gslb.control.overrides.component import OverrideControl
-from gslb.control.rollout.start_config import Starter
 from gslb.node import start
 from gslb.node.control import Control
 from gslb.runtime.context import CommandLineSettings, NodeOptions
@@ -88,7 +87,7 @@ async def running_control(folder, monkeypatch, role, name):
         zones=ZoneCache(folder / "state"),
     )
     inherited = unpack({})
-    context = start.open_node(options, Starter(options).choose(inherited), inherited)
+    context = start.open_node(options, inherited)
     # Failures that control would only log fail the test.
     monkeypatch.setattr(Contained, "__exit__", lambda *_: False)
     # Each report with a new override would wait for the disk.
