@@ -24,7 +24,7 @@ spec:
       {{- include "gslb.pod" $this | nindent 6 }}
       serviceAccountName: {{ $name }}
       automountServiceAccountToken: {{ not (empty $own.discoverNamespaces) }}
-      terminationGracePeriodSeconds: 30  # after preStop, a node drains for 10 s
+      terminationGracePeriodSeconds: 40  # after preStop, a node drains for 10 s
       containers:
         - name: gslb
           image: {{ include "gslb.image" $this }}
@@ -58,9 +58,20 @@ spec:
             httpGet: {path: /readyz, port: admin, scheme: {{ $.Values.adminScheme }}}
             periodSeconds: 1
             failureThreshold: 900  # a new edge may have a million records to sign
+          # A node refuses new clients as soon as it stops, so the load balancer gets 10 s to remove it first.
+          {{- if $own.ports.dns }}
+          # kube-proxy sends known UDP flows to a terminating pod until it is unready, so an edge then fails its probe.
+          readinessProbe:
+            exec: {command: [bash, -c, "test ! -e /dev/shm/stopping </dev/tcp/127.0.0.1/{{ $mainPort }}"]}
+            periodSeconds: 2
+            timeoutSeconds: 10
+            failureThreshold: 2
+          lifecycle:
+            preStop: {exec: {command: [sh, -c, "sleep 10; touch /dev/shm/stopping; sleep 8; rm /dev/shm/stopping"]}}
+          {{- else }}
           readinessProbe: {tcpSocket: {port: {{ $mainPort }}}, periodSeconds: 2, failureThreshold: 2}
-          # A node refuses new clients as soon as it stops, so the load balancer must remove it first.
           lifecycle: {preStop: {exec: {command: [sleep, "10"]}}}
+          {{- end }}
           {{- include "gslb.container" $this | nindent 10 }}
           volumeMounts:
             - {name: config, mountPath: /etc/gslb, readOnly: true}

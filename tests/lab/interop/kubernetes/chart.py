@@ -12,6 +12,7 @@ import urllib.error
 import pytest
 import redis
 
+from gslb.node.first_checks import FIRST_CHECKS_MAX_S
 from tests.lab.interop.kubernetes.installation import (
     BALANCER,
     EDGES,
@@ -20,6 +21,7 @@ from tests.lab.interop.kubernetes.installation import (
     REGIONS,
     US,
     ZONE,
+    admin,
     always,
     fetch,
     moves,
@@ -110,7 +112,10 @@ def test_an_upgrade(site):
 def test_deleted_pods(site):
     with under_load(site, "deleted pods"):
         pods = [site.pods(US, each)[0] for each in ("edge", "balancer", "watcher", "redis")]
-        site.kubectl(US, "delete", "pod", *(pod.name for pod in pods))
+        site.kubectl(US, "delete", "pod", "--wait=false", *(pod.name for pod in pods))
+        # Only now does kube-proxy move the resolvers that use a source port again.
+        until(lambda: not site.pods(US, "edge")[0].is_ready, 60, "the edge is unready")
+        assert query("local", edge=pods[0].address, port=5300).answer
 
 
 def test_a_new_pod_with_a_refused_revision_is_unready_until_the_config_map_is_corrected(site):
@@ -118,19 +123,28 @@ def test_a_new_pod_with_a_refused_revision_is_unready_until_the_config_map_is_co
     set_note(site, "first")
     all_edges_get_note(site, "first")
     with under_load(site, "a refused revision"):
-        with always(lambda: has_note("first")) as load:
+        with always(lambda: has_note("first")):
             set_note(site, "")  # this needs confirmation: the name loses all its records
             peer = site.pods(US, "edge")[0]
-            until(lambda: "--accept" in peer.log(), 120, "the peer refuses the revision")
+            until(lambda: "is refused" in peer.log(), 120, "the peer refuses the revision")
             site.kubectl(US, "delete", "pvc/state-us-east-edge-1", "--wait=false")
             site.kubectl(US, "rollout", "restart", "statefulset/us-east-edge")
 
             def says_why():
-                new = [pod for pod in site.pods(US, "edge")[1:] if pod.address]
+                new = [
+                    pod
+                    for pod in site.pods(US, "edge")[1:]
+                    if pod.address and not pod.is_terminating
+                ]
                 return new and "refused" in waiting_for(new[0])
 
             until(says_why, 120, "the new pod says why it is unready")
-            load.wait_for(200)
+            new = site.pods(US, "edge")[1]
+            until(
+                lambda: admin("/status", new)["uptime_s"] > FIRST_CHECKS_MAX_S + 5,
+                60,
+                "no limit applies",
+            )
             old, new = site.pods(US, "edge")
             print(f"\n{new.name} waits for {waiting_for(new)}")
             assert (old.uid, old.is_ready, new.is_ready) == (peer.uid, True, False)

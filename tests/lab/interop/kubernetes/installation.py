@@ -93,7 +93,7 @@ def always(condition):
     with Load(check) as load:
         yield load
         load.wait_for(20)
-    assert load.failed == []
+    assert not load.failed, load.failed[:5]
 
 
 class Application:

@@ -31,6 +31,9 @@ class WebServer(ThreadingHTTPServer):
         super().__init__((address, port), _Handler)
         threading.Thread(target=self.serve_forever, args=[0.1], daemon=True).start()
 
+    def handle_error(self, *_):
+        pass  # a pod has ended during its probe
+
     def close(self):
         self.shutdown()
         self.server_close()
