@@ -181,6 +181,10 @@ _CRITICAL = frozenset({b"host", b"content-length", b"transfer-encoding", b"expec
 _CONNECTION_ONLY = frozenset({b"close", b"keep-alive", b"te", b"upgrade", b"proxy-connection"})
 
 
+# The groups of PLAIN_REQUEST: the method, the target, the host, and Content-Length if there is one.
+PlainHead = tuple[bytes, ...]
+
+
 class Field(NamedTuple):
     """A special field line: its lower-case name, its value as received, and its offsets."""
 

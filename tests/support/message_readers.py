@@ -182,7 +182,6 @@ def read_response(data: bytes) -> None:
     if head.status == 101:
         switch_head(data, head, b"websocket")
     sent = EDITS.apply_to_message(response_head(data, head, CHUNKED, close=False, date=b"today"))
-    EDITS.apply_constants(sent, len(sent))
     LocationRewrite("/app/*", "/").apply(sent, "host", ())
     COMPRESSION.applies(sent, head, 10_000)
     coded_head(sent, "gzip")

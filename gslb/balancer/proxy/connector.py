@@ -14,12 +14,11 @@ import socket
 import ssl
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from typing import Protocol
 
 from gslb.balancer.own_address import HostPort, is_admin_socket, is_reached
 from gslb.balancer.proxy.dead_peers import DeadPeerDetector
 from gslb.balancer.proxy.pool import FAULTS_APART_S, ProxyPool
-from gslb.balancer.proxy.runtime import Deadlines, Runtime
+from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.upstream import (
     CLOSED,
     PRIVATE,
@@ -57,20 +56,6 @@ _LOCAL_ERRNOS = frozenset(
 )
 
 log = logging.getLogger("gslb.worker")
-
-
-class ConnectingRequest(ConnectionWaiter, Protocol):
-    """What the Connector needs from a request that waits for a connection. See UpstreamRequest."""
-
-    deadlines: Deadlines
-
-    @property
-    def wants_upgrade(self) -> bool: ...
-    def addresses(self) -> ConnectionAddresses: ...
-    def can_go_elsewhere(self) -> bool: ...
-    def connect_is_slow(self) -> None: ...
-    def connected(self, upstream: Upstream) -> None: ...
-    def connect_failed(self, error: HttpError) -> None: ...
 
 
 class Connector:
@@ -128,7 +113,7 @@ class Connector:
     def connect(
         self,
         connections: ServerConnections,
-        request: ConnectingRequest | None,
+        request: ConnectionWaiter | None,
         opened: Callable[[], None] = lambda: None,
     ) -> None:
         """Open a connection in the background.
@@ -416,7 +401,7 @@ class _Dial:
     )
 
     def __init__(
-        self, runtime: Runtime, connections: ServerConnections, request: ConnectingRequest | None
+        self, runtime: Runtime, connections: ServerConnections, request: ConnectionWaiter | None
     ) -> None:
         self._runtime = runtime
         self.connections = connections

@@ -1,8 +1,8 @@
 """Applies rate limits, concurrency limits and load shedding to the requests of a worker.
 
 The algorithms are in `balancer/limits/`; this module connects them to the proxy. Each worker has
-one `Limiter`, which holds the state of all configured limits. Each route has a `RouteLimits`, which
-checks a request against the limits that apply to that route.
+one `Limiter`, which holds the state of all configured limits. Each limit of a route is one
+of its steps.
 
 The counts are in shared memory, so each limit applies to the node as a whole.
 """
@@ -11,8 +11,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from hashlib import blake2b
-from typing import NamedTuple
 
 from gslb.balancer.limits.concurrency import (
     LIMIT_EXCEEDED,
@@ -23,12 +23,16 @@ from gslb.balancer.limits.concurrency import (
 from gslb.balancer.limits.load_shedding import CRITICAL, PRIORITIES, LoadShedder, priority_of
 from gslb.balancer.limits.rate import LimitKey, Usage, counter_of
 from gslb.balancer.limits.table import CounterTable
+from gslb.balancer.proxy.exchange import (
+    Exchange,
+    Refusal,
+    Step,
+)
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.common.metrics import LIMITED
 from gslb.common.telemetry import Cells, Counters
 from gslb.http.own_responses import RETRY_AFTER_S
 from gslb.http.probe_token import has_token
-from gslb.http.request import Request
 from gslb.model import (
     Address,
     Balancer,
@@ -52,20 +56,6 @@ _RETRY_AFTER_FIELD = b"Retry-After: %d\r\n" % RETRY_AFTER_S
 
 # The reason that a client is given when a concurrency limit refuses its request.
 _CONCURRENCY_REASONS = {SHARE_EXCEEDED: "overloaded", LIMIT_EXCEEDED: "concurrency_limited"}
-
-
-class Refusal(NamedTuple):
-    """Describes the error response to a request that exceeds a limit.
-
-    Attributes:
-        status: The HTTP status code.
-        reason: The key of the error in `own_responses.ERRORS`.
-        fields: Additional header lines, each ending with CRLF.
-    """
-
-    status: int
-    reason: str
-    fields: bytes
 
 
 class RateLimiter:
@@ -108,129 +98,11 @@ class RateLimiter:
         return Refusal(self.limit.status, "rate_limited", fields)
 
 
-class RouteLimits:
-    """Checks the requests of one route against the limits that apply to it.
-
-    Instances are created by `Limiter.route_limits` and `Limiter.pool_limits`, and are replaced with
-    each new configuration. The counts belong to the `Limiter`, so routes that name the same limit
-    share its count.
-
-    Args:
-        route: The route whose requests are checked.
-        names: The names of the limits, in the order in which they are checked.
-        limiter: The worker's limiter, which holds the state of these limits.
-        check_overload: Whether to refuse requests while the worker is overloaded, too.
-
-    Attributes:
-        exempt: The networks to which a limit doesn't apply, by its name.
-    """
-
-    __slots__ = (
-        "_check_overload",
-        "_concurrency_limiters",
-        "_limiter",
-        "_priority",
-        "_priority_header",
-        "_rate_limiters",
-        "_route_id",
-        "_shedder",
-        "exempt",
-    )
-
-    def __init__(
-        self, route: Route, names: Sequence[str], limiter: Limiter, *, check_overload: bool = True
-    ) -> None:
-        self._check_overload = check_overload
-        self._rate_limiters = tuple(limiter.rates[name] for name in names if name in limiter.rates)
-        self._concurrency_limiters = tuple(
-            limiter.concurrency[name] for name in names if name in limiter.concurrency
-        )
-        self.exempt = {name: limiter.exempt[name] for name in names if name in limiter.exempt}
-
-        # Limits that count by route use this hash as their key. It is the same on every node.
-        match = (route.hosts, route.path, route.pattern, sorted(route.methods), route.conditions)
-        self._route_id = blake2b(repr(match).encode(), digest_size=8).hexdigest().encode()
-
-        self._priority = PRIORITIES[route.priority]
-        self._limiter = limiter
-        self._shedder = limiter.shedder
-
-        shedding = limiter.shedder.shedding
-        # This is the name of the header that sets a request's priority, or b"" if there is none.
-        self._priority_header = b""
-        if shedding is not None and shedding.header:
-            self._priority_header = shedding.header.lower().encode()
-
-    @property
-    def needed(self) -> bool:
-        """Whether a rate limit or a concurrency limit applies to the route."""
-        return bool(self._rate_limiters or self._concurrency_limiters)
-
-    def admit(
-        self, request: Request, client: Address, trusted: bool
-    ) -> tuple[ConcurrencyLimiter, ...] | Refusal:
-        """Check a request against all limits of the route.
-
-        Load shedding is checked first, then the rate limits, and then the concurrency limits. The
-        first limit that refuses the request ends the check.
-
-        Args:
-            request: The request as the client sent it.
-            client: The verified address of the client, or NOBODY.
-            trusted: Whether the request comes from a trusted proxy, which may raise its priority
-                with a header.
-
-        Returns:
-            A `Refusal` if the request exceeds a limit. Otherwise the concurrency limits that now
-            count the request; the caller must call `leave` on each of them exactly once.
-        """
-        shedder = self._shedder
-        priority = self._priority
-        if self._priority_header:
-            priority = priority_of(priority, request.header(self._priority_header), trusted)
-        if shedder.shedding is not None and has_token(request.head, self._limiter.probe_tokens):
-            # Never shed a health check, or overload would take a healthy service down.
-            priority = CRITICAL
-
-        if priority != CRITICAL and self._check_overload and shedder.refuses(priority):
-            return self._refuse(SHEDDING, Refusal(503, "overloaded", _RETRY_AFTER_FIELD))
-
-        rate_limiters = self._rate_limiters
-        concurrency = self._concurrency_limiters
-        if self.exempt and not client.is_unspecified:
-            skipped = {name for name, networks in self.exempt.items() if client in networks}
-            rate_limiters = tuple(rate for rate in rate_limiters if rate.limit.name not in skipped)
-            concurrency = tuple(limiter for limiter in concurrency if limiter.name not in skipped)
-
-        runtime = self._limiter.runtime
-        for rate_limiter in rate_limiters:
-            key = rate_limiter.key.of(request, self._route_id)
-            # Not the start of the request: other workers may have counted later ones since then.
-            wait_s = rate_limiter.counter.admit(key, runtime.clock(), runtime.wall_clock())
-            if wait_s:
-                return self._refuse(rate_limiter.limit.name, rate_limiter.refusal(wait_s))
-
-        for index, limiter in enumerate(concurrency):
-            exceeded = limiter.enter(shedder.shares[priority])
-            if exceeded:
-                # The request won't run, so the limits that admitted it must stop counting it.
-                for earlier in concurrency[:index]:
-                    earlier.leave(None)
-                refusal = Refusal(503, _CONCURRENCY_REASONS[exceeded], _RETRY_AFTER_FIELD)
-                return self._refuse(limiter.name, refusal)
-
-        return concurrency
-
-    def _refuse(self, name: str, refusal: Refusal) -> Refusal:
-        self._limiter.count_refusal(name, refusal.reason)
-        return refusal
-
-
 class Limiter:
     """Holds the state of all limits of one worker.
 
     The proxy calls `configure` with each new configuration, and `tick` several times a second.
-    Requests aren't checked here, but by the objects that `route_limits` and `pool_limits` return.
+    Routes that name the same limit share its count.
 
     Args:
         runtime: The clocks, the event loop and the log of the worker.
@@ -351,40 +223,77 @@ class Limiter:
         }
         self._lag_cell = counters.index("gslb_http_loop_lag_microseconds")
 
-    def route_limits(self, route: Route, pool_limits: Sequence[str]) -> RouteLimits:
-        """Return the limits that are checked as soon as a request's route is known.
+    # Steps
 
-        These are the global limits, followed by those of the route and by `pool_limits`. A limit
-        that is named more than once is checked once.
+    def steps(self, route: Route, names: Sequence[str]) -> list[Step]:
+        """Return a step for each of these limits: first the rate limits, then the others."""
+        unique = dict.fromkeys(names)
+        steps = [self._rate_step(self.rates[name], route) for name in unique if name in self.rates]
+        limiters = [self.concurrency[name] for name in unique if name in self.concurrency]
+        return steps + [partial(self._limit_concurrency, limiter) for limiter in limiters]
 
-        Args:
-            route: The route.
-            pool_limits: The names of the limits of the route's pool, if it has only one pool.
-        """
-        names = tuple(dict.fromkeys((*self._limits.for_all, *route.limits, *pool_limits)))
-        return RouteLimits(route, names, self)
+    def _rate_step(self, rate: RateLimiter, route: Route) -> Step:
+        runtime = self.runtime
+        name = rate.limit.name
+        has_exemptions = name in self.exempt
 
-    def pool_limits(self, route: Route, pool_limits: Sequence[str]) -> RouteLimits:
-        """Return the limits that are checked after a route has chosen one of its pools.
+        # Limits that count by route use this hash as their key. It is the same on every node.
+        match = (route.hosts, route.path, route.pattern, sorted(route.methods), route.conditions)
+        route_id = blake2b(repr(match).encode(), digest_size=8).hexdigest().encode()
 
-        Load shedding, the global limits and those of the route are left out, because the request
-        has already passed them.
+        def limit_rate(exchange: Exchange) -> Refusal | None:
+            if has_exemptions and self._is_exempt(name, exchange.client):
+                return None
+            key = rate.key.of(exchange, route_id)
+            # Not the start of the request: other workers may have counted later ones since then.
+            wait_s = rate.counter.admit(key, runtime.clock(), runtime.wall_clock())
+            return self._refuse(name, rate.refusal(wait_s)) if wait_s else None
 
-        Args:
-            route: The route.
-            pool_limits: The names of the limits of the chosen pool.
-        """
-        already_checked = {*self._limits.for_all, *route.limits}
-        names = tuple(dict.fromkeys(name for name in pool_limits if name not in already_checked))
-        return RouteLimits(route, names, self, check_overload=False)
+        return limit_rate
 
-    def count_refusal(self, name: str, reason: str) -> None:
+    def _limit_concurrency(self, limiter: ConcurrencyLimiter, exchange: Exchange) -> Refusal | None:
+        if self._is_exempt(limiter.name, exchange.client):
+            return None
+        if exceeded := limiter.enter(self.shedder.shares[self._priority(exchange)]):
+            refusal = Refusal(503, _CONCURRENCY_REASONS[exceeded], _RETRY_AFTER_FIELD)
+            return self._refuse(limiter.name, refusal)
+        exchange.concurrency += (limiter,)
+        return None
+
+    def shed_load(self, exchange: Exchange) -> Refusal | None:
+        """Refuse a request of low priority while the worker is overloaded."""
+        if self.shedder.refuses(self._priority(exchange)):
+            return self._refuse(SHEDDING, Refusal(503, "overloaded", _RETRY_AFTER_FIELD))
+        return None
+
+    def _is_exempt(self, name: str, client: Address) -> bool:
+        return name in self.exempt and not client.is_unspecified and client in self.exempt[name]
+
+    def _priority(self, exchange: Exchange) -> int:
+        priority = PRIORITIES[exchange.route.config.priority]
+        shedding = self.shedder.shedding
+        if shedding is None:
+            return priority
+
+        # Never shed a health check, or overload would take a healthy service down.
+        if has_token(exchange.head, self.probe_tokens):
+            return CRITICAL
+        if not shedding.header:
+            return priority
+
+        # An edge or a region passes on the fields of its client, even if its own address is among
+        # the trusted proxies.
+        is_trusted = exchange.connection.peer.trusted and exchange.hop is None
+        return priority_of(priority, exchange.header(shedding.header.encode()), is_trusted)
+
+    def _refuse(self, name: str, refusal: Refusal) -> Refusal:
         """Count and log that the limit called `name` has refused a request."""
-        self._cells[self._refusal_cells[name, reason]] += 1
+        self._cells[self._refusal_cells[name, refusal.reason]] += 1
         if name == SHEDDING:
             self.runtime.limit_log.reached(BuiltinLimit.WORKER_CPU)
         else:
             self.runtime.limit_log.reached(BuiltinLimit.CONFIGURED_LIMIT, limit_name=name)
+        return refusal
 
     # Shared limits
 

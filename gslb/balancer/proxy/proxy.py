@@ -17,7 +17,8 @@ from gslb.balancer.failed_requests import FailureCounts
 from gslb.balancer.limits.table import CounterTable, private_table
 from gslb.balancer.limits.uploads import MEMORY_DEFAULT_BYTES
 from gslb.balancer.pool import PoolState
-from gslb.balancer.proxy.connection import CLIENT_LEFT, Connection
+from gslb.balancer.proxy.client_side import CLIENT_LEFT
+from gslb.balancer.proxy.connection import Connection
 from gslb.balancer.proxy.connector import Connector
 from gslb.balancer.proxy.limiter import Limiter
 from gslb.balancer.proxy.pool import ProxyPool
@@ -31,6 +32,7 @@ from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.service_cells import ServiceCells
 from gslb.balancer.proxy.sni import ConnectionsByName
+from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.proxy.stream import SharedComponents
 from gslb.balancer.proxy.streams.mirror import Mirrors
 from gslb.balancer.proxy.tunnel import WEBSOCKETS_LEAVE_S, TunnelDrain
@@ -137,8 +139,6 @@ class Proxy:
         self._is_late = False
         self._congested_until = 0.0
         self._default_buffer_bytes = default_buffer_bytes
-        # This is the value of `_may_shed` that the rules were last told.
-        self._shedding = False
         # These are the cells of the gauges for connections, requests and tunnels.
         self._active_cells: list[int] = []
 
@@ -155,15 +155,25 @@ class Proxy:
         self._tunnel_drain = TunnelDrain()
         self._mirrors = Mirrors(runtime.loop, self.connector.context)
         self.used_sessions = UsedSessionSender(control.send_used_sessions)
-        self._rules = Rules(runtime, self.limiter, self.sessions, self.lookups, self.used_sessions)
+        self.sticky = StickySessions(runtime, self.sessions, self.lookups, self.used_sessions)
+        self._rules = self._new_rules()
         self._shared = SharedComponents(
-            runtime, self._rules, self.failover, self.connector, self._mirrors, self.guard
+            runtime,
+            self._rules,
+            self.sticky,
+            self.failover,
+            self.connector,
+            self._mirrors,
+            self.guard,
         )
 
         clear_loads(self._cells, self._counters(plan).slots)
         self._world = World(plan, Status())
         self.swap(self._world)
         self._sweep()
+
+    def _new_rules(self) -> Rules:
+        return Rules(self.runtime, self.limiter, self.sticky, self.failover, self.guard)
 
     def _stick_tables(self) -> dict[str, StickTable]:
         return {
@@ -195,7 +205,7 @@ class Proxy:
                 pool.state.update(pool.state.pool, status.servers, status.breakers, now)
             self.reporter.update(status.breakers)
 
-        self._rules.session_share = status.session_share
+        self.sticky.session_share = status.session_share
         self.failover.swap(world, self._region_pools, self._counters(world.plan))
         if self.failover.draining:
             self._close_after_response()
@@ -285,6 +295,7 @@ class Proxy:
         self.limiter.probe_tokens = plan.probe_tokens
         self.limiter.configure(balancer, counters)
         secrets = plan.session_secret, *plan.old_session_secrets
+        self.sticky.configure(balancer, self.pools)
         self._rules.configure(balancer, self.pools, breakers, secrets)
         self._tick()
 
@@ -377,14 +388,9 @@ class Proxy:
         return cast("set[Connection]", self.runtime.connections)
 
     def _choose_inspection(self) -> None:
-        """Inspect all requests in overload or a drain, and otherwise only those with rules."""
-        self._shedding = self._may_shed
-        self._rules.inspect_all(self._shedding or self.failover.draining)
-
-    @property
-    def _may_shed(self) -> bool:
-        """Whether requests may currently be refused because a resource is scarce."""
-        return self.limiter.shedder.active or self.guard.restricts_clients
+        """Give the routes their additional steps in overload or a drain, and only then."""
+        is_scarce = self.limiter.shedder.active or self.guard.restricts_clients
+        self._rules.is_shedding = is_scarce or self.failover.draining
 
     def _measure_load(self, late_s: float, now: float) -> None:
         """Decide whether new requests wait in a run queue. `late_s` is how late the sweep is."""
@@ -438,8 +444,7 @@ class Proxy:
         self._sweep_due = now + SWEEP_INTERVAL_S
         self._measure_load(now - due if due else 0.0, now)
         self.guard.sweep(self.connections, now)
-        if self._may_shed != self._shedding:
-            self._choose_inspection()
+        self._choose_inspection()
 
         if runtime.draining or self.failover.draining:
             self._close_after_response()

@@ -14,12 +14,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 from http import HTTPStatus
-from typing import NamedTuple
 
+from gslb.balancer.proxy.exchange import (
+    Exchange,
+    Forward,
+    RegionRedirect,
+)
 from gslb.balancer.proxy.pool import ProxyPool
-from gslb.balancer.proxy.rules import RoutedRequest
 from gslb.balancer.proxy.runtime import Runtime
-from gslb.balancer.proxy.streams.request_extras import RequestExtras
 from gslb.balancer.proxy.upstream_request import UpstreamRequest
 from gslb.balancer.sessions.session import Session, lives_in, session_unit, states_for
 from gslb.balancer.sessions.stickiness import MOVES, STAYS
@@ -70,25 +72,10 @@ UNSENT = frozenset(
 FORWARDS = ("forwarded", "busy", "failed", "no_tls", "unknown_host")
 
 
-class Forward(NamedTuple):
-    """The decision to forward a request to `server`, which stands for another region."""
-
-    pool: ProxyPool
-    server: Server
-    request: bytes  # with the signed hop field
-
-
-class RegionRedirect(NamedTuple):
-    """The decision to redirect the client to another region."""
-
-    status: int
-    start: bytes  # status line and fields of the response
-
-
 class RegionFailover:
     """Decides whether a request leaves this region, and where it goes.
 
-    Each worker has one instance, which the proxy updates with `swap`. A Stream calls `decide` for a
+    Each worker has one instance, which the proxy updates with `swap`. A Stream calls `leave` for a
     request that can't be served here, and `decide_by_session` for one whose session may live
     elsewhere. In the receiving region, `forwarded_client` verifies the request's signature.
 
@@ -251,18 +238,34 @@ class RegionFailover:
         """Whether a request was sent to another region."""
         return request.pool is not None and request.pool.state.pool.name in self.pools
 
-    def error(
-        self, reason: str, request: UpstreamRequest, extras: RequestExtras | None
-    ) -> tuple[int, str]:
+    def error(self, reason: str, exchange: Exchange) -> tuple[int, str]:
         """Return the status and the text of an error.
 
         The status 421 lets the node that has forwarded the request serve it elsewhere.
         """
         status, detail = ERRORS[reason]
-        is_forwarded = extras is not None and extras.peer is not None
-        if is_forwarded and _may_leave_region(reason, request):
+        if exchange.hop is not None and _may_leave_region(reason, exchange.request):
             return region_hop.MISDIRECTED, detail
         return status, detail
+
+    def leave(
+        self, exchange: Exchange, *, keeps_session: bool = False
+    ) -> Forward | RegionRedirect | None:
+        """Like `decide`, unless the request's route rules out region failover."""
+        connection = exchange.connection
+
+        # In a drain, close the connection after this response, so that the client reconnects
+        # elsewhere. A connection with a login stays open, because the login would be lost.
+        if self.draining and exchange.request.private is None:
+            connection.writer.closing = True
+            connection.socket.go_away()
+
+        if exchange.route.config.stays_in_region:
+            return None
+        message = exchange.original or exchange.request.message
+        return self.decide(
+            exchange.host, message, connection.peer, exchange.hop, keeps_session=keeps_session
+        )
 
     def decide(
         self,
@@ -324,30 +327,23 @@ class RegionFailover:
         signed = self._sign(request, client._replace(keeps_session=keeps_session), public_name)
         return Forward(pool, server, signed)
 
-    def decide_by_session(
-        self, routed: RoutedRequest, host: str, extras: RequestExtras, peer: Peer
-    ) -> Forward | RegionRedirect | str:
+    def decide_by_session(self, exchange: Exchange, peer: Peer) -> Forward | RegionRedirect | str:
         """Decide where a request goes whose sticky session may live in another region.
-
-        Args:
-            routed: What the rules have decided.
-            host: The request's host, in lower case.
-            extras: The request's extras.
-            peer: The peer of the client connection.
 
         Returns:
             Where it goes. If it is served here, what becomes of its session: MOVES or STAYS.
         """
-        session = routed.session.away
-        stickiness = routed.pool.stickiness
-        hop = extras.peer
+        session = exchange.session.away
+        stickiness = exchange.pool.stickiness
+        hop = exchange.hop
+        host = exchange.host
 
         # A request that came from another region is served here. That region has decided whether
         # the session moves with it.
         if (hop is not None and not hop.from_edge) or session is None or stickiness is None:
             return STAYS if hop is not None and hop.keeps_session else MOVES
 
-        if extras.stays_in_region:
+        if exchange.route.config.stays_in_region:
             return MOVES
 
         # Don't forward a request for an unknown host, for which the other region may serve
@@ -358,7 +354,7 @@ class RegionFailover:
             self._count("unknown_host")
 
         # Find the region of the session, among those to which this client may be sent.
-        client = self._identify_client(extras.original, hop or peer)
+        client = self._identify_client(exchange.original, hop or peer)
         states = self._region_states(service, session) if is_known_host else {}
         if states:
             permitted = self._decisions.permitted(
@@ -383,14 +379,14 @@ class RegionFailover:
         if server is not None and (client.scheme != b"https" or server.protocol == "https"):
             self._count("forwarded")
             name = "" if named else self._public_name(service, host)
-            return Forward(pool, server, self._sign(extras.original, client, name))
+            return Forward(pool, server, self._sign(exchange.original, client, name))
         if server is not None:
             self._count("no_tls")
 
         # The session can't be served in its region. It moves here, unless this region drains and
         # another one can take it.
         if self.draining:
-            return self.decide(host, extras.original, peer, hop) or MOVES
+            return self.decide(host, exchange.original, peer, hop) or MOVES
         return MOVES
 
     def _region_states(self, service: str, session: Session) -> dict[str, State]:

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from gslb.balancer.limits.uploads import BufferMemory
+from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.runtime import Runtime
-from gslb.balancer.proxy.upstream_request import UpstreamRequest
 from gslb.common.fair_share import Evictable, eviction_order
 from gslb.model import BuiltinLimit
 
@@ -23,19 +23,6 @@ HEADROOM_SHARE = 10  # a pool's slots are scarce if at most a tenth of them is f
 RESTRICTED_S = 10.0
 
 SlotKey = tuple[bytes, str]  # a client, and the name of a pool
-
-
-class GuardedConnection(Protocol):
-    """What the ResourceGuard needs from a client connection. See Connection."""
-
-    request: UpstreamRequest
-
-    def client_address(self) -> bytes: ...
-    def client_key(self) -> bytes: ...
-    def transit_bytes(self) -> int: ...
-    def upload_bytes(self) -> int: ...
-    def observe_progress(self, now: float) -> float | None: ...
-    def abort(self) -> None: ...
 
 
 class SlotWaiter(NamedTuple):
@@ -132,15 +119,15 @@ class ResourceGuard:
 
     # Running requests
 
-    def sweep(self, connections: Iterable[GuardedConnection], now: float) -> None:
+    def sweep(self, connections: Iterable[ClientSide], now: float) -> None:
         """Measure buffers and progress, and evict stalled requests where a resource is scarce."""
         if now - self._checked_at < CHECK_INTERVAL_S:
             return
         self._checked_at = now
         self._restricted = {key: until for key, until in self._restricted.items() if until > now}
-        holders: dict[GuardedConnection, int] = {}
+        holders: dict[ClientSide, int] = {}
         # The requests that wait for their client. Their `since` may be in the future.
-        waiting: list[Evictable[GuardedConnection]] = []
+        waiting: list[Evictable[ClientSide]] = []
         self.memory.transit_bytes = 0
         for connection in connections:
             transit_bytes = connection.transit_bytes()
@@ -157,7 +144,7 @@ class ResourceGuard:
         self.restricts_clients = bool(self._restricted or self._large_holders)
 
     def _free_slots(
-        self, pool: ProxyPool, waiting: list[Evictable[GuardedConnection]], now: float
+        self, pool: ProxyPool, waiting: list[Evictable[ClientSide]], now: float
     ) -> None:
         """Restrict clients that hold most of a pool, and evict stalled requests if it is full."""
         stalled = [candidate for candidate in waiting if candidate.since <= now]
@@ -174,8 +161,8 @@ class ResourceGuard:
 
     def _free_memory(
         self,
-        waiting: list[Evictable[GuardedConnection]],
-        holders: dict[GuardedConnection, int],
+        waiting: list[Evictable[ClientSide]],
+        holders: dict[ClientSide, int],
         now: float,
     ) -> None:
         """Restrict the largest holders of memory, and evict requests while it is scarce."""
@@ -196,9 +183,7 @@ class ResourceGuard:
         progressing = [candidate for candidate in weighted if candidate.since > now]
         self._evict_bytes(progressing, overdrawn_bytes)
 
-    def _evict_bytes(
-        self, candidates: list[Evictable[GuardedConnection]], wanted_bytes: int
-    ) -> int:
+    def _evict_bytes(self, candidates: list[Evictable[ClientSide]], wanted_bytes: int) -> int:
         """Evict requests until more than `wanted_bytes` are freed. Return the freed bytes."""
         if wanted_bytes < 0:
             return 0
@@ -210,7 +195,7 @@ class ResourceGuard:
                 break
         return freed_bytes
 
-    def _evict(self, connection: GuardedConnection, limit: BuiltinLimit, **details: str) -> None:
+    def _evict(self, connection: ClientSide, limit: BuiltinLimit, **details: str) -> None:
         self._runtime.limit_log.reached(
             limit, client=connection.client_address().decode(), **details
         )
@@ -218,10 +203,10 @@ class ResourceGuard:
 
 
 def _by_limited_pool(
-    candidates: Iterable[Evictable[GuardedConnection]],
-) -> dict[ProxyPool, list[Evictable[GuardedConnection]]]:
+    candidates: Iterable[Evictable[ClientSide]],
+) -> dict[ProxyPool, list[Evictable[ClientSide]]]:
     """Group by pool the requests that hold a slot of a server with `max_connections`."""
-    by_pool: defaultdict[ProxyPool, list[Evictable[GuardedConnection]]] = defaultdict(list)
+    by_pool: defaultdict[ProxyPool, list[Evictable[ClientSide]]] = defaultdict(list)
     for candidate in candidates:
         request = candidate.work.request
         if request.server is not None and request.pool is not None and request.pool.slots:
@@ -238,7 +223,7 @@ def _are_slots_scarce(pool: ProxyPool) -> bool:
     return bool(pool.slots) and pool.free_slots <= _headroom(pool)
 
 
-def _large_holders(holders: dict[GuardedConnection, int]) -> set[bytes]:
+def _large_holders(holders: dict[ClientSide, int]) -> set[bytes]:
     """Return the clients that hold at least the average amount of memory."""
     by_client: Counter[bytes] = Counter()
     for connection, size_bytes in holders.items():

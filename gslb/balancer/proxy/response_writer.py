@@ -22,18 +22,29 @@ from gslb.http.response_head import UNTIL_CLOSE, ResponseHead
 class ResponseWriter:
     """Writes the responses of one client connection.
 
-    A plain response is written by `plain`, without parsing. For any other final response of a server,
+    A complete plain response is written by `whole`. For any other final response of a server,
     `frame` builds the head and chooses a framing that the client understands, `body` forwards each
     part of the body, and `end_body` completes it. Methods such as `error` and `redirect` build
     gslb's own responses, which `respond` writes.
     """
 
-    __slots__ = ("_encoder", "_write", "closing", "minor", "runtime", "sent_bytes", "transport")
+    __slots__ = (
+        "_encoder",
+        "_write",
+        "_write_to_stream",
+        "closing",
+        "minor",
+        "runtime",
+        "sent_bytes",
+        "transport",
+    )
 
     def __init__(self, runtime: Runtime, transport: asyncio.Transport) -> None:
         self.runtime = runtime
         self.transport = transport
         self._write = transport.write  # saves an attribute look-up for each response
+        # An HTTP/2 stream takes the head and the body separately.
+        self._write_to_stream = getattr(transport, "write_response", None)
         self.minor = 1  # the client's version: HTTP/1.minor
         self.closing = False  # the current response gets "Connection: close" and is the last one
         self.sent_bytes = 0  # the size of the last response, for the access log
@@ -41,21 +52,15 @@ class ResponseWriter:
 
     # Responses of servers
 
-    def plain(self, data: bytes, end: int) -> None:
-        """Write a plain response, with the headers for all routes. This is on the hot path.
-
-        Args:
-            data: A head that `PLAIN_RESPONSE` matches, followed by the whole body or by nothing.
-            end: The length of the head.
-        """
-        runtime = self.runtime
-        if runtime.response_edits is not None:
-            data = runtime.response_edits.apply_constants(data, end)
-
-        size = len(data)
+    def whole(self, head: bytes, body: bytes) -> None:
+        """Write a plain head, and the whole body that its Content-Length announces."""
+        size = len(head) + len(body)
         self.sent_bytes = size
-        runtime.sent += size
-        self._write(data)
+        self.runtime.sent += size
+        if self._write_to_stream is None:
+            self._write(head + body)
+        else:
+            self._write_to_stream(head, body)
 
     def interim(self, data: bytes, head: ResponseHead) -> None:
         """Forward a 1xx response; never to an HTTP/1.0 client (RFC 9110 §15.2)."""

@@ -10,7 +10,6 @@ from collections.abc import Callable, Mapping, Sequence
 
 from gslb.balancer.failed_requests import FailureTable
 from gslb.balancer.routing.request_limits import RequestLimits
-from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.common.metrics import CODES
 from gslb.common.request_logs.access_lines import AccessLines
 from gslb.common.request_logs.request_log import renewed
@@ -35,7 +34,6 @@ class Runtime(HttpServer):
     timeouts: Timeouts  # those of the balancer
     default_host: bytes  # used for an HTTP/1.0 request without a Host
     upgrades: frozenset[bytes]
-    response_edits: HeaderEdits | None  # those of a region for all routes
 
     def __init__(
         self,
@@ -75,9 +73,6 @@ class Runtime(HttpServer):
         region = plan.regions.get(balancer.region)
         self.default_host = region.authority.encode() if region is not None else b"localhost"
         self.upgrades = frozenset(token.encode() for token in balancer.upgrades)
-        # An edge changes only its own responses.
-        for_all = balancer.response_fields if balancer.region else None
-        self.response_edits = HeaderEdits(for_all) if for_all is not None else None
         self._trusted_networks = parse_networks(balancer.trusted_proxies)
         self.limit_log.configure(counters, at_edge=not balancer.region)
         index = counters.index

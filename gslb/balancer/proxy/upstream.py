@@ -21,6 +21,7 @@ from gslb.balancer.proxy.runtime import Deadlines, Runtime
 from gslb.balancer.selection.load_report import FIELD
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
+from gslb.http.proxy_protocol import ConnectionAddresses
 from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import (
     PLAIN_RESPONSE,
@@ -50,8 +51,6 @@ UNSAFE_S = 10.0
 # covers a round trip of 400 ms, and the 250 ms until the next sweep.
 KEEP_ALIVE_MARGIN_S = 1.0
 
-# Response heads that are longer than this aren't cached for the next response.
-CACHED_HEAD_BYTES_MAX = 4_096
 STATUS_END = len("HTTP/1.1 200")
 
 # High-water mark of the write buffer. When the buffer grows beyond it, reading from the other side
@@ -75,8 +74,7 @@ IDLE, WAITING, HEAD, BODY, CLOSED = range(5)
 class ResponseReceiver(Protocol):
     """The request that an Upstream serves. `UpstreamRequest` implements this interface.
 
-    For a plain response that arrives in one piece, the upstream writes it to `writer` and calls
-    only `response_done`. Otherwise, it calls the response callbacks that apply, in the order below.
+    The upstream calls the response callbacks that apply, in the order below.
     """
 
     runtime: Runtime
@@ -104,20 +102,20 @@ class ResponseReceiver(Protocol):
         """Called for a status above 400. Return True to discard the response."""
 
     def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None:
-        """Called for a 101 response, instead of the three callbacks below.
+        """Called for a 101 response, instead of the callbacks below.
 
         Raises:
             HttpError: If the client didn't request an upgrade.
         """
 
+    def send_head(self, head: bytes, body: bytes | None = None) -> None:
+        """Called to forward a plain head, with the whole body if that has arrived, too."""
+
     def response_head(self, data: bytes, head: ResponseHead, length: int) -> None:
-        """Called to forward a final head, unless it is plain and was forwarded unchanged.
+        """Called to forward a final head, unless it is plain.
 
         `length` is the size of the body in bytes, CHUNKED, or UNTIL_CLOSE.
         """
-
-    def response_started(self) -> None:
-        """Called after the final head is written. From then on, the request cannot be retried."""
 
     def response_done(self, status_line: bytes) -> None:
         """Called when the response is complete and the connection has been released.
@@ -155,7 +153,15 @@ class ConnectionWaiter(Protocol):
     """A request that waits for a new connection, and can take an idle one instead."""
 
     attempt: int
+    deadlines: Deadlines
 
+    @property
+    def wants_upgrade(self) -> bool: ...
+    def addresses(self) -> ConnectionAddresses: ...
+    def can_go_elsewhere(self) -> bool: ...
+    def connect_is_slow(self) -> None: ...
+    def connected(self, upstream: Upstream) -> None: ...
+    def connect_failed(self, error: HttpError) -> None: ...
     def use_idle_connection(self, connections: ServerConnections) -> None: ...
 
 
@@ -369,8 +375,6 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     Attributes:
         buffer: An incomplete response head, or the part of a body that is left for the next turn.
-        cached_head: The last plain response head, which the next response often repeats.
-        cached_body_length: The length of the body that `cached_head` announces.
         body_left: The rest of the response body: a number of bytes, CHUNKED or UNTIL_CLOSE.
         status_line: The start of the response's status line, such as `HTTP/1.1 200`.
         fresh: Whether the connection has yet to complete its first response.
@@ -386,8 +390,6 @@ class Upstream(SocketReader, asyncio.Protocol):
         "_is_counted",
         "body_left",
         "buffer",
-        "cached_body_length",
-        "cached_head",
         "chunks",
         "connections",
         "established",
@@ -416,8 +418,6 @@ class Upstream(SocketReader, asyncio.Protocol):
 
         self.request: ResponseReceiver | None = None
         self.buffer = b""
-        self.cached_head = b""
-        self.cached_body_length = 0
         self.chunks: ChunkedBody | None = None
         self.body_left = 0
         self.reusable = True
@@ -520,14 +520,14 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.phase = WAITING
 
     def data_received(self, data: bytes) -> None:
-        """Give a plain response to the client's writer, usually with its whole body at once.
+        """Give a plain response to its request, usually with its whole body at once.
 
         A response is plain if it matches `PLAIN_RESPONSE`, so that it can be forwarded unchanged.
         """
         request = self.request
 
         # The fast path handles only the start of a response. It also requires that the request was
-        # sent completely, that the response may have a body, and that no rule needs its head.
+        # sent completely, that the response may have a body, and that no rule needs its fields.
         if (
             self.phase != WAITING
             or request is None
@@ -538,38 +538,25 @@ class Upstream(SocketReader, asyncio.Protocol):
             self._receive_slow_path(data)
             return
 
-        # Servers often repeat the previous head. In that case, it needn't be validated again.
-        if self.cached_head and data.startswith(self.cached_head):
-            end = len(self.cached_head)
-            length = self.cached_body_length
-        else:
-            match = PLAIN_RESPONSE(data, 0, RESPONSE_HEAD_BYTES_MAX)
-            if match is None:
-                self._receive_slow_path(data)
-                return
+        match = PLAIN_RESPONSE(data, 0, RESPONSE_HEAD_BYTES_MAX)
+        if match is None:
+            self._receive_slow_path(data)
+            return
 
-            end = match.end()
-            size = match[2]
-            length = CHUNKED if size is None else int(size)
-
-            # Don't cache after a miss. If the heads differ each time, caching only costs time.
-            if self.cached_head or end > CACHED_HEAD_BYTES_MAX:
-                self.cached_head = b""
-            else:
-                self.cached_head = data[:end]
-            self.cached_body_length = length
+        end = match.end()
+        length = int(match[2] or CHUNKED)
 
         # Unless exactly the whole body came with the head, write the head alone and stream the
         # body. This includes all chunked bodies, because CHUNKED is negative.
         if len(data) - end != length:
             self.status_line = data[:STATUS_END]
-            request.writer.plain(data[:end], end)
+            request.send_head(data[:end])
             self._start_body(request, length, data[end:])
             return
 
         if length > LARGE_READ_BYTES:
             request.runtime.turn.note_large_read()
-        request.writer.plain(data, end)
+        request.send_head(data[:end], data[end:])
 
         # The response is complete. Return the connection to the pool, and finish the request.
         self.phase = IDLE
@@ -650,8 +637,6 @@ class Upstream(SocketReader, asyncio.Protocol):
             self.chunks = ChunkedBody("server", request.writer.frames_body)
         else:
             self.chunks = None
-
-        request.response_started()
 
         # An empty body is already complete, and no further data will arrive to finish it.
         if body or length == 0:

@@ -25,7 +25,6 @@ class RouteActions:
         answer: The redirect or fixed response that is sent instead of using a pool.
         request: Changes the request before it is forwarded.
         location: Corrects the Location of the response.
-        forward_host: See Route.
         response: Changes the headers of the response.
         mirror: Selects the requests that are copied to the pool named `mirror_pool`.
 
@@ -35,7 +34,6 @@ class RouteActions:
 
     __slots__ = (
         "answer",
-        "forward_host",
         "location",
         "mirror",
         "mirror_pool",
@@ -56,17 +54,10 @@ class RouteActions:
         self.request = RequestRewrite(target, route.forward_host, edits) if is_changed else None
         prefix = route.rewrite.prefix if route.rewrite is not None else None
         self.location = LocationRewrite(route.path, prefix) if prefix is not None else None
-        self.forward_host = route.forward_host
         response_fields = combined_edits(for_all, route.response_fields)
         self.response = HeaderEdits(response_fields) if response_fields is not None else None
         self.mirror = PercentSampler(route.mirror.percent) if route.mirror is not None else None
         self.mirror_pool = route.mirror.pool if route.mirror is not None else ""
-
-    @property
-    def has_variables(self) -> bool:
-        """Whether the value of any header depends on the request."""
-        edits = self.request, self.response, self.answer.edits if self.answer is not None else None
-        return any(part is not None and part.has_variables for part in edits)
 
 
 def compile_actions(route: Route, for_all: HeadEdits | None = None) -> RouteActions | None:

@@ -109,10 +109,6 @@ class HeaderEdits:
             lines += b"".join(start + value + b"\r\n" for start, value in values if value)
         return lines + self._ending
 
-    def apply_constants(self, message: bytes, end: int) -> bytes:
-        """Apply the edits that need no request to a message whose head has the length `end`."""
-        return self._remove(b"", message[: end - 2]) + self._ending + message[end:]
-
     def apply_to_message(self, message: bytes, request: Request | None = None) -> bytes:
         """Apply the edits to a head that may be followed by a part of the body."""
         end = message.index(_HEAD_END) + len(_HEAD_END)

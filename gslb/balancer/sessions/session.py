@@ -245,12 +245,6 @@ def renewed(session: Session, sticky: Sticky, now: int) -> Session | None:
     return replace(session, issued=now) if now - session.issued > sticky.ttl_s / 2 else None
 
 
-def settled_until(session: Session, sticky: Sticky) -> float:
-    """Return the time before which `renewed` and `returns` change nothing."""
-    renewal = session.issued + sticky.ttl_s / 2
-    return min(renewal, session.moved + sticky.failback_s) if session.home else renewal
-
-
 def returns(session: Session, sticky: Sticky, now: int) -> bool:
     """Whether the session may return to the server where it began (`failback`)."""
     return bool(session.home) and now - session.moved >= sticky.failback_s

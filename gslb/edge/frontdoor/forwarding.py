@@ -12,20 +12,28 @@ this module also has to redirect later requests on that connection.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from http import HTTPStatus
 from typing import cast
 
+from gslb.balancer.breakers.route_breaker import RouteBreaker
 from gslb.balancer.proxy.connection import Connection
+from gslb.balancer.proxy.exchange import (
+    CompiledRoute,
+    Exchange,
+    OwnResponse,
+    Step,
+    Verdict,
+)
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.proxy.region_failover import LOSSES_MAX, UNSENT
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS
-from gslb.balancer.proxy.response_writer import ResponseWriter
-from gslb.balancer.proxy.retry import RequestRetries
-from gslb.balancer.proxy.stream import SharedComponents, Stream
-from gslb.balancer.proxy.upstream_request import WAITING
+from gslb.balancer.proxy.rules import Rules
+from gslb.balancer.proxy.stream import Stream
+from gslb.balancer.proxy.upstream_request import WAITING, RequestRetries
+from gslb.balancer.routing.rewrite import own_response_edits
 from gslb.common.telemetry import Counters
 from gslb.edge.frontdoor.modes import SAFE, ForwardLimit, is_forwarded, survives_redirect
 from gslb.edge.frontdoor.redirects import (
@@ -39,10 +47,16 @@ from gslb.errors import HttpError
 from gslb.http import region_hop
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.listeners.client_connections import ClientConnections
-from gslb.http.own_responses import WELL_KNOWN
-from gslb.http.request import Request
-from gslb.http.request_head import Field
-from gslb.model import Address, BuiltinLimit, Forwarding, Plan, Server, State, Status, World
+from gslb.model import (
+    Balancer,
+    BuiltinLimit,
+    Forwarding,
+    Plan,
+    Server,
+    State,
+    Status,
+    World,
+)
 
 # One request is tried in at most this many regions.
 REGIONS_TRIED_MAX = 4
@@ -123,7 +137,10 @@ class ForwardingProxy(Proxy):
         self, scheme: bytes = b"http", source: str = "", listener_address: str = ""
     ) -> asyncio.Protocol:
         del listener_address  # only the routes of a region match listeners
-        return ForwardingConnection(self, self._shared, scheme, source)
+        return ForwardingConnection(self._shared, scheme, source)
+
+    def _new_rules(self) -> Rules:
+        return ForwardingRules(self)
 
     def _report_region(self) -> None:
         self.runtime.self_report = edge_self_report(
@@ -169,239 +186,214 @@ class ForwardingProxy(Proxy):
                 request.upstream_lost(stale=False, unread=False)
 
 
-class ForwardingConnection(Connection):
-    """A client connection on which a request was forwarded."""
+class ForwardedExchange(Exchange):
+    """A request at the front door."""
 
-    __slots__ = ("_proxy",)
+    is_admitted = False
+    service: ServiceHost
+    choice: PreparedRedirect  # the region for the first try
+    tried_regions: tuple[str, ...] = ()
 
-    def __init__(
-        self, proxy: ForwardingProxy, shared: SharedComponents, scheme: bytes, source: str
-    ) -> None:
-        super().__init__(shared, scheme, source)
+    @property
+    def schemes(self) -> tuple[bytes, ...]:
+        """The schemes by which the client may have come. A trusted proxy may have ended TLS."""
+        peer = self.connection.peer
+        return (b"http", b"https") if peer.trusted else (peer.scheme,)
+
+
+class ForwardingRules(Rules):
+    """Gives each service a route with the steps `_admit`, `_steer` and `_sign`."""
+
+    def __init__(self, proxy: ForwardingProxy) -> None:
+        super().__init__(proxy.runtime, proxy.limiter, proxy.sticky, proxy.failover, proxy.guard)
         self._proxy = proxy
 
-    def _new_stream(self) -> Stream:
-        return ForwardingStream(self._proxy, self._shared, self, self.writer)
-
-
-class ForwardingStream(Stream):
-    """Handles the requests of one connection, and chooses a region for each by steering.
-
-    `_admit` first decides whether a request is forwarded at all, or is redirected or refused.
-    `dispatch` then sends it to the client's region, and `fail` tries the next region if that is
-    safe.
-    """
-
-    __slots__ = (
-        "_admitted_number",
-        "_certificate_digest",
-        "_choice",
-        "_client_address",
-        "_peer_address",
-        "_proxy",
-        "_service",
-        "_steering_query",
-        "_tried_regions",
-    )
-    _service: ServiceHost
-
-    def __init__(
+    def configure(
         self,
-        proxy: ForwardingProxy,
-        shared: SharedComponents,
-        connection: Connection,
-        writer: ResponseWriter,
+        balancer: Balancer,
+        pools: Mapping[str, ProxyPool],
+        breakers: Iterable[RouteBreaker | None],
+        secrets: Sequence[bytes],
     ) -> None:
-        super().__init__(shared, connection, writer)
-        self._proxy = proxy
-        # The number of the last request that `_admit` has let through.
-        self._admitted_number = 0
-        self._peer_address = connection.address
-        self._certificate_digest = connection.peer.certificate.digest
-        self._client_address: Address = connection.address
-        # The inputs and the result of the last steering decision, which the next request may reuse.
-        self._steering_query: object = None
-        self._choice: PreparedRedirect | None = None
-        self._tried_regions: tuple[str, ...] = ()
+        self.pools = pools
+        self.own_edits = own_response_edits(balancer.response_fields)
 
-    def begin(
-        self,
-        target: bytes,
-        data: bytes,
-        end: int,
-        specials: Sequence[Field] = (),
-        *,
-        continues: bool = False,
-    ) -> None:
-        """Like `Stream.begin`, but buffers no body for a request that is redirected."""
-        if self._admit(target, data, end, specials):
-            super().begin(target, data, end, specials, continues=continues)
+        steps = cast("tuple[Step, ...]", (self._admit, self._steer, self._sign))
+        checks = steps[:1]
+        self._no_route = self._not_found(checks)
+        self._routes = {
+            route.pool: CompiledRoute(
+                route,
+                pools[route.pool],
+                self._runtime,
+                checks=checks,
+                steps=steps,
+                shedding_steps=steps,
+            )
+            for route in balancer.routes
+        }
 
-    def dispatch(
-        self, target: bytes, data: bytes, end: int, specials: Sequence[Field] = ()
-    ) -> None:
-        """Send the request to the region of its client. See `Stream.dispatch`."""
-        request = self.request
+    def find(self, exchange: Exchange) -> CompiledRoute:
+        assert isinstance(exchange, ForwardedExchange)
+        host = exchange.service if exchange.is_admitted else self._service_of(exchange)
+        if host is None:
+            return self._no_route
+        return self._routes.get(Forwarding.pool_of(host.service), self._no_route)
+
+    def serves_self_report(self, exchange: Exchange) -> bool:
+        return exchange.method in SAFE and self._service_of(exchange) is None
+
+    def _service_of(self, exchange: Exchange) -> ServiceHost | None:
+        return self._proxy.redirects.service_host(exchange.host.encode())
+
+    # Steps
+
+    def _admit(self, exchange: ForwardedExchange) -> Verdict | None:
+        """Redirect or refuse a request that isn't to be forwarded."""
+        # A request whose body had to be buffered comes here twice.
+        if exchange.is_admitted:
+            return None
+
         proxy = self._proxy
-        runtime = self._runtime
+        connection = exchange.connection
+        service = proxy.redirects.requested(
+            exchange.method, exchange.host.encode(), exchange.target
+        )
+        assert service is not None  # see `serves_self_report`
+        exchange.service = service
+        exchange.client = connection.address
+        # Behind a trusted proxy, steer by the client address that the proxy has passed on.
+        if exchange.specials and connection.peer.trusted:
+            exchange.client = parse_address(exchange.address.decode()) or NOBODY
 
-        # `begin` has already admitted a request whose body had to be buffered.
-        if request.number != self._admitted_number and not self._admit(target, data, end, specials):
-            return
+        if not is_forwarded(service.mode, exchange.method, exchange.head, len(exchange.head)):
+            return self._redirect(exchange, self._choose_region(exchange), "")
 
-        pool = proxy.pools.get(Forwarding.pool_of(self._service.service))
-        request.started = runtime.clock()
-        self._tried_regions = ()
-        choice = self._choose_region(target, data, end) if pool is not None else None
-        # A reload may have removed the service while the body was being buffered.
-        if pool is None or choice is None:
-            super().fail("no_route")
-            return
+        # A request that already has the signed field was forwarded before, so it is in a loop.
+        if exchange.hop is not None:
+            raise HttpError(
+                "a region's URL leads to an edge", blame="us", status=508, reason="forward_loop"
+            )
+
+        if self.is_shedding and (refusal := self._restrict_client(exchange)):
+            return refusal
+
+        exchange.is_admitted = True
+        if not proxy.limit.max_rate or proxy.limit.admits(self._runtime.now):
+            return None
+        self._runtime.limit_log.reached(BuiltinLimit.FORWARD_RATE)
+        return self.redirect_if_harmless(exchange)
+
+    def _steer(self, exchange: ForwardedExchange) -> str | None:
+        choice = self._choose_region(exchange)
+        if choice is None:
+            return "no_route"
 
         # Avoid a region to which this edge's last connection has failed or been slow, whatever
         # other observers report about it.
-        if (suspects := pool.state.suspects) and choice.region in suspects:
-            choice = self._choose_without(suspects) or choice
+        if choice.region in (suspects := exchange.pool.state.suspects):
+            choice = self.choose_without(exchange, suspects) or choice
+        exchange.choice = choice
+        return None
 
-        # Add the signed field that tells the region who the client is. It must never vouch for a
-        # trusted proxy in place of an unknown client, because access rules rely on it.
+    def _sign(self, exchange: Exchange) -> None:
+        """Add the signed field that tells the region who the client is."""
+        # Never vouch for a trusted proxy in place of an unknown client: access rules rely on it.
         client = region_hop.RegionHop(
-            self._address(specials, NOBODY), b"https" if self._client_uses_tls else b"http"
+            exchange.reported_address(),
+            b"https" if exchange.uses_tls else b"http",
+            certificate_digest=exchange.connection.peer.certificate.digest,
         )
-        if self._certificate_digest:
-            client = client._replace(certificate_digest=self._certificate_digest)
-        secret = proxy.world.plan.session_secret
+        request = exchange.request
+        secret = self._proxy.world.plan.session_secret
         request.message = region_hop.sign(
-            request.message, region_hop.EDGE, client, secret, runtime.wall_s
+            request.message, region_hop.EDGE, client, secret, self._runtime.wall_s
         )
 
-        request.inspects_response = self._writer.closing or request.private is not None
-        self._send(pool, choice)
+    # Redirects
 
-    # Forward or redirect
-
-    def _admit(self, target: bytes, data: bytes, end: int, specials: Sequence[Field]) -> bool:
-        """Return True if the request is to be forwarded. Otherwise answers it."""
-        request = self.request
+    def redirect_if_harmless(self, exchange: ForwardedExchange) -> OwnResponse | None:
+        """Return a redirect for a request that is over a limit, unless that would break it."""
         proxy = self._proxy
-        self._begin_log(target, specials)
-        if self._rules.screens:
-            self._describe(self._as_received(target, data[:end], specials))
-
-        try:
-            service = proxy.redirects.requested(request.method, request.host.encode(), target)
-            if service is None:
-                # This is a request for the edge's self-report, which isn't logged.
-                self._logger.target = b""
-                super().dispatch(WELL_KNOWN, data, end)
-                return False
-
-            self._service = service
-            self._client_address = self._peer_address
-            # Behind a trusted proxy, steer by the client address that the proxy has passed on.
-            if specials and self._connection.peer.trusted:
-                self._client_address = parse_address(self._address(specials).decode()) or NOBODY
-
-            if not is_forwarded(service.mode, request.method, data, end):
-                self._redirect(self._choose_region(target, data, end), target, "")
-                return False
-        except HttpError as error:
-            self.refuse(error)
-            return False
-
-        # A request that already has the signed field was forwarded before, so it is in a loop.
-        if self.extras is not None and self.extras.peer is not None:
-            self.refuse(
-                HttpError(
-                    "a region's URL leads to an edge", blame="us", status=508, reason="forward_loop"
-                )
-            )
-            return False
-
-        if self._guard.restricts_clients and self._shed_restricted(None):
-            return False
-
-        self._admitted_number = request.number
-        if not proxy.limit.max_rate or proxy.limit.admits(self._runtime.now):
-            return True
-
-        # Over the rate limit, redirect the request if that is harmless. Otherwise forward it
-        # anyway.
-        self._runtime.limit_log.reached(BuiltinLimit.FORWARD_RATE)
-        return not self._redirect_if_harmless(target, data, end)
-
-    def _redirect_if_harmless(self, target: bytes, data: bytes, end: int) -> bool:
-        """Redirect a request if a redirect wouldn't break it, and return whether that was done.
-
-        This sheds load when the request can't be forwarded because of a limit.
-        """
-        proxy = self._proxy
-        choice = self._choose_region(target, data, end) if survives_redirect(data, end) else None
-        if choice is None or choice.leads_back(self._service, self._schemes):
+        is_harmless = survives_redirect(exchange.head, len(exchange.head))
+        choice = self._choose_region(exchange) if is_harmless else None
+        if choice is None or choice.leads_back(exchange.service, exchange.schemes):
             proxy.cells[proxy.over_limit["forwarded"]] += 1
-            return False
+            return None
 
         proxy.cells[proxy.over_limit["redirected"]] += 1
-        self._redirect(choice, target, "over_limit")
-        return True
+        return self._redirect(exchange, choice, "over_limit")
 
-    @property
-    def _schemes(self) -> tuple[bytes, ...]:
-        """The schemes by which the client may have come. A trusted proxy may have ended TLS."""
-        peer = self._connection.peer
-        return (b"http", b"https") if peer.trusted else (peer.scheme,)
-
-    def _redirect(self, choice: PreparedRedirect | None, target: bytes, reason: str) -> None:
-        """Answer with a redirect, and log `reason`. Raises HttpError if it can't be used."""
-        choice = checked(choice, self._service, self._schemes)
-        safe = self.request.method in SAFE
+    def _redirect(
+        self, exchange: ForwardedExchange, choice: PreparedRedirect | None, reason: str
+    ) -> OwnResponse:
+        """Return a redirect that is logged with `reason`. Raises HttpError if it can't be used."""
+        choice = checked(choice, exchange.service, exchange.schemes)
+        safe = exchange.method in SAFE
         start = b"%b%b\r\nDate: %b\r\n" % (
-            choice.start(self._service, safe=safe),
-            target,
+            choice.start(exchange.service, safe=safe),
+            exchange.target,
             self._runtime.date,
         )
 
         self._proxy.cells[choice.cell] += 1
-        self.request.retries = None
-        self._logger.tried = (choice.region,)
+        exchange.request.retries = None
+        exchange.tried = (choice.region,)
         status = HTTPStatus.FOUND if safe else HTTPStatus.TEMPORARY_REDIRECT
-        self._respond(
-            status.value, reason, lambda _: start + self._writer.ending, self._rules.own_edits
-        )
+        writer = exchange.connection.writer
+        return OwnResponse(status.value, reason, lambda _: start + writer.ending, self.own_edits)
 
     # Choosing the region
 
-    def _choose_region(self, target: bytes, data: bytes, end: int) -> PreparedRedirect | None:
+    def _choose_region(self, exchange: ForwardedExchange) -> PreparedRedirect | None:
         """Return the region to which a redirect would lead."""
         redirects = self._proxy.redirects
-        service = self._service.service
-        claims = self._service.claims
+        service = exchange.service.service
+        claims = exchange.service.claims
         runtime = self._runtime
 
         # A session cookie takes precedence over steering.
         if redirects.has_session_cookies(service):
-            received = Request(self.request.method, service, target, data[:end], b"")
             choice = redirects.find_by_session(
-                service, received, self._client_address, runtime.wall_s, claims
+                service, exchange, exchange.client, runtime.wall_s, claims
             )
             if choice is not None:
                 return choice
 
-        # Reuse the previous decision if its inputs are the same, and it hasn't expired.
-        query = redirects.owner, service, claims, self._client_address
-        choice = self._choice
-        if query != self._steering_query or choice is None or choice.valid_until <= runtime.now:
-            choice = redirects.find(service, self._client_address, runtime.now, claims)
-            self._steering_query = query
-            self._choice = choice
+        choice = redirects.find(service, exchange.client, runtime.now, claims)
         return choice and choice.next_in_rotation()
 
-    def _choose_without(self, regions: Collection[str]) -> PreparedRedirect | None:
+    def choose_without(
+        self, exchange: ForwardedExchange, regions: Collection[str]
+    ) -> PreparedRedirect | None:
         """Return the region that the client would get if these were down, or None."""
-        host = self._service
+        host = exchange.service
         return self._proxy.redirects.find_without(
-            regions, host.service, self._client_address, self._runtime.now, host.claims
+            regions, host.service, exchange.client, self._runtime.now, host.claims
         )
+
+
+class ForwardingConnection(Connection):
+    """A client connection on which a request was forwarded."""
+
+    __slots__ = ()
+    exchange_type = ForwardedExchange
+
+    def _new_stream(self) -> Stream:
+        return ForwardingStream(self._shared, self)
+
+
+class ForwardingStream(Stream):
+    """Sends each request to the region that steering has chosen, and to the next if that fails."""
+
+    __slots__ = ()
+    _rules: ForwardingRules
+    exchange: ForwardedExchange
+
+    def _forward(self, exchange: Exchange) -> None:
+        request = self.request
+        request.inspects_response = self._writer.closing or request.private is not None
+        self._send(exchange.pool, self.exchange.choice)
 
     def _send(self, pool: ProxyPool, choice: PreparedRedirect) -> None:
         """Send the request to the chosen region, as its first try or as a retry."""
@@ -411,7 +403,7 @@ class ForwardingStream(Stream):
         assert server is not None
 
         pool.cells[choice.forwarded_cell] += 1
-        self._tried_regions += (choice.region,)
+        self.exchange.tried_regions += (choice.region,)
 
         if request.retries is None and request.private is None:
             request.try_server(pool, server)
@@ -422,10 +414,10 @@ class ForwardingStream(Stream):
 
     def next_region(self) -> PreparedRedirect | None:
         """Return the region for the next try; None also if a reload has replaced the pool."""
-        pool = self._proxy.pools.get(Forwarding.pool_of(self._service.service))
-        if pool is not self.request.pool or len(self._tried_regions) >= REGIONS_TRIED_MAX:
+        pool = self._rules.pools.get(self.exchange.pool.name)
+        if pool is not self.request.pool or len(self.exchange.tried_regions) >= REGIONS_TRIED_MAX:
             return None
-        return self._choose_without(self._tried_regions)
+        return self._rules.choose_without(self.exchange, self.exchange.tried_regions)
 
     def can_leave_region(self) -> bool:
         """Whether there is a next region whose last connection has not failed or been slow."""
@@ -444,10 +436,11 @@ class ForwardingStream(Stream):
         message = request.message
 
         # If this edge is too busy to connect, the client may still reach the region directly.
-        if reason == "server_busy":
-            target = message.split(b" ", 2)[1]
-            if self._redirect_if_harmless(target, message, message.index(b"\r\n\r\n") + 4):
-                return
+        if reason == "server_busy" and (
+            redirect := self._rules.redirect_if_harmless(self.exchange)
+        ):
+            self._respond(redirect)
+            return
 
         # A request that may have reached the region is sent again only if it is repeatable.
         may_repeat = (
@@ -464,7 +457,7 @@ class ForwardingStream(Stream):
         # There is no retry state yet if the region has answered that it has no server.
         if retries is None:
             request.retries = RequestRetries(
-                request, pool, Server(self._tried_regions[0], "", 0), self.successor
+                request, pool, Server(self.exchange.tried_regions[0], "", 0), self.successor
             )
 
         pool.failed(ERROR_LABELS[reason])

@@ -39,6 +39,7 @@ from gslb.steering.geo.locate import Locator
 
 # The limit on cached Host values. It is needed because one service can be written in many ways.
 HOSTS_MAX = 4096
+CLIENTS_MAX = 16_384  # whose redirect is cached
 # A retry needs a decision without the regions that it has tried. Decisions are cached for this many
 # such sets of regions.
 EXCLUDED_SETS_MAX = 32
@@ -206,6 +207,8 @@ class Redirects:
             self._services, self._status, locator.find, self._decision_to_redirect
         )
 
+        # This saves locating a client for each of its requests.
+        self._by_client: dict[tuple[str, Claims, Address], PreparedRedirect | None] = {}
         # This caches the decisions for retries, by the set of regions that are treated as down.
         self._decisions_without: dict[frozenset[str], DecisionCache[PreparedRedirect | None]] = {}
         # The redirects for sessions, by service and region.
@@ -262,7 +265,14 @@ class Redirects:
         self, service: str, client: Address, now: float, claims: Claims = ()
     ) -> PreparedRedirect | None:
         """Return the redirect for a client of a service; None if no region of it has a URL."""
-        return self._decisions.find(service, client, now, claims)
+        key = service, claims, client
+        redirect = self._by_client.get(key)
+        if redirect is None or redirect.valid_until <= now:
+            if len(self._by_client) >= CLIENTS_MAX:
+                self._by_client.clear()
+            redirect = self._decisions.find(service, client, now, claims)
+            self._by_client[key] = redirect
+        return redirect
 
     def find_without(
         self,

@@ -30,6 +30,7 @@ from gslb.http.request_head import (
     EMPTY_LINES,
     HEAD_BYTES_MAX,
     TOO_LARGE,
+    PlainHead,
     RequestHead,
     bad_request,
     parse_request,
@@ -229,6 +230,10 @@ class HttpConnection(asyncio.Protocol, ABC):
             self._receive_slow_path(data)
         else:
             self._parse(data)
+
+    def plain_received(self, data: bytes, head: PlainHead, end: int) -> None:
+        """Like `data_received`, if HTTP/2 has already found `data[:end]` to be a plain head."""
+        self.data_received(data)
 
     def _receive_slow_path(self, data: bytes) -> None:
         """Handle data in any phase but IDLE."""

@@ -17,9 +17,8 @@ import dns.rcode
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gslb.balancer.proxy.exchange import Forward, RegionRedirect
 from gslb.balancer.proxy.proxy import Proxy
-from gslb.balancer.proxy.region_failover import Forward, RegionRedirect
-from gslb.balancer.proxy.streams.request_extras import RequestExtras
 from gslb.balancer.sessions.session import Session, seal
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
@@ -256,18 +255,21 @@ def check_region(random, cluster, failover):
     for client in CLIENTS:
         for host in (FENCED, *cluster.hosts.values(), "192.0.2.1"):
             peer = Peer(client.encode(), trusted=False)
-            extras = RequestExtras()
-            extras.original = b"GET / HTTP/1.1\r\nHost: %b\r\n\r\n" % host.encode()
-            assert destinations(
-                failover.decide(host, extras.original, peer, None)
-            ) <= cluster.permitted(client)
-            routed = SimpleNamespace(
+            message = b"GET / HTTP/1.1\r\nHost: %b\r\n\r\n" % host.encode()
+            assert destinations(failover.decide(host, message, peer, None)) <= cluster.permitted(
+                client
+            )
+            exchange = SimpleNamespace(
+                host=host,
+                hop=None,
+                original=message,
+                route=SimpleNamespace(config=SimpleNamespace(stays_in_region=False)),
                 session=SimpleNamespace(away=random_session(random)),
                 pool=SimpleNamespace(stickiness=SimpleNamespace(sticky=Sticky(failback_s=1.0))),
             )
-            assert destinations(
-                failover.decide_by_session(routed, host, extras, peer)
-            ) <= cluster.permitted(client)
+            assert destinations(failover.decide_by_session(exchange, peer)) <= cluster.permitted(
+                client
+            )
 
 
 async def check_cluster(random, cluster):

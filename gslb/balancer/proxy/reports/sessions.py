@@ -13,9 +13,8 @@ a test lookup is answered in time.
 from __future__ import annotations
 
 import asyncio
-import math
 from collections.abc import Callable, Mapping, Sequence
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.sessions.stickiness import WAIT_MAX_S, StickTable
@@ -45,19 +44,10 @@ SESSIONS_MAX = 20_000
 Entries = tuple[tuple[bytes, str], ...]
 
 
-class PausableRequest(Protocol):
-    """What SessionLookups needs from a request. It stops waiting when its `attempt` changes."""
-
-    attempt: int
-
-    def pause(self, deadline: float) -> None: ...
-
-
 class _Waiter(NamedTuple):
-    """A request that waits for a lookup, as long as its `attempt` keeps this value."""
+    """A request that waits for a lookup."""
 
-    request: PausableRequest
-    attempt: int
+    is_waiting: Callable[[], bool]
     resume: Callable[[], None]
 
 
@@ -142,12 +132,12 @@ class SessionLookups:
         self._unsent.append(lookup)
         return lookup
 
-    def wait(self, lookup: Lookup, request: PausableRequest, resume: Callable[[], None]) -> None:
+    def wait(
+        self, lookup: Lookup, is_waiting: Callable[[], bool], resume: Callable[[], None]
+    ) -> None:
         """Call `resume` after the answer or after WAIT_MAX_S, unless the request has ended."""
-        # The request needs no deadline of its own, because `_expire` ends the wait.
-        request.pause(math.inf)
         self._waiting += 1
-        lookup.waiting.append(_Waiter(request, request.attempt, resume))
+        lookup.waiting.append(_Waiter(is_waiting, resume))
 
     def _send(self) -> None:
         """Send the new lookups, in one message for each pool, and start their timeout."""
@@ -222,8 +212,8 @@ class SessionLookups:
         self._waiting -= len(waiting)
 
         # Skip the requests that have ended or moved on in the meantime.
-        for request, attempt, resume in waiting:
-            if request.attempt == attempt:
+        for is_waiting, resume in waiting:
+            if is_waiting():
                 self._count(result)
                 resume()
 

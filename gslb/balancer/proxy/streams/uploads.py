@@ -10,9 +10,9 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Protocol
 
 from gslb.balancer.limits.uploads import CALL_S, STREAM_S, Upload
+from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.resources import ResourceGuard, SlotKey, SlotWaiter
 from gslb.balancer.proxy.upstream_request import (
@@ -29,15 +29,6 @@ from gslb.http.forwarding import is_form, with_content_length, without_expect
 from gslb.http.listeners.http_server import BUSY
 from gslb.http.request_head import CHUNKED
 from gslb.model import BuiltinLimit, Queue
-
-
-class UploadSource(Protocol):
-    """What an UnfinishedRequest needs from the client's connection."""
-
-    phase: int
-
-    def client_address(self) -> bytes: ...
-    def resume_body(self, reason: int) -> None: ...
 
 
 class UnfinishedRequest:
@@ -75,7 +66,7 @@ class UnfinishedRequest:
         self,
         request: UpstreamRequest,
         pool: ProxyPool,
-        connection: UploadSource,
+        connection: ClientSide,
         guard: ResourceGuard,
         dispatch: Callable[[], None],
         shed: Callable[[str], None],
@@ -118,6 +109,8 @@ class UnfinishedRequest:
         self.upload = Upload(
             self._guard.memory, len(request.message), request.body_left, runtime.now, streams_at
         )
+        self._connection.upload = self.upload
+        self._connection.is_grpc_stream = self.is_grpc_call
         request.phase = COLLECTING
         if self.is_grpc_call and settings.buffer:  # the sweep would be too late
             runtime.loop.call_later(CALL_S, self._begin_grpc_stream, request.number, self.upload)
@@ -235,6 +228,8 @@ class UnfinishedRequest:
         if self.upload is not None:
             self.upload.release()
             self._request.collected_s = 0.0
+            self._connection.upload = None
+            self._connection.is_grpc_stream = False
         self.release_slot()
 
     def release_slot(self) -> None:

@@ -7,7 +7,6 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.balancer.sessions.session import Session, settled_until
 from gslb.model import State, Status, Sticky, World
 from tests.support.proxy_harness import fields_of, pool_of, until
 from tests.support.region_failover_plans import region_plan
@@ -157,10 +156,3 @@ async def test_a_known_session_is_served_as_on_a_new_connection(
         assert (bool(new_cookies), browser.body) == expected
         users[user] |= new_cookies
         new.close()
-
-
-def test_settled_until_is_the_earlier_of_cookie_renewal_and_failback():
-    session = Session(b"i" * 9, "eu-west", b"t", issued=1000, moved=900)
-    assert settled_until(session, Sticky(ttl_s=600, failback_s=50)) == 1300
-    assert settled_until(replace(session, home="eu-west"), Sticky(ttl_s=600, failback_s=50)) == 950
-    assert settled_until(replace(session, home="eu-west"), Sticky(ttl_s=600)) == 1300

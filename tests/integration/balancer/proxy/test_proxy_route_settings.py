@@ -552,7 +552,7 @@ async def test_constant_headers_for_all_routes_are_added_once_and_need_no_rule(r
         reply=reply.replace(b"Date", b"SERVER: s\r\nx_a: server\r\nServer-Id: 1\r\nDate"),
         response_headers={"set": {"X-A": "all"}, "add": {"X-Once": "1"}, "remove": ["Server"]},
     )
-    assert not region.running.proxy._rules.find(WWW, "/served").inspects_request
+    assert len(region.running.proxy._rules._router.find(WWW, "/served").steps) == 1
 
     for path in ("/served", "/served", "/own", "/rewritten", "/compressed", "/fixed"):
         reader, writer = await asyncio.open_connection("127.0.0.1", region.running.port)

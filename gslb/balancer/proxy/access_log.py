@@ -1,0 +1,101 @@
+"""Writes each request to the access log once: when its response ends or its connection closes."""
+
+from __future__ import annotations
+
+from gslb.balancer.proxy.exchange import Exchange
+from gslb.balancer.proxy.pool import ProxyPool
+from gslb.common.request_logs.access_lines import Details
+from gslb.model import Server
+
+CLIENT_CLOSED = 499  # the status of a request without a response, as nginx logs it
+
+
+def log_response(
+    exchange: Exchange, status_line: bytes, seconds: float, server: Server | None
+) -> None:
+    """Log a request that got a complete response from a server."""
+    request = exchange.request
+    runtime = request.runtime
+    log = runtime.access_log
+    if log is None or (log.share < 1.0 and runtime.random() >= log.share):
+        return
+
+    number_or_details: int | Details = request.number
+    retries = request.retries
+    if retries is not None or exchange.assigned_id or log.lines.has_headers:
+        details = Details(exchange.request_id)
+        if retries is not None:
+            retry_s = retries.tried_at - request.started
+            details = details._replace(tries=len(retries.tried), retry_seconds=retry_s)
+        if log.lines.has_headers:
+            details = details.with_headers(exchange.header)
+        number_or_details = details
+
+    record = (
+        runtime.epoch_s + request.started + seconds,
+        number_or_details,
+        exchange.address,
+        request.method,
+        request.host,
+        exchange.target,
+        status_line[9:12],
+        request.writer.sent_bytes,
+        seconds,
+        request.pool.name,  # type: ignore[union-attr]  # set by `try_server`
+        server.id,  # type: ignore[union-attr]  # set by `try_server`
+    )
+    log.add(record)
+
+
+def log_closed(exchange: Exchange) -> None:
+    """Log a request whose client connection was closed before the end of the response."""
+    request = exchange.request
+    if not exchange.sent_status:
+        request.writer.sent_bytes = 0  # it still has the size of the previous response
+    reason = exchange.cancel_reason or "client_closed"
+    log_unserved(exchange, exchange.sent_status or CLIENT_CLOSED, reason, request.pool, sample=True)
+
+
+def log_unserved(
+    exchange: Exchange, status: int, reason: str, pool: ProxyPool | None, *, sample: bool = False
+) -> None:
+    """Log a request that got no complete response from a server.
+
+    Args:
+        exchange: The request.
+        status: The status of our own response, or of the incomplete one.
+        reason: Why no server has served the request.
+        pool: Its pool, if it got that far.
+        sample: Apply the sampling of the log. Otherwise the request is always logged.
+    """
+    request = exchange.request
+    runtime = request.runtime
+    log = runtime.access_log
+    if log is None or not exchange.log_target:
+        return
+    if sample and log.share < 1.0 and runtime.random() >= log.share:
+        return
+
+    details = Details(exchange.request_id, reason, len(exchange.tried))
+    if log.lines.has_headers:
+        details = details.with_headers(exchange.header)
+    pool_name = ""
+    seconds = 0.0
+    if pool is not None:
+        pool_name = pool.name
+        seconds = runtime.clock() - request.started
+
+    record = (
+        runtime.wall_clock(),
+        details,
+        exchange.address,
+        request.method,
+        request.host if request.method else "",  # no method: it could not be parsed
+        exchange.log_target,
+        b"%d" % status,
+        request.writer.sent_bytes,
+        seconds,
+        pool_name,
+        exchange.tried[-1] if exchange.tried else "",
+    )
+    log.add(record)

@@ -1,0 +1,345 @@
+"""The client's side of a request: who the client is, flow control, its progress, and the end."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import replace
+
+from gslb.balancer.limits.uploads import Upload
+from gslb.balancer.proxy.response_writer import ResponseWriter
+from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.proxy.tunnel import Tunnel
+from gslb.balancer.proxy.upstream import WRITE_BUFFER_HIGH_BYTES, Upstream
+from gslb.balancer.proxy.upstream_request import (
+    NOT_CONNECTED,
+    SLOW_SERVER,
+    STREAMING,
+    WAITING,
+    UpstreamRequest,
+)
+from gslb.common.fair_share import Progress
+from gslb.http.chunked import ChunkedBody, ObservedChunks
+from gslb.http.client_address import client_key
+from gslb.http.listeners.http_server import (
+    BUSY,
+    CLOSED,
+    IDLE,
+    LINGERING,
+    PIPELINED,
+    TUNNEL,
+    HttpConnection,
+)
+from gslb.http.proxy_protocol import ConnectionAddresses
+from gslb.http.socket_reader import SLOW_SINK, unacknowledged_bytes
+from gslb.model import BuiltinLimit
+
+# An HTTP/2 client that has not taken this much of a response has closed its window.
+WINDOW_BYTES_MIN = 16_384
+
+# This is a reason to pause reading, like SLOW_SERVER and NOT_CONNECTED.
+CLIENT_LEFT = 8
+
+
+class ClientSide(HttpConnection):
+    """What the stages of a request use of the client's connection. `Connection` adds the parsing.
+
+    Attributes:
+        forwarded_for: The client of the current request, if a proxy or another node has named it.
+        upload: The buffered body of the current request.
+        is_grpc_stream: Whether that is a gRPC stream, whose client may be silent without stalling.
+    """
+
+    __slots__ = (
+        "_body_bytes",
+        "_chunks",
+        "_is_forwarder",
+        "_progress",
+        "_progress_of",
+        "forwarded_for",
+        "is_grpc_stream",
+        "is_invalid",
+        "listener_address",
+        "peer",
+        "request",
+        "tunnel",
+        "upload",
+        "writer",
+    )
+    write_buffer_bytes = WRITE_BUFFER_HIGH_BYTES
+    runtime: Runtime
+    request: UpstreamRequest
+
+    def __init__(self, runtime: Runtime, scheme: bytes, source: str, listener_address: str) -> None:
+        super().__init__(runtime, scheme, source)
+        self.listener_address = listener_address
+        self.forwarded_for = b""
+        self.upload: Upload | None = None
+        self.is_grpc_stream = False
+
+        # This parses the body of the current request, if that is chunked.
+        self._chunks: ChunkedBody | ObservedChunks | None = None
+        # This becomes true when the peer turns out to be an edge or another region.
+        self._is_forwarder = False
+        # This becomes true when the client sends an invalid request.
+        self.is_invalid = False
+
+        # These detect a stalled client. `_body_bytes` counts the bytes of bodies that arrived after
+        # their head. `_progress` is set while the request with the number `_progress_of` waits for
+        # the client.
+        self._body_bytes = 0
+        self._progress: Progress | None = None
+        self._progress_of = 0
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        runtime = self.runtime
+        self.peer = runtime.peer(self.address, self._scheme)
+        if self._scheme == b"https" and transport.get_extra_info("peercert"):
+            self.peer = replace(self.peer, certificate=self.socket.certificate())
+
+        # A trusted proxy may have terminated TLS, so accept absolute targets with any scheme.
+        if self.peer.trusted:
+            self._target_scheme = b""
+
+        self.writer = ResponseWriter(runtime, self.transport)
+        self.writer.closing = runtime.draining
+
+    def response_done(self) -> None:
+        """Start the next request after a complete response, or close the connection."""
+        self.forwarded_for = b""
+        if self.writer.closing or self.request.body_left:
+            # If the client may still be sending, linger before closing. Unread data would cause a
+            # reset, which can destroy the response before the client has read it.
+            has_body = bool(self.request.body_left)
+            expects_body = has_body and self.writer.minor == 1 and not self.is_invalid
+            self._end(linger=has_body or bool(self.socket.paused), expects_body=expects_body)
+        elif self.write_paused or self._buffer:
+            self._wait_for_next()
+        else:
+            # This is the common case of `_wait_for_next`, inlined to save a call.
+            self.phase = IDLE
+            self.deadline = self.runtime.keepalive_deadline
+
+    def _process_buffered(self) -> None:
+        """Process the data that was buffered while reading was paused."""
+        data = self._buffer
+        self._buffer = b""
+        if data:
+            self._receive_slow_path(data)
+
+    # For the Stream
+
+    def addresses(self) -> ConnectionAddresses:
+        """Return the addresses of this connection, for a PROXY header."""
+        return self.socket.addresses(self.peer.address.decode(), has_port=not self._source)
+
+    def mark_forwarder(self) -> None:
+        """Note that the peer has sent a request with the signature of our cluster."""
+        if not self._is_forwarder:
+            self._is_forwarder = True
+            self.runtime.clients.add_forwarder(self.address)
+
+    def observe_chunks(self, observe: Callable[[bytes], None]) -> None:
+        """Show the rest of a chunked body to `observe`, which may refuse it with an HttpError."""
+        if isinstance(self._chunks, ChunkedBody):
+            self._chunks = ObservedChunks(self._chunks, observe)
+
+    def pause_body(self, reason: int) -> None:
+        self.socket.pause(reason)
+
+    def resume_body(self, reason: int) -> None:
+        """Resume reading the body, starting with what came before the pause."""
+        if reason == SLOW_SERVER:
+            self.socket.resume(reason)
+            return
+
+        # Data that arrived before the server was connected was buffered like a pipelined request.
+        # Clear that reason as well, and forward the data.
+        self.socket.resume(reason | PIPELINED)
+        self._process_buffered()
+
+    def waits_for_client(self) -> bool:
+        """Whether the request is waiting for the client to send more of its body.
+
+        This is false while reading is paused because the server is slow.
+        """
+        request = self.request
+        return (
+            request.phase == WAITING
+            and bool(request.body_left)
+            and not self.socket.is_paused(SLOW_SERVER)
+        )
+
+    def switch_protocol(
+        self, upstream: Upstream, early: bytes, session_unit: float, *, websocket: bool
+    ) -> None:
+        """Turn the connection into a tunnel.
+
+        Args:
+            upstream: The connection to the server.
+            early: What the server has sent after its 101 response.
+            session_unit: Decides when the tunnel leaves in a drain.
+            websocket: Whether the new protocol is WebSocket.
+        """
+        self.phase = TUNNEL
+
+        # The client is already reading slowly. `TunnelEnd.resume_writing` ends this pause.
+        if self.write_paused:
+            upstream.pause(SLOW_SINK)
+
+        self.tunnel = Tunnel(
+            self, self.socket, upstream, early, websocket=websocket, session_unit=session_unit
+        )
+
+        client_end = self.tunnel.client_end
+        # The client may have sent data in the new protocol without waiting for the response.
+        if self._buffer:
+            data = self._buffer
+            self._buffer = b""
+            client_end.data_received(data)
+
+        self.socket.resume(PIPELINED | SLOW_SERVER | NOT_CONNECTED | CLIENT_LEFT)
+
+    def tunnel_ended(self, upstream: Upstream) -> None:
+        """Clean up after both ends of the tunnel have closed."""
+        upstream.stop_counting()
+        self.request.upstream = None
+        self.connection_lost(None)
+
+    # For the ResourceGuard
+
+    def client_address(self) -> bytes:
+        """Return the address of the request's client, also behind a proxy or another node."""
+        return self.forwarded_for or self.peer.address
+
+    def client_key(self) -> bytes:
+        return client_key(self.client_address())
+
+    @property
+    def waits_since(self) -> float | None:
+        """The time since which the connection waits for its client, also in a stalled request."""
+        progress = self._progress
+        if (
+            progress is not None
+            and self._progress_of == self.request.number
+            and progress.stalls_at <= self.runtime.now
+        ):
+            return progress.stalls_at
+
+        return super().waits_since
+
+    def transit_bytes(self) -> int:
+        """Return the bytes that wait in memory for a slow client or a slow server."""
+        size_bytes = _buffered_bytes(self.transport)
+        upstream = self.request.upstream
+        if upstream is not None:
+            size_bytes += _buffered_bytes(upstream.transport)
+        return size_bytes
+
+    def upload_bytes(self) -> int:
+        """Return the memory that the buffered body of the current request takes."""
+        return 0 if self.upload is None else self.upload.size_bytes
+
+    def observe_progress(self, now: float) -> float | None:
+        """Measure the client's progress.
+
+        Returns:
+            The time at which the client counts as stalled unless it transfers more data, or None
+            if nothing waits for the client.
+        """
+        request = self.request
+
+        # The request waits for the client if response data is unsent, or if more of the body is
+        # expected. The latter doesn't apply while we have paused reading, or to a gRPC stream,
+        # whose client may be silent.
+        is_reading = self.write_paused or self.transport.get_write_buffer_size()
+        is_sending = (
+            self.phase == BUSY
+            and request.body_left
+            and not (self.socket.paused or self.is_grpc_stream)
+        )
+
+        if (
+            is_reading
+            or is_sending
+            or (self.phase == LINGERING and self.socket.undelivered_bytes())
+        ):
+            return self._observe(now).stalls_at
+
+        self._progress = None
+        return None
+
+    def _observe(self, now: float) -> Progress:
+        """Record how many bytes the client has transferred, and return its progress."""
+        request = self.request
+        has_response = self.phase != BUSY or request.phase == STREAMING
+        delivered = self.writer.sent_bytes - self.socket.undelivered_bytes() if has_response else 0
+        # Unless the client has closed the window of this HTTP/2 stream, the response is waiting for
+        # the socket that all streams share. Progress on that socket then counts for it.
+        if self.socket.is_stream and (delivered >= WINDOW_BYTES_MIN or self.socket.has_send_window):
+            delivered -= unacknowledged_bytes(self.transport)
+        position = self._body_bytes + delivered
+
+        # Start a new measurement for each request.
+        if self._progress is None or self._progress_of != request.number:
+            self._progress = Progress(
+                position, now, is_proxied=self._is_forwarder or self.peer.trusted
+            )
+            self._progress_of = request.number
+        else:
+            self._progress.observe(position, now)
+        return self._progress
+
+    def _extend_for_slow_reader(self) -> bool:
+        """Move the deadline if the client is still reading the response. Return whether it did.
+
+        The kernel asks for more data only when a third of its buffer is free, which takes minutes
+        at 64 kbit/s.
+        """
+        if not (self.write_paused or (self.phase != BUSY and self.socket.undelivered_bytes())):
+            return False
+
+        now = self.runtime.now
+        timeouts = self.request.deadlines.timeouts
+        timeout_s = timeouts.idle_s
+        if self._is_forwarder:
+            # Another node reads in large steps for a slow client, and ends the request itself if
+            # that client stalls.
+            timeout_s = max(timeout_s, timeouts.tunnel_s)
+
+        deadline = self._observe(now).moved_at + timeout_s
+        if deadline <= now:
+            return False
+
+        self.deadline = deadline
+        self.request.deadline = deadline
+        return True
+
+    # Timeouts and closing
+
+    def report_timeout(self, limit: BuiltinLimit) -> None:
+        """Log that the timeout `limit` has expired for this client."""
+        pool = self.request.pool if self.phase in (BUSY, TUNNEL) else None
+        details = {} if pool is None else {"pool": pool.name}
+        key = self.request.deadlines.limit_keys.get(limit, "")
+        client = self.client_address().decode()
+        self.runtime.limit_log.reached(limit, key=key, client=client, **details)
+
+    def abort(self, *, truncated: bool = False) -> None:
+        """Close the connection now. With `truncated`, the client can tell that the body is cut."""
+        truncated = truncated or (self.phase == BUSY and self.request.phase == STREAMING)
+        self.phase = CLOSED
+
+        # HTTP/1.0 has no chunks, so a normal close would look like the end of the body.
+        if truncated and not self.writer.minor:
+            self.socket.reset()
+        else:
+            self.transport.abort()
+
+
+def _buffered_bytes(transport: asyncio.Transport) -> int:
+    """Return the bytes that a transport has in memory. Only TLS and HTTP/2 read ahead."""
+    size_bytes = transport.get_write_buffer_size()
+    read_buffer_size = getattr(transport, "get_read_buffer_size", None)
+    return size_bytes if read_buffer_size is None else size_bytes + int(read_buffer_size())

@@ -1,0 +1,257 @@
+"""The steps for sticky sessions. `balancer/sessions/` has the rules that they apply."""
+
+from __future__ import annotations
+
+import math
+import os
+from collections.abc import Callable, Collection, Mapping
+
+from gslb.balancer.proxy.exchange import (
+    CompiledRoute,
+    Exchange,
+)
+from gslb.balancer.proxy.pool import ProxyPool
+from gslb.balancer.proxy.reports.sessions import (
+    SessionLookups,
+    SessionSender,
+    UsedSessionSender,
+)
+from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.routing.split import TrafficSplitter
+from gslb.balancer.sessions.session import ID_BYTES, Session, session_unit
+from gslb.balancer.sessions.stickiness import MOVES, NONE, STAYS, CookieStickiness, StickTable
+from gslb.http.cookies import cookie_set_by, set_cookie, with_cookie, without_cookie
+from gslb.http.request import Request
+from gslb.model import Balancer, Server
+
+
+class StickySessions:
+    """Finds the pool and the server of a request's session, and sets its cookie.
+
+    Attributes:
+        session_share: The share of the sessions that stay during a drain. See Status.
+    """
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        sessions: SessionSender,
+        lookups: SessionLookups,
+        used_sessions: UsedSessionSender,
+    ) -> None:
+        self._runtime = runtime
+        self._sessions = sessions
+        self._lookups = lookups
+        self._used_sessions = used_sessions
+        self.session_share = 1.0
+
+    def configure(self, balancer: Balancer, pools: Mapping[str, ProxyPool]) -> None:
+        self._pools = pools
+        self._pools_with_own_route = {route.pool for route in balancer.routes if route.pool}
+
+    # Requests
+
+    def choose_split_pool(
+        self, split: TrafficSplitter, request: Request, *, may_forward: bool = True
+    ) -> ProxyPool:
+        """Return the pool of the request's session, or else the split's first usable choice."""
+        name = self._pool_of_session(split, request, may_forward=may_forward)
+        if name is not None:
+            return self._pools[name]
+
+        pools = [self._pools[name] for name in split.order(request)]
+        usable = [pool for pool in pools if pool.state.usable] or pools
+        # Don't wait for the health checks of a pool whose servers all refuse connections.
+        reachable = (pool for pool in usable if len(pool.state.suspects) < pool.state.usable)
+        return next(reachable, usable[0])
+
+    def _pool_of_session(
+        self, split: TrafficSplitter, request: Request, *, may_forward: bool = True
+    ) -> str | None:
+        """Return the pool of a split in which the request has a cookie session that can go on.
+
+        A client that had to leave a pool still has its cookie, so the newest cookie wins. One that
+        another route may have set says less about the split, and comes last.
+        """
+        ranks: dict[str, tuple[bool, int]] = {}
+        for name in (*split.pools, *split.unweighted):
+            pool = self._pools[name]
+            if pool.stickiness is None:
+                continue
+            session = pool.stickiness.read(request, self._runtime.wall_s)
+            if session is None:
+                continue
+
+            # Another region has its own weights and servers.
+            is_away = pool.stickiness.forwards and session.region != self._runtime.balancer.region
+            if (is_away and may_forward) or (name in split.pools and pool.state.usable):
+                ranks[name] = (name not in self._pools_with_own_route, session.issued)
+        return max(ranks, key=ranks.__getitem__, default=None)
+
+    def pick(self, exchange: Exchange, guest: str = "") -> None:
+        """Set `exchange.server` to the server of its session. The algorithm picks for a new session.
+
+        The server stays None if the session may live in another region, or if the request has to
+        `wait` for the lookup of its session.
+
+        Args:
+            exchange: The request.
+            guest: MOVES or STAYS to serve a session of another region here. See
+                `CookieStickiness.find`.
+        """
+        split = (
+            exchange.route.actions.split if guest and exchange.route.actions is not None else None
+        )
+        # A reload may have removed a pool while the request was in another region.
+        if split is not None and self._pools.keys() >= {*split.pools, *split.unweighted}:
+            exchange.pool = self.choose_split_pool(split, exchange, may_forward=False)
+
+        pool = exchange.pool
+        stickiness = pool.stickiness
+
+        # Another pool of the split has the rule, or a reload has removed it during a wait.
+        if stickiness is None:
+            exchange.session = NONE
+            exchange.server = pool.pick(exchange.key, self._runtime.clock())
+            return
+
+        # Our own cookie isn't meant for the server.
+        request = exchange.request
+        exchange.original = exchange.original or request.message
+        own_cookie = stickiness.cookie if isinstance(stickiness, StickTable) else stickiness
+        if own_cookie is not None:
+            request.message = without_cookie(request.message, own_cookie.name)
+
+        session = stickiness.find(exchange, pool.state, self._runtime.wall_s, guest)
+        if session.unknown:
+            # The request has already waited, and the answer is late. Serve it here without moving
+            # the session, because the answer may arrive for the next request.
+            if exchange.lookup is not None:
+                exchange.lookup = None
+                guest = STAYS
+            else:
+                # Start a lookup. If that isn't possible, the session moves here.
+                exchange.lookup = self._lookups.look_up(pool.name, session.unknown)
+                guest = MOVES
+            if exchange.lookup is None:
+                session = stickiness.find(exchange, pool.state, self._runtime.wall_s, guest)
+
+        exchange.session = session
+        if session.away is not None or session.unknown:
+            return
+
+        # If the session's server is full, its successor takes this one request.
+        server = session.server
+        if server is None and session.spill:
+            server = self.successor(exchange)
+        exchange.server = server or pool.pick(exchange.key, self._runtime.clock())
+
+        # Tell the other workers of a new or changed session.
+        if isinstance(stickiness, StickTable) and stickiness.has_unsent:
+            self._sessions.send_soon()
+
+    def successor(self, exchange: Exchange, tried: Collection[str] = ()) -> Server | None:
+        """Return the server that takes over the request's session; None without a session."""
+        pool = exchange.pool
+        if pool.stickiness is None:
+            return None
+        return pool.stickiness.successor(exchange, pool.state, self._runtime.wall_s, tried)
+
+    def wait(self, exchange: Exchange, on_no_server: Callable[[], bool]) -> None:
+        """Let a request wait for the lookup of its session, and then send it.
+
+        Args:
+            exchange: The request.
+            on_no_server: Called if there is still no server after the lookup. It returns whether
+                the request goes on in this region.
+        """
+        request = exchange.request
+        request.pool = exchange.pool
+        # The request needs no deadline of its own, because the lookup has one.
+        request.pause(math.inf)
+        attempt = request.attempt
+
+        def resume() -> None:
+            self.pick(exchange)
+            stays = exchange.server is not None or on_no_server()
+            if stays and exchange.server is not None:
+                request.try_next(exchange.pool, exchange.server)
+
+        assert exchange.lookup is not None
+        self._lookups.wait(exchange.lookup, lambda: request.attempt == attempt, resume)
+
+    # Sessions in a drain
+
+    def leaves(self, route: CompiledRoute, request: Request) -> bool:
+        """Whether a request leaves the draining region, because no session keeps it here.
+
+        A request whose session may live in another region stays for now: `pick` handles it.
+        """
+        # In a split, only the session that would serve the request counts.
+        names = route.config.pools
+        split = route.actions.split if route.actions is not None else None
+        if split is not None and (current := self._pool_of_session(split, request)):
+            names = (current,)
+
+        for name in names:
+            session = self._session_in(self._pools[name], request)
+            # None means that the session may live elsewhere, and b"" that the pool has none.
+            if session is None:
+                return False
+            if session:
+                # Each session has a fixed number between 0 and 1. As the share shrinks during the
+                # drain, the sessions leave in the order of these numbers.
+                stays = session_unit(session) < self.session_share
+                if stays:
+                    self._used_sessions.add(session)
+                return not stays
+        return True
+
+    def session_of(self, exchange: Exchange) -> bytes:
+        """Return the id of the request's sticky session in this region; b"" without one."""
+        return self._session_in(exchange.pool, exchange) or b""
+
+    def _session_in(self, pool: ProxyPool, request: Request) -> bytes | None:
+        rule = pool.stickiness
+        return b"" if rule is None else rule.session_here(request, pool.state, self._runtime.wall_s)
+
+    # Responses
+
+    def add_cookie(self, exchange: Exchange, head: bytes) -> bytes:
+        """Add our cookie to a response head if the session begins or has changed."""
+        stickiness = exchange.pool.stickiness
+        server = exchange.request.server
+        assert server is not None
+        wall_s = self._runtime.wall_s
+
+        if isinstance(stickiness, CookieStickiness) and exchange.session.sets_cookie:
+            session = exchange.session.session or stickiness.begin(
+                server, wall_s, os.urandom(ID_BYTES)
+            )
+            return _with_session(head, stickiness, session, wall_s, secure=exchange.uses_tls)
+
+        # If the server sets its session cookie, learn it and add our own cookie for it. Otherwise
+        # send our cookie only if the session has changed.
+        if isinstance(stickiness, StickTable) and stickiness.cookie is not None:
+            value = cookie_set_by(head, stickiness.learned)
+            changed = exchange.session.session
+            if value is not None:
+                stickiness.learn(value, server.id, wall_s)
+                if stickiness.has_unsent:
+                    self._sessions.send_soon()
+                changed = stickiness.cookie.begin_for(value, server, wall_s)
+            if changed is not None:
+                return _with_session(
+                    head, stickiness.cookie, changed, wall_s, secure=exchange.uses_tls
+                )
+
+        return head
+
+
+def _with_session(
+    head: bytes, stickiness: CookieStickiness, session: Session, now: int, *, secure: bool
+) -> bytes:
+    """Add our cookie for `session` to a head, unless a shared cache would give it to others."""
+    return with_cookie(
+        head, set_cookie(stickiness.sticky, stickiness.sealed(session), secure=secure), now
+    )
