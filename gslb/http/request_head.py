@@ -137,8 +137,9 @@ KEEP_ALIVE = rb"[Cc]onnection: ?[Kk]eep-[Aa]live\r\n"
 _AFTER_METHOD = rb" (/" + _TARGET + rb") HTTP/1\.1"
 _PLAIN_LINE = rb"((?!TRACE |CONNECT )[A-Z][A-Z_-]{0,31}+)" + _AFTER_METHOD
 _HOST_LINE = rb"[Hh][Oo][Ss][Tt]: ?(" + _HOST_VALUE + rb")\r\n"
-# This matches only the request line of a plain request, without its CRLF.
-PLAIN_LINE = re.compile(_PLAIN_LINE).fullmatch
+# For HTTP/2, these check the parts of PLAIN_REQUEST separately: the first two lines, and a name.
+PLAIN_START = re.compile(_PLAIN_LINE + rb"\r\n" + _HOST_LINE).match
+is_ordinary_name = re.compile(rb"(?!(?i:" + REQUEST_SPECIAL + rb")\Z)" + TOKEN).fullmatch
 PLAIN_REQUEST = re.compile(
     _PLAIN_LINE + rb"\r\n"
     rb"(?:"

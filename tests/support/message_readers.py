@@ -78,6 +78,7 @@ from gslb.http.http2 import messages
 from gslb.http.http2.codec import Http2Codec
 from gslb.http.http2.frames import PREFACE
 from gslb.http.http2.multiplexer import PART_BYTES_MAX
+from gslb.http.http2.request_layout import write_request
 from gslb.http.probe_token import check_signature, has_token
 from gslb.http.proxy_protocol import V2_BODY_BYTES_MAX, ProxyHeader
 from gslb.http.region_hop import verify
@@ -168,6 +169,7 @@ def read_request(data: bytes) -> None:
     has_token(data, [b"token"])
     is_forwarded("auto", b"GET", data, head.end)
     survives_redirect(data, head.end)
+    write_request(messages.read_request(sent, b"http").fields)
     messages.write_head(b"", messages.write_lines(messages.read_request(sent, b"http").fields))
 
 
@@ -187,6 +189,7 @@ def read_response(data: bytes) -> None:
     coded_head(sent, "gzip")
     not_modified_head(sent, "gzip", b'"a"')
     fields = messages.read_response(sent).fields
+    messages.plain_response_fields(sent)
     messages.status_line(fields[0][1])
     grpc.is_type(fields[-1][1])
     grpc.outcome(fields)

@@ -1,7 +1,7 @@
 """Translates message heads between HTTP/1.1 and HTTP/2.
 
-The HTTP/1.1 heads that it reads are our own, so they are complete and valid. Those that it writes
-are parsed again.
+The HTTP/1.1 heads that it reads are our own, so they are complete and valid. For the requests of
+clients, see `request_layout.py`.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ Fields = Sequence[tuple[bytes, bytes]]
 
 CHUNKED_LINE = b"transfer-encoding: chunked\r\n"
 _LINE = re.compile(rb"\n([^:\r\n]++):[ \t]*+([^\r\n]*+)\r").findall
+_PLAIN_FIELDS = re.compile(rb"\n(?![Cc]onnection:)([^:\n]++):[ \t]*+([^\r]*[^ \t\r]|)").findall
 # HTTP/2 doesn't allow these fields (RFC 9113 §8.2.2).
 _CONNECTION_SPECIFIC = frozenset(
     {b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"}
@@ -46,6 +47,11 @@ class Head(NamedTuple):
 def read_response(data: bytes) -> Head:
     """Translate the response head at the start of `data`."""
     return _read(data, int(data[9:12]), [(b":status", data[9:12])], UNTIL_CLOSE)
+
+
+def plain_response_fields(head: bytes) -> Fields:
+    """Return the fields of a plain head with a length. The codec converts the names to lower case."""
+    return [(b":status", head[9:12]), *_PLAIN_FIELDS(head)]
 
 
 def read_request(data: bytes, scheme: bytes) -> Head:

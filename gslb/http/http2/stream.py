@@ -177,7 +177,10 @@ class StreamTransport(asyncio.Transport, ABC):
             self._end_reading()
 
         if data:
-            self._protocol.data_received(data)
+            self._pass_on(data)
+
+    def _pass_on(self, data: bytes) -> None:
+        self._protocol.data_received(data)
 
     def _end_reading(self) -> None:
         """Called just before the protocol gets the end of the message."""

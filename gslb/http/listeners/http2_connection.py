@@ -14,11 +14,10 @@ from itertools import islice
 
 from gslb.http.http2.codec import GoAwayReceived, Http2Codec, RequestReceived
 from gslb.http.http2.frames import REFUSED_STREAM
-from gslb.http.http2.messages import Head, read_response
 from gslb.http.http2.multiplexer import Multiplexer
 from gslb.http.http2.stream import StreamTransport
 from gslb.http.listeners.client_connections import ClientConnections
-from gslb.http.listeners.http2_stream import KnownRequest, RequestStream
+from gslb.http.listeners.http2_stream import RequestStream
 from gslb.http.listeners.http_server import HttpConnection
 from gslb.http.request_head import bad_request
 from gslb.http.scheduler import get_scheduler
@@ -48,10 +47,6 @@ class Http2Connection(Multiplexer):
         self._serves = serves
         self.free: list[RequestStream] = []  # the transports that have no stream now
         self._host = b""  # the last host that was served
-        # The last response head is cached, since many are equal.
-        self._head_bytes = b"\0"
-        self._head = Head(0, (), 0, 0)
-        self.known_request = KnownRequest()  # the same for requests
         self._is_adding = False
         self._is_leaving = False
         self._counted_in: tuple[ClientConnections, Address] | None = None  # where its streams count
@@ -96,13 +91,6 @@ class Http2Connection(Multiplexer):
         if host != self._host and self._serves(host.decode("latin-1")):
             self._host = host
         return host != self._host
-
-    def known_head(self, data: bytes) -> Head:
-        """Return the response head at the start of `data`, from the cache if possible."""
-        if not data.startswith(self._head_bytes):
-            self._head = read_response(data)
-            self._head_bytes = data[: self._head.end]
-        return self._head
 
     def remove(self, transport: StreamTransport) -> None:
         """Remove a transport. If the last one was idle for too long, close the connection."""

@@ -4,41 +4,21 @@ from __future__ import annotations
 
 import base64
 import os
-from typing import Any, NamedTuple, Protocol, cast
+from typing import Protocol
 
 from gslb.errors import HttpError
 from gslb.http import grpc, region_hop
 from gslb.http.http2.frames import HTTP_1_1_REQUIRED, NO_ERROR, PROTOCOL_ERROR
-from gslb.http.http2.messages import CHUNKED_LINE, Fields, Head, write_head
+from gslb.http.http2.messages import (
+    Fields,
+    plain_response_fields,
+    read_response,
+)
+from gslb.http.http2.request_layout import write_request
 from gslb.http.http2.stream import StreamCarrier, StreamTransport
 from gslb.http.listeners.http_server import HttpConnection
 from gslb.http.request_head import CHUNKED, bad_request, is_connection_login, parse_length
 from gslb.http.response_head import UNTIL_CLOSE
-
-# A head that is longer than this isn't cached for the next request.
-KNOWN_BYTES_MAX = 4_096
-
-_SPECIAL = frozenset(
-    {b"cookie", b"host", b"content-length", b"content-type", b"authorization", region_hop.FIELD}
-)
-
-
-class KnownRequest(NamedTuple):
-    """The last request without a body, to translate a similar one quickly.
-
-    Attributes:
-        at: The index of `:path` among its fields.
-        before: The fields before `:path`.
-        after: The fields after `:path`.
-        start: Its HTTP/1.1 head before the target.
-        rest: Its HTTP/1.1 head after the target.
-    """
-
-    at: int = 0
-    before: Fields | None = None
-    after: Fields | None = None
-    start: bytes = b""
-    rest: bytes = b""
 
 
 class RequestCarrier(StreamCarrier, Protocol):
@@ -46,9 +26,7 @@ class RequestCarrier(StreamCarrier, Protocol):
 
     free: list[RequestStream]
     responses: list[tuple[int, Fields, bytes]]
-    known_request: KnownRequest
 
-    def known_head(self, data: bytes) -> Head: ...
     def is_misdirected(self, host: bytes) -> bool: ...
 
 
@@ -58,8 +36,17 @@ class RequestStream(StreamTransport):
     It stays with its stream until the client has the whole response, so that limits count it.
     """
 
-    __slots__ = ("_held_head", "_is_grpc", "_is_last", "_is_tunnel", "_to_head")
+    __slots__ = (
+        "_held_head",
+        "_is_grpc",
+        "_is_last",
+        "_is_tunnel",
+        "_plain",
+        "_plain_end",
+        "_to_head",
+    )
     connection: RequestCarrier
+    _protocol: HttpConnection  # until the stream becomes a tunnel
 
     # Requests
 
@@ -74,56 +61,18 @@ class RequestStream(StreamTransport):
         self._is_tunnel = False
         # This holds back the head of a response that may turn out to have no body.
         self._held_head: Fields = ()
-
-        # Usually, only the target differs from the previous request, so reuse its translation. The
-        # target must not contain a line feed (byte 10), which would break the head.
-        connection = self.connection
-        at, before, after, start, rest = connection.known_request
-        if end and headers[at + 1 :] == after and headers[:at] == before:
-            name, target = headers[at]
-            if name == b":path" and 10 not in target:
-                self._head = start + target + rest
-                self._to_head = start == b"HEAD "
-                self._expected = 0
-                connection.ready[self] = None
-                return
-
-        self._translate(headers)
-
-    def _translate(self, headers: Fields) -> None:
-        """Build the HTTP/1.1 head for the header fields of a request, or refuse it."""
-        fields: dict[bytes, bytes] = {}
-        lines: list[bytes] = []
-        cookies: list[bytes] = []
-        for name, value in headers:
-            if name[0] == 58:  # ":" begins a pseudo-header
-                fields[name] = value
-            elif name not in _SPECIAL:
-                lines.append(b"%b: %b\r\n" % (name, value))
-            elif name == b"cookie":
-                cookies.append(value)
-            elif name == b"host":
-                fields.setdefault(b":authority", value)
-            else:
-                fields[name] = value
-                lines.append(b"%b: %b\r\n" % (name, value))
-
-        # HTTP/2 may split the Cookie field, which HTTP/1.1 needs in one line (RFC 9113 §8.2.3).
-        if cookies:
-            lines.append(b"cookie: %b\r\n" % b"; ".join(cookies))
-
-        method = fields[b":method"]
-        target = fields.get(b":path", b"")
-        host = fields.get(b":authority", b"")
-        self._to_head = method == b"HEAD"
         self._expected = 0
-        if not self._is_ended or method == b"CONNECT":
-            method = self._expect_body(fields, lines, method)
-            target = target or host
 
-        self._head = write_head(
-            b"%b %b HTTP/1.1" % (method, target), [b"Host: %b\r\n" % host, *lines]
-        )
+        fields = dict(headers)
+        method = fields[b":method"]
+        self._to_head = method == b"HEAD"
+        if method == b"CONNECT":
+            headers = self._expect_tunnel(headers, fields)
+        elif not end:
+            headers = self._expect_body(headers, fields)
+
+        self._head, host, self._plain = write_request(headers)
+        self._plain_end = len(self._head)
         if not self._head:
             self._lose(PROTOCOL_ERROR)
         elif b"authorization" in fields and is_connection_login(self._head):
@@ -138,36 +87,33 @@ class RequestStream(StreamTransport):
             )
         else:
             self.connection.ready[self] = None
-            # Cache the translation of a request without a body for the fast path in `begin`.
-            if self._is_ended and not self._is_tunnel and len(self._head) <= KNOWN_BYTES_MAX:
-                at = headers.index((b":path", target))
-                rest = self._head[len(method) + 1 + len(target) :]
-                self.connection.known_request = KnownRequest(
-                    at, headers[:at], headers[at + 1 :], method + b" ", rest
-                )
 
     def refuse(self, error: HttpError) -> None:
         """Have the protocol count and log an error, and send it if there is a request."""
         self._is_last = True
-        cast("HttpConnection", self._protocol).refuse(error, self._head or b"HTTP/2")
+        self._protocol.refuse(error, self._head or b"HTTP/2")
 
-    def _expect_body(self, fields: dict[bytes, bytes], lines: list[bytes], method: bytes) -> bytes:
-        """Add the HTTP/1.1 lines that announce what follows the head. Returns the method."""
-        if method == b"CONNECT":
-            self._expected = UNTIL_CLOSE
-            self._is_last = True
-            self._is_tunnel = True
+    def _expect_tunnel(self, headers: Fields, fields: dict[bytes, bytes]) -> Fields:
+        """Return the fields of the HTTP/1.1 request that stands for a CONNECT."""
+        self._expected = UNTIL_CLOSE
+        self._is_last = True
+        self._is_tunnel = True
 
-            # Pass an ordinary CONNECT on unchanged. It is then refused, as over HTTP/1.1.
-            if b":protocol" not in fields:
-                return method
+        # Pass an ordinary CONNECT on. It is then refused, as over HTTP/1.1.
+        if b":protocol" not in fields:
+            return [*headers, (b":path", fields.get(b":authority", b""))]
 
-            # Translate an extended CONNECT (RFC 8441) to an HTTP/1.1 upgrade request.
-            key = base64.b64encode(os.urandom(16))
-            lines += (b"connection: upgrade\r\n", b"upgrade: %b\r\n" % fields[b":protocol"])
-            lines.append(b"sec-websocket-key: %b\r\n" % key)
-            return b"GET"
+        # Translate an extended CONNECT (RFC 8441) to an HTTP/1.1 upgrade request.
+        return [
+            (b":method", b"GET"),
+            *(field for field in headers if field[0] != b":method"),
+            (b"connection", b"upgrade"),
+            (b"upgrade", fields[b":protocol"]),
+            (b"sec-websocket-key", base64.b64encode(os.urandom(16))),
+        ]
 
+    def _expect_body(self, headers: Fields, fields: dict[bytes, bytes]) -> Fields:
+        """Return the fields of a request, including one that frames its body in HTTP/1.1."""
         # Another node needs our errors as HTTP errors, to try the next region. It translates them
         # for its client.
         self._is_grpc = (
@@ -176,10 +122,9 @@ class RequestStream(StreamTransport):
 
         if b"content-length" in fields:
             self._expected = parse_length(fields[b"content-length"]) or 0
-        else:
-            self._expected = CHUNKED
-            lines.append(CHUNKED_LINE)
-        return method
+            return headers
+        self._expected = CHUNKED
+        return [*headers, (b"transfer-encoding", b"chunked")]
 
     def deliver(self) -> None:
         if not self.stream:
@@ -201,7 +146,15 @@ class RequestStream(StreamTransport):
             self._head = b""
             self._is_read = True
             if head and not self._closing:
-                self._protocol.data_received(head)
+                self._pass_on(head)
+
+    def _pass_on(self, data: bytes) -> None:
+        plain = self._plain
+        if plain is None:
+            self._protocol.data_received(data)
+        else:
+            self._plain = None
+            self._protocol.plain_received(data, plain, self._plain_end)
 
     def _deliver_tunnel(self) -> None:
         """Hold back data until the protocol switch, as it would look like another request."""
@@ -226,27 +179,15 @@ class RequestStream(StreamTransport):
 
     # Responses
 
-    def write(self, data: Any) -> None:
-        """Write a response. The hot path is a whole one with a length, to a complete request."""
-        connection = self.connection
-        stream = self.stream
-
-        # The fast path requires that the request is complete and that no response has begun.
-        # Responses to HEAD and to gRPC calls need special treatment.
-        if (
-            stream
-            and self._is_read
-            and not (self._left or self._is_sent or self._to_head or self._is_grpc)
-            and data
-        ):
-            status, fields, length, end, _ = connection.known_head(data)
-            if status == 200 and len(data) - end == length > 0:
-                connection.responses.append((stream, fields, data[end:]))
-                connection.flush_soon()
-                self._is_sent = True
-                return
-
-        super().write(data)
+    def write_response(self, head: bytes, body: bytes) -> None:
+        """Write a whole plain response, whose framing the caller has already checked."""
+        # An early response has to end the request, and the errors of gRPC calls are translated.
+        if self.stream and self._is_read and body and not (self._is_sent or self._is_grpc):
+            self.connection.responses.append((self.stream, plain_response_fields(head), body))
+            self.connection.flush_soon()
+            self._is_sent = True
+        else:
+            self.write(head + body)
 
     def _write_head(self, data: bytes) -> bytes:
         connection = self.connection
@@ -255,13 +196,13 @@ class RequestStream(StreamTransport):
             return b""
 
         # Send any interim responses that precede the final one.
-        head = connection.known_head(data)
+        head = read_response(data)
         while head.status < 200 and head.status != 101:
             connection.codec.send_interim(stream, head.fields)
             data = data[head.end :]
             if not data:
                 return b""
-            head = connection.known_head(data)
+            head = read_response(data)
 
         fields = head.fields
         length = 0 if self._to_head or head.status in (204, 304) else head.length

@@ -19,6 +19,7 @@ from gslb.edge.dns.answers import heads
 from gslb.edge.dns.wire import pack_address
 from gslb.http.client_address import ADDRESS_CHARS_MAX, client_key, parse_address
 from gslb.http.cookies import without_cookie
+from gslb.http.http2.request_layout import write_request
 from gslb.http.request import Request
 from gslb.kubernetes.objects import _shared
 from gslb.model import Pool, Server, Sticky
@@ -88,6 +89,11 @@ def cookies(number):
         assert unseal(long(number, size), b"k" * 32, "web") is None
 
 
+def layouts(number):
+    for count in (330, 350):  # the second is too long for the cache
+        write_request([(b"%d" % number, b""), *((b"%02d" % (n % 99), b"") for n in range(count))])
+
+
 def addresses(number):
     for size in (ADDRESS_CHARS_MAX - 50, HEAD_BYTES):
         parse_address(f"{ipv6(number).decode()}%{'z' * size}")
@@ -95,6 +101,7 @@ def addresses(number):
 
 # The others, with what fills them; each is called with 0, 1, 2 ...
 BY_CLIENTS = {
+    "gslb.http.http2.request_layout._cached_layout": layouts,
     "gslb.http.cookies.line_without": cookie_lines,
     "gslb.balancer.sessions.session._unsealed": cookies,
     "gslb.kubernetes.objects._shared": lambda n: _shared(

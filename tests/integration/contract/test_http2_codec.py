@@ -62,6 +62,14 @@ def test_a_request_and_its_response_with_trailers():
     ] == [(1, 0)]
 
 
+def test_names_are_sent_in_lower_case():
+    pair = Pair()
+    pair.peer.send_headers(1, REQUEST, end_stream=True)
+    pair.forth()
+    pair.ours.send_response(1, [*OK, (b"ETag", b"A")], b"ok")
+    assert pair.back()[0].headers == [*OK, (b"etag", b"A")]
+
+
 def test_a_window_opens_only_for_what_is_acknowledged():
     pair = Pair()
     pair.peer.send_headers(1, REQUEST)

@@ -2,7 +2,13 @@
 
 import pytest
 
-from gslb.http.http2.messages import read_request, read_response, write_head, write_lines
+from gslb.http.http2.messages import (
+    plain_response_fields,
+    read_request,
+    read_response,
+    write_head,
+    write_lines,
+)
 from gslb.http.own_responses import error_response
 from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import UNTIL_CLOSE
@@ -60,3 +66,10 @@ def test_a_line_break_in_a_field_makes_no_head():
         write_head(b"0", write_lines([(b":status", b"200"), (b"a", b"b")])) == b"0\r\na: b\r\n\r\n"
     )
     assert write_head(b"0", write_lines([(b"a", b"b\r\n\r\nGET / HTTP/1.1")])) == b""
+
+
+def test_a_plain_response_has_the_same_fields_as_if_it_was_parsed():
+    lines = b"A:\r\nB: \t\r\nC:x\r\nD:  a: b \t\r\nConnection: keep-alive\r\nConnection-Id: 1\r\n"
+    head = b"HTTP/1.1 404 No: no\r\n" + lines + b"Content-Length: 1\r\n\r\n"
+    fields = [(name.lower(), value) for name, value in plain_response_fields(head)]
+    assert fields == read_response(head).fields

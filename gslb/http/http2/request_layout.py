@@ -1,0 +1,101 @@
+"""Writes the fields of an HTTP/2 request as the HTTP/1.1 head that servers get.
+
+Requests differ in their values, but few differ in their names. So each sequence of names is
+examined once, and a plain request needn't be parsed again. Any other one goes to `parse_request`,
+which alone knows the rules for special fields.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from operator import itemgetter
+
+from gslb.http.http2.messages import Fields
+from gslb.http.request_head import (
+    FIELDS_MAX,
+    PLAIN_HEAD_BYTES_MAX,
+    PLAIN_START,
+    PlainHead,
+    is_ordinary_name,
+    parse_length,
+)
+
+# The size of the cache of layouts, and the total length of the names of one in it.
+LAYOUTS_MAX = 1_024
+NAMES_BYTES_MAX = 1_024
+
+_CONTROL_BYTES = bytes((*range(0x09), *range(0x0A, 0x20), 0x7F))
+_MISSING = -1  # the index of the empty value that follows those of a request
+
+
+class _Layout:
+    """Where the values of the requests with these names belong.
+
+    Attributes:
+        template: The head, with `%b` for each value.
+        arrange: Returns the values in the order of the template.
+        lines: The number of lines in the template.
+        length_index: The index of Content-Length among the values.
+        is_plain: Whether a plain request may have these names.
+    """
+
+    __slots__ = ("arrange", "is_plain", "length_index", "lines", "template")
+
+    def __init__(self, names: tuple[bytes, ...]) -> None:
+        def index_of(name: bytes, default: int = _MISSING) -> int:
+            return names.index(name) if name in names else default
+
+        order = [
+            index_of(b":method"),
+            index_of(b":path"),
+            index_of(b":authority", index_of(b"host")),
+        ]
+        lines = [b"%b %b HTTP/1.1", b"Host: %b"]
+        cookies = []
+        self.length_index = index_of(b"content-length")
+        self.is_plain = len(names) < FIELDS_MAX
+        for index, name in enumerate(names):
+            if name == b"cookie":
+                cookies.append(index)
+            elif name[:1] != b":" and name != b"host":
+                order.append(index)
+                lines.append(name.replace(b"%", b"%%") + b": %b")
+                if self.is_plain and index != self.length_index and not is_ordinary_name(name):
+                    self.is_plain = False
+
+        # HTTP/2 may split the Cookie field, which HTTP/1.1 needs in one line (RFC 9113 §8.2.3).
+        if cookies:
+            lines.append(b"cookie: " + b"; ".join([b"%b"] * len(cookies)))
+
+        self.template = b"\r\n".join(lines) + b"\r\n\r\n"
+        self.arrange = itemgetter(*order, *cookies)
+        self.lines = len(lines) + 1
+
+
+_cached_layout = lru_cache(LAYOUTS_MAX)(_Layout)
+
+
+def write_request(headers: Fields) -> tuple[bytes, bytes, PlainHead | None]:
+    """Translate a request. The caller must refuse it if it `is_connection_login`.
+
+    Returns:
+        The head, or b"" if a field contains a line feed; the host; and the parts of a plain head.
+    """
+    names, values = zip(*headers, strict=True)
+    is_short = len(b":".join(names)) <= NAMES_BYTES_MAX
+    layout = _cached_layout(names) if is_short else _Layout(names)
+    values += (b"",)
+    arranged = layout.arrange(values)
+    head = layout.template % arranged
+    method, target, host = arranged[:3]
+
+    # The only control bytes must be those that end our lines. nghttp2 checks this, too.
+    size = len(head)
+    if size - len(head.translate(None, _CONTROL_BYTES)) != 2 * layout.lines:
+        return head if head.count(b"\n") == layout.lines else b"", host, None
+
+    length = values[layout.length_index]
+    start = PLAIN_START(head) if layout.is_plain and size <= PLAIN_HEAD_BYTES_MAX else None
+    if start is None or (layout.length_index != _MISSING and parse_length(length) is None):
+        return head, host, None
+    return head, host, (method, target, host, length)
