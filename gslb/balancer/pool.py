@@ -21,6 +21,7 @@ from gslb.balancer.selection.load_report import LoadReport
 from gslb.balancer.slow_start import SlowStarts
 from gslb.model import BreakerPhase, BreakerState, Pool, Server, SlowStart, State
 
+_DOWN = State.DOWN  # in Python 3.11, looking up a member of an enum takes as long as a call
 _NOT_READY = (State.DOWN, State.UNKNOWN)
 _IN_USE = (State.UP, State.UNKNOWN)
 
@@ -361,13 +362,9 @@ class PoolState:
         """Start sharing the counts of active requests. Overwrites those of a dead worker."""
         self.inflight = counters
         for server in self.pool.servers:
-            self._publish(server)
+            counters.put(server.id, self.active(server.id))
         if hasattr(self._picker, "share_inflight"):
             self._picker.share_inflight(counters)
-
-    def _publish(self, server: Server) -> None:
-        """Write this worker's active requests on a server to shared memory."""
-        self.inflight.put(server.id, self._active.get(server.id, 0))
 
     # Servers that could not be reached
 
@@ -415,7 +412,7 @@ class PoolState:
         if server.max_connections:
             self._update_fullness(server_id, active)
         if server.max_connections or self._picker_counts:
-            self._publish(server)
+            self.inflight.put(server_id, active)
         if self._picker_counts:
             self._picker.started(server)
 
@@ -434,7 +431,7 @@ class PoolState:
         if server_id in self._full_servers:
             self._update_fullness(server_id, active)
         if server.max_connections or self._picker_counts:
-            self._publish(server)
+            self.inflight.put(server_id, active)
         if self._picker_counts:
             self._picker.ended(server)
 
@@ -458,7 +455,7 @@ class PoolState:
     def session_server(self, server_id: str) -> Server | None:
         """Return the server unless it is down. As in HAProxy, a draining one keeps its sessions."""
         server = self._servers_by_id.get(server_id)
-        if server is None or self._states.get(server_id) is State.DOWN:
+        if server is None or self._states.get(server_id) is _DOWN:
             return None
         return server
 
@@ -474,7 +471,7 @@ class PoolState:
         if server_id in self._full_servers or server_id in self._suspended:
             return True
         server = self._servers_by_id.get(server_id)
-        return server is not None and self._is_full(server)
+        return server is not None and server.max_connections > 0 and self._is_full(server)
 
     def only(self, server_id: str) -> Server | None:
         """Return a specific server, for a request that no other server can handle.

@@ -7,16 +7,13 @@ import re
 from datetime import UTC, datetime
 from functools import lru_cache
 
-from gslb.http.request import COOKIE_BYTES, cookie_lines
+from gslb.http.request import COOKIE_LINE
 from gslb.model import Sticky
 
 NAMES_MAX = 256
 _CACHING_FIELD = re.compile(
     rb"\n(?i:((?:cdn-)?cache-control|surrogate-control|expires)):([^\r\n]*+)"
 )
-# The size of the cache of Cookie lines, and the longest line in it.
-LINES_MAX = 4096
-LINE_BYTES_MAX = 1024
 
 
 @lru_cache(NAMES_MAX)
@@ -25,31 +22,25 @@ def _set(name: bytes) -> re.Pattern[bytes]:
     return re.compile(rb"\n(?i:set-cookie):[ \t]*" + re.escape(name) + rb"=([^;\r\n]*)")
 
 
+@lru_cache(NAMES_MAX)
+def _pair(name: bytes) -> re.Pattern[bytes]:
+    """Return a pattern for this cookie of a request, with the semicolon before it."""
+    return re.compile(rb";[ \t]*+" + re.escape(name) + rb"[ \t]*+(?:=[^;]*+|(?![^;]))")
+
+
 def without_cookie(message: bytes, name: bytes) -> bytes:
     """Remove the cookie `name` from a request, and its Cookie line if that becomes empty."""
-    pieces = list[bytes]()
+    pieces: list[bytes] = []
     copied_to = 0
-    for start, end in cookie_lines(message, name, message.find(b"\r\n\r\n")):
-        line = message[start:end]
-        if end - start <= LINE_BYTES_MAX:
-            stripped = line_without(line, name)
-        else:
-            stripped = line_without.__wrapped__(line, name)  # too long for the cache
-        if stripped != line:
-            pieces += message[copied_to:start], stripped
-            copied_to = end if stripped else end + 2
-    return b"".join((*pieces, message[copied_to:])) if pieces else message
-
-
-@lru_cache(LINES_MAX)  # a client sends the same line with each request
-def line_without(line: bytes, name: bytes) -> bytes:
-    """Return a Cookie line without the cookie `name`, or b"" if that was the only one."""
-    cookies = line[COOKIE_BYTES:].split(b";")
-    kept = [cookie for cookie in cookies if cookie.partition(b"=")[0].strip(b" \t") != name]
-    if len(kept) == len(cookies):
-        return line
-    value = b";".join(kept)
-    return b"Cookie:" + value if value.strip(b"; \t") else b""
+    for line in COOKIE_LINE.finditer(message, 0, message.find(b"\r\n\r\n")):
+        others, removed = _pair(name).subn(b"", b";" + line[1])
+        if removed:
+            pieces.append(message[copied_to : line.start() - 1])
+            if others.strip(b"; \t"):
+                pieces.append(b"\r\nCookie:" + others[1:])
+            copied_to = line.end()
+    pieces.append(message[copied_to:])
+    return b"".join(pieces)
 
 
 def set_cookie(sticky: Sticky, value: bytes, *, secure: bool) -> bytes:

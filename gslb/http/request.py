@@ -1,17 +1,18 @@
 """The parts of a request that rules can match: host, path, query, fields, client.
 
 Nothing is parsed in advance: each method searches the bytes of the head when it is called. Routes,
-hash keys, sessions and limits use it; a request without such rules needs no Request.
+hash keys, sessions and limits use it.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from functools import lru_cache
 
 NAMES_MAX = 1024  # cached expressions; the names come from the configuration
-COOKIE_BYTES = len(b"Cookie:")
+
+# This matches a Cookie line from the line feed before it. The group is its value.
+COOKIE_LINE = re.compile(rb"\n(?i:cookie):([^\r]*+)")
 
 
 @lru_cache(NAMES_MAX)
@@ -20,34 +21,10 @@ def _field(name: bytes) -> re.Pattern[bytes]:
     return re.compile(rb"\n" + re.escape(name) + rb":[ \t]*+([^\r\n]*+)", re.IGNORECASE)
 
 
-def cookie_lines(message: bytes, name: bytes, head_end: int) -> Iterator[tuple[int, int]]:
-    """Yield the start and the end, without CRLF, of each Cookie line that contains `name`.
-
-    The head must be valid. A case-insensitive pattern would take ten times as long, because it
-    looks at each byte of the head.
-    """
-    index = message.find(name, 0, head_end)
-    while index >= 0:
-        start = message.rfind(b"\n", 0, index) + 1
-        end = message.find(b"\r", index)
-        if message[start : start + COOKIE_BYTES].lower() == b"cookie:":
-            yield start, end
-        index = message.find(name, end, head_end)
-
-
-def _values_of(name: bytes, pairs: bytes, separator: bytes) -> Iterator[bytes]:
-    """Yield the value of each `name=value` in a list with this separator."""
-    wanted = name + b"="
-    index = pairs.find(wanted)
-    while index >= 0:
-        before = index - 1
-        while before >= 0 and pairs[before] in b" \t":
-            before -= 1
-        start = index + len(wanted)
-        if before < 0 or pairs[before : before + 1] == separator:
-            end = pairs.find(separator, start)
-            yield pairs[start : end if end >= 0 else len(pairs)]
-        index = pairs.find(wanted, start)
+@lru_cache(NAMES_MAX)
+def _cookie(name: bytes) -> re.Pattern[bytes]:
+    """Return a pattern for a cookie after a semicolon. The group is its value, without blanks."""
+    return re.compile(rb";[ \t]*+" + re.escape(name) + rb"=[ \t]*+([^;]*[^; \t]|)")
 
 
 def host_name(authority: str) -> str:
@@ -99,22 +76,22 @@ class Request:
 
     def query(self, name: bytes) -> bytes | None:
         """Return the first value of a query parameter, not decoded, or None."""
-        return next(_values_of(name, self.target.partition(b"?")[2], b"&"), None)
+        query = b"&" + self.target.partition(b"?")[2]
+        _, found, rest = query.partition(b"&%b=" % name)
+        return rest.partition(b"&")[0] if found else None
 
     def header(self, name: bytes) -> bytes | None:
         """Return the value of a field, with several lines joined (RFC 9110 §5.3), or None."""
         values = _field(name).findall(self.head)
         return b", ".join([value.rstrip(b" \t") for value in values]) if values else None
 
-    def cookies(self, name: bytes) -> Iterator[bytes]:
-        """Yield the value of each cookie with this name (RFC 6265 §4.2).
+    def cookies(self, name: bytes) -> list[bytes]:
+        """Return the value of each cookie with this name (RFC 6265 §4.2).
 
         There may be several, because a browser also sends the cookie of a parent domain.
         """
-        for start, end in cookie_lines(self.head, name, len(self.head)):
-            for value in _values_of(name, self.head[start + COOKIE_BYTES : end], b";"):
-                yield value.strip(b" \t")
+        return _cookie(name).findall(b";" + b";".join(COOKIE_LINE.findall(self.head)))
 
     def cookie(self, name: bytes) -> bytes | None:
         """Return the value of the first cookie with this name, or None."""
-        return next(self.cookies(name), None)
+        return next(iter(self.cookies(name)), None)

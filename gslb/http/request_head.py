@@ -42,7 +42,7 @@ CHUNKED = -1
 # once.
 _TOKEN_CHARACTERS = rb"!#$%&'*+\-.^_`|~0-9A-Za-z"
 TOKEN = rb"[" + _TOKEN_CHARACTERS + rb"]++"
-_VALUE = rb":[^\x00-\x08\x0a-\x1f\x7f]*+\r\n"
+_VALUE = rb":[\t\x20-\x7e\x80-\xff]*+\r\n"  # a negated class would be slower
 FIELD = rb"(?:" + TOKEN + _VALUE + rb")"
 
 # A strict target is visible ASCII without "#", so it has no fragment. Each "%" must begin a valid

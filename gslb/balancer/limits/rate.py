@@ -28,6 +28,8 @@ NETWORKS_MAX = 4096  # size of the cache of `network`
 # Sums of times are rounded, the more the longer the host is up. That must not shorten a burst.
 _CLOCK_SLACK_S = 1e-5
 
+_COLON = ord(":")  # `in` finds a number several times as fast as a string of bytes
+
 EVERYBODY = b"*"
 # The key of all requests that lack one, so that a client can't escape a limit by omitting a header.
 NOBODY = b""
@@ -61,12 +63,10 @@ class LimitKey:
         key = self._key
         if key is None:
             return EVERYBODY if self.kind == "all" else route
-        value = key.of(request)
-        if not value:
-            return NOBODY
         if key.kind == "client_ip":
-            return network(value, self._prefix) if b":" in value else value
-        return short(value)
+            address = request.address
+            return network(address, self._prefix) if _COLON in address else address
+        return short(key.of(request) or NOBODY)
 
 
 def short(key: bytes) -> bytes:
@@ -133,11 +133,6 @@ class RateCounter(ABC):
     def _add(self, slot: int, requests: float, now: float) -> None:
         """Count requests, whether there is room for them or not."""
 
-    def _admitted(self, counter: bytes, slot: int, now: float) -> None:
-        self._add(slot, 1, now)
-        if self.on_admitted is not None:
-            self.on_admitted(self.limit.name, counter, now)
-
     def charge_others(self, usage: Usage, total: float, nodes: int, now: float) -> None:
         """Count the requests that other nodes have admitted.
 
@@ -169,10 +164,14 @@ class _BucketCounter(RateCounter):
 
     def admit(self, key: bytes, now: float, unix_s: float) -> float:
         counter = self._prefix + key
-        slot = self._table.slot(counter, now)
-        _, wait_s = self._bucket.take(self._table.values[slot], now)
+        table = self._table
+        slot = table.slot(counter, now)
+        full_at, wait_s = self._bucket.take(table.values[slot], now)
         if not wait_s:
-            self._admitted(counter, slot, now)
+            table.values[slot] = full_at
+            table.keep(slot, full_at)
+            if self.on_admitted is not None:
+                self.on_admitted(self.limit.name, counter, now)
         return wait_s
 
     def _used(self, slot: int, now: float) -> float:
@@ -199,7 +198,9 @@ class _WindowCounter(RateCounter):
         slot = self._table.slot(counter, now)
         wait_s = self._window.wait_s(previous, self._table.values[slot], elapsed)
         if not wait_s:
-            self._admitted(counter, slot, now)
+            self._add(slot, 1, now)
+            if self.on_admitted is not None:
+                self.on_admitted(self.limit.name, counter, now)
         return wait_s
 
     def _used(self, slot: int, now: float) -> float:

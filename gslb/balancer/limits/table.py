@@ -17,6 +17,7 @@ from zlib import crc32
 
 SLOTS = 262_144
 WAYS = 8
+PLACES_MAX = 16_384  # names whose hash a process caches. Their keys have at most 64 bytes
 # The memory ends with the key of the hash, so that no client can aim at the set of another one.
 SECRET_BYTES = 16
 _RESERVED_S = 1.0  # so that no other process takes a new slot before `keep` is called
@@ -44,6 +45,7 @@ class CounterTable:
         "_hash",
         "_memory",
         "_owners",
+        "_places",
         "_sets",
         "_used_at",
         "evictions",
@@ -53,6 +55,7 @@ class CounterTable:
     def __init__(self, memory: mmap) -> None:
         self._memory = memory
         self._hash = blake2b(digest_size=2 * _WORD_BYTES, salt=memory[-SECRET_BYTES:])
+        self._places: dict[bytes, tuple[bytes, int]] = {}  # the results of `_locate`
         self.evictions = 0
 
         words = memoryview(memory)[:-SECRET_BYTES].cast("d")
@@ -66,12 +69,13 @@ class CounterTable:
 
     def get(self, name: bytes, now: float) -> float:
         """Return the value of a counter, or 0.0 if there is none."""
-        slot = self._find(*self._locate(name), now)
+        tag, first = self._places.get(name) or self._locate(name)
+        slot = self._find(tag, first, now)
         return 0.0 if slot is None else self.values[slot]
 
     def slot(self, name: bytes, now: float) -> int:
         """Return the slot of a counter, for use at once. A new one has the value 0.0."""
-        tag, first = self._locate(name)
+        tag, first = self._places.get(name) or self._locate(name)
         slot = self._find(tag, first, now)
         if slot is None:
             slot = self._make_room(first, now)
@@ -91,7 +95,11 @@ class CounterTable:
         hashed = self._hash.copy()
         hashed.update(name)
         digest = hashed.digest()
-        return digest[:_WORD_BYTES], int.from_bytes(digest[_WORD_BYTES:]) % self._sets * WAYS
+        place = digest[:_WORD_BYTES], int.from_bytes(digest[_WORD_BYTES:]) % self._sets * WAYS
+        if len(self._places) >= PLACES_MAX:
+            self._places.clear()
+        self._places[name] = place
+        return place
 
     def _find(self, tag: bytes, first: int, now: float) -> int | None:
         offset = self._memory.find(tag, first * _WORD_BYTES, (first + WAYS) * _WORD_BYTES)

@@ -36,7 +36,8 @@ class TokenBucket:
         Returns:
             The new state, and 0.0 if a token was taken, or else the seconds until there is one.
         """
-        after = max(state, now) + 1.0 / self.rate
+        start = state if state > now else now  # noqa: FURB136 - max() would cost more than the rest
+        after = start + 1.0 / self.rate
         wait_s = after - now - (self.burst + _EPSILON) / self.rate
         return (after, 0.0) if wait_s <= 0.0 else (state, wait_s)
 

@@ -35,6 +35,7 @@ from gslb.balancer.routing.request_limits import RequestLimits, request_limits
 from gslb.balancer.routing.rewrite import HeaderEdits, RequestRewrite, own_response_edits
 from gslb.balancer.routing.router import Router
 from gslb.balancer.routing.split import TrafficSplitter
+from gslb.balancer.sessions.stickiness import CookieStickiness
 from gslb.errors import HttpError
 from gslb.http.client_address import NOBODY, client_key, parse_address
 from gslb.http.compression import Compression, coded_head, not_modified_head
@@ -191,7 +192,11 @@ class Rules:
 
         if any(pool.key is not None for pool in pools):
             yield _find_key
-        yield self._sticky.pick if _has_sessions(pools) else _pick_server
+        has_cookie = any(isinstance(pool.stickiness, CookieStickiness) for pool in pools)
+        if has_cookie and config.request_fields is None:
+            yield self._sticky.pick_cached
+        else:
+            yield self._sticky.pick if _has_sessions(pools) else _pick_server
 
     def _response_steps(
         self, route: CompiledRoute, pools: Sequence[ProxyPool]

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import math
 import os
+import re
 from collections.abc import Callable, Collection, Mapping
+from typing import NamedTuple
 
 from gslb.balancer.proxy.exchange import (
     CompiledRoute,
@@ -18,11 +20,40 @@ from gslb.balancer.proxy.reports.sessions import (
 )
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.routing.split import TrafficSplitter
-from gslb.balancer.sessions.session import ID_BYTES, Session, session_unit
-from gslb.balancer.sessions.stickiness import MOVES, NONE, STAYS, CookieStickiness, StickTable
+from gslb.balancer.sessions.session import (
+    ID_BYTES,
+    Session,
+    forget_verified,
+    session_unit,
+    settled_until,
+)
+from gslb.balancer.sessions.stickiness import (
+    MOVES,
+    NONE,
+    STAYS,
+    CookieStickiness,
+    SessionLookup,
+    StickTable,
+)
 from gslb.http.cookies import cookie_set_by, set_cookie, with_cookie, without_cookie
 from gslb.http.request import Request
 from gslb.model import Balancer, Server
+
+# The limits of a worker's cache of Cookie lines.
+LINES_MAX = 16_384
+LINES_BYTES_MAX = 4 << 20
+
+_cookie_lines = re.compile(rb"\r\n(?i:cookie):[^\r]*+").findall
+_HEAD_END = b"\r\n\r\n"
+
+
+class _SettledLine(NamedTuple):
+    """What `pick` has found for a Cookie line whose session stays as it is."""
+
+    session: SessionLookup
+    server_id: str
+    forwarded: bytes  # the line without our cookie
+    until: float  # see `settled_until`
 
 
 class StickySessions:
@@ -46,6 +77,9 @@ class StickySessions:
         self.session_share = 1.0
 
     def configure(self, balancer: Balancer, pools: Mapping[str, ProxyPool]) -> None:
+        forget_verified()
+        self._settled: dict[tuple[ProxyPool, bytes], _SettledLine] = {}
+        self._settled_bytes = 0
         self._pools = pools
         self._pools_with_own_route = {route.pool for route in balancer.routes if route.pool}
 
@@ -87,6 +121,48 @@ class StickySessions:
             if (is_away and may_forward) or (name in split.pools and pool.state.usable):
                 ranks[name] = (name not in self._pools_with_own_route, session.issued)
         return max(ranks, key=ranks.__getitem__, default=None)
+
+    def pick_cached(self, exchange: Exchange) -> None:
+        """Like `pick`, with a cache by the Cookie line. No step may have changed that line."""
+        request = exchange.request
+        message = request.message
+        lines = _cookie_lines(message, 0, message.find(_HEAD_END))
+        if len(lines) != 1:
+            self.pick(exchange)
+            return
+
+        pool = exchange.pool
+        line = lines[0]
+        settled = self._settled.get((pool, line))
+        if settled is not None and self._runtime.wall_s < settled.until:
+            server = pool.state.session_server(settled.server_id)
+            if server is not None and not pool.state.full(server.id):
+                exchange.server = server
+                exchange.session = settled.session
+                exchange.original = exchange.original or message
+                request.message = message.replace(line, settled.forwarded, 1)
+                return
+
+        self.pick(exchange)
+        self._remember(exchange, line)
+
+    def _remember(self, exchange: Exchange, line: bytes) -> None:
+        rule = exchange.pool.stickiness
+        found = exchange.session
+        if not isinstance(rule, CookieStickiness) or found.server is None or found.sets_cookie:
+            return
+        session = rule.read(exchange, self._runtime.wall_s)
+        assert session is not None
+        until = settled_until(session, rule.sticky)
+        if until <= self._runtime.wall_s:
+            return
+
+        self._settled_bytes += len(line)
+        if len(self._settled) >= LINES_MAX or self._settled_bytes > LINES_BYTES_MAX:
+            self._settled.clear()
+            self._settled_bytes = len(line)
+        forwarded = without_cookie(line + _HEAD_END, rule.name).removesuffix(_HEAD_END)
+        self._settled[exchange.pool, line] = _SettledLine(found, found.server.id, forwarded, until)
 
     def pick(self, exchange: Exchange, guest: str = "") -> None:
         """Set `exchange.server` to the server of its session. The algorithm picks for a new session.

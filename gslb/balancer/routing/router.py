@@ -15,6 +15,8 @@ from gslb.common.patterns import PatternSet, compile_pattern, glob_pattern, is_g
 from gslb.http.request import Request, host_name
 from gslb.model import Condition, Route
 
+HOSTS_MAX = 1024  # in the cache of a Router. Clients choose the Host, of at most 261 bytes
+
 T = TypeVar("T")
 
 Test = Callable[[Request], bool]
@@ -98,7 +100,15 @@ class Router(Generic[T]):
         ValueError: RE2 doesn't support a pattern.
     """
 
-    __slots__ = ("_any_host", "_catch_all", "_conditions", "_has_wildcards", "_hosts", "_values")
+    __slots__ = (
+        "_any_host",
+        "_by_host",
+        "_catch_all",
+        "_conditions",
+        "_has_wildcards",
+        "_hosts",
+        "_values",
+    )
 
     def __init__(self, routes: Sequence[Route], values: Sequence[T]) -> None:
         self._values = values
@@ -114,10 +124,18 @@ class Router(Generic[T]):
         self._any_host = _PathIndex(
             (index, route) for index, route in enumerate(routes) if not route.hosts
         )
+        self._by_host: dict[str, tuple[_PathIndex, ...]] = {}
         # Many balancers have one route for everything, which needs no search.
         self._catch_all = values[0] if routes and _matches_any_target(routes[0]) else None
 
-    def _indexes_for(self, host: str) -> Iterator[_PathIndex]:
+    def _indexes_for(self, host: str) -> tuple[_PathIndex, ...]:
+        if host not in self._by_host:
+            if len(self._by_host) >= HOSTS_MAX:
+                self._by_host.clear()
+            self._by_host[host] = tuple(self._match_host(host))
+        return self._by_host[host]
+
+    def _match_host(self, host: str) -> Iterator[_PathIndex]:
         """Yield the routes for any host, and those for each form of this host's name."""
         yield self._any_host
         authority = host.lower()
@@ -146,7 +164,7 @@ class Router(Generic[T]):
         if "%" in path or "//" in path or "/." in path:
             path = normal_path(path)
         best = len(self._values)
-        for paths in self._indexes_for(host) if self._hosts else (self._any_host,):
+        for paths in self._by_host.get(host) or self._indexes_for(host):
             best = paths.first(path, best)
         return self._values[best] if best < len(self._values) else None
 

@@ -10,9 +10,10 @@ The order among equals is earliest deadline first: a request moves the deadline 
 weight. A deadline that has passed counts as now, so a server that was busy for long doesn't get
 several requests in a row.
 
-All servers are in one heap, by load and deadline. A request that starts or ends adds a new entry
-for its server, and the old entry is dropped when it reaches the top, so no operation looks at all
-servers. The loads are correctly rounded quotients, so equal fractions are equal floats.
+All servers are in one heap, by load and deadline. A pick first adds a new entry for each server
+whose requests have changed, so requests with a sticky session never touch the heap. The old entry
+is dropped when it reaches the top, so no operation looks at all servers.
+The loads are correctly rounded quotients, so equal fractions are equal floats.
 
 The requests of other workers are read from shared memory before each pick: for REFRESH_MAX servers
 in turn, and for the one that would be picked. So in a larger pool, it takes a few picks to notice
@@ -34,19 +35,31 @@ from gslb.model import Server
 OUTDATED_MAX = 1024
 REFRESH_MAX = 16
 
-# A server's load, its deadline, its position in the pool, and the server. Each request creates
-# two entries, so this is a plain tuple.
+# A server's load, its deadline, its position in the pool, and the server. Each pick creates
+# some, so this is a plain tuple.
 _Entry = tuple[float, float, int, Server]
 
 
 class LeastLoadedPicker:
     """Picks the server with the fewest active requests per unit of weight."""
 
-    __slots__ = ("_active", "_entries", "_heap", "_inflight", "_now", "_others", "_refresh_order")
+    __slots__ = (
+        "_active",
+        "_changed",
+        "_deadlines",
+        "_entries",
+        "_heap",
+        "_inflight",
+        "_now",
+        "_others",
+        "_refresh_order",
+    )
 
     def __init__(self, servers: tuple[Server, ...]) -> None:
         self._active: dict[str, int] = {}  # running requests of all servers, usable or not
         self._entries: dict[str, _Entry] = {}  # the valid entries, of the usable servers
+        self._deadlines: dict[str, float] = {}  # of the usable servers
+        self._changed: set[str] = set()  # the usable servers that need a new entry
         self._heap: list[_Entry] = []
         self._now = 0.0  # the latest deadline that was met
         self._inflight = ALONE
@@ -55,6 +68,8 @@ class LeastLoadedPicker:
         self.update(servers)
 
     def pick(self, key: bytes | int | None, now: float, skip: Container[str]) -> Server | None:
+        while self._changed:
+            self._update_load(self._changed.pop())
         if not self._inflight.has_others:
             return self._least_loaded(skip)
 
@@ -110,22 +125,14 @@ class LeastLoadedPicker:
 
     def started(self, server: Server) -> None:
         server_id = server.id
-        active = self._active.get(server_id, 0) + 1
-        self._active[server_id] = active
-        old = self._entries.get(server_id)
-        if old is None:
+        self._active[server_id] = self._active.get(server_id, 0) + 1
+        deadline = self._deadlines.get(server_id)
+        if deadline is None:
             return
-        _, deadline, position, usable = old
         if deadline > self._now:  # noqa: PLR1730 - max() would cost more than the rest
             self._now = deadline
-        weight = usable.weight
-        load = (active + self._others[server_id]) / weight
-        entry = (load, self._now + 1 / weight, position, usable)
-        self._entries[server_id] = entry
-        if self._heap[0] is old:
-            heapq.heapreplace(self._heap, entry)
-        else:
-            self._push(entry)
+        self._deadlines[server_id] = self._now + 1 / self._entries[server_id][3].weight
+        self._changed.add(server_id)
 
     def ended(self, server: Server) -> None:
         server_id = server.id
@@ -137,16 +144,13 @@ class LeastLoadedPicker:
         else:
             return  # a surplus call
         if server_id in self._entries:
-            self._update_load(server_id)
+            self._changed.add(server_id)
 
     def _update_load(self, server_id: str) -> None:
-        _, deadline, position, server = self._entries[server_id]
+        _, _, position, server = self._entries[server_id]
         load = (self._active.get(server_id, 0) + self._others[server_id]) / server.weight
-        entry = (load, deadline, position, server)
+        entry = (load, self._deadlines[server_id], position, server)
         self._entries[server_id] = entry
-        self._push(entry)
-
-    def _push(self, entry: _Entry) -> None:
         heapq.heappush(self._heap, entry)
         if len(self._heap) > 2 * len(self._entries) + OUTDATED_MAX:
             self._drop_outdated()
@@ -166,10 +170,12 @@ class LeastLoadedPicker:
         self._refresh_order = cycle(self._others)
         for position, server in enumerate(servers):
             if server.id in old:
-                _, deadline, _, old_server = old[server.id]
-                wait = max(0.0, (deadline - start) * old_server.weight)
+                _, _, _, old_server = old[server.id]
+                wait = max(0.0, (self._deadlines[server.id] - start) * old_server.weight)
             else:
                 wait = (position + 0.5) / len(servers)
             load = (self._active.get(server.id, 0) + self._others[server.id]) / server.weight
             self._entries[server.id] = load, wait / server.weight, position, server
+        self._deadlines = {server_id: entry[1] for server_id, entry in self._entries.items()}
+        self._changed.clear()
         self._drop_outdated()

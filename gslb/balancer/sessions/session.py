@@ -21,7 +21,6 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from hashlib import blake2b
-from itertools import islice
 
 from gslb.http.request import Request
 from gslb.model import Region, Server, State, Status, Sticky
@@ -33,8 +32,11 @@ MAC_BYTES = 12
 MOVES_MAX = 255
 COOKIE_BYTES_MAX = 512
 COOKIES_MAX = 8  # cookies of one name that are read in a request
-UNSEALED_MAX = 4096  # size of each process's cache of verified cookies
+UNSEALED_MAX = 16_384  # size of each process's cache of verified cookies
 _FIXED_FIELDS = struct.Struct(f"!BBII{TAG_BYTES}s{TAG_BYTES}s{ID_BYTES}sB")
+# The possible lengths of a value, which is in Base64.
+_VALUE_BYTES_MIN = math.ceil((_FIXED_FIELDS.size + MAC_BYTES + 1) * 4 / 3)
+_VALUE_BYTES_MAX = math.ceil(COOKIE_BYTES_MAX * 4 / 3)
 _HASH_RANGE = float(1 << 64)  # the number of values of a 64-bit hash
 _ACCEPTING = (State.UP, State.UNKNOWN)  # the states in which a region takes sessions
 
@@ -102,7 +104,7 @@ def unseal(value: bytes, secret: bytes, pool: str, old: tuple[bytes, ...] = ()) 
         these secrets.
     """
     # Check the length first, so that the cache never holds oversized values.
-    if not _FIXED_FIELDS.size + MAC_BYTES < len(value) * 3 // 4 <= COOKIE_BYTES_MAX:
+    if not _VALUE_BYTES_MIN <= len(value) <= _VALUE_BYTES_MAX:
         return None
     return _unsealed(value, secret, pool, old)
 
@@ -131,6 +133,11 @@ def _unsealed(value: bytes, secret: bytes, pool: str, old: tuple[bytes, ...]) ->
     )
 
 
+def forget_verified() -> None:
+    """Empty the cache of verified cookies, so that it keeps no secret of an earlier Plan."""
+    _unsealed.cache_clear()
+
+
 def session_of(
     request: Request, name: bytes, pool: str, ttl_s: float, secrets: tuple[bytes, ...], now: int
 ) -> Session | None:
@@ -138,7 +145,7 @@ def session_of(
 
     The first of `secrets` is the current one.
     """
-    for value in islice(request.cookies(name), COOKIES_MAX):
+    for value in request.cookies(name)[:COOKIES_MAX]:
         session = unseal(value, secrets[0], pool, secrets[1:])
         if session is not None and now - session.issued <= ttl_s:
             return session
@@ -243,6 +250,12 @@ def moved(session: Session, region: str, server_tag: bytes, now: int) -> Session
 def renewed(session: Session, sticky: Sticky, now: int) -> Session | None:
     """Return the session with a new date if over half of its lifetime has passed, or None."""
     return replace(session, issued=now) if now - session.issued > sticky.ttl_s / 2 else None
+
+
+def settled_until(session: Session, sticky: Sticky) -> float:
+    """Return the time before which `renewed` and `returns` change nothing."""
+    renewal = session.issued + sticky.ttl_s / 2
+    return min(renewal, session.moved + sticky.failback_s) if session.home else renewal
 
 
 def returns(session: Session, sticky: Sticky, now: int) -> bool:

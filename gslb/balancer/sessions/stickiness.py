@@ -11,10 +11,9 @@ from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Collection, Iterable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from hashlib import blake2b
 from itertools import islice
-from typing import NamedTuple
 
 from gslb.balancer.pool import PoolState
 from gslb.balancer.request_key import RequestKey, parse_key
@@ -56,10 +55,11 @@ UNKNOWN_S = 600
 UNKNOWN_MAX = 1000
 
 
-class SessionLookup(NamedTuple):
+@dataclass(slots=True)
+class SessionLookup:
     """The result of looking up a request's session.
 
-    Each request gets one, and a dataclass would take three times as long to create.
+    Each request gets one, and a frozen one would take three times as long to create.
 
     Attributes:
         server: The session's server; None if one has to be picked.
@@ -113,6 +113,7 @@ class CookieStickiness:
         # secrets are still accepted, and `_old_tags` maps them to the current ones.
         self._ids_by_tag: dict[bytes, str] = {}
         self._old_secrets: tuple[bytes, ...] = ()
+        self._secrets: tuple[bytes, ...] = (secret,)
         self._old_tags: dict[bytes, bytes] = {}
         self._servers: tuple[Server, ...] = ()
 
@@ -136,6 +137,7 @@ class CookieStickiness:
             self._pool = pool
             self._servers = servers
             self._old_secrets = old_secrets
+            self._secrets = self.secret, *old_secrets
 
             tags = {server.id: tag(self.secret, pool, server.id) for server in servers}
             old_ids = self._ids_by_tag
@@ -162,13 +164,13 @@ class CookieStickiness:
         session = self.read(request, now)
         if session is None:
             return NONE
-        if not guest and self.is_away(session, now):
+        if self.forwards and not guest and self.is_away(session, now):
             return SessionLookup(away=session)
 
         lookup = self._place_session(session, state, now)
         # The session stays in its region, so don't send a cookie that would move it here.
         if guest == STAYS and lookup.server is not None:
-            return lookup._replace(session=None)
+            return SessionLookup(lookup.server)
         return lookup
 
     def is_away(self, session: Session, now: int) -> bool:
@@ -231,10 +233,9 @@ class CookieStickiness:
 
     def read(self, request: Request, now: int) -> Session | None:
         """Return the session in the request's cookie, if it is valid."""
-        secrets = self.secret, *self._old_secrets
-        session = session_of(request, self.name, self._pool, self.sticky.ttl_s, secrets, now)
-        if session is None:
-            return None
+        session = session_of(request, self.name, self._pool, self.sticky.ttl_s, self._secrets, now)
+        if session is None or not self._old_tags:
+            return session
 
         # Translate the tags that were derived from an old secret.
         tags = self._old_tags

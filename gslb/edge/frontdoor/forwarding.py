@@ -34,6 +34,7 @@ from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.stream import Stream
 from gslb.balancer.proxy.upstream_request import WAITING, RequestRetries
 from gslb.balancer.routing.rewrite import own_response_edits
+from gslb.balancer.sessions.session import forget_verified
 from gslb.common.telemetry import Counters
 from gslb.edge.frontdoor.modes import SAFE, ForwardLimit, is_forwarded, survives_redirect
 from gslb.edge.frontdoor.redirects import (
@@ -108,6 +109,9 @@ class ForwardingProxy(Proxy):
         self.world = world
         self.redirects = redirects
         self.cells = counters.cells
+
+        if new is not old:
+            forget_verified()
 
         # With hundreds of pools, comparing is much faster than configuring.
         if new is not old and (new.forwarding, new.access_log) != (old.forwarding, old.access_log):

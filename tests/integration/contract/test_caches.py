@@ -18,7 +18,6 @@ from gslb.balancer.sessions.stickiness import ENTRIES_MAX, StickTable
 from gslb.edge.dns.answers import heads
 from gslb.edge.dns.wire import pack_address
 from gslb.http.client_address import ADDRESS_CHARS_MAX, client_key, parse_address
-from gslb.http.cookies import without_cookie
 from gslb.http.http2.request_layout import write_request
 from gslb.http.request import Request
 from gslb.kubernetes.objects import _shared
@@ -37,7 +36,9 @@ CONFIGURED = {
     "gslb.common.json_documents._adapter",
     "gslb.common.patterns.wildcard_matcher",
     "gslb.edge.dns.transfers.agreement._is_valid",  # the addresses of configured targets
+    "gslb.http.cookies._pair",
     "gslb.http.cookies._set",
+    "gslb.http.request._cookie",
     "gslb.http.request._field",
     "gslb.steering.hashing.name64",
     "gslb.steering.cables.model_text",
@@ -78,12 +79,6 @@ def ipv6(number):
     ).encode()
 
 
-def cookie_lines(number):
-    for size in (1_024, HEAD_BYTES):
-        line = b"GET / HTTP/1.1\r\nCookie: " + long(number, size - 30) + b"; gslb=x\r\n\r\n"
-        assert b"gslb" not in without_cookie(line, b"gslb")
-
-
 def cookies(number):
     for size in (680, HEAD_BYTES):
         assert unseal(long(number, size), b"k" * 32, "web") is None
@@ -102,7 +97,6 @@ def addresses(number):
 # The others, with what fills them; each is called with 0, 1, 2 ...
 BY_CLIENTS = {
     "gslb.http.http2.request_layout._cached_layout": layouts,
-    "gslb.http.cookies.line_without": cookie_lines,
     "gslb.balancer.sessions.session._unsealed": cookies,
     "gslb.kubernetes.objects._shared": lambda n: _shared(
         str(n).rjust(253, "😀")

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from gslb.balancer.sessions.session import Session, settled_until
 from gslb.model import State, Status, Sticky, World
 from tests.support.proxy_harness import fields_of, pool_of, until
 from tests.support.region_failover_plans import region_plan
@@ -156,3 +157,22 @@ async def test_a_known_session_is_served_as_on_a_new_connection(
         assert (bool(new_cookies), browser.body) == expected
         users[user] |= new_cookies
         new.close()
+
+
+def test_settled_until_is_the_earlier_of_cookie_renewal_and_failback():
+    session = Session(b"i" * 9, "eu-west", b"t", issued=1000, moved=900)
+    assert settled_until(session, Sticky(ttl_s=600, failback_s=50)) == 1300
+    assert settled_until(replace(session, home="eu-west"), Sticky(ttl_s=600, failback_s=50)) == 950
+    assert settled_until(replace(session, home="eu-west"), Sticky(ttl_s=600)) == 1300
+
+
+async def test_more_users_than_the_cache_holds(start, backend, browse, monkeypatch):
+    monkeypatch.setattr("gslb.balancer.proxy.sticky.LINES_BYTES_MAX", 4_000)
+    backends = [await backend() for _ in range(4)]
+    running = await start(plan(backends))
+    proxy = await browse(running.port)
+    users = [await proxy.ask({}) | {"a": "b" * 1_500} for _ in backends]
+    for user in users * 2:
+        assert await proxy.ask(user, 2) == {}
+        assert 1 <= len(running.proxy.sticky._settled) <= 2
+    assert heard(backends) == [5] * 4

@@ -178,10 +178,12 @@ def test_outdated_entries_are_bounded(monkeypatch):
     picker = LeastLoadedPicker(pool)
     for _ in range(300):
         picker.started(pool[3])
+        picker.pick(None, 0.0, ())
     assert len(picker._heap) <= 2 * len(pool) + 4
     for server in pool[:3] + pool[4:]:
         picker.started(server)
     for _ in range(300):
         picker.ended(pool[3])
+        picker.pick(None, 0.0, ())
         assert len(picker._heap) <= 2 * len(pool) + 4
     assert picker.pick(None, 0.0, ()).id == "s3"
