@@ -93,10 +93,10 @@ test-all: .venv/.tools  ## run all tests, also those that need other programs, r
 		|| micromamba create -qy -p $(CURDIR)/.cache/helm -c conda-forge $$(grep helm .ci/kubernetes.txt) || true
 	$(BIN)/pytest $(REPEATABLE) $(IN_PARALLEL) $(call workers,3) $(PYTEST)
 
-bench: .venv/.tools  ## compare CPU time with gdnsd, Knot, nginx and HAProxy; BENCH="--only dns" runs a part
-	.ci/apt gdnsd:gdnsd nginx:nginx haproxy:haproxy dnsperf:dnsperf wrk:wrk taskset:util-linux \
-		h2load:nghttp2-client openssl:openssl knotd:knot /usr/share/doc/knot-module-geoip:knot-module-geoip
-	$(BIN)/python tests/lab/bench/run.py $(BENCH)
+bench: .venv/.tools  ## compare CPU time and memory with nginx, HAProxy, Caddy, gdnsd and Knot; BENCH=--help lists the options
+	.ci/apt gdnsd:gdnsd nginx:nginx haproxy:haproxy dnsperf:dnsperf caddy:caddy taskset:util-linux \
+		ip:iproute2 openssl:openssl knotd:knot /usr/share/doc/knot-module-geoip:knot-module-geoip
+	$(BIN)/python -m tests.lab.bench $(BENCH)
 
 MINUTES ?= 30
 simulate: .venv/.tools  ## run whole clusters on a virtual clock through random faults for MINUTES; SEED=7 replays one, SIMULATE=--help lists the options

@@ -1,19 +1,48 @@
-"""Measures gslb and its peers by turns, and makes rows of it."""
+"""Measures gslb and its peers by turns, and holds the results."""
 
 from __future__ import annotations
 
 import statistics
-import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 
-from load import Sample
-from machine import NotMeasuredError
-from table import Row
+Run = Callable[[], float]  # returns the CPU time for each answer, in µs
 
-ROUNDS = 3
 
-Run = Callable[[], Sample]
+@dataclass(frozen=True, slots=True)
+class Options:
+    """What the command line asked for."""
+
+    builds: Mapping[str, str]  # the program `gslb` of each checkout, by its name in the results
+    peers: tuple[str, ...]  # of the proxy
+    rounds: int
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """One result: a figure for "gslb", and for each server that it is compared with."""
+
+    what: str
+    unit: str
+    figures: Mapping[str, float]
+
+    def figure(self, name: str) -> str:
+        value = self.figures[name]
+        digits = 1 if value < 20 else 0
+        return f"{value:,.{digits}f} {self.unit}"
+
+    def ratio(self, name: str) -> float:
+        return self.figures["gslb"] / self.figures[name]
+
+    def __str__(self) -> str:
+        lines = [self.what]
+        for name, value in self.figures.items():
+            line = f"  {name:<22}{self.figure(name):>12}"
+            if name != "gslb" and value:
+                line += f"   gslb: {self.ratio(name):.2f} times"
+            lines.append(line)
+        return "\n".join(lines)
 
 
 def say(text: str) -> None:
@@ -21,48 +50,12 @@ def say(text: str) -> None:
     sys.stderr.write(f"bench: {text}\n")
 
 
-def attempt(what: str, unit: str, measure: Callable[[], Row]) -> Row:
-    """Returns the measured row, or one with the error."""
-    say(what)
-    try:
-        return measure()
-    except (NotMeasuredError, subprocess.TimeoutExpired, OSError) as error:
-        return Row(what, unit, error=str(error))
-
-
-def by_turns(runs: dict[str, Run], rounds: int = ROUNDS) -> dict[str, list[Sample]]:
-    """So many samples of each."""
-    samples: dict[str, list[Sample]] = {name: [] for name in runs}
+def by_turns(what: str, runs: Mapping[str, Run], rounds: int) -> Row:
+    """The mean of short rounds in alternating order, because a virtual machine's speed changes within seconds."""
+    samples: dict[str, list[float]] = {name: [] for name in runs}
+    order = list(runs)
     for _ in range(rounds):
-        for name, run in runs.items():
-            samples[name].append(run())
-    return samples
-
-
-def cpu_us(runs: dict[str, Run], rounds: int = ROUNDS) -> dict[str, list[float]]:
-    """The CPU time per answer of each sample."""
-    return {
-        name: [one.cpu_us for one in samples] for name, samples in by_turns(runs, rounds).items()
-    }
-
-
-def beside(
-    what: str, ours: Run, theirs: dict[str, Run], bar: float | None, rounds: int = ROUNDS
-) -> list[Row]:
-    """CPU time per answer: one row for each peer, with the limit on the first. Runs alternate between the servers."""
-    samples: dict[str, list[Sample]] = {}
-
-    def measure() -> Row:
-        samples.update(by_turns({"gslb": ours, **theirs}, rounds))
-        return row(next(iter(theirs)), bar)
-
-    def row(peer: str, bar: float | None) -> Row:
-        cpu = {name: [one.cpu_us for one in runs] for name, runs in samples.items()}
-        middle = {name: statistics.median(values) for name, values in cpu.items()}
-        details = {f"{name} cpu_us": cpu[name] for name in ("gslb", peer)}
-        details |= {f"{name} rate": [one.rate for one in samples[name]] for name in ("gslb", peer)}
-        details |= {f"{name} busy": [one.busy for one in samples[name]] for name in ("gslb", peer)}
-        return Row(what, "µs", middle["gslb"], peer, middle[peer], bar, details=details)
-
-    first = attempt(what, "µs", measure)
-    return [first] if first.error else [first, *(row(peer, None) for peer in list(theirs)[1:])]
+        for name in order:
+            samples[name].append(runs[name]())
+        order.reverse()
+    return Row(what, "µs", {name: statistics.mean(each) for name, each in samples.items()})

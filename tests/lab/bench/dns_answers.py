@@ -2,85 +2,70 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 from functools import partial
 
-import dns_load
-import load
-import peers
-from cluster import SERVICE, Cluster, Node, fetch, is_signed
-from comparison import Run, beside, say
-from machine import NotMeasuredError, Processes, wait_for
-from table import Row
-
 from gslb.common.packaged_data import geo_database
+from tests.lab.bench import dns_load, load, peers
+from tests.lab.bench.cluster import SERVICE, fetch, is_signed, start_edge
+from tests.lab.bench.comparison import Options, Row, by_turns
+from tests.lab.bench.machine import NotMeasuredError, Processes, wait_for
 
-# Many short rounds, because the speed of a virtual machine changes within seconds.
-ROUNDS = 9
-SECONDS = 1
+SECONDS = 0.7  # of a round
 NAMES = 50_000
 
 
-def rows(
-    processes: Processes, cluster: Cluster, edge: Node, *, with_powerdns: bool
-) -> Iterator[Row]:
-    """All rows of the group `dns`."""
-    status = json.loads(fetch(f"http://127.0.0.1:{edge.admin}/v1/status")[1])
-    say(f"DNS loop: {status['dns_loop']} {status['dns_loop_reason']}")
-    yield from steered_rows(processes, edge, with_powerdns=with_powerdns)
-    yield from signed_rows(processes, cluster, edge)
-    yield from many_names_rows(processes, cluster)
-
-
-def steered_rows(processes: Processes, edge: Node, *, with_powerdns: bool) -> Iterator[Row]:
-    """Steered answers beside gdnsd and Knot, and beside PowerDNS's Lua if asked for."""
+def steered_rows(processes: Processes, options: Options) -> Iterator[Row]:
+    """Steered answers beside gdnsd and Knot."""
     folder = processes.folder
     (folder / "queries").write_text(f"{SERVICE} A\n")
     for kind in ("resolvers", "subnets"):
         dns_load.save(folder / kind, dns_load.packets(SERVICE, kind))
+    servers = {name: start_edge(processes, name, each) for name, each in options.builds.items()}
+    servers["gdnsd"] = peers.gdnsd(processes)
+    servers["Knot"] = peers.knot(processes, geo_database(), signs=False)
 
-    others = [peers.gdnsd(processes), peers.knot(processes, geo_database(), signs=False)]
-    cases = [
-        ("DNS steered A, warm", load.dnsperf, "queries", others, 1.25),
-        ("DNS a mix as resolvers send it", load.resolvers, "resolvers", others, 1.4),
-        ("DNS random ECS subnets", load.resolvers, "subnets", others, 1.6),
-    ]
-    if with_powerdns:
-        powerdns = peers.powerdns(processes, geo_database())
-        cases.append(("DNS steered A, warm", load.dnsperf, "queries", [powerdns], 1 / 20))
-
-    for what, send, file, servers, bar in cases:
-        ours = partial(send, edge.pids, edge.dns, folder / file, SECONDS)
-        theirs = {
-            peer.name: partial(send, peer.pids, peer.port, folder / file, SECONDS)
-            for peer in servers
+    for what, send, file in (
+        ("identical queries", load.dnsperf, "queries"),
+        ("a mix as resolvers send it", load.resolvers, "resolvers"),
+        ("random client subnets", load.resolvers, "subnets"),
+    ):
+        runs = {
+            name: partial(send, server.pids, server.port, folder / file, SECONDS)
+            for name, server in servers.items()
         }
-        yield from beside(what, ours, theirs, bar, ROUNDS)
+        yield by_turns(what, runs, options.rounds)
 
 
-def signed_rows(processes: Processes, cluster: Cluster, unsigned: Node) -> Iterator[Row]:
+def zone_rows(processes: Processes, options: Options) -> Iterator[Row]:
+    """A signed zone, and a large one."""
+    yield from signed_rows(processes, options)
+    yield from many_names_rows(processes, options)
+
+
+def signed_rows(processes: Processes, options: Options) -> Iterator[Row]:
     """The same queries with the DO bit, to a signed zone, an unsigned one, and Knot."""
-    signed = cluster.other_edge("signed", dnssec=True)
+    queries = processes.folder / "queries"
+    queries.write_text(f"{SERVICE} A\n")
+    signed = start_edge(processes, "signed", dnssec=True)
     knot = peers.knot(processes, geo_database(), signs=True)
-    wait_for("signatures", lambda: is_signed(signed.dns) and is_signed(knot.port))
+    wait_for("signatures", lambda: is_signed(signed.port) and is_signed(knot.port))
 
-    def run(pids: tuple[int, ...], port: int) -> Run:
-        return partial(load.dnsperf, pids, port, processes.folder / "queries", SECONDS, "-D")
-
-    ours = run(signed.pids, signed.dns)
-    theirs = {"unsigned": run(unsigned.pids, unsigned.dns), knot.name: run(knot.pids, knot.port)}
-    yield from beside("DNS steered A, signed", ours, theirs, 1.15, ROUNDS)
+    servers = {"gslb": signed, "unsigned": start_edge(processes, "unsigned"), knot.name: knot}
+    runs = {
+        name: partial(load.dnsperf, server.pids, server.port, queries, SECONDS, "-D")
+        for name, server in servers.items()
+    }
+    yield by_turns("a signed answer", runs, options.rounds)
     # dnsperf takes a truncated answer, as the rate limit sends it, for a complete one.
     if (
         b"\ngslb_dns_truncated_total 0.0"
         not in fetch(f"http://127.0.0.1:{signed.admin}/metrics")[1]
     ):
         raise NotMeasuredError("signed answers were truncated")
-    processes.stop(signed.process)
 
 
-def many_names_rows(processes: Processes, cluster: Cluster) -> Iterator[Row]:
+def many_names_rows(processes: Processes, options: Options) -> Iterator[Row]:
     """Many names in turn beside a single one, after each has been asked for once."""
     folder = processes.folder
     names = [f"host-{number}.example.com." for number in range(NAMES)]
@@ -88,11 +73,10 @@ def many_names_rows(processes: Processes, cluster: Cluster) -> Iterator[Row]:
     (folder / "many.zone").write_text("$TTL 300\n" + "".join(records))
     (folder / "many").write_text("".join(f"{name} A\n" for name in names))
     (folder / "one").write_text(f"{names[0]} A\n")
-    edge = cluster.other_edge("many-names", file=str(folder / "many.zone"))
+    edge = start_edge(processes, "many-names", file=str(folder / "many.zone"))
 
-    ask = partial(load.dnsperf, edge.pids, edge.dns)
+    ask = partial(load.dnsperf, edge.pids, edge.port)
     first = ask(folder / "many", 60, "-n", "1", in_flight=100)
-    yield Row("DNS the first query for a name", "µs", first.cpu_us)
+    yield Row("the first query for a name", "µs", {"gslb": first})
     many, one = (partial(ask, folder / file, SECONDS) for file in ("many", "one"))
-    yield from beside(f"DNS {NAMES:,} names in turn", many, {"one name": one}, 1.5, ROUNDS)
-    processes.stop(edge.process)
+    yield by_turns(f"{NAMES:,} names in turn", {"gslb": many, "one name": one}, options.rounds)

@@ -6,65 +6,58 @@ segmentation: each system call sends BURST packets from one source.
 
 from __future__ import annotations
 
-import contextlib
-import os
 import random
 import select
 import socket
 import struct
-import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from pathlib import Path
 
 import dns.message
-import peers
-from cluster import SERVICE, Cluster
-from comparison import say
-from machine import LOAD_CORE, NotMeasuredError, Processes, free_port
-from table import Row
 
 from gslb.common.packaged_data import geo_database
+from tests.lab.bench import peers
+from tests.lab.bench.cluster import SERVICE, start_edge
+from tests.lab.bench.comparison import Options, Row
+from tests.lab.bench.machine import NotMeasuredError, Processes
 
 FLOOD_RATE = 600_000  # packets a second
 RESOLVER_RATE = 2000  # queries a second, of all resolvers together
 BURST = 32
 LEARNING_S = 6
+FLOOD_S = 3
 KNOWN = [bytes((127, 1, number, 1)) for number in range(100)]
 NEW = [bytes((127, 2, number, 1)) for number in range(100)]
 RANDOM = [(0x7F400001 + (number << 8)).to_bytes(4) for number in range(40_000)]
-# The name of the row, the sources of the flood, the resolvers that are counted, and the bar.
+# The name of the row, the sources of the flood, and the resolvers that are counted.
 # Spoofing comes last, because it gets networks suspended.
 SCENARIOS = (
-    ("known resolvers", RANDOM, KNOWN, 99),
-    ("new resolvers", RANDOM, NEW, None),
-    ("spoofing 5 known resolvers, the other 95", KNOWN[:5], KNOWN[5:], None),
-    ("spoofing 5 known resolvers, these 5", KNOWN[:5], KNOWN[:5], None),
-    ("spoofing all known resolvers", KNOWN, KNOWN, None),
+    ("known resolvers", RANDOM, KNOWN),
+    ("new resolvers", RANDOM, NEW),
+    ("spoofing 5 known resolvers, the other 95", KNOWN[:5], KNOWN[5:]),
+    ("spoofing 5 known resolvers, these 5", KNOWN[:5], KNOWN[:5]),
+    ("spoofing all known resolvers", KNOWN, KNOWN),
 )
 _IP_PKTINFO = 8
 _UDP_SEGMENT = 103
 
 
-def rows(folder: Path, seconds: int) -> Iterator[Row]:
+def rows(processes: Processes, _: Options) -> Iterator[Row]:
     """For each scenario gslb beside gdnsd and Knot."""
-    with tempfile.TemporaryDirectory(dir=folder) as own, Processes(Path(own)) as processes:
-        edge = Cluster(processes, processes.folder / "gslb", [free_port()]).edge()
-        others = peers.gdnsd(processes), peers.knot(processes, geo_database(), signs=False)
-        if _measure(edge.dns, (), KNOWN, LEARNING_S)[0] < 99:
-            raise NotMeasuredError("gslb loses queries without a flood")
+    ports = {
+        "gslb": start_edge(processes, "gslb").port,
+        "gdnsd": peers.gdnsd(processes).port,
+        "Knot": peers.knot(processes, geo_database(), signs=False).port,
+    }
+    if _measure(ports["gslb"], (), KNOWN, LEARNING_S)[0] < 99:
+        raise NotMeasuredError("gslb loses queries without a flood")
 
-        for name, sources, resolvers, bar in SCENARIOS:
-            what = f"DNS flood: {name}"
-            say(what)
-            ours, our_rate = _measure(edge.dns, sources, resolvers, seconds)
-            if bar:
-                yield Row(what, "%", ours, bar=bar, at_least=True)
-                yield Row("  packets of the flood", "/s", our_rate)
-            for peer in others:
-                theirs, their_rate = _measure(peer.port, sources, resolvers, seconds)
-                details = {"gslb flood rate": [our_rate], f"{peer.name} flood rate": [their_rate]}
-                yield Row(what, "%", ours, peer.name, theirs, details=details)
+    for what, sources, resolvers in SCENARIOS:
+        answered = {}
+        rates = {}
+        for name, port in ports.items():
+            answered[name], rates[name] = _measure(port, sources, resolvers, FLOOD_S)
+        yield Row(f"{what}, at {min(rates.values()):,.0f} packets a second or more", "%", answered)
 
 
 def _measure(
@@ -79,7 +72,6 @@ def _measure(
     ]
     asked = answered = flooded = 0
     with (
-        _on_load_core(),
         socket.socket(type=socket.SOCK_DGRAM) as attacker,
         socket.socket(type=socket.SOCK_DGRAM) as client,
     ):
@@ -109,13 +101,3 @@ def _read_answers(client: socket.socket, wait_s: float) -> int:
     while select.select([client], [], [], wait_s)[0]:
         count += client.recv(512)[7] > 0
     return count
-
-
-@contextlib.contextmanager
-def _on_load_core() -> Iterator[None]:
-    before = os.sched_getaffinity(0)
-    os.sched_setaffinity(0, {LOAD_CORE})
-    try:
-        yield
-    finally:
-        os.sched_setaffinity(0, before)

@@ -11,14 +11,16 @@ import multiprocessing
 import random
 import socket
 import time
+from collections.abc import Iterator
 from multiprocessing.connection import Connection
 
 import uvloop
-from machine import NotMeasuredError
 
 from gslb.health.checks.http import HttpCheck
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import ProbeRunner
+from tests.lab.bench.comparison import Options, Row
+from tests.lab.bench.machine import NotMeasuredError, Processes
 
 CHECKS = 5_000
 INTERVAL_S = 5.0
@@ -102,3 +104,9 @@ def measure(seconds: float) -> tuple[float, float]:
     if bad or done < 0.8 * CHECKS * seconds / INTERVAL_S:
         raise NotMeasuredError(f"{done} checks in {seconds} s, {bad} of them bad")
     return spent / done * 1e6, spent / done * CHECKS / INTERVAL_S
+
+
+def rows(_processes: Processes, _options: Options) -> Iterator[Row]:
+    cpu_us, share = measure(2 * INTERVAL_S)
+    yield Row("a health check", "µs", {"gslb": cpu_us})
+    yield Row(f"{CHECKS:,} of them every {INTERVAL_S:g} s", "% of a core", {"gslb": 100 * share})

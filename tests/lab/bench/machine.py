@@ -54,9 +54,9 @@ def wait_for(
         time.sleep(interval_s)
 
 
-def accepts(port: int) -> bool:
+def accepts(port: int, host: str = "127.0.0.1") -> bool:
     """Something listens on this TCP port."""
-    with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), timeout=0.5):
+    with contextlib.suppress(OSError), socket.create_connection((host, port), timeout=0.5):
         return True
     return False
 
@@ -84,7 +84,7 @@ class Processes:
     ) -> None:
         for process in self._running:
             process.terminate()
-        for process in self._running:
+        for process in tuple(self._running):
             self.stop(process)
 
     def start(
@@ -98,7 +98,7 @@ class Processes:
                 env={
                     key: value for key, value in os.environ.items() if not key.startswith("PYTHON")
                 },
-                cwd=self.folder,  # `python -m` must not find this checkout: see against.py
+                cwd=self.folder,  # `python -m` must not find this checkout when another is measured
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -153,28 +153,31 @@ def cpu_seconds(pids: Iterable[int]) -> float:
     return total_ns / 1e9
 
 
-def settle(pid: int, timeout_s: float = 60.0) -> None:
+def settle(pid: int, timeout_s: float = 180.0) -> None:
     """Waits until a process tree is nearly idle: what it builds at its start is not what a query costs."""
 
     def idle() -> bool:
         pids = tree(pid)
         try:
+            # This process has a low priority, so it looks idle on a busy machine.
+            if any("table_builder" in Path(f"/proc/{each}/cmdline").read_text() for each in pids):
+                return False
             before = cpu_seconds(pids)
             time.sleep(0.4)
-            return cpu_seconds(pids) - before < 0.04
+            return cpu_seconds(pids) - before < 0.04 and tree(pid) == pids
         except OSError:  # one of them ended: it is not yet what it will be
             return False
 
     wait_for("an idle moment after the start", idle, timeout_s)
 
 
-def unshared_mib(pid: int) -> tuple[float, float]:
-    """(unshared, proportional) memory of a process in MiB: USS and PSS."""
-    sizes = {}
-    for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()[1:]:
-        key, _, value = line.partition(":")
-        sizes[key] = int(value.split()[0])
-    return (sizes["Private_Clean"] + sizes["Private_Dirty"]) / 1024, sizes["Pss"] / 1024
+def memory_mib(pids: Iterable[int]) -> float:
+    """The memory of these processes, with their share of the pages that several map (PSS)."""
+    total_kib = 0
+    for pid in pids:
+        words = Path(f"/proc/{pid}/smaps_rollup").read_text().split()
+        total_kib += int(words[words.index("Pss:") + 1])
+    return total_kib / 1024
 
 
 def interrupted(number: int, frame: FrameType | None) -> None:

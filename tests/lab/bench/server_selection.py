@@ -1,6 +1,6 @@
 """Measures how long an algorithm takes to pick a server, through `PoolState` as the proxy does, with active requests.
 
-`pick_us` is the time of the pick alone, and has the limit. `request_us` adds `started` and `ended`, where an algorithm
+`pick_us` is the time of the pick alone. `request_us` adds `started` and `ended`, where an algorithm
 could hide its work. The clock is read around every pick, and the cost of reading it is subtracted. Of ROUNDS rounds the
 fastest counts, of several weightings the slowest. For hash algorithms, every pick has another client's address.
 """
@@ -9,11 +9,14 @@ from __future__ import annotations
 
 import time
 from collections import deque
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from gslb.balancer.pool import PoolState
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.model import Pool, Server
+from tests.lab.bench.comparison import Options, Row
+from tests.lab.bench.machine import Processes
 
 PICKS = 20_000
 ROUNDS = 3
@@ -76,3 +79,11 @@ def slowest(algorithm: str, count: int) -> Cost:
 def algorithms() -> list[str]:
     """Every registered algorithm."""
     return list(ALGORITHMS.known())
+
+
+def rows(_processes: Processes, _options: Options) -> Iterator[Row]:
+    for name in algorithms():
+        for count in (10, 1_000, 10_000):
+            cost = slowest(name, count)
+            figures = {"gslb": cost.pick_us, "with started and ended": cost.request_us}
+            yield Row(f"{name}, {count:,} servers", "µs", figures)

@@ -1,7 +1,9 @@
-"""The bench's own parts: packets by an independent reader, verdicts, and that nothing it starts outlives it."""
+"""The bench's own parts: packets, wrong answers, the documents, and that nothing it starts outlives it."""
 
 import os
+import shutil
 import signal
+import socket
 import struct
 import subprocess
 import sys
@@ -14,16 +16,12 @@ import dns.message
 import dns.rdatatype
 import pytest
 
-HERE = Path(__file__).parent
-sys.path.insert(0, str(HERE))
-try:
-    import cores
-    import dns_load
-    import load
-    import table
-    from machine import NotMeasuredError, cpu_seconds, free_port, unshared_mib
-finally:
-    sys.path.remove(str(HERE))
+from tests.lab.bench import dns_load, load, publish
+from tests.lab.bench.comparison import Row
+from tests.lab.bench.footprint import ROOT
+from tests.lab.bench.machine import NotMeasuredError, cpu_seconds, free_port, memory_mib
+from tests.lab.bench.proxy import users
+from tests.lab.bench.proxy.scenarios import SCENARIOS
 
 
 def read(packet):
@@ -65,82 +63,57 @@ def test_packets_survive_the_file(tmp_path):
     assert struct.unpack("!H", (tmp_path / "packets").read_bytes()[:2]) == (len(packets[0]),)
 
 
-def program(tmp_path, name, output):
-    """A load tool that says `output`, and `taskset` that runs what it is given."""
-    for tool, text in (
-        (name, f"cat <<'END'\n{output}\nEND\n"),
-        ("taskset", 'shift 2; exec "$@"\n'),
-    ):
-        (tmp_path / tool).write_text(f"#!/bin/sh\n{text}")
-        (tmp_path / tool).chmod(0o755)
-
-
-DNSPERF = "  Queries completed:    4000 (100.00%)\n  Response codes:       {codes}"
-WRK = "  {requests} requests in 2.00s, 1MB read\n{trouble}"
-
-
-@pytest.mark.needs("taskset")
 @pytest.mark.parametrize(
     "codes", ["NOERROR 3999 (99.98%), SERVFAIL 1 (0.02%)", "REFUSED 4000 (100.00%)"]
 )
 def test_wrong_dns_answers_are_no_measurement(tmp_path, monkeypatch, codes):
-    program(tmp_path, "dnsperf", DNSPERF.format(codes=codes))
+    output = f"Queries completed: 4000 (100.00%)\nResponse codes: {codes}"
+    (tmp_path / "dnsperf").write_text(f"#!/bin/sh\necho '{output}'\n")
+    (tmp_path / "dnsperf").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     with pytest.raises(NotMeasuredError, match="not all NOERROR"):
         load.dnsperf([os.getpid()], 1, tmp_path / "q", 2)
 
 
-@pytest.mark.needs("taskset")
 @pytest.mark.parametrize(
-    "trouble", ["  Non-2xx or 3xx responses: 1", "  Socket errors: connect 0, read 1"]
+    ("status", "server", "user", "error"),
+    [(502, 9001, 0, "wrong response"), (200, 9002, 0, "wrong body"), (200, 9001, 1, "wrong body")],
 )
-def test_wrong_http_answers_are_no_measurement(tmp_path, monkeypatch, trouble):
-    program(tmp_path, "wrk", WRK.format(requests=100, trouble=trouble))
-    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    with pytest.raises(NotMeasuredError, match="wrk: "):
-        load.wrk([os.getpid()], "http://127.0.0.1:1/", "a", 2)
+def test_only_the_response_of_the_users_server_to_its_request_counts(status, server, user, error):
+    def first_exchange(user, server):
+        return users.script(SCENARIOS["full-h1"], user, "srv=a", [server])[0]
+
+    def answer(status, server, user):
+        [body] = first_exchange(user, server).expected
+        ours, theirs = socket.socketpair()
+        with ours, theirs:
+            theirs.sendall(
+                b"HTTP/1.1 %d \r\nContent-Length: %d\r\n\r\n%b" % (status, len(body), body)
+            )
+            users.play([users.Client(ours)], [[first_exchange(0, 9001)]], in_flight=1)
+
+    answer(200, 9001, 0)
+    with pytest.raises(NotMeasuredError, match=error):
+        answer(status, server, user)
 
 
-H2LOAD = """Application protocol: {}
-requests: 90 total, 92 started, 90 done, 90 succeeded, {} failed, 0 errored, 0 timeout
-status codes: 90 2xx, {} 3xx, 0 4xx, 0 5xx"""
+def test_publishing_replaces_the_results_and_keeps_the_rest(tmp_path):
+    documents = "README.md", "docs/concepts/performance.md"
+    (tmp_path / "docs/concepts").mkdir(parents=True)
+    for name in documents:
+        shutil.copy(ROOT / name, tmp_path / name)
+    figures = {"gslb": 90, "nginx": 60, "HAProxy": 70, "Caddy": 1200, "gdnsd": 5, "Knot": 6}
+    row = Row("a row", "µs", figures)
+    results = {name: [row, row] for name in (*SCENARIOS, "footprint")} | {"dns": [row] * 3}
 
+    publish.write(tmp_path, results, "a machine")
 
-@pytest.mark.needs("taskset")
-@pytest.mark.parametrize("trouble", [("http/1.1", 0, 0), ("h2", 10, 0), ("h2", 0, 10)])
-def test_only_right_answers_by_http2_are_a_measurement(tmp_path, monkeypatch, trouble):
-    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    program(tmp_path, "h2load", H2LOAD.format("h2", 0, 0))
-    assert load.h2load([os.getpid()], 1, "a", 2, connections=1, streams=1).rate == 45
-    program(tmp_path, "h2load", H2LOAD.format(*trouble))
-    with pytest.raises(NotMeasuredError, match="h2load: Application protocol"):
-        load.h2load([os.getpid()], 1, "a", 2, connections=1, streams=1)
-
-
-@pytest.mark.parametrize(
-    ("count", "layouts"),
-    [
-        (1, [("0", "0")]),
-        (2, [("0", "1"), ("0,1", "0,1")]),
-        (6, [("0", "1,2,3,4,5"), ("0,1", "2,3,4,5"), ("0,1,2,3", "0,1,2,3,4,5")]),
-    ],
-)
-def test_the_load_has_cores_of_its_own_while_half_of_them_are_left(count, layouts):
-    assert [tuple(map(cores.listed, one)) for one in cores.layouts(list(range(count)))] == layouts
-
-
-@pytest.mark.needs("taskset")
-def test_wrk_sample_reports_cpu_time_per_request_rate_and_utilization(tmp_path, monkeypatch):
-    program(tmp_path, "wrk", WRK.format(requests=5000, trouble=""))
-    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    spent = iter([10.0, 10.1])
-    monkeypatch.setattr(load, "cpu_seconds", lambda pids: next(spent))
-    sample = load.wrk([1], "http://127.0.0.1:1/", "a", 2)
-    assert (sample.cpu_us, sample.rate, sample.busy) == (
-        pytest.approx(20),
-        2500,
-        pytest.approx(0.05),
-    )
+    for name in documents:
+        text = (tmp_path / name).read_text()
+        assert "| a row | 90 µs | 60 µs | 70 µs | 1,200 µs | 1.50 |" in text
+        assert "| full stack" not in text
+        assert text.endswith((ROOT / name).read_text()[-500:])
+    assert ">20.00 (1,200 µs)<" in (tmp_path / "docs/concepts/performance.svg").read_text()
 
 
 def test_cpu_time_and_memory_are_read_from_this_kernel():
@@ -149,36 +122,15 @@ def test_cpu_time_and_memory_are_read_from_this_kernel():
     while time.process_time() < end:
         pass
     assert 0.04 < cpu_seconds([os.getpid()]) - before < 5
-    unshared, proportional = unshared_mib(os.getpid())
-    assert 1 < unshared <= proportional
-
-
-@pytest.mark.parametrize(
-    ("row", "verdict"),
-    [
-        (table.Row("a", "µs", 10, "nginx", 5, bar=2.0), "held"),
-        (table.Row("a", "µs", 11, "nginx", 5, bar=2.0), "missed"),
-        (table.Row("a", "MiB/s", 8, "nginx", 10, bar=0.8, at_least=True), "held"),
-        (table.Row("a", "MiB/s", 7, "nginx", 10, bar=0.8, at_least=True), "missed"),
-        (table.Row("a", "µs", 1.9, bar=2.0), "held"),
-        (table.Row("a", "µs", 2.1, bar=2.0), "missed"),
-        (table.Row("a", "µs", 10, "haproxy", 5), ""),
-        (table.Row("a", "µs", bar=2.0, error="nothing was answered"), "not measured"),
-    ],
-)
-def test_row_verdict_says_whether_the_performance_target_is_met(row, verdict):
-    assert row.verdict == verdict
-    assert verdict in table.as_text([row])
-    assert f'"verdict": "{verdict}"' in table.as_json([row])
+    assert 1 < memory_mib([os.getpid()]) < 10_000
 
 
 KEEPER = """
 import sys
-sys.path.insert(0, {here!r})
+sys.path.insert(0, {root!r})
 import signal, time
 from pathlib import Path
-from machine import Processes
-from run import interrupted
+from tests.lab.bench.machine import Processes, interrupted
 signal.signal(signal.SIGTERM, interrupted)
 signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background job starts with INT ignored
 with Processes(Path({folder!r})) as processes:
@@ -190,7 +142,7 @@ with Processes(Path({folder!r})) as processes:
 @pytest.mark.needs("taskset")
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGKILL])
 def test_nothing_outlives_the_bench(tmp_path, number):
-    code = KEEPER.format(here=str(HERE), folder=str(tmp_path))
+    code = KEEPER.format(root=str(ROOT), folder=str(tmp_path))
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL, "text": True}
     with subprocess.Popen([sys.executable, "-c", code], **pipes) as bench:
         started = int(bench.stdout.readline())

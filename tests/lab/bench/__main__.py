@@ -1,0 +1,96 @@
+"""Compares the CPU time and the memory of gslb with those of other servers: `make bench`.
+
+The measured server runs on core 0, the clients and the backends on core 1. A wrong answer ends the run.
+See docs/concepts/performance.md.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import signal
+import sys
+import tempfile
+import time
+from functools import partial
+from pathlib import Path
+
+from tests.lab.bench import dns_answers, floods, footprint, health_checks, publish, server_selection
+from tests.lab.bench.cluster import GSLB
+from tests.lab.bench.comparison import Options, Row, say
+from tests.lab.bench.machine import LOAD_CORE, NotMeasuredError, Processes, interrupted
+from tests.lab.bench.proxy import measure
+from tests.lab.bench.proxy.scenarios import SCENARIOS
+from tests.lab.bench.proxy.servers import PEERS
+from tests.support.private_network import enter_private_network
+
+MAIN = (*SCENARIOS, "footprint", "dns")
+GROUPS = {
+    "footprint": footprint.rows,
+    "dns": dns_answers.steered_rows,
+    "zones": dns_answers.zone_rows,
+    "floods": floods.rows,
+    "pick": server_selection.rows,
+    "checks": health_checks.rows,
+}
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--only", nargs="+", choices=[*SCENARIOS, *GROUPS], default=MAIN)
+    parser.add_argument("--peers", nargs="*", choices=PEERS, default=PEERS, help="of the proxy")
+    parser.add_argument("--rounds", type=int, default=8)
+    parser.add_argument(
+        "--against", type=Path, metavar="FOLDER", help="also measure this checkout, from its .venv"
+    )
+    parser.add_argument(
+        "--publish", action="store_true", help="write the results into the documentation"
+    )
+    asked = parser.parse_args()
+    if asked.publish and (asked.only != MAIN or asked.peers != PEERS):
+        parser.error("--publish needs a whole run: remove --only and --peers")
+    return asked
+
+
+def run(names: list[str], options: Options) -> dict[str, list[Row]]:
+    """Measures these groups of rows, each with servers of its own, and prints the results."""
+    addresses = enter_private_network()
+    groups = {name: partial(measure.rows, each, addresses) for name, each in SCENARIOS.items()}
+    groups |= GROUPS
+    results: dict[str, list[Row]] = {name: [] for name in names}
+    for name in names:
+        say(name)
+        with (
+            tempfile.TemporaryDirectory(prefix="gslb-bench-") as folder,
+            Processes(Path(folder)) as processes,
+        ):
+            processes.folder.chmod(0o755)  # nginx's worker is another user
+            for row in groups[name](processes, options):
+                print(row, flush=True)
+                results[name].append(row)
+    return results
+
+
+def main() -> int:
+    asked = parse_arguments()
+    builds = {"gslb": GSLB}
+    if asked.against:
+        builds["other-checkout"] = str(asked.against.resolve() / ".venv/bin/gslb")
+    signal.signal(signal.SIGTERM, interrupted)
+    os.environ["PATH"] += ":/usr/sbin:/sbin"
+    os.sched_setaffinity(0, {LOAD_CORE})
+
+    started = time.monotonic()
+    try:
+        results = run(asked.only, Options(builds, tuple(asked.peers), asked.rounds))
+    except NotMeasuredError as error:
+        say(f"not measured: {error}")
+        return 1
+    if asked.publish:
+        publish.write(footprint.ROOT, results, publish.describe_machine())
+    say(f"took {time.monotonic() - started:.0f} s")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,123 @@
+"""Writes the results of a whole run into the README and docs/concepts/performance.md, with a chart."""
+
+from __future__ import annotations
+
+import os
+import platform
+import re
+import subprocess
+import textwrap
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from tests.lab.bench.comparison import Row
+from tests.lab.bench.proxy.scenarios import SCENARIOS
+
+PROXIES = ("gslb", "nginx", "HAProxy", "Caddy")
+NAME_SERVERS = ("gslb", "gdnsd", "Knot")
+VERSION_COMMANDS = {
+    "nginx": ("nginx", "-v"),
+    "HAProxy": ("haproxy", "-v"),
+    "Caddy": ("caddy", "version"),
+    "gdnsd": ("gdnsd",),
+    "Knot": ("knotd", "--version"),
+}
+# The chart, in pixels
+WIDTH = 720
+BARS_LEFT = 90
+BAR_WIDTH_MAX = 490
+LINE = 20
+
+
+def describe_machine() -> str:
+    versions = [f"Python {platform.python_version()}"]
+    for name, command in VERSION_COMMANDS.items():
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        version = re.search(r"\d+\.\d+\.\d+", done.stdout + done.stderr)
+        versions.append(f"{name} {version[0]}" if version else name)
+    load = os.getloadavg()[1]
+    return f"{os.cpu_count()} cores (load average {load:.1f}) with {', '.join(versions)}"
+
+
+def write(root: Path, results: Mapping[str, Sequence[Row]], machine: str) -> None:
+    """Replaces the results in the documents of the checkout at `root`."""
+    date = time.strftime("%Y-%m-%d")
+    cpu = {name: results[name][0] for name in SCENARIOS}
+    _, proxy_memory = results["full-h2"]
+    edge, region = results["footprint"]
+    _, resolver_mix, _ = results["dns"]
+
+    (root / "docs/concepts/performance.svg").write_text(chart(list(cpu.values())))
+    _replace_results(
+        root / "docs/concepts/performance.md",
+        _wrap(f"One run on {date}, on {machine}."),
+        "![The CPU time of a request, as in the table below](performance.svg)",
+        _table("CPU time of a request", list(cpu.values()), PROXIES),
+        _table("CPU time of a DNS answer", results["dns"], NAME_SERVERS),
+        _wrap(
+            f"With the sample configuration, {edge.what} uses {edge.figure('gslb')} of memory, and "
+            f"{region.what} {region.figure('gslb')}. With one worker, after the HTTP/2 load: "
+            f"{_listed(proxy_memory, PROXIES)}."
+        ),
+    )
+    _replace_results(
+        root / "README.md",
+        _table(f"CPU time of a request, {date}", [cpu["full-h1"], cpu["full-h2"]], PROXIES),
+        _wrap(
+            f"A steered DNS answer takes {resolver_mix.figure('gslb')} with the optional C module "
+            f"({_listed(resolver_mix, NAME_SERVERS[1:])}). An edge uses {edge.figure('gslb')} of "
+            f"memory, and {region.what} {region.figure('gslb')}."
+        ),
+    )
+
+
+def _replace_results(path: Path, *paragraphs: str) -> None:
+    start = "<!-- written by make bench -->"
+    end = "<!-- end of results -->"
+    before, rest = path.read_text().split(start)
+    _, after = rest.split(end)
+    path.write_text(before + "\n\n".join([start, *paragraphs, end]) + after)
+
+
+def _wrap(text: str) -> str:
+    return textwrap.fill(text, 120, break_on_hyphens=False)
+
+
+def _listed(row: Row, names: Sequence[str]) -> str:
+    return ", ".join(f"{name} {row.figure(name)}" for name in names)
+
+
+def _table(title: str, rows: Sequence[Row], names: Sequence[str]) -> str:
+    """A column for each name, and one for the ratio to the first peer."""
+    peer = names[1]
+    lines = [[title, *names, f"gslb / {peer}"], ["---"] + ["---:"] * (len(names) + 1)]
+    lines += [[row.what, *map(row.figure, names), f"{row.ratio(peer):.2f}"] for row in rows]
+    return "\n".join(f"| {' | '.join(cells)} |" for cells in lines)
+
+
+def chart(rows: Sequence[Row]) -> str:
+    """An SVG with a group of bars for each row. All bars have one scale: multiples of nginx's time."""
+    longest = max(row.figures[name] / row.figures["nginx"] for row in rows for name in PROXIES)
+    y = 28
+    title = "CPU time of a request, relative to nginx (shorter is better)"
+    shapes = [f'<text x="16" y="{y}" font-size="16">{title}</text>']
+    for row in rows:
+        y += LINE + 12
+        shapes.append(f'<text x="16" y="{y}" font-weight="bold">{row.what}</text>')
+        for name in PROXIES:
+            y += LINE
+            ratio = row.figures[name] / row.figures["nginx"]
+            width = round(BAR_WIDTH_MAX * ratio / longest)
+            colour = "#2563eb" if name == "gslb" else "#a8b1bd"
+            shapes += [
+                f'<text x="16" y="{y}">{name}</text>',
+                f'<rect x="{BARS_LEFT}" y="{y - 12}" width="{width}" height="15" fill="{colour}"/>',
+                f'<text x="{BARS_LEFT + width + 6}" y="{y}">{ratio:.2f} ({row.figure(name)})</text>',
+            ]
+    opening = (
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" viewBox="0 0 {WIDTH} {y + LINE}" '
+        'font-family="sans-serif" font-size="13" fill="#1f2328">'
+    )
+    background = '<rect width="100%" height="100%" rx="6" fill="#fff"/>'  # for dark pages
+    return "\n".join([opening, background, *shapes, "</svg>\n"])
