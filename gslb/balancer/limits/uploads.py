@@ -17,6 +17,8 @@ STREAM_S = 1.0  # a chunked body that takes longer may be a stream whose client 
 CALL_S = 0.01  # the same for gRPC: a unary call is complete by then, so it can be sent again
 # If a body is known to be too large, the client must send this much of it to get a server.
 PREFIX_BYTES = 65_536
+# Smaller pieces of a body are merged, as their objects would take memory that nobody counts.
+PIECE_BYTES_MIN = 16_384
 MEMORY_DEFAULT_BYTES = 1 << 30  # until the worker has measured its host
 
 
@@ -71,14 +73,24 @@ class Upload:
         size_bytes: The memory that is charged to this request.
     """
 
-    __slots__ = ("_body", "_memory", "_size_max", "began", "moved", "size_bytes", "streams_at")
+    __slots__ = (
+        "_body_bytes",
+        "_memory",
+        "_pieces",
+        "_size_max",
+        "began",
+        "moved",
+        "size_bytes",
+        "streams_at",
+    )
 
     def __init__(
         self, memory: BufferMemory, received_bytes: int, left: int, now: float, streams_at: float
     ) -> None:
         self._memory = memory
         self.streams_at = streams_at
-        self._body = bytearray()
+        self._pieces: list[bytes | bytearray] = []
+        self._body_bytes = 0
         self._size_max = memory.body_bytes_max
         if left != CHUNKED and left > memory.body_bytes_max:
             self._size_max = min(PREFIX_BYTES, memory.body_bytes_max)
@@ -89,25 +101,33 @@ class Upload:
 
     def add(self, pieces: Iterable[bytes | memoryview], now: float) -> None:
         """Append received pieces to the body, and charge their memory."""
-        before = len(self._body)
+        before = self._body_bytes
         for piece in pieces:
-            self._body += piece
-        self._charge(len(self._body) - before)
+            self._body_bytes += len(piece)
+            if len(piece) >= PIECE_BYTES_MIN:
+                # This copies only a view, which would keep its whole read in memory.
+                self._pieces.append(bytes(piece))
+            elif self._pieces and isinstance(self._pieces[-1], bytearray):
+                self._pieces[-1].extend(piece)
+            else:
+                self._pieces.append(bytearray(piece))
+        self._charge(self._body_bytes - before)
         self.moved = now
 
     @property
     def is_too_large(self) -> bool:
-        return len(self._body) > self._size_max
+        return self._body_bytes > self._size_max
 
     def must_stream(self, now: float) -> bool:
         """Whether the request goes to a server now, although its body is incomplete."""
         return now >= self.streams_at or self.is_too_large or self._memory.is_scarce
 
-    def take(self) -> bytearray:
-        """Return the buffered body. It counts until `release`, as it may be sent again."""
-        body = self._body
-        self._body = bytearray()
-        return body
+    def take(self) -> list[bytes | bytearray]:
+        """Return the body in pieces. It counts until `release`, as it may be sent again."""
+        pieces = self._pieces
+        self._pieces = []
+        self._body_bytes = 0
+        return pieces
 
     def release(self) -> None:
         """Return the memory, when the request is no longer buffered anywhere."""

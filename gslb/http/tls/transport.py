@@ -107,8 +107,12 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             if plaintext := self._decrypt(len(buffer)):
                 buffer[: len(plaintext)] = plaintext
                 protocol.buffer_updated(len(plaintext))
-        elif plaintext := self._decrypt():
-            protocol.data_received(plaintext)
+            has_more = self.get_read_buffer_size() > 0
+        else:
+            if plaintext := self._decrypt():
+                protocol.data_received(plaintext)
+            # Without a limit, OpenSSL keeps no part of a record.
+            has_more = bool(self._backlog or self._incoming.pending)
 
         if self._error is not None:
             self.abort()
@@ -116,17 +120,28 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             if not self._is_paused and not self.is_closing():
                 self._protocol.eof_received()
                 self.close()
-        elif self.get_read_buffer_size():
+        elif has_more:
             self._end_turn()
 
     def _decrypt(self, room: int = sys.maxsize) -> bytes:
         """Decrypt up to `room` bytes for up to STEP_S, and note a close_notify or an error."""
+        incoming = self._incoming
+        backlog = self._backlog
         records = []
         ends_at = time.monotonic() + STEP_S
         while room and not self._has_close_notify:
-            self._refill_incoming()
+            # Move enough of the backlog to `incoming` for one whole record.
+            missing = ENCRYPTED_RECORD_BYTES - incoming.pending
+            if len(backlog) <= missing:
+                incoming.write(backlog)
+                backlog = b""
+            elif missing > 0:
+                backlog = memoryview(backlog)
+                incoming.write(backlog[:missing])
+                backlog = backlog[missing:]
+
             try:
-                record = self._tls.read(min(room, RECORD_BYTES_MAX))
+                record = self._tls.read(room if room < RECORD_BYTES_MAX else RECORD_BYTES_MAX)  # noqa: FURB136 - min() is slower
             except ssl.SSLWantReadError:
                 break
             except ssl.SSLError as error:
@@ -136,10 +151,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             records.append(record)
             room -= len(record)
             self._has_close_notify = not record
-            has_more = self._backlog or self._incoming.pending
+            has_more = backlog or incoming.pending
             if not has_more or time.monotonic() > ends_at:
                 break
 
+        self._backlog = backlog
         if self._outgoing.pending:
             self._send_reply()
         return b"".join(records)
@@ -152,17 +168,6 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._error = ssl.SSLError("too many attempts to renegotiate")
             if not is_repeat("TLS renegotiation"):
                 log.warning("closing a TLS connection: too many attempts to renegotiate")
-
-    def _refill_incoming(self) -> None:
-        """Move enough of the backlog to `_incoming` for one whole record."""
-        room = ENCRYPTED_RECORD_BYTES - self._incoming.pending
-        if len(self._backlog) <= room:
-            self._incoming.write(self._backlog)
-            self._backlog = b""
-        elif room > 0:
-            backlog = memoryview(self._backlog)
-            self._incoming.write(backlog[:room])
-            self._backlog = backlog[room:]
 
     def _end_turn(self) -> None:
         """Read no more until the other connections have had their turn."""
@@ -212,16 +217,19 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     # Writing
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        if not data or self.is_closing():
+        if not data or self._close_timeout is not None or self._tcp.is_closing():
             return
         try:
             if len(data) <= RECORD_BYTES_MAX:
-                self._tcp.write(self._encrypt(data))
+                self._tls.write(data)
+                self._tcp.write(self._outgoing.read())
                 return
 
             view = memoryview(data)
-            starts = range(0, len(view), RECORD_BYTES_MAX)
-            records = [self._encrypt(view[start : start + RECORD_BYTES_MAX]) for start in starts]
+            records = []
+            for start in range(0, len(view), RECORD_BYTES_MAX):
+                self._tls.write(view[start : start + RECORD_BYTES_MAX])
+                records.append(self._outgoing.read())
             self._tcp.writelines(records)
         except ssl.SSLError as error:
             self._error = error.with_traceback(None)
@@ -229,10 +237,6 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     def writelines(self, list_of_data: Iterable[bytes | bytearray | memoryview]) -> None:
         self.write(b"".join(list_of_data))
-
-    def _encrypt(self, plaintext: bytes | bytearray | memoryview) -> bytes:
-        self._tls.write(plaintext)
-        return self._outgoing.read()
 
     def _flush(self) -> None:
         if self._outgoing.pending:

@@ -163,7 +163,7 @@ class UnfinishedRequest:
         runtime = request.runtime
         if request.body_left == CHUNKED and upload.is_too_large and runtime.balancer.region:
             runtime.limit_log.reached(BuiltinLimit.BUFFERED_BODY, pool=self._pool.name)
-        request.message = b"".join((request.message, upload.take()))
+        request.message = b"".join((request.message, *upload.take()))
         request.phase = IDLE
         request.collected_s = runtime.now - upload.began
         if request.body_left:

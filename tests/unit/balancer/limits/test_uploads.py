@@ -18,7 +18,19 @@ def test_a_body_is_buffered_up_to_the_configured_size():
     assert not upload.must_stream(1.0)
     upload.add([b"x"], 2.0)
     assert upload.must_stream(2.0)
-    assert (len(upload.take()), upload.moved) == (MIB + 1, 2.0)
+    assert (len(b"".join(upload.take())), upload.moved) == (MIB + 1, 2.0)
+
+
+def test_large_pieces_are_not_copied_and_small_ones_are_merged():
+    large = bytes(100_000)
+    upload = upload_of(BufferMemory())
+    upload.add([b"a", b"b", large, memoryview(large)[:50_000]], 1.0)
+    for _ in range(1000):
+        upload.add([b"c"], 1.0)
+    pieces = upload.take()
+    assert pieces == [b"ab", large, large[:50_000], b"c" * 1000]
+    assert pieces[1] is large
+    assert not isinstance(pieces[2], memoryview)
 
 
 def test_of_a_body_that_is_too_large_only_the_start_is_buffered():
