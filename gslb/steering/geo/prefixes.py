@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence, Sized
+from collections.abc import Callable, Hashable, Iterable, Mapping, MutableSequence, Sequence, Sized
 from dataclasses import dataclass
 from typing import Any
 
@@ -113,8 +113,8 @@ class ClassTable:
         # If all clients have one class, the embedded address doesn't matter, and the scope is 0.
         if len(numbers) == 1:
             new_class[EMBEDDED] = 1
-        starts4, classes4 = _renumber_and_merge(self.starts4, self.classes4, new_class)
-        starts6, classes6 = _renumber_and_merge(self._whole_starts6(), self.classes6, new_class)
+        starts4, classes4 = _renumber_and_merge(4, self.starts4, self.classes4, new_class)
+        starts6, classes6 = _renumber_and_merge(6, self._whole_starts6(), self.classes6, new_class)
         return _make_table(
             starts4, classes4, starts6, classes6, [None, *numbers], new_class[self.unlocated]
         )
@@ -131,11 +131,13 @@ class ClassTable:
             return numbers.setdefault((ours, theirs), len(numbers) + 1)
 
         starts4, classes4 = _split_intervals(
-            self.starts4, self.classes4, other.starts4, other.classes4, number
+            4, self.starts4, self.classes4, other.starts4, other.classes4, number
         )
         starts6 = self._whole_starts6()
         other6 = other._whole_starts6()
-        starts6, classes6 = _split_intervals(starts6, self.classes6, other6, other.classes6, number)
+        starts6, classes6 = _split_intervals(
+            6, starts6, self.classes6, other6, other.classes6, number
+        )
         unlocated = number(self.unlocated, other.unlocated)
         views = [
             None,
@@ -156,8 +158,8 @@ def build(networks: Iterable[Network], views_of: Callable[[Any], Hashable]) -> C
         views_of: Returns the views for the value of a network. It is called once for each value.
     """
     numbers: dict[Hashable, int] = {None: 1}
-    starts: dict[int, list[int]] = {4: [], 6: []}
-    classes: dict[int, list[int]] = {4: [], 6: []}
+    starts = {4: _new_starts(4), 6: _new_starts(6)}
+    classes = {4: array("I"), 6: array("I")}
     last: tuple[int, int] = (0, 0)
     for family, first, _, value in networks:
         number = numbers.get(value)
@@ -168,7 +170,7 @@ def build(networks: Iterable[Network], views_of: Callable[[Any], Hashable]) -> C
             starts[family].append(first)
             classes[family].append(number)
             last = family, number
-    starts6, classes6 = _mark_embedded_ranges(starts[6], classes[6])
+    starts6, classes6 = _mark_embedded_ranges(list(starts[6]), list(classes[6]))
     by_location = _make_table(
         starts[4], classes[4], starts6, classes6, [None, *numbers], numbers[None]
     )
@@ -184,11 +186,16 @@ def class_type(views: Sized) -> str:
     return "I"
 
 
+def _new_starts(family: int) -> MutableSequence[int]:
+    """Return an empty column of addresses. An array takes a tenth of the memory, if they fit."""
+    return array("I") if family == 4 else []
+
+
 def _make_table(
-    starts4: list[int],
-    classes4: list[int],
-    starts6: list[int],
-    classes6: list[int],
+    starts4: Sequence[int],
+    classes4: Sequence[int],
+    starts6: Sequence[int],
+    classes6: Sequence[int],
     views: list[Any],
     unlocated: int,
 ) -> ClassTable:
@@ -206,11 +213,11 @@ def _make_table(
 
 
 def _renumber_and_merge(
-    starts: Iterable[int], classes: Iterable[int], new_class: Sequence[int]
-) -> tuple[list[int], list[int]]:
+    family: int, starts: Iterable[int], classes: Iterable[int], new_class: Sequence[int]
+) -> tuple[Sequence[int], Sequence[int]]:
     """Renumber the classes of the intervals, and merge neighbours of the same class."""
-    merged_starts = []
-    merged_classes = []
+    merged_starts = _new_starts(family)
+    merged_classes = array("I")
     last = -1
     for start, old in zip(starts, classes, strict=True):
         new = new_class[old]
@@ -222,23 +229,25 @@ def _renumber_and_merge(
 
 
 def _split_intervals(
+    family: int,
     starts: Sequence[int],
     classes: Sequence[int],
     other_starts: Sequence[int],
     other_classes: Sequence[int],
     number: Callable[[int, int], int],
-) -> tuple[list[int], list[int]]:
+) -> tuple[Sequence[int], Sequence[int]]:
     """Split the intervals where the others start. `number` combines the classes of a part."""
-    cut_starts = []
-    cut_classes = []
+    cut_starts = _new_starts(family)
+    cut_classes = array("I")
     for index, (first, other) in enumerate(zip(other_starts, other_classes, strict=True)):
         left = bisect_right(starts, first) - 1
         if index + 1 < len(other_starts):
             right = bisect_left(starts, other_starts[index + 1])
         else:
             right = len(starts)
-        cut_starts += [first, *starts[left + 1 : right]]
-        cut_classes += [number(ours, other) for ours in classes[left:right]]
+        cut_starts.append(first)
+        cut_starts.extend(starts[left + 1 : right])
+        cut_classes.extend(number(ours, other) for ours in classes[left:right])
     return cut_starts, cut_classes
 
 
