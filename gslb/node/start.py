@@ -23,6 +23,7 @@ from gslb.config.load import load
 from gslb.control.rollout.start_config import StartConfig, Starter, keep_signed
 from gslb.errors import NodeError
 from gslb.model import Listener
+from gslb.node.preload import preload
 from gslb.node.supervisor.supervisor import Supervisor
 from gslb.runtime.context import (
     CLUSTER_KEY,
@@ -107,6 +108,7 @@ def _run(options: NodeOptions, inherited: Inherited) -> int:
     logs.install(options.log)
     context = open_node(options, start, inherited)
     _check_geo_files(context)
+    preload(context.role, has_listeners=bool(context.listeners))
     if inherited.dry_run:
         _compile(context)
         return 0  # everything before the first fork has succeeded
@@ -134,7 +136,7 @@ def _emit_started(context: NodeContext) -> None:
 # Forked processes
 
 
-# These functions import their code only after the fork, so that the supervisor stays small.
+# preload.py decides which of this code is imported before the fork.
 def _run_control(context: NodeContext, channel: socket.socket, restarts: int) -> int:
     from gslb.node.control import run_control  # noqa: PLC0415 - see above
 

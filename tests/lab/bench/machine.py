@@ -164,6 +164,8 @@ def settle(pid: int, timeout_s: float = 180.0) -> None:
                 return False
             before = cpu_seconds(pids)
             time.sleep(0.4)
+            if any("\nState:\tR" in Path(f"/proc/{each}/status").read_text() for each in pids):
+                return False  # it may only be waiting for a core
             return cpu_seconds(pids) - before < 0.04 and tree(pid) == pids
         except OSError:  # one of them ended: it is not yet what it will be
             return False

@@ -2,8 +2,6 @@
 
 import asyncio
 import socket
-import subprocess
-import sys
 from types import SimpleNamespace
 
 import pytest
@@ -40,15 +38,6 @@ class Plane(DataPlane):
 
     def close(self):
         self.closed = True
-
-
-def test_control_and_dns_do_not_load_the_proxy():
-    """It would delay the first answer, and cost memory in every process."""
-    code = (
-        "import sys, gslb.node.control, gslb.node.worker.dns_plane; "
-        "assert 'gslb.balancer.proxy' not in sys.modules"
-    )
-    subprocess.run([sys.executable, "-c", code], check=True)
 
 
 def plan(generation, cluster="example"):

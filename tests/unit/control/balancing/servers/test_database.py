@@ -212,11 +212,3 @@ def test_a_file_with_an_unknown_schema_is_left_alone(table, version):
 def test_a_folder_without_write_access_is_reported(tmp_path):
     with pytest.raises(DatabaseUnavailable, match="No such file"):
         ServerTable(tmp_path / "nowhere" / server_registry.FILE).open()
-
-
-def test_no_data_worker_loads_sqlite():
-    code = (
-        "import sys, gslb.node.worker.worker; "
-        "sys.exit('sqlite3' in sys.modules or 'gslb.control.balancing.servers.database' in sys.modules)"
-    )
-    assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.control.dns.dnssec import jobs
+from gslb.control.dns.dnssec import jobs, private_keys
 from gslb.control.dns.dnssec.validity import DAY_S
 from gslb.edge.dns import steered_answers
 from gslb.edge.dns.zone_builder import wire_name
@@ -54,7 +54,7 @@ def test_a_new_name_keeps_cached_addresses_but_no_old_denials_or_signatures(edge
 
 
 def test_every_change_gives_the_same_result_as_in_a_new_signer(edge, tmp_path, monkeypatch):
-    monkeypatch.setattr(jobs, "_sign", lambda key, data: data[-64:])  # ECDSA is random
+    monkeypatch.setattr(private_keys, "_sign", lambda key, data: data[-64:])  # ECDSA is random
     edge.restart_signer()
     inputs = {}
 

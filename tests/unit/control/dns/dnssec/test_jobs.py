@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from gslb.control.dns.dnssec import jobs
+from gslb.control.dns.dnssec import jobs, private_keys
 from gslb.control.dns.dnssec.content import SignedPlan
 from gslb.control.dns.dnssec.validity import DAY_S
 from gslb.errors import SigningError
@@ -18,8 +18,10 @@ HOSTS = [f"host{number} A 192.0.2.1" for number in range(350)]
 def signed(monkeypatch):
     """Collects the data of all signatures that are made."""
     calls = []
-    sign = jobs._sign
-    monkeypatch.setattr(jobs, "_sign", lambda key, data: calls.append(data) or sign(key, data))
+    sign = private_keys._sign
+    monkeypatch.setattr(
+        private_keys, "_sign", lambda key, data: calls.append(data) or sign(key, data)
+    )
     return calls
 
 

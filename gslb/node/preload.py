@@ -1,0 +1,49 @@
+"""Imports the code of a node's workers and its prober, before the supervisor forks them.
+
+They then share one copy. An import after the fork also costs several times its own size, because
+it writes to the pages of the modules that it uses. And a worker that is replaced after an upgrade
+has changed the files still runs the version of its node.
+
+The code that only control needs is imported there, after the fork.
+"""
+
+from __future__ import annotations
+
+import importlib
+
+from gslb.runtime.context import Role
+from gslb.steering import cables
+from gslb.steering.geo import centroids
+
+_EVERY_NODE = (
+    "gslb.control.health.prober_process",
+    "gslb.health.region_check",  # the prober unpickles it
+    "gslb.node.worker.worker",
+)
+# A reload can turn on HTTP/2 to servers, or zstd. The first such request must not import them in a
+# worker's event loop.
+_HTTP2 = (
+    "gslb.balancer.proxy.http2.connection",
+    "gslb.balancer.proxy.http2.upstream",
+    "gslb.http.listeners.http2_connection",
+)
+_REGION = ("gslb.node.worker.region_plane", "zstandard", *_HTTP2)
+_FRONT_DOOR = ("gslb.node.worker.frontdoor_plane", *_HTTP2)
+
+
+def preload(role: Role, *, has_listeners: bool) -> None:
+    """Import what a node needs. An edge without listeners has no front door."""
+    modules = list(_EVERY_NODE)
+    if role == "region":
+        modules += _REGION
+    else:
+        modules.append("gslb.node.worker.dns_plane")
+        if has_listeners:
+            modules += _FRONT_DOOR
+
+    for module in modules:
+        importlib.import_module(module)
+
+    # The same applies to the data files of the package, which these functions cache.
+    centroids.table()
+    cables.model_text()
