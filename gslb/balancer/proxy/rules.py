@@ -131,6 +131,9 @@ class Rules:
         route = CompiledRoute(config, cast("ProxyPool", pools[0] if pools else None), runtime)
         route.is_conditional = config.conditional
         route.actions = compile_actions(config, runtime.balancer.response_fields)
+        if route.actions is not None and route.actions.split is not None:
+            # A session in another region may belong to a pool that has no weight here.
+            pools += [self.pools[name] for name in route.actions.split.unweighted]
         if config.compression is not None:
             route.compression = Compression(config.compression)
         retries_by_status = any(pool.state.pool.retries.statuses for pool in pools)
@@ -172,7 +175,7 @@ class Rules:
         # The limits of a single pool are checked together with those of the route. With several
         # pools, they can be checked only after the split.
         limits = *self._runtime.balancer.limits.for_all, *config.limits
-        if len(pools) == 1:
+        if len(config.pools) == 1:
             limits += route.pool.state.pool.limits
         yield from self._limiter.steps(config, limits)
 
@@ -185,7 +188,7 @@ class Rules:
             yield partial(_rewrite, actions.request)
         if actions is not None and actions.split is not None:
             pool_steps = {}
-            for pool in pools:
+            for pool in (self.pools[name] for name in config.pools):
                 unchecked = [name for name in pool.state.pool.limits if name not in limits]
                 pool_steps[pool.name] = self._limiter.steps(config, unchecked)
             yield partial(self._split, actions.split, pool_steps)
@@ -236,7 +239,7 @@ class Rules:
     ) -> Verdict | None:
         """Choose one of the route's pools, and apply its limits."""
         exchange.pool = self._sticky.choose_split_pool(split, exchange)
-        for step in pool_steps[exchange.pool.name]:
+        for step in pool_steps.get(exchange.pool.name, ()):
             if (verdict := step(exchange)) is not None:
                 return verdict
         return None

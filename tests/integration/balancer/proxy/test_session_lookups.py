@@ -519,12 +519,11 @@ async def test_many_requests_for_a_key_that_nobody_finds_cost_few_look_ups_and_l
     key = hashed(b"ann")
     waiting = 0
     resumed = []
-    request = SimpleNamespace(attempt=1, pause=lambda _deadline: None)
     for _ in range(50_000):
         lookup = lookups.look_up("web", key)
         if lookup is not None:
             waiting += 1
-            lookups.wait(lookup, request, partial(resumed.append, None))
+            lookups.wait(lookup, lambda: True, partial(resumed.append, None))
     assert waiting == sessions.WAITERS_MAX
     await until(lambda: len(resumed) == waiting)
     assert wanted == [key]
