@@ -6,7 +6,7 @@ checks all deadlines in one periodic sweep.
 The life of a request:
 
 1. `connection.py`: the client's `Connection` parses the head, adds the forwarding fields, and
-   creates the `Exchange` (`exchange.py`), which holds all that is decided about the request.
+   creates the `HttpExchange` (`exchange.py`), which holds all that is decided about the request.
 2. `stream.py`: `Stream.dispatch` finds the route, and runs its steps. If the body is incomplete,
    `streams/uploads.py` buffers it first, so that a slow client occupies no server.
 3. `rules.py` has compiled these steps for each Plan: access rules, limits (`limiter.py`), breaker,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gslb.balancer.proxy.exchange import Exchange
+from gslb.balancer.proxy.exchange import HttpExchange
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.common.request_logs.access_lines import Details
 from gslb.model import Server
@@ -11,7 +11,7 @@ CLIENT_CLOSED = 499  # the status of a request without a response, as nginx logs
 
 
 def log_response(
-    exchange: Exchange, status_line: bytes, seconds: float, server: Server | None
+    exchange: HttpExchange, status_line: bytes, seconds: float, server: Server | None
 ) -> None:
     """Log a request that got a complete response from a server."""
     request = exchange.request
@@ -47,7 +47,7 @@ def log_response(
     log.add(record)
 
 
-def log_closed(exchange: Exchange) -> None:
+def log_closed(exchange: HttpExchange) -> None:
     """Log a request whose client connection was closed before the end of the response."""
     request = exchange.request
     if not exchange.sent_status:
@@ -57,7 +57,12 @@ def log_closed(exchange: Exchange) -> None:
 
 
 def log_unserved(
-    exchange: Exchange, status: int, reason: str, pool: ProxyPool | None, *, sample: bool = False
+    exchange: HttpExchange,
+    status: int,
+    reason: str,
+    pool: ProxyPool | None,
+    *,
+    sample: bool = False,
 ) -> None:
     """Log a request that got no complete response from a server.
 

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 
 from gslb.balancer.proxy.client_side import CLIENT_LEFT, ClientSide
 from gslb.balancer.proxy.connector import PrivateConnections
-from gslb.balancer.proxy.exchange import Exchange
+from gslb.balancer.proxy.exchange import HttpExchange
 from gslb.balancer.proxy.stream import SharedComponents, Stream
 from gslb.balancer.proxy.streams.uploads import remove_chunking
 from gslb.balancer.proxy.upstream_request import (
@@ -73,7 +73,7 @@ class Connection(ClientSide):
     """
 
     __slots__ = ("_deferred_at", "_host", "_shared", "_suffix", "stream")
-    exchange_type = Exchange
+    exchange_type = HttpExchange
 
     def __init__(
         self,

@@ -75,10 +75,10 @@ class RegionRedirect(NamedTuple):
 Verdict = Refusal | OwnResponse | Forward | RegionRedirect | str
 
 # A step returns None to pass the request on. It raises HttpError if the request is invalid.
-Step = Callable[["Exchange"], Verdict | None]
+Step = Callable[["HttpExchange"], Verdict | None]
 
 # A response step gets the head for the client, and returns it with its changes.
-ResponseStep = Callable[["Exchange", bytes], bytes]
+ResponseStep = Callable[["HttpExchange", bytes], bytes]
 
 
 @dataclass(slots=True)
@@ -108,7 +108,7 @@ class CompiledRoute:
     response_steps: tuple[ResponseStep, ...] = ()
 
 
-class Exchange(Request):
+class HttpExchange(Request):
     """One request as the client sent it, and what has been decided about it.
 
     It lives until the end of the response. The defaults are in the class, so that a request pays
@@ -239,4 +239,4 @@ class Exchange(Request):
 
 
 # This stands in between two requests. It has only the defaults, and is never modified.
-NO_EXCHANGE = Exchange.__new__(Exchange)
+NO_EXCHANGE = HttpExchange.__new__(HttpExchange)

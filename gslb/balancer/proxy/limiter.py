@@ -24,7 +24,7 @@ from gslb.balancer.limits.load_shedding import CRITICAL, PRIORITIES, LoadShedder
 from gslb.balancer.limits.rate import LimitKey, Usage, counter_of
 from gslb.balancer.limits.table import CounterTable
 from gslb.balancer.proxy.exchange import (
-    Exchange,
+    HttpExchange,
     Refusal,
     Step,
 )
@@ -241,7 +241,7 @@ class Limiter:
         match = (route.hosts, route.path, route.pattern, sorted(route.methods), route.conditions)
         route_id = blake2b(repr(match).encode(), digest_size=8).hexdigest().encode()
 
-        def limit_rate(exchange: Exchange) -> Refusal | None:
+        def limit_rate(exchange: HttpExchange) -> Refusal | None:
             if has_exemptions and self._is_exempt(name, exchange.client):
                 return None
             key = rate.key.of(exchange, route_id)
@@ -251,7 +251,9 @@ class Limiter:
 
         return limit_rate
 
-    def _limit_concurrency(self, limiter: ConcurrencyLimiter, exchange: Exchange) -> Refusal | None:
+    def _limit_concurrency(
+        self, limiter: ConcurrencyLimiter, exchange: HttpExchange
+    ) -> Refusal | None:
         if self._is_exempt(limiter.name, exchange.client):
             return None
         if exceeded := limiter.enter(self.shedder.shares[self._priority(exchange)]):
@@ -260,7 +262,7 @@ class Limiter:
         exchange.concurrency += (limiter,)
         return None
 
-    def shed_load(self, exchange: Exchange) -> Refusal | None:
+    def shed_load(self, exchange: HttpExchange) -> Refusal | None:
         """Refuse a request of low priority while the worker is overloaded."""
         if self.shedder.refuses(self._priority(exchange)):
             return self._refuse(SHEDDING, Refusal(503, "overloaded", _RETRY_AFTER_FIELD))
@@ -269,7 +271,7 @@ class Limiter:
     def _is_exempt(self, name: str, client: Address) -> bool:
         return name in self.exempt and not client.is_unspecified and client in self.exempt[name]
 
-    def _priority(self, exchange: Exchange) -> int:
+    def _priority(self, exchange: HttpExchange) -> int:
         priority = PRIORITIES[exchange.route.config.priority]
         shedding = self.shedder.shedding
         if shedding is None:

@@ -16,8 +16,8 @@ from dataclasses import replace
 from http import HTTPStatus
 
 from gslb.balancer.proxy.exchange import (
-    Exchange,
     Forward,
+    HttpExchange,
     RegionRedirect,
 )
 from gslb.balancer.proxy.pool import ProxyPool
@@ -238,7 +238,7 @@ class RegionFailover:
         """Whether a request was sent to another region."""
         return request.pool is not None and request.pool.state.pool.name in self.pools
 
-    def error(self, reason: str, exchange: Exchange) -> tuple[int, str]:
+    def error(self, reason: str, exchange: HttpExchange) -> tuple[int, str]:
         """Return the status and the text of an error.
 
         The status 421 lets the node that has forwarded the request serve it elsewhere.
@@ -249,7 +249,7 @@ class RegionFailover:
         return status, detail
 
     def leave(
-        self, exchange: Exchange, *, keeps_session: bool = False
+        self, exchange: HttpExchange, *, keeps_session: bool = False
     ) -> Forward | RegionRedirect | None:
         """Like `decide`, unless the request's route rules out region failover."""
         connection = exchange.connection
@@ -327,7 +327,9 @@ class RegionFailover:
         signed = self._sign(request, client._replace(keeps_session=keeps_session), public_name)
         return Forward(pool, server, signed)
 
-    def decide_by_session(self, exchange: Exchange, peer: Peer) -> Forward | RegionRedirect | str:
+    def decide_by_session(
+        self, exchange: HttpExchange, peer: Peer
+    ) -> Forward | RegionRedirect | str:
         """Decide where a request goes whose sticky session may live in another region.
 
         Returns:

@@ -13,7 +13,7 @@ from typing import cast
 from gslb.balancer.breakers.route_breaker import RouteBreaker
 from gslb.balancer.proxy.exchange import (
     CompiledRoute,
-    Exchange,
+    HttpExchange,
     OwnResponse,
     Refusal,
     ResponseStep,
@@ -75,7 +75,7 @@ class Rules:
         self._guard = guard
         self.is_shedding = False
 
-    def find(self, exchange: Exchange) -> CompiledRoute:
+    def find(self, exchange: HttpExchange) -> CompiledRoute:
         """Return the first route that matches a request, or one that answers with 404."""
         path = exchange.target.decode("latin-1")
         if "?" in path:
@@ -87,7 +87,7 @@ class Rules:
             return self._router.choose(exchange) or self._unmatched
         return route
 
-    def serves_self_report(self, exchange: Exchange) -> bool:
+    def serves_self_report(self, exchange: HttpExchange) -> bool:
         """Whether the proxy itself answers this request for the well-known URL."""
         return True
 
@@ -217,7 +217,7 @@ class Rules:
 
     # Steps that need the worker's state
 
-    def _leave_in_drain(self, exchange: Exchange) -> Verdict | None:
+    def _leave_in_drain(self, exchange: HttpExchange) -> Verdict | None:
         """Send a request to another region, if there is one and no session or login keeps it here."""
         if not self._failover.draining or not self._sticky.leaves(exchange.route, exchange):
             return None
@@ -226,7 +226,7 @@ class Rules:
             return None
         return self._failover.leave(exchange)
 
-    def _restrict_client(self, exchange: Exchange) -> Refusal | None:
+    def _restrict_client(self, exchange: HttpExchange) -> Refusal | None:
         """Refuse a client that holds too much of a scarce resource."""
         limit = self._guard.refusing_limit(client_key(exchange.address), exchange.pool)
         if limit is None:
@@ -235,7 +235,10 @@ class Rules:
         return Refusal.of("client_limited")
 
     def _split(
-        self, split: TrafficSplitter, pool_steps: Mapping[str, Sequence[Step]], exchange: Exchange
+        self,
+        split: TrafficSplitter,
+        pool_steps: Mapping[str, Sequence[Step]],
+        exchange: HttpExchange,
     ) -> Verdict | None:
         """Choose one of the route's pools, and apply its limits."""
         exchange.pool = self._sticky.choose_split_pool(split, exchange)
@@ -252,12 +255,12 @@ def _has_sessions(pools: Iterable[ProxyPool]) -> bool:
 # The other steps of a request, in their order
 
 
-def _validate_target(exchange: Exchange) -> None:
+def _validate_target(exchange: HttpExchange) -> None:
     if not is_strict_target(exchange.target):
         raise bad_request("bad_target", "the query has a byte or an escape that is not allowed")
 
 
-def _verify_client(exchange: Exchange) -> None:
+def _verify_client(exchange: HttpExchange) -> None:
     """Set the client's address for access rules and exemptions, unless it is unknown.
 
     It is unknown if a node's signature or a trusted proxy's report is invalid. Their own addresses
@@ -267,7 +270,7 @@ def _verify_client(exchange: Exchange) -> None:
         exchange.client = parse_address(exchange.reported_address().decode()) or NOBODY
 
 
-def _check_access(access: AccessControl, exchange: Exchange) -> Refusal | None:
+def _check_access(access: AccessControl, exchange: HttpExchange) -> Refusal | None:
     # An upload comes here twice, and a reload may have replaced its route in between.
     if exchange.checked_for is exchange.route:
         return None
@@ -281,7 +284,7 @@ def _check_access(access: AccessControl, exchange: Exchange) -> Refusal | None:
     return None if reason is None else Refusal.of(reason)
 
 
-def _limit_body(limits: RequestLimits, exchange: Exchange) -> None:
+def _limit_body(limits: RequestLimits, exchange: HttpExchange) -> None:
     request = exchange.request
     may_exceed = request.body_left or len(request.message) > limits.body_bytes_max
     if may_exceed and not exchange.is_body_limited:
@@ -291,22 +294,22 @@ def _limit_body(limits: RequestLimits, exchange: Exchange) -> None:
         exchange.connection.observe_chunks(limit.check_chunks)
 
 
-def _fail_without_route(_: Exchange) -> str:
+def _fail_without_route(_: HttpExchange) -> str:
     return "no_route"
 
 
-def _ask_breaker(breaker: RouteBreaker, exchange: Exchange) -> str | None:
+def _ask_breaker(breaker: RouteBreaker, exchange: HttpExchange) -> str | None:
     exchange.permit = breaker.admit(exchange.request.started)
     return "route_open" if exchange.permit is None else None
 
 
-def _answer(answer: FixedResponse, exchange: Exchange) -> OwnResponse:
+def _answer(answer: FixedResponse, exchange: HttpExchange) -> OwnResponse:
     scheme = b"https" if exchange.uses_tls else b"http"
     build = partial(exchange.connection.writer.fixed, answer, exchange, scheme)
     return OwnResponse(answer.status, "route", build, answer.edits)
 
 
-def _rewrite(rewrite: RequestRewrite, exchange: Exchange) -> str | None:
+def _rewrite(rewrite: RequestRewrite, exchange: HttpExchange) -> str | None:
     request = exchange.request
     variables = exchange.variables() if rewrite.has_variables else None
     exchange.original = request.message
@@ -317,19 +320,19 @@ def _rewrite(rewrite: RequestRewrite, exchange: Exchange) -> str | None:
     return None
 
 
-def _find_key(exchange: Exchange) -> None:
+def _find_key(exchange: HttpExchange) -> None:
     if exchange.pool.key is not None:
         exchange.key = exchange.pool.key.of(exchange)
 
 
-def _pick_server(exchange: Exchange) -> None:
+def _pick_server(exchange: HttpExchange) -> None:
     exchange.server = exchange.pool.pick(exchange.key, exchange.request.started)
 
 
 # The steps of a response
 
 
-def _announce_coding(exchange: Exchange, head: bytes) -> bytes:
+def _announce_coding(exchange: HttpExchange, head: bytes) -> bytes:
     if exchange.compressible:
         return coded_head(head, exchange.coding)
     if head.startswith(_NOT_MODIFIED):
@@ -337,7 +340,7 @@ def _announce_coding(exchange: Exchange, head: bytes) -> bytes:
     return head
 
 
-def _rewrite_location(location: LocationRewrite, exchange: Exchange, head: bytes) -> bytes:
+def _rewrite_location(location: LocationRewrite, exchange: HttpExchange, head: bytes) -> bytes:
     server = exchange.request.server
     assert server is not None
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from gslb.balancer.proxy.exchange import (
     CompiledRoute,
-    Exchange,
+    HttpExchange,
 )
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.reports.sessions import (
@@ -122,7 +122,7 @@ class StickySessions:
                 ranks[name] = (name not in self._pools_with_own_route, session.issued)
         return max(ranks, key=ranks.__getitem__, default=None)
 
-    def pick_cached(self, exchange: Exchange) -> None:
+    def pick_cached(self, exchange: HttpExchange) -> None:
         """Like `pick`, with a cache by the Cookie line. No step may have changed that line."""
         request = exchange.request
         message = request.message
@@ -146,7 +146,7 @@ class StickySessions:
         self.pick(exchange)
         self._remember(exchange, line)
 
-    def _remember(self, exchange: Exchange, line: bytes) -> None:
+    def _remember(self, exchange: HttpExchange, line: bytes) -> None:
         rule = exchange.pool.stickiness
         found = exchange.session
         if not isinstance(rule, CookieStickiness) or found.server is None or found.sets_cookie:
@@ -164,7 +164,7 @@ class StickySessions:
         forwarded = without_cookie(line + _HEAD_END, rule.name).removesuffix(_HEAD_END)
         self._settled[exchange.pool, line] = _SettledLine(found, found.server.id, forwarded, until)
 
-    def pick(self, exchange: Exchange, guest: str = "") -> None:
+    def pick(self, exchange: HttpExchange, guest: str = "") -> None:
         """Set `exchange.server` to the server of its session. The algorithm picks for a new session.
 
         The server stays None if the session may live in another region, or if the request has to
@@ -226,14 +226,14 @@ class StickySessions:
         if isinstance(stickiness, StickTable) and stickiness.has_unsent:
             self._sessions.send_soon()
 
-    def successor(self, exchange: Exchange, tried: Collection[str] = ()) -> Server | None:
+    def successor(self, exchange: HttpExchange, tried: Collection[str] = ()) -> Server | None:
         """Return the server that takes over the request's session; None without a session."""
         pool = exchange.pool
         if pool.stickiness is None:
             return None
         return pool.stickiness.successor(exchange, pool.state, self._runtime.wall_s, tried)
 
-    def wait(self, exchange: Exchange, on_no_server: Callable[[], bool]) -> None:
+    def wait(self, exchange: HttpExchange, on_no_server: Callable[[], bool]) -> None:
         """Let a request wait for the lookup of its session, and then send it.
 
         Args:
@@ -283,7 +283,7 @@ class StickySessions:
                 return not stays
         return True
 
-    def session_of(self, exchange: Exchange) -> bytes:
+    def session_of(self, exchange: HttpExchange) -> bytes:
         """Return the id of the request's sticky session in this region; b"" without one."""
         return self._session_in(exchange.pool, exchange) or b""
 
@@ -293,7 +293,7 @@ class StickySessions:
 
     # Responses
 
-    def add_cookie(self, exchange: Exchange, head: bytes) -> bytes:
+    def add_cookie(self, exchange: HttpExchange, head: bytes) -> bytes:
         """Add our cookie to a response head if the session begins or has changed."""
         stickiness = exchange.pool.stickiness
         server = exchange.request.server

@@ -17,8 +17,8 @@ from gslb.balancer.proxy.connector import Connector
 from gslb.balancer.proxy.exchange import (
     NO_EXCHANGE,
     CompiledRoute,
-    Exchange,
     Forward,
+    HttpExchange,
     OwnResponse,
     Refusal,
     RegionRedirect,
@@ -125,7 +125,7 @@ class Stream:
         if self._run(exchange, route, route.shedding_steps if rules.is_shedding else route.steps):
             self._forward(exchange)
 
-    def _run(self, exchange: Exchange, route: CompiledRoute, steps: Sequence[Step]) -> bool:
+    def _run(self, exchange: HttpExchange, route: CompiledRoute, steps: Sequence[Step]) -> bool:
         """Run steps of a route, and return whether the request has passed all of them."""
         request = self.request
         runtime = self._runtime
@@ -147,7 +147,7 @@ class Stream:
                 return False
         return True
 
-    def _forward(self, exchange: Exchange) -> None:
+    def _forward(self, exchange: HttpExchange) -> None:
         """Send the request to its server, or let it wait for one."""
         request = self.request
         route = exchange.route
@@ -335,7 +335,7 @@ class Stream:
         else:
             self._send_to_region(verdict)
 
-    def _mirror(self, exchange: Exchange) -> None:
+    def _mirror(self, exchange: HttpExchange) -> None:
         """Copy a sample of the requests to the mirror pool."""
         request = self.request
         actions = exchange.route.actions
@@ -553,7 +553,7 @@ class Stream:
         """
         if self.exchange is NO_EXCHANGE:
             # The variables for an invalid head stay empty.
-            self.exchange = Exchange(self._connection, b"", b"")
+            self.exchange = HttpExchange(self._connection, b"", b"")
             self.exchange.method = b""
             self.exchange.host = ""
         if not self.exchange.log_target:
@@ -594,7 +594,7 @@ class Stream:
         log_unserved(exchange, response.status, response.reason, None, sample=True)
         self._connection.response_done()
 
-    def _send_self_report(self, exchange: Exchange) -> None:
+    def _send_self_report(self, exchange: HttpExchange) -> None:
         self._end_exchange()
         self._writer.self_report(
             to_head=exchange.method == b"HEAD", padded=HEALTH_AGENT in exchange.head
@@ -643,7 +643,7 @@ class Stream:
         self._release(None, FAILURES.get(self.request.blamed(reason)))
 
     def _release(self, seconds: float | None, failed: str | None) -> None:
-        """End retries, and release memory and limits. See `Exchange.release`."""
+        """End retries, and release memory and limits. See `HttpExchange.release`."""
         exchange = self.exchange
         if exchange is NO_EXCHANGE:
             return

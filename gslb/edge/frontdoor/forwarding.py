@@ -21,7 +21,7 @@ from gslb.balancer.breakers.route_breaker import RouteBreaker
 from gslb.balancer.proxy.connection import Connection
 from gslb.balancer.proxy.exchange import (
     CompiledRoute,
-    Exchange,
+    HttpExchange,
     OwnResponse,
     Step,
     Verdict,
@@ -190,7 +190,7 @@ class ForwardingProxy(Proxy):
                 request.upstream_lost(stale=False, unread=False)
 
 
-class ForwardedExchange(Exchange):
+class ForwardedExchange(HttpExchange):
     """A request at the front door."""
 
     is_admitted = False
@@ -237,17 +237,17 @@ class ForwardingRules(Rules):
             for route in balancer.routes
         }
 
-    def find(self, exchange: Exchange) -> CompiledRoute:
+    def find(self, exchange: HttpExchange) -> CompiledRoute:
         assert isinstance(exchange, ForwardedExchange)
         host = exchange.service if exchange.is_admitted else self._service_of(exchange)
         if host is None:
             return self._no_route
         return self._routes.get(Forwarding.pool_of(host.service), self._no_route)
 
-    def serves_self_report(self, exchange: Exchange) -> bool:
+    def serves_self_report(self, exchange: HttpExchange) -> bool:
         return exchange.method in SAFE and self._service_of(exchange) is None
 
-    def _service_of(self, exchange: Exchange) -> ServiceHost | None:
+    def _service_of(self, exchange: HttpExchange) -> ServiceHost | None:
         return self._proxy.redirects.service_host(exchange.host.encode())
 
     # Steps
@@ -300,7 +300,7 @@ class ForwardingRules(Rules):
         exchange.choice = choice
         return None
 
-    def _sign(self, exchange: Exchange) -> None:
+    def _sign(self, exchange: HttpExchange) -> None:
         """Add the signed field that tells the region who the client is."""
         # Never vouch for a trusted proxy in place of an unknown client: access rules rely on it.
         client = region_hop.RegionHop(
@@ -394,7 +394,7 @@ class ForwardingStream(Stream):
     _rules: ForwardingRules
     exchange: ForwardedExchange
 
-    def _forward(self, exchange: Exchange) -> None:
+    def _forward(self, exchange: HttpExchange) -> None:
         request = self.request
         request.inspects_response = self._writer.closing or request.private is not None
         self._send(exchange.pool, self.exchange.choice)
