@@ -133,11 +133,9 @@ class ClassTable:
         starts4, classes4 = _split_intervals(
             4, self.starts4, self.classes4, other.starts4, other.classes4, number
         )
-        starts6 = self._whole_starts6()
+        own6 = self._whole_starts6()
         other6 = other._whole_starts6()
-        starts6, classes6 = _split_intervals(
-            6, starts6, self.classes6, other6, other.classes6, number
-        )
+        starts6, classes6 = _split_intervals(6, own6, self.classes6, other6, other.classes6, number)
         unlocated = number(self.unlocated, other.unlocated)
         views = [
             None,

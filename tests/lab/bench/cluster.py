@@ -95,7 +95,7 @@ def _configuration(folder: Path, port: int, admin: int, zone: dict[str, Any]) ->
             "region": name,
             "location": {"latitude": latitude, "longitude": longitude},
             "targets": [ipv4, ipv6],
-            "url": f"http://127.0.0.1:{admin}",  # any open port passes the check
+            "url": f"http://{ipv4}:{admin}",  # any open port passes the check
             "check": {"type": "tcp", "address": "127.0.0.1"},
         }
     return files
