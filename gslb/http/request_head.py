@@ -42,7 +42,7 @@ CHUNKED = -1
 # once.
 _TOKEN_CHARACTERS = rb"!#$%&'*+\-.^_`|~0-9A-Za-z"
 TOKEN = rb"[" + _TOKEN_CHARACTERS + rb"]++"
-_VALUE = rb":[^\x00-\x08\x0a-\x1f\x7f]*+\r\n"
+_VALUE = rb":[\t\x20-\x7e\x80-\xff]*+\r\n"  # a negated class would be slower
 FIELD = rb"(?:" + TOKEN + _VALUE + rb")"
 
 # A strict target is visible ASCII without "#", so it has no fragment. Each "%" must begin a valid
@@ -137,8 +137,9 @@ KEEP_ALIVE = rb"[Cc]onnection: ?[Kk]eep-[Aa]live\r\n"
 _AFTER_METHOD = rb" (/" + _TARGET + rb") HTTP/1\.1"
 _PLAIN_LINE = rb"((?!TRACE |CONNECT )[A-Z][A-Z_-]{0,31}+)" + _AFTER_METHOD
 _HOST_LINE = rb"[Hh][Oo][Ss][Tt]: ?(" + _HOST_VALUE + rb")\r\n"
-# This matches only the request line of a plain request, without its CRLF.
-PLAIN_LINE = re.compile(_PLAIN_LINE).fullmatch
+# For HTTP/2, these check the parts of PLAIN_REQUEST separately: the first two lines, and a name.
+PLAIN_START = re.compile(_PLAIN_LINE + rb"\r\n" + _HOST_LINE).match
+is_ordinary_name = re.compile(rb"(?!(?i:" + REQUEST_SPECIAL + rb")\Z)" + TOKEN).fullmatch
 PLAIN_REQUEST = re.compile(
     _PLAIN_LINE + rb"\r\n"
     rb"(?:"
@@ -179,6 +180,10 @@ ALLOWED_METHODS = b"GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS"
 # which CGI-like servers read as the same field, or if its Connection field names one.
 _CRITICAL = frozenset({b"host", b"content-length", b"transfer-encoding", b"expect", b"connection"})
 _CONNECTION_ONLY = frozenset({b"close", b"keep-alive", b"te", b"upgrade", b"proxy-connection"})
+
+
+# The groups of PLAIN_REQUEST: the method, the target, the host, and Content-Length if there is one.
+PlainHead = tuple[bytes, ...]
 
 
 class Field(NamedTuple):

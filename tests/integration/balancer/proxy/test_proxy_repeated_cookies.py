@@ -164,3 +164,15 @@ def test_settled_until_is_the_earlier_of_cookie_renewal_and_failback():
     assert settled_until(session, Sticky(ttl_s=600, failback_s=50)) == 1300
     assert settled_until(replace(session, home="eu-west"), Sticky(ttl_s=600, failback_s=50)) == 950
     assert settled_until(replace(session, home="eu-west"), Sticky(ttl_s=600)) == 1300
+
+
+async def test_more_users_than_the_cache_holds(start, backend, browse, monkeypatch):
+    monkeypatch.setattr("gslb.balancer.proxy.sticky.LINES_BYTES_MAX", 4_000)
+    backends = [await backend() for _ in range(4)]
+    running = await start(plan(backends))
+    proxy = await browse(running.port)
+    users = [await proxy.ask({}) | {"a": "b" * 1_500} for _ in backends]
+    for user in users * 2:
+        assert await proxy.ask(user, 2) == {}
+        assert 1 <= len(running.proxy.sticky._settled) <= 2
+    assert heard(backends) == [5] * 4
