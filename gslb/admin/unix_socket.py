@@ -21,9 +21,10 @@ from typing import Any
 from gslb.admin.responses import AdminSocket
 from gslb.common.json_documents import from_json
 from gslb.errors import GslbError
-from gslb.model.listeners import ADMIN_SOCKET_PREFIX
+from gslb.model.listeners import ADMIN_SOCKET_PREFIX, UNIX
 
 MODE = 0o660
+RUN_DIRECTORY = Path("/run")  # has the RuntimeDirectory of each systemd unit
 
 
 class NotTheNode(GslbError):
@@ -111,6 +112,13 @@ def connect(socket_info: object, timeout_s: float) -> socket.socket | None:
         return connect_to(path, timeout_s)
     except OSError:
         return None
+
+
+def installed_sockets(role: str) -> dict[str, str]:
+    """Return the socket of each systemd unit with this role as `unix:PATH`, by the node's name."""
+    prefix = f"gslb-{role}-"
+    paths = sorted(RUN_DIRECTORY.glob(f"{prefix}*/{ADMIN_SOCKET_PREFIX}*.sock"))
+    return {path.parent.name.removeprefix(prefix): f"{UNIX}{path}" for path in paths}
 
 
 def connect_to(path: Path, timeout_s: float) -> socket.socket:

@@ -10,9 +10,7 @@ import click
 from gslb.admin import client
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, request_all
-from gslb.cli.cluster import (
-    node_urls,
-)
+from gslb.cli.cluster import node_urls
 from gslb.cli.options import duration, node_options
 from gslb.cli.terminal import escape
 from gslb.common.text import quoted

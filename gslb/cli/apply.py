@@ -15,9 +15,7 @@ from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
 from gslb.admin.reload_responses import ReloadPreview, ReloadResult
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
-from gslb.cli.cluster import (
-    node_urls,
-)
+from gslb.cli.cluster import node_urls
 from gslb.cli.options import DIRECTORY, FILE, duration, json_option, own_config_option, together
 from gslb.cli.rollout import NODE_ERRORS, Ended, RolloutSession
 from gslb.config.compile.plan import compile_plan
@@ -32,12 +30,7 @@ from gslb.config.schema.config import Config
 from gslb.control.rollout.bundle_versions import next_serial, version_in_use
 from gslb.control.rollout.bundles.models import BundlePreview
 from gslb.control.rollout.models import RolloutOverview
-from gslb.control.rollout.progress import (
-    Goal,
-    bundle_in_use,
-    newest_manifest,
-    node_states,
-)
+from gslb.control.rollout.progress import Goal, bundle_in_use, newest_manifest, node_states
 from gslb.errors import ConfigError, GslbError
 from gslb.model.identifiers import is_region_node
 

@@ -11,10 +11,7 @@ import click
 from gslb.admin import client
 from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, Responses, request_all, show
-from gslb.cli.cluster import (
-    edge_urls,
-    node_urls,
-)
+from gslb.cli.cluster import edge_urls, node_urls
 from gslb.cli.options import node_options
 from gslb.cli.terminal import escape
 from gslb.control.certificates.acme.models import (

@@ -11,9 +11,7 @@ from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
 from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
-from gslb.cli.cluster import (
-    node_urls,
-)
+from gslb.cli.cluster import node_urls
 from gslb.cli.options import node_options
 from gslb.cli.terminal import escape
 from gslb.common.text import counted, quoted, some_names

@@ -23,6 +23,7 @@ from gslb.admin import client
 from gslb.admin.access_file import ACCESS_FILE, Access, AdminUrl
 from gslb.admin.config_responses import ActiveConfig, AdminUrls, NodeAddress, configured_nodes
 from gslb.admin.operators import CONFIG
+from gslb.admin.unix_socket import installed_sockets
 from gslb.cli import options
 from gslb.cli.answers import is_local, request_first
 from gslb.config.files.deploy_keys import has_public_keys
@@ -31,10 +32,8 @@ from gslb.config.files.zone_cache import NoZones
 from gslb.config.load import NAME_FOLDER, load
 from gslb.config.schema.config import Config
 from gslb.errors import ConfigError, GslbError
-from gslb.model import UNIX, NodeId
-from gslb.model.listeners import ADMIN_SOCKET_PREFIX
+from gslb.model import NodeId
 
-RUN_DIRECTORY = Path("/run")  # has the RuntimeDirectory of each systemd unit
 # A hung node on this host must not delay an urgent command. It keeps its name from the files.
 NAME_TIMEOUT_S = 1.0
 
@@ -118,13 +117,11 @@ def _find_nodes(directory: Path) -> list[NodeAddress]:
 
 def _installed_nodes() -> list[NodeAddress]:
     """Return the nodes of this host's systemd units, at their sockets, which never move."""
-    nodes = []
-    for role in ("edge", "region"):
-        prefix = f"gslb-{role}-"
-        for path in sorted(RUN_DIRECTORY.glob(f"{prefix}*/{ADMIN_SOCKET_PREFIX}*.sock")):
-            name = path.parent.name.removeprefix(prefix)
-            nodes.append(NodeAddress(name, f"{UNIX}{path}", is_edge=role == "edge"))
-    return nodes
+    return [
+        NodeAddress(name, url, is_edge=role == "edge")
+        for role in ("edge", "region")
+        for name, url in installed_sockets(role).items()
+    ]
 
 
 def _by_name(nodes: Sequence[NodeAddress]) -> dict[str, str]:
@@ -163,7 +160,9 @@ def texts_of(active: ActiveConfig, directory: Path) -> ConfigTexts:
 
 def current_texts(directory: Path) -> ConfigTexts:
     """Return the files of a directory, unless `gslb apply` has replaced them on this host."""
-    if has_public_keys(directory) and not find_access(directory):
+    installed = options.INSTALLED_DIRECTORY
+    is_copy = os.access(installed, os.F_OK) and directory.resolve() != installed.resolve()
+    if has_public_keys(directory) and not is_copy and not find_access(directory):
         try:
             _, active = active_config(host_urls(directory, None).values())
         except GslbError as error:

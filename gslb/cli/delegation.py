@@ -11,10 +11,7 @@ from urllib.parse import urlsplit
 import click
 
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
-from gslb.cli.cluster import (
-    current_texts,
-    load_settings,
-)
+from gslb.cli.cluster import current_texts, load_settings
 from gslb.cli.options import json_option, own_config_option
 from gslb.common.json_documents import dumps
 from gslb.config.files.key_directory import KeyDirectory

@@ -12,11 +12,7 @@ from typing import Any
 import click
 
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, request_all, show
-from gslb.cli.cluster import (
-    current_texts,
-    edge_urls,
-    load_settings,
-)
+from gslb.cli.cluster import current_texts, edge_urls, load_settings
 from gslb.cli.options import FILE, json_option, node_option, own_config_option, together
 from gslb.common.text import one_line
 from gslb.config.files.key_directory import COPY_AGAIN, KeyDirectory

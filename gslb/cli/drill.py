@@ -15,13 +15,7 @@ import click
 
 from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
-from gslb.cli.cluster import (
-    active_config,
-    current_texts,
-    edge_urls,
-    load_settings,
-    texts_of,
-)
+from gslb.cli.cluster import active_config, current_texts, edge_urls, load_settings, texts_of
 from gslb.cli.options import (
     DIRECTORY,
     FILE,

@@ -11,10 +11,7 @@ import click
 from gslb.admin.explanation import NamedLocation
 from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
-from gslb.cli.cluster import (
-    current_texts,
-    load_settings,
-)
+from gslb.cli.cluster import current_texts, load_settings
 from gslb.cli.options import FILE, config_option, json_option
 from gslb.config.compile.plan import geo_source
 from gslb.errors import GeoError, GslbError

@@ -16,9 +16,7 @@ import click
 
 from gslb.admin import client
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
-from gslb.cli.cluster import (
-    node_urls,
-)
+from gslb.cli.cluster import node_urls
 from gslb.cli.options import node_options
 from gslb.cli.status_screen import cut, describe_event
 from gslb.control.status.history.entries import grouped

@@ -111,7 +111,7 @@ def add(
         steps = [
             f"Open {redis_files.PORT}/tcp of all edges for each new host, and these ports:\n{ports}",
             *steps,
-            f"Install the package on each new host, as in the tutorial. Then:\n  gslb hosts install {names}",
+            f"Run `sudo deploy/install` on each new host, at an edge with --redis. Then:\n  gslb hosts install {names}",
         ]
     _print_steps([*steps, *_delegation_steps("add", config, folder.config)])
 

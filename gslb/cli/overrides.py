@@ -16,24 +16,16 @@ from gslb.admin.access_file import AdminUrl
 from gslb.admin.config_responses import AdminUrls
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, request_first, show
-from gslb.cli.cluster import (
-    find_access,
-    node_urls,
-)
+from gslb.cli.cluster import find_access, node_urls
 from gslb.cli.options import duration, node_options, together
 from gslb.cli.terminal import escape, new_console
 from gslb.common.json_documents import json_fields
 from gslb.common.text import some_names
 from gslb.control.cluster.nodes.models import NodeStatus
 from gslb.control.cluster.sync.models import StoreEndpointStatus, StoreStatus
-from gslb.control.overrides.models import (
-    DrainCost,
-    DrainReport,
-    DrainStatus,
-    OverrideList,
-)
+from gslb.control.overrides.models import DrainCost, DrainReport, DrainStatus, OverrideList
 from gslb.errors import GslbError
-from gslb.health.overrides import PERCENT_MAX, weight_action
+from gslb.health.overrides import PERCENT_MAX, ActiveOverride, weight_action
 from gslb.model import NodeId, OverrideTarget
 
 NOT_FOUND = 404
@@ -176,12 +168,7 @@ def _override(
     urls = node_urls(directory, node, as_json=as_json)
     if len(urls) > 1 and find_access(directory):
         urls = _responding_first(urls)
-    if (
-        wait_s
-        and not dry_run
-        and not any(fields.values())
-        and _dns_ends_in_s(urls, target) is not None
-    ):
+    if wait_s and not dry_run and not any(fields.values()) and _active_drains(urls, target):
         return _wait_for_drain(urls, target, wait_s)
 
     body = {key: value for key, value in fields.items() if value is not None and value is not False}
@@ -410,10 +397,9 @@ def _parse_percent(text: str) -> float | None:
 
 
 def _wait_for_drain(urls: Mapping[str, AdminUrl], target: str, timeout_s: float) -> int:
-    """Wait until the local nodes have finished draining a region.
+    """Wait until the nodes of a region have finished draining, and the TTL has expired.
 
-    If none of the region's nodes runs here, as on an edge or when another balancer serves the
-    region, wait until the TTL has expired.
+    A node on this host provides details. Otherwise the edges tell which nodes are still busy.
 
     Returns:
         The exit code: 0 when the drain is complete. It is 1 on timeout, if the region isn't
@@ -437,15 +423,12 @@ def _wait_for_drain(urls: Mapping[str, AdminUrl], target: str, timeout_s: float)
                 )
                 done = all(progress.done for progress in drains.values())
             else:
-                ends_in_s = _dns_ends_in_s(urls, target)
-                if ends_in_s is None:
-                    _progress.print(
-                        f"no node on this host has a drain of {escape(target)}: there is nothing "
-                        "to wait for"
-                    )
+                active = _active_drains(urls, target)
+                if not active:
+                    _progress.print(f"{escape(target)} has no drain: there is nothing to wait for")
                     return EXIT_FAILURE
-                text = escape(_describe_dns_drain(target, ends_in_s))
-                done = not ends_in_s
+                text = escape(_describe_remote_drain(target, active))
+                done = not any(each.dns_ends_in_s or each.busy_nodes for each in active)
             if done:
                 return _report_end_of_drain(urls, target, text)
             if time.monotonic() >= deadline:
@@ -466,31 +449,28 @@ def _report_end_of_drain(urls: Mapping[str, AdminUrl], target: str, text: str) -
     return EXIT_FAILURE
 
 
-def _describe_dns_drain(target: str, ends_in_s: float) -> str:
-    if ends_in_s:
-        resolvers = f"resolvers may send clients for another {ends_in_s:.0f} s"
-    else:
-        resolvers = "resolvers send it no more clients"
-    return (
-        f"{target}: {resolvers}. None of its gslb nodes runs here: check its balancer for running "
-        "requests"
-    )
+def _describe_remote_drain(target: str, drains: Sequence[ActiveOverride]) -> str:
+    if ends_in_s := max(each.dns_ends_in_s or 0.0 for each in drains):
+        return f"{target}: resolvers may send clients for another {ends_in_s:.0f} s"
+    if busy := {node for each in drains for node in each.busy_nodes or ()}:
+        return f"{target}: connections or sessions remain at {some_names(sorted(busy))}"
+    text = f"{target}: resolvers send it no more clients"
+    if all(each.busy_nodes is None for each in drains):
+        return f"{text}. No gslb node reports from there: check its balancer for running requests"
+    return f"{text}, and its nodes have none left"
 
 
-def _dns_ends_in_s(urls: Mapping[str, AdminUrl], target: str) -> float | None:
-    """Return how long resolvers may still cache an answer from before the drain of ``target``.
-
-    Return None if no local node knows of such a drain.
-    """
-    remaining_s = []
+def _active_drains(urls: Mapping[str, AdminUrl], target: str) -> list[ActiveOverride]:
+    """Return the drain of ``target``, as each node that knows it describes it."""
+    drains = []
     for url in urls.values():
         with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
-            remaining_s += [
-                override.dns_ends_in_s or 0.0
+            drains += [
+                override
                 for override in client.request(url, "/overrides", OverrideList).overrides
                 if override.action == "drain" and override.target == target
             ]
-    return max(remaining_s, default=None)
+    return drains
 
 
 def _drain_progress(url: AdminUrl) -> DrainReport | None:

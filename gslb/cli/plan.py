@@ -20,11 +20,7 @@ import click
 from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
-from gslb.cli.cluster import (
-    current_texts,
-    find_access,
-    node_urls,
-)
+from gslb.cli.cluster import current_texts, find_access, node_urls
 from gslb.cli.delegation import parent_option, server_address
 from gslb.cli.options import json_option, node_option, own_config_option, secrets_option
 from gslb.cli.render import console, table

@@ -16,12 +16,7 @@ from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
 from gslb.admin.reload_responses import ReloadResult, RestartAccepted
 from gslb.cli import render
-from gslb.cli.answers import (
-    EXIT_ERROR,
-    EXIT_FAILURE,
-    EXIT_OK,
-    Responses,
-)
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses
 from gslb.cli.cluster import find_access, host_urls
 from gslb.cli.options import node_options
 from gslb.cli.rollout import NODE_ERRORS, Ended, RolloutSession, problems_of
@@ -204,10 +199,10 @@ def restart(directory: Path, node: str | None, as_json: bool) -> int:
             click.echo(f"{name}: restarting", err=True)
             with _progress(name):
                 result = _wait_for_restart(url, before)
-        except client.NodeUnreachable as error:
-            responses.add_failure(name, error)
         except GslbError as error:
             responses.add_failure(name, error)
+            if isinstance(error, client.NodeUnreachable) and not error.was_connected:
+                continue
             code = EXIT_ERROR
             break  # leave the remaining nodes as they are
         else:

@@ -15,20 +15,11 @@ from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, request_all, show
-from gslb.cli.cluster import (
-    region_urls,
-)
+from gslb.cli.cluster import region_urls
 from gslb.cli.options import config_option, json_option, node_option, together
 from gslb.cli.terminal import escape
-from gslb.control.balancing.autoscaling.responses import (
-    PoolScaling,
-    ScalingOverview,
-)
-from gslb.control.balancing.servers.responses import (
-    RemovedServer,
-    ServerDetails,
-    ServerList,
-)
+from gslb.control.balancing.autoscaling.responses import PoolScaling, ScalingOverview
+from gslb.control.balancing.servers.responses import RemovedServer, ServerDetails, ServerList
 from gslb.errors import GslbError
 from gslb.model import ServerKey
 from gslb.model.server_address import server_address

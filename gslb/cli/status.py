@@ -24,9 +24,7 @@ from gslb.cli.answers import (
     request_first,
     show,
 )
-from gslb.cli.cluster import (
-    node_urls,
-)
+from gslb.cli.cluster import node_urls
 from gslb.cli.node_status import print_node_statuses
 from gslb.cli.options import exit_on_signals, node_options
 from gslb.cli.status_screen import LINES_MAX, WARNING, StatusScreen, change_key

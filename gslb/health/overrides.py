@@ -127,6 +127,10 @@ class ActiveOverride:
         float | None,
         doc("how long resolvers may cache older answers; null unless it takes out a region"),
     ] = None
+    busy_nodes: Annotated[
+        tuple[str, ...] | None,
+        doc("the other nodes of a drained region that have clients; null if none of them reports"),
+    ] = None
     broke_glass: Annotated[bool, doc("whether it violated a safety rule when it was set")] = False
 
 

@@ -14,16 +14,7 @@ from gslb.model.access import AccessRule
 from gslb.model.autoscaling import ScalingRule
 from gslb.model.breakers import BreakerRule, OutlierRule, SlowStart
 from gslb.model.identifiers import ServerKey
-from gslb.model.keys import (
-    IN_FILES,
-    FromText,
-    Hint,
-    Internal,
-    NullIs,
-    WrittenAs,
-    doc,
-    refusal,
-)
+from gslb.model.keys import IN_FILES, FromText, Hint, Internal, NullIs, WrittenAs, doc, refusal
 from gslb.model.limits import Limits
 from gslb.model.listeners import ServerTls
 from gslb.model.routes import ErrorPage, HeadEdits, Route, RouteTimeouts

@@ -16,16 +16,7 @@ from pydantic import (
     WrapValidator,
 )
 
-from gslb.model.keys import (
-    FromText,
-    Hint,
-    Internal,
-    NullIs,
-    WrittenAs,
-    doc,
-    fitting,
-    refusal,
-)
+from gslb.model.keys import FromText, Hint, Internal, NullIs, WrittenAs, doc, fitting, refusal
 from gslb.model.types import FilePath, HostName, Name, context_of, listen_address, network, url
 
 UNIX = "unix:"  # the prefix of a Unix socket's address

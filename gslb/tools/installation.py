@@ -17,8 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from gslb.admin import client
-from gslb.admin.config_responses import admin_url
-from gslb.config.compile.plan import edge_settings
+from gslb.admin.unix_socket import installed_sockets
 from gslb.config.files.source import KeyChecks
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load
@@ -43,10 +42,16 @@ LOG_LINES = 15
 
 @dataclass(frozen=True, slots=True)
 class HostService:
-    """A systemd service. ``admin_url`` is that of its node, or "" for Redis."""
+    """A systemd service, with the role and the name of its node. Redis has neither."""
 
     unit: str
-    admin_url: str = ""
+    role: str = ""
+    name: str = ""
+
+    @property
+    def admin_url(self) -> str:
+        """Its socket; "" while it has none. The files may name another port than the node uses."""
+        return installed_sockets(self.role).get(self.name, "")
 
 
 def services_of(folder: Path) -> list[HostService]:
@@ -67,13 +72,8 @@ def services_of(folder: Path) -> list[HostService]:
     services = [HostService(REDIS_UNIT)] if (folder / redis_files.CONFIG_FILE).exists() else []
     for name in nodes:
         load(folder, environment={}, keys=KeyChecks(name, time.time()))
-        if name in config.balancers:
-            unit = f"gslb-region@{name}.service"
-            admin = config.balancers[name].admin
-        else:
-            unit = f"gslb-edge@{name}.service"
-            admin = edge_settings(config, name).admin
-        services.append(HostService(unit, admin_url(config, admin)))
+        role = "region" if name in config.balancers else "edge"
+        services.append(HostService(f"gslb-{role}@{name}.service", role, name))
     return services
 
 
@@ -90,7 +90,7 @@ def install_host(folder: Path, report: Callable[[str], object]) -> None:
         _check_requirements(services)
         _refuse_other_host(files)
 
-        nodes = [service for service in services if service.admin_url]
+        nodes = [service for service in services if service.role]
         running = [node for node in nodes if _is_running(node)]
         if running == nodes:
             # Their reload would activate edits that nobody has applied.
@@ -154,7 +154,7 @@ def _check_requirements(services: list[HostService]) -> None:
     if not PROGRAM.exists():
         raise GslbError(f"the services need {PROGRAM}: run `sudo deploy/install`")
     if HostService(REDIS_UNIT) in services and not shutil.which("redis-server"):
-        raise GslbError("this host needs redis-server: on Debian, run `apt install redis-server`")
+        raise GslbError("this host needs redis-server: run `sudo deploy/install --redis`")
 
 
 def _differs(name: str, files: dict[str, bytes]) -> bool:
@@ -191,7 +191,7 @@ def _remove_old_regions(files: dict[str, bytes]) -> None:
 
 def _is_running(node: HostService) -> bool:
     """Return whether a node responds, healthy or not. One in a crash loop doesn't."""
-    if _main_process(node) == "0":
+    if _main_process(node) == "0" or not node.admin_url:
         return False
     try:
         client.request_json(node.admin_url, "/status", timeout_s=START_S)
@@ -255,7 +255,7 @@ def _start(service: HostService) -> None:
     process = _main_process(service)
     missing = None
     while started.returncode == 0 and process != "0" and time.monotonic() < deadline:
-        missing = _waiting_for(service.admin_url) if service.admin_url else ""
+        missing = _waiting_for(service.admin_url) if service.role else ""
         if missing == "":
             return
         time.sleep(POLL_S)

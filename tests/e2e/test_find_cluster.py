@@ -23,7 +23,7 @@ def test_commands_in_the_source_folder_reach_the_installed_node(small, tmp_path,
     runtime = tmp_path / "systemd/gslb-region-us-east"
     runtime.mkdir(parents=True)
     monkeypatch.setenv("RUNTIME_DIRECTORY", str(runtime))
-    monkeypatch.setattr("gslb.cli.cluster.RUN_DIRECTORY", runtime.parent)
+    monkeypatch.setattr("gslb.admin.unix_socket.RUN_DIRECTORY", runtime.parent)
     monkeypatch.setattr("gslb.cli.options.INSTALLED_DIRECTORY", first_day)
     monkeypatch.chdir(regions_directory().parent)
     admin = f"http://127.0.0.1:{small.ports['9472']}"

@@ -2,6 +2,7 @@
 
 import pytest
 
+from gslb.control.health.problems.regions import RETURN_MAX_S
 from tests.simulation.applications import Shop
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
@@ -106,3 +107,36 @@ def test_a_drained_region_keeps_sessions_and_websockets_until_their_deadline(new
 
     cluster.output("undrain", "dublin", on="dublin")
     assert serving_region(cluster, "dublin") == "dublin"
+
+
+@pytest.mark.slow
+def test_a_drain_at_an_edge_waits_for_the_websockets_of_the_region(new_cluster):
+    cluster = new_cluster()
+    configure(cluster, ttl={"min": "1s", "max": "1s"})
+    for server in cluster.topology.servers:
+        cluster.add(server, Shop)
+    start(cluster)
+    websocket = WebSocket(cluster, "dublin", Browser(cluster).cookie_header)
+
+    waiting = cluster.output("drain", "dublin", "--wait", "10s", exit_code=1)
+    assert "connections or sessions remain at dublin/" in waiting
+    cluster.output("drain", "dublin", "--sessions-until", "1s")
+    assert websocket.wait_for_close() == SERVICE_RESTART
+    assert "its nodes have none left" in cluster.output("drain", "dublin", "--wait", "30s")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("returns", [True, False])
+def test_an_undrained_region_pages_only_if_it_does_not_return(new_cluster, returns):
+    cluster = new_cluster(servers_per_region=1)
+    cluster.start()
+    cluster.wait_ready()
+    cluster.output("drain", "dublin")
+    cluster.kill("dublin")
+    cluster.wait(15)
+    if returns:
+        cluster.start("dublin")
+    cluster.output("undrain", "dublin")
+    cluster.wait(RETURN_MAX_S + 15)
+    pages = {each.rule for each in cluster.trace.notifications if each.level == "page"}
+    assert pages == (set() if returns else {"region_down"})

@@ -100,6 +100,18 @@ def test_accept_allows_a_virtual_dns_address_but_not_the_loss_of_all_others(new_
     assert "edge-1: activating" in output
 
 
+def test_a_failed_restart_restores_no_token(new_cluster):
+    cluster = with_bundles(new_cluster)
+    file = cluster.file("gslb.yaml")
+    file.add("admin", {"operators": {"eve": {"token": fingerprint("gslb_eve")}}})
+    start(cluster)
+    file.remove("admin")
+    file.set("edge/frontdoor/listen", ["0.0.0.0:81"])
+    with occupy(cluster, "0.0.0.0", 81):
+        assert "doesn't start" in cluster.output(*apply_command(cluster), exit_code=1)
+    assert "eve" not in cluster.output("config", "gslb.yaml")
+
+
 def test_dns_does_not_need_the_admin_port(new_cluster):
     cluster = with_bundles(new_cluster)
     with occupy(cluster, "127.0.0.1", 9470):

@@ -20,10 +20,7 @@ from gslb.balancer.proxy.connector import PrivateConnections
 from gslb.balancer.proxy.exchange import HttpExchange
 from gslb.balancer.proxy.stream import SharedComponents, Stream
 from gslb.balancer.proxy.streams.uploads import remove_chunking
-from gslb.balancer.proxy.upstream_request import (
-    COLLECTING,
-    STREAMING,
-)
+from gslb.balancer.proxy.upstream_request import COLLECTING, STREAMING
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
 from gslb.http.forwarding import is_plain, plain_suffix

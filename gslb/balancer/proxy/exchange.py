@@ -10,9 +10,7 @@ from gslb.balancer.breakers.route_breaker import Permit
 from gslb.balancer.limits.concurrency import ConcurrencyLimiter
 from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.pool import ProxyPool
-from gslb.balancer.proxy.reports.sessions import (
-    Lookup,
-)
+from gslb.balancer.proxy.reports.sessions import Lookup
 from gslb.balancer.proxy.runtime import Deadlines
 from gslb.balancer.proxy.streams.mirror import MirroredRequest
 from gslb.balancer.proxy.streams.uploads import UnfinishedRequest
@@ -21,15 +19,10 @@ from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.balancer.sessions.stickiness import NONE
 from gslb.http.client_address import NOBODY
 from gslb.http.compression import Coder, Compression
-from gslb.http.forwarding import (
-    Peer,
-    uses_tls,
-)
+from gslb.http.forwarding import Peer, uses_tls
 from gslb.http.own_responses import ERRORS
 from gslb.http.request import Request
-from gslb.http.request_head import (
-    Field,
-)
+from gslb.http.request_head import Field
 from gslb.http.response_head import ResponseHead
 from gslb.http.variables import RequestVariables
 from gslb.model import Address, Route, Server

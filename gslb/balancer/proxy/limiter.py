@@ -23,11 +23,7 @@ from gslb.balancer.limits.concurrency import (
 from gslb.balancer.limits.load_shedding import CRITICAL, PRIORITIES, LoadShedder, priority_of
 from gslb.balancer.limits.rate import LimitKey, Usage, counter_of
 from gslb.balancer.limits.table import CounterTable
-from gslb.balancer.proxy.exchange import (
-    HttpExchange,
-    Refusal,
-    Step,
-)
+from gslb.balancer.proxy.exchange import HttpExchange, Refusal, Step
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.common.metrics import LIMITED
 from gslb.common.telemetry import Cells, Counters

@@ -15,11 +15,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from http import HTTPStatus
 
-from gslb.balancer.proxy.exchange import (
-    Forward,
-    HttpExchange,
-    RegionRedirect,
-)
+from gslb.balancer.proxy.exchange import Forward, HttpExchange, RegionRedirect
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.upstream_request import UpstreamRequest

@@ -40,10 +40,7 @@ from gslb.errors import HttpError
 from gslb.http.client_address import NOBODY, client_key, parse_address
 from gslb.http.compression import Compression, coded_head, not_modified_head
 from gslb.http.region_hop import is_check
-from gslb.http.request_head import (
-    bad_request,
-    is_strict_target,
-)
+from gslb.http.request_head import bad_request, is_strict_target
 from gslb.model import Balancer, Respond, Route
 from gslb.model.units import host_port
 

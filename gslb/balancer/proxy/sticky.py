@@ -8,16 +8,9 @@ import re
 from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
-from gslb.balancer.proxy.exchange import (
-    CompiledRoute,
-    HttpExchange,
-)
+from gslb.balancer.proxy.exchange import CompiledRoute, HttpExchange
 from gslb.balancer.proxy.pool import ProxyPool
-from gslb.balancer.proxy.reports.sessions import (
-    SessionLookups,
-    SessionSender,
-    UsedSessionSender,
-)
+from gslb.balancer.proxy.reports.sessions import SessionLookups, SessionSender, UsedSessionSender
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.routing.split import TrafficSplitter
 from gslb.balancer.sessions.session import (

@@ -35,12 +35,7 @@ from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.proxy.streams.mirror import MirroredRequest, Mirrors
 from gslb.balancer.proxy.streams.uploads import UnfinishedRequest
 from gslb.balancer.proxy.upstream import Upstream
-from gslb.balancer.proxy.upstream_request import (
-    COLLECTING,
-    IDLE,
-    STREAMING,
-    UpstreamRequest,
-)
+from gslb.balancer.proxy.upstream_request import COLLECTING, IDLE, STREAMING, UpstreamRequest
 from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.balancer.sessions.stickiness import STAYS
 from gslb.errors import HttpError
@@ -54,11 +49,7 @@ from gslb.http.forwarding import (
 from gslb.http.own_responses import ERRORS, HEALTH_AGENT, WELL_KNOWN
 from gslb.http.probe_token import has_token
 from gslb.http.region_hop import is_check
-from gslb.http.request_head import (
-    CHUNKED,
-    TARGET_BYTES_MAX,
-    RequestHead,
-)
+from gslb.http.request_head import CHUNKED, TARGET_BYTES_MAX, RequestHead
 from gslb.http.response_head import ResponseHead
 from gslb.model import BuiltinLimit, Server
 

@@ -31,7 +31,7 @@ def packed_for_bundle(texts: ConfigTexts) -> str:
             f"the configuration is too large for a bundle: the limits are "
             f"{UNPACKED_BYTES_MAX // 6 >> 20} MiB, and {PACKED_BYTES_MAX >> 20} MiB after compression"
         )
-        remedy = "copy the files to the hosts, and use `gslb reload`"
+        remedy = "copy the files to the hosts, remove deploy.pub there, and use `gslb reload`"
         problems.append(ConfigProblem(str(texts.directory), 0, "", message, remedy))
     if problems:
         raise ConfigError(problems)

@@ -21,7 +21,9 @@ def without_revoked(older: Revision, newer: Revision) -> Revision:
     """
     old = _settings(older)
     new = _settings(newer)
-    old.setdefault("admin", {})["operators"] = new.get("admin", {}).get("operators", {})
+    operators = new.get("admin", {}).get("operators", {})
+    if operators != old.get("admin", {}).get("operators", {}):
+        old.setdefault("admin", {})["operators"] = operators
     if new.get("state", {}).get("require_signatures", True):
         old.get("state", {}).pop("require_signatures", None)
     if new.get("node_keys"):
@@ -31,10 +33,12 @@ def without_revoked(older: Revision, newer: Revision) -> Revision:
     secrets = old.get("secrets", {})
     for name in list(secrets):
         replacement = new.get("secrets", {}).get(name)
+        if secrets[name] == replacement:
+            continue
         if name in {"cluster", "cookie"}:
             # Without any key, nothing would be verified.
             secrets[name] = _common(secrets[name], replacement) or replacement or secrets[name]
-        elif name == "admin_token" and secrets[name] != replacement:
+        elif name == "admin_token":
             del secrets[name]
         elif replacement:
             secrets[name] = replacement
@@ -43,6 +47,8 @@ def without_revoked(older: Revision, newer: Revision) -> Revision:
         for key in zone.keys() & {"updates", "secondaries"}:
             zone[key] = _common(zone[key], new.get("zones", {}).get(name, {}).get(key))
 
+    if old == _settings(older):
+        return older  # with its comments, and a signature that other nodes can verify
     texts = older.unpack() | {MAIN_FILE: json.dumps(old, ensure_ascii=False).encode()}
     return replace(older, packed=Revision.of(texts).packed)
 

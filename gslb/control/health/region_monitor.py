@@ -43,12 +43,7 @@ from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.quorum import SelfReportState
 from gslb.health.region_check import RegionCheck
-from gslb.health.region_reports import (
-    FAILURES,
-    REGION_STATE,
-    ROUND_TRIPS,
-    VIEW,
-)
+from gslb.health.region_reports import FAILURES, REGION_STATE, ROUND_TRIPS, VIEW
 from gslb.health.region_view import RegionHealth
 from gslb.health.targets import Targets, options_of
 from gslb.health.uptimes import LostRegions
@@ -435,7 +430,7 @@ class RegionMonitor(Component):
         status = snapshot.status
         services = snapshot.plan.services.values()
         yield from self._losses.update(
-            status, self.health.restored, is_starting=snapshot.is_starting
+            status, self.health.restored, snapshot.now, is_starting=snapshot.is_starting
         )
         yield from held_regions(self.health.mass_failure.held)
         for name, views in self.health.split.items():

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
 
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, json_fields
@@ -22,7 +23,7 @@ from gslb.control.overrides.effects import (
     overrides_by_server,
 )
 from gslb.control.overrides.failback import FailbackDrain, failback_drains
-from gslb.control.overrides.models import OVERRIDES, OverrideChange, OverridesStatus
+from gslb.control.overrides.models import DRAINED, OVERRIDES, OverrideChange, OverridesStatus
 from gslb.control.overrides.problems import failback_pending, forced_up, forgotten_overrides
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
@@ -363,7 +364,22 @@ class OverrideControl(Component):
         now_ms = self._context.now_ms()
         ttls = self._plans.plan.ttls_by_region()
         active = self.overrides.active(now_ms)
-        return OverridesStatus([override.describe(now_ms, ttls) for override in active])
+        return OverridesStatus(
+            [
+                replace(override.describe(now_ms, ttls), busy_nodes=self._busy_nodes(override))
+                for override in active
+            ]
+        )
+
+    def _busy_nodes(self, override: Override) -> tuple[str, ...] | None:
+        target = override.parsed_target
+        if override.action != "drain" or target.pool or target.service:
+            return None
+        members = self._members.alive(time.monotonic())
+        nodes = [each for each in members if each.region and matches(override.target, each.region)]
+        if not nodes:
+            return None
+        return tuple(sorted(each.node for each in nodes if not each.get(DRAINED)))
 
     def gauge(self, put: Callable[..., None]) -> None:
         now_ms = self._context.now_ms()

@@ -176,5 +176,5 @@ OVERRIDES: ReportField[tuple[Override, ...]] = declare_field(
 )
 # Whether a draining region node has no clients left; None if it doesn't drain.
 DRAINED: ReportField[bool | None] = declare_field(
-    "drained", Annotated[bool, Strict()], default=None, from_any_region=False, readers="region"
+    "drained", Annotated[bool, Strict()], default=None, from_any_region=True
 )

@@ -26,12 +26,7 @@ from gslb.control.problems.merge import (
     site_of,
     to_rows,
 )
-from gslb.control.problems.reports import (
-    PROBLEMS,
-    ROWS_MAX,
-    TEXT_MAX,
-    ProblemRow,
-)
+from gslb.control.problems.reports import PROBLEMS, ROWS_MAX, TEXT_MAX, ProblemRow
 from gslb.control.problems.symptoms import link_symptoms, without_symptoms
 from gslb.health.overrides import Override
 from gslb.model.alerts import AlertLevel, AlertRule

@@ -19,6 +19,7 @@ from gslb.admin.reload_responses import ReloadResult
 from gslb.common.events import RESTART_REFUSED, emit
 from gslb.common.json_documents import to_json
 from gslb.config.files.revisions import Baseline, Revisions, Rollback
+from gslb.config.files.revocations import without_revoked
 from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
 from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
@@ -358,7 +359,6 @@ class Rollout(Component):
         if is_new or candidate.options.accept:
             watch_s = 0.0 if candidate.options.accept else config.reload.canary
             self._precheck.watch(self._baseline(watch_s))
-        if is_new or candidate.options.accept:
             self._held_back = ""
         revisions = self._with_restart(revisions, config, is_new=is_new)
         self._candidate = None
@@ -500,7 +500,13 @@ class Rollout(Component):
 
     async def _give_up(self, failure: str) -> None:
         """Leave a revision that doesn't work, and raise the reason as a ConfigError."""
-        await self._revert(self.plans.revisions, failure)
+        revisions = self.plans.revisions
+        if revisions.previous.version:  # the other nodes may keep the newer one
+            previous = await asyncio.to_thread(
+                without_revoked, revisions.previous, revisions.active
+            )
+            revisions = replace(revisions, previous=previous)
+        await self._revert(revisions, failure)
         raise self._error(decisions.objection(self.plans.revisions, self.plans.revisions.latest))
 
     async def _revert(self, revisions: Revisions, failure: str = "") -> None:

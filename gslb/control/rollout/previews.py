@@ -11,9 +11,7 @@ from gslb.config.schema.config import Config
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import compare_config
 from gslb.control.rollout.component import Rollout
-from gslb.control.rollout.decisions import (
-    ReloadRequest,
-)
+from gslb.control.rollout.decisions import ReloadRequest
 from gslb.errors import ConfigError, GeoError
 
 CHANGES_MAX = 50  # lines in a response

@@ -28,11 +28,7 @@ from gslb.control.status.cluster_responses import (
     ClusterOverride,
     ClusterResponse,
 )
-from gslb.control.status.cluster_view import (
-    cluster_view,
-    moment_of,
-    node_table,
-)
+from gslb.control.status.cluster_view import cluster_view, moment_of, node_table
 from gslb.control.status.history.component import History
 from gslb.control.status.history.entries import EventFilter
 from gslb.control.status.history.models import EventResponse

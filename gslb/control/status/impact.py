@@ -17,11 +17,7 @@ from dataclasses import replace
 from gslb.common.text import NAMES_MAX, some_names
 from gslb.control.problems.traffic.models import FailingService, TrafficReport
 from gslb.control.status.cluster_facts import ClusterFacts
-from gslb.control.status.cluster_responses import (
-    ClientImpact,
-    ClusterServiceErrors,
-    ImpactLevel,
-)
+from gslb.control.status.cluster_responses import ClientImpact, ClusterServiceErrors, ImpactLevel
 from gslb.model import Service, State
 from gslb.model.identifiers import NodeId, region_of_node
 from gslb.steering.restrictions import fenced_groups, follows_leader

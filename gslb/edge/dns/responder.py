@@ -30,11 +30,7 @@ from gslb.edge.dns.answers import Response, fit, header, header_flags, pieces, r
 from gslb.edge.dns.counters import QueryCounters
 from gslb.edge.dns.edns import Cookies, Edns, encode_option, opt_record, parse_opt, parse_options
 from gslb.edge.dns.query_cache import NET_24, Entry, QueryCache, QueryShape, StaticAnswer
-from gslb.edge.dns.steered_answers import (
-    CachedAnswer,
-    SteeredAnswers,
-    SteeredName,
-)
+from gslb.edge.dns.steered_answers import CachedAnswer, SteeredAnswers, SteeredName
 from gslb.edge.dns.wire import (
     AXFR,
     CLASS_IN,

@@ -19,13 +19,7 @@ from typing import cast
 
 from gslb.balancer.breakers.route_breaker import RouteBreaker
 from gslb.balancer.proxy.connection import Connection
-from gslb.balancer.proxy.exchange import (
-    CompiledRoute,
-    HttpExchange,
-    OwnResponse,
-    Step,
-    Verdict,
-)
+from gslb.balancer.proxy.exchange import CompiledRoute, HttpExchange, OwnResponse, Step, Verdict
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.proxy.region_failover import LOSSES_MAX, UNSENT
@@ -48,16 +42,7 @@ from gslb.errors import HttpError
 from gslb.http import region_hop
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.listeners.client_connections import ClientConnections
-from gslb.model import (
-    Balancer,
-    BuiltinLimit,
-    Forwarding,
-    Plan,
-    Server,
-    State,
-    Status,
-    World,
-)
+from gslb.model import Balancer, BuiltinLimit, Forwarding, Plan, Server, State, Status, World
 
 # One request is tried in at most this many regions.
 REGIONS_TRIED_MAX = 4

@@ -9,11 +9,7 @@ from typing import Protocol
 from gslb.errors import HttpError
 from gslb.http import grpc, region_hop
 from gslb.http.http2.frames import HTTP_1_1_REQUIRED, NO_ERROR, PROTOCOL_ERROR
-from gslb.http.http2.messages import (
-    Fields,
-    plain_response_fields,
-    read_response,
-)
+from gslb.http.http2.messages import Fields, plain_response_fields, read_response
 from gslb.http.http2.request_layout import write_request
 from gslb.http.http2.stream import StreamCarrier, StreamTransport
 from gslb.http.listeners.http_server import HttpConnection

@@ -298,9 +298,7 @@ def _own_server_problems(expected: Delegation, udp: Answers, tcp: Answers) -> It
     # Prefer the answers over TCP, which are never truncated.
     answers = udp if tcp.error else tcp
     if answers.rcode != "NOERROR":
-        remedy = (
-            f"check that this node has the zone {zone} (`gslb check`), then run `gslb reload` there"
-        )
+        remedy = f"check that this node has the zone {zone} (`gslb config`), and add it if not"
         yield Finding("lame", f"a name server answers {answers.rcode} for {zone}", remedy)
         return
     if not answers.authoritative:
@@ -313,7 +311,7 @@ def _own_server_problems(expected: Delegation, udp: Answers, tcp: Answers) -> It
 
     if answers.nameservers != expected.nameservers.keys():
         names = ", ".join(sorted(answers.nameservers)) or "none"
-        remedy = "copy the same configuration to every edge, and run `gslb reload` there"
+        remedy = "give every edge the same configuration, with `gslb apply` or `gslb reload`"
         yield Finding(
             "ns_mismatch",
             f"a name server has NS records that differ from the configuration: {names}",
@@ -369,7 +367,7 @@ def _consistency_problems(expected: Delegation, ours: Iterable[NameServer]) -> I
         yield Finding(
             "serial",
             message,
-            "copy the same configuration to every edge, and run `gslb reload` there",
+            "give every edge the same configuration, with `gslb apply` or `gslb reload`",
         )
     else:
         yield from _steering_problems(ours)

@@ -82,7 +82,14 @@ def test_a_region_sets_no_overrides_for_others():
         "eu/web/1",
         "www.test@eu",
     ]
-    assert authorized.keys() == {"region", "state", "regions", "overrides", "configuration"}
+    assert authorized.keys() == {
+        "region",
+        "state",
+        "regions",
+        "overrides",
+        "configuration",
+        "drained",
+    }
 
 
 @pytest.mark.parametrize(
@@ -135,7 +142,6 @@ def test_a_region_cannot_send_privileged_fields_to_other_regions():
     accepted = accepted_from(Senders(keys=KEYS, home="us"), "eu/a", payload).keys()
     assert payload.keys() - accepted >= {
         "clients",
-        "drained",
         "queries_per_s",
         "rollback",
         "scaling",

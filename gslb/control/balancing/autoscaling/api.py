@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from gslb.admin.handlers import Operations
 from gslb.control.balancing.autoscaling.component import Autoscaler
-from gslb.control.balancing.autoscaling.responses import (
-    ScalingOverview,
-)
+from gslb.control.balancing.autoscaling.responses import ScalingOverview
 from gslb.control.balancing.servers.api import no_servers
 from gslb.runtime.component import Component
 

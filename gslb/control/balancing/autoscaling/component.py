@@ -30,11 +30,7 @@ from gslb.control.balancing.autoscaling.models import (
 from gslb.control.balancing.autoscaling.pool_views import PoolViews
 from gslb.control.balancing.autoscaling.reconciler import PoolView, Reconciler
 from gslb.control.balancing.autoscaling.region_peers import partition, remembered_peers, uncertainty
-from gslb.control.balancing.autoscaling.responses import (
-    DriverCall,
-    ScalingEvent,
-    ScalingOverview,
-)
+from gslb.control.balancing.autoscaling.responses import DriverCall, ScalingEvent, ScalingOverview
 from gslb.control.balancing.servers.component import ServerRegistry
 from gslb.control.balancing.servers.models import NewServer
 from gslb.control.cluster.members import Members, ranked

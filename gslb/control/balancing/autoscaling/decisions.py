@@ -17,9 +17,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from gslb.control.balancing.autoscaling.responses import (
-    PoolLoad,
-)
+from gslb.control.balancing.autoscaling.responses import PoolLoad
 from gslb.model import ScalingRule, Thresholds
 
 SAMPLES_MAX = 4000  # enough for a window of an hour with one sample per second

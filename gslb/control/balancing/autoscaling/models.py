@@ -6,14 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Annotated
 
-from gslb.common.report_fields import (
-    Entries,
-    Name,
-    OrDefault,
-    Quantity,
-    ReportField,
-    declare_field,
-)
+from gslb.common.report_fields import Entries, Name, OrDefault, Quantity, ReportField, declare_field
 from gslb.control.balancing.servers.responses import PartialSettings
 from gslb.model import State
 from gslb.model.autoscaling import POOL_SERVERS_MAX

@@ -20,10 +20,7 @@ from gslb.common.tasks import keep_running
 from gslb.common.text import counted
 from gslb.control.balancing.servers.dns_records import servers_at_addresses, servers_at_targets
 from gslb.control.balancing.servers.endpoint_slices import PODS_MAX, servers_at_pods
-from gslb.control.balancing.servers.responses import (
-    DiscoveryStatus,
-    PoolDiscovery,
-)
+from gslb.control.balancing.servers.responses import DiscoveryStatus, PoolDiscovery
 from gslb.control.plans.component import Plans
 from gslb.errors import KubernetesError
 from gslb.kubernetes.client import KubernetesClient

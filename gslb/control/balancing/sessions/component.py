@@ -135,11 +135,7 @@ class SessionSync(Component):
             is_dedicated: Whether these servers hold nothing but sessions.
         """
         # These imports take 0.15 s, and many nodes don't need them.
-        from gslb.control.balancing.sessions.records import (  # noqa: PLC0415 - see above
-            OWN_MAX,
-            SHARED_MAX,
-            RedisSessions,
-        )
+        from gslb.control.balancing.sessions.records import OWN_MAX, SHARED_MAX, RedisSessions  # noqa: PLC0415 - see above
         from gslb.control.balancing.sessions.store import SessionStore  # noqa: PLC0415 - see above
 
         records_max = OWN_MAX if is_dedicated else SHARED_MAX

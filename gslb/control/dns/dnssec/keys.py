@@ -21,12 +21,7 @@ from gslb.config.schema.config import MAIN_FILE, Config
 from gslb.config.validate.child_zones import ds_error
 from gslb.control.cluster.members import Members
 from gslb.control.dns.dnssec import rings
-from gslb.control.dns.dnssec.models import (
-    KEY_RINGS,
-    KeysStatus,
-    SavedZone,
-    ZoneKeyStatus,
-)
+from gslb.control.dns.dnssec.models import KEY_RINGS, KeysStatus, SavedZone, ZoneKeyStatus
 from gslb.control.dns.dnssec.progress import ZoneProgress, finish_hold_s
 from gslb.control.dns.dnssec.queries import DNS_PORT, KeyQueries
 from gslb.control.plans.component import Plans

@@ -15,14 +15,10 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from dns.rdatatype import RdataType
 
-from gslb.edge.dns.dnssec.signatures import (
-    SIGNATURE_BYTES,
-)
+from gslb.edge.dns.dnssec.signatures import SIGNATURE_BYTES
 from gslb.edge.dns.wire import RRset
 from gslb.errors import SigningError
-from gslb.model.dnssec import (
-    SigningKey,
-)
+from gslb.model.dnssec import SigningKey
 from gslb.model.public_keys import key_tag
 
 KEY_FILE_BYTES_MAX = 4096

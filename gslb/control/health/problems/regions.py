@@ -9,17 +9,22 @@ from gslb.health.targets import Targets
 from gslb.model import Region, State, Status
 from gslb.model.problems import Level, Problem
 
+# After maintenance, a region has this long to pass its checks. Its clients are still elsewhere.
+RETURN_MAX_S = 60.0
+
 
 class RegionLosses:
     """Reports regions that are down, except those that may still be starting with this edge."""
 
     def __init__(self) -> None:
         self._seen_up: set[str] = set()
+        self._returns_until: dict[str, float] = {}
 
     def update(
         self,
         status: Status,
         restored: Collection[str],
+        now: float,
         *,
         is_starting: bool,
     ) -> list[Problem]:
@@ -28,6 +33,7 @@ class RegionLosses:
         Args:
             status: The current Status.
             restored: The regions that this node knows from before its start.
+            now: Monotonic seconds.
             is_starting: If true, only regions that were up or are `restored` count as lost.
         """
         self._seen_up.update(restored)
@@ -35,12 +41,16 @@ class RegionLosses:
         for name, region in status.regions.items():
             if region.state is State.UP:
                 self._seen_up.add(name)
+                self._returns_until.pop(name, None)
+            elif region.forced:
+                self._returns_until[name] = now + RETURN_MAX_S
             if region.state is not State.DOWN or region.forced:
                 continue
             if is_starting and name not in self._seen_up:
                 continue
             text = f"region {name} is down: {region.reason}"
-            problems.append(Problem("region_down", name, text))
+            level: Level = "ticket" if now < self._returns_until.get(name, now) else ""
+            problems.append(Problem("region_down", name, text, level))
         return problems
 
 

@@ -11,18 +11,11 @@ import contextlib
 import time
 from collections.abc import Mapping
 
-from gslb.config.files.bundle import (
-    Manifest,
-    bundle_version,
-    manifest_of,
-    verified_manifest,
-)
+from gslb.config.files.bundle import Manifest, bundle_version, manifest_of, verified_manifest
 from gslb.config.files.texts import Revision
 from gslb.control.cluster.members import Members
 from gslb.control.rollout.bundle_versions import BundleStep, next_step
-from gslb.control.rollout.bundles.models import (
-    MANIFEST,
-)
+from gslb.control.rollout.bundles.models import MANIFEST
 from gslb.control.rollout.bundles.transfers import BundleTransfers
 from gslb.control.rollout.component import Rollout
 from gslb.control.rollout.decisions import ReloadRequest
