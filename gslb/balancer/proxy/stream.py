@@ -607,6 +607,7 @@ class Stream:
         request = self.request
         self._release(None, None)
         self.exchange = NO_EXCHANGE
+        request.message = b""
         request.pool = None
         request.key = None
         request.phase = IDLE

@@ -240,6 +240,7 @@ class UpstreamRequest:
             self.retries.answered()
         self.server = None
         self.upstream = None
+        self.message = b""  # an idle connection must not keep a body
         self.phase = IDLE
         self._stream.response_done(status_line, seconds, server)
 

@@ -1,8 +1,8 @@
 """The front door: answers HTTP requests with a redirect to the region that steering picks.
 
 Most requests are plain: one regular expression, `modes.PLAIN_NAVIGATION`, validates and splits
-them, and the response is prepared in advance. The connection keeps it as long as the World is the
-same. `request_head.parse_request` parses all other requests. If one must be forwarded instead
+them, and the response is prepared in advance.
+`request_head.parse_request` parses all other requests. If one must be forwarded instead
 (`modes.py`), the proxy takes over its connection (`forwarding.py`). So a connection that only gets
 redirects pays nothing for the proxy.
 
@@ -13,8 +13,6 @@ already is gets an error (508).
 
 from __future__ import annotations
 
-import contextlib
-import math
 import time
 from collections.abc import Callable
 
@@ -130,25 +128,10 @@ class FrontDoor(RedirectServer):
 
 
 class FrontDoorConnection(RedirectConnection):
-    """A client connection whose requests are answered with redirects.
+    """A client connection whose requests are answered with redirects."""
 
-    It remembers the redirect of its last plain request, because the next request usually has the
-    same host.
-
-    Attributes:
-        host: The Host field of the last plain request.
-        redirect: The redirect for that host, or None if its requests must be parsed in full.
-        requested: The service that the host names. It is only set if there is a `redirect`.
-    """
-
-    __slots__ = ("host", "redirect", "requested")
+    __slots__ = ()
     runtime: FrontDoor
-    requested: ServiceHost
-
-    def __init__(self, runtime: FrontDoor, scheme: bytes = b"http", source: str = "") -> None:
-        super().__init__(runtime, scheme, source)
-        self.host = b""
-        self.redirect: PreparedRedirect | None = None
 
     # The hot path
 
@@ -158,55 +141,36 @@ class FrontDoorConnection(RedirectConnection):
             super().data_received(data)
             return
         match = PLAIN_NAVIGATION(data)
-        if match is not None and len(data) <= HEAD_BYTES_MAX:
-            target, host = match.groups()
-            runtime = self.runtime
-            redirect = self.redirect
-            if (
-                host != self.host
-                or redirect is None
-                or redirect.owner is not runtime.redirects.owner
-                or redirect.valid_until < math.inf
-            ):
-                redirect = self._cache_plain_redirect(host)
-            if redirect is not None and len(target) <= TARGET_BYTES_MAX:
-                self.deadline = runtime.keepalive_deadline
-                if redirect.is_special:
-                    redirect = redirect.next_in_rotation()
-                    method = data[:4].rstrip()
-                    response = self._redirect(redirect, method, target, self.requested)
-                    self.log(self.address, method, host, target, response, redirect.region)
-                    self.write(response)
-                    return
-                cells = runtime.cells
-                cells[redirect.cell] += 1
-                cells[runtime.cell_302] += 1
-                self.write(redirect.start_302 + target + runtime.head_end)
-                return
-        self._parse(data)
-
-    def _cache_plain_redirect(self, host: bytes) -> PreparedRedirect | None:
-        """Cache the redirect for plain requests with this host.
-
-        Returns:
-            None if the requests need `respond`, which also produces the errors.
-        """
-        redirects = self.runtime.redirects
-        service_host = redirects.service_host(host)
-        self.host = host
-        self.redirect = None
         if (
-            service_host
-            and service_host.mode != "proxy"
-            and not redirects.has_session_cookies(service_host.service)
-            and not self.runtime.needs_variables
+            match is None
+            or len(data) > HEAD_BYTES_MAX
+            or not self._redirect_plain(data, *match.groups())
         ):
-            with contextlib.suppress(HttpError):
-                self.redirect = self._find_redirect(service_host, self.address)
-                self.requested = service_host
-                if self.runtime.access_log is not None:
-                    self.redirect.is_special = True
-        return self.redirect
+            self._parse(data)
+
+    def _redirect_plain(self, data: bytes, target: bytes, host: bytes) -> bool:
+        """Return False if the request needs `respond`, which also produces the errors."""
+        runtime = self.runtime
+        service_host = runtime.redirects.service_host(host)
+        if (
+            service_host is None
+            or service_host.mode == "proxy"
+            or runtime.redirects.has_session_cookies(service_host.service)
+            or runtime.needs_variables
+            or len(target) > TARGET_BYTES_MAX
+        ):
+            return False
+        try:
+            redirect = self._find_redirect(service_host, self.address).next_in_rotation()
+        except HttpError:
+            return False
+
+        self.deadline = runtime.keepalive_deadline
+        method = data[:4].rstrip()
+        response = self._redirect(redirect, method, target, service_host)
+        self.log(self.address, method, host, target, response, redirect.region)
+        self.write(response)
+        return True
 
     # Other requests
 

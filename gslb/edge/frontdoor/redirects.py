@@ -71,7 +71,6 @@ class PreparedRedirect:
     The response is `start_302` or `start_307`, the target as it came, and the end of the head.
 
     Args:
-        owner: The redirect is valid while this is `Redirects.owner`.
         region: The name of the region.
         url: Its URL.
         cells: The indexes of the region's counters of redirected and of forwarded requests.
@@ -79,8 +78,6 @@ class PreparedRedirect:
 
     Attributes:
         is_pattern: The URL has a `*`, which stands for the same labels as in the service's name.
-        is_special: Whether the hot path can't send it as it is, because it is a pattern, has a
-            rotation, or must be logged.
         rotation: The redirects to use in turn, if the decision has alternatives.
     """
 
@@ -89,9 +86,7 @@ class PreparedRedirect:
         "cell",
         "forwarded_cell",
         "is_pattern",
-        "is_special",
         "origin",
-        "owner",
         "region",
         "rotation",
         "start_302",
@@ -99,20 +94,16 @@ class PreparedRedirect:
         "valid_until",
     )
 
-    def __init__(
-        self, owner: object, region: str, url: str, cells: tuple[int, int], valid_until: float
-    ) -> None:
+    def __init__(self, region: str, url: str, cells: tuple[int, int], valid_until: float) -> None:
         fields = (
             b"Content-Length: 0\r\nCache-Control: no-store\r\nX-Gslb-Region: %b\r\nLocation: %b"
             % (region.encode(), url.rstrip("/").encode())
         )
 
-        self.owner = owner
         self.region = region
         self.valid_until = valid_until
         self.cell, self.forwarded_cell = cells
         self.is_pattern = b"://*." in fields
-        self.is_special = self.is_pattern
 
         # 302 is for GET and HEAD. 307 keeps the method (RFC 9110 §15.4.8).
         self.start_302 = b"HTTP/1.1 302 Found\r\n" + fields
@@ -184,10 +175,6 @@ class Redirects:
     client with a session cookie, and `find` that for any other client.
 
     An instance belongs to one World. The front door replaces it when `still_valid` is false.
-
-    Attributes:
-        owner: A token that all redirects of this instance carry, so that a connection can detect
-            that its cached redirect is out of date.
     """
 
     def __init__(self, world: World, locator: Locator, counters: Counters) -> None:
@@ -199,10 +186,7 @@ class Redirects:
         self._hosts: dict[bytes, ServiceHost] = {}
 
         # Redirects refer to this token instead of `self`, so that an old Plan is freed at once.
-        self.owner = object()
-        self._decision_to_redirect = partial(
-            _decision_to_redirect, self.owner, counters, self._services
-        )
+        self._decision_to_redirect = partial(_decision_to_redirect, counters, self._services)
         self._decisions = DecisionCache(
             self._services, self._status, locator.find, self._decision_to_redirect
         )
@@ -335,7 +319,7 @@ class Redirects:
                 key = service, name
                 if key not in self._session_redirects:
                     self._session_redirects[key] = _build_redirect(
-                        self.owner, self._counters, self._services[service], regions[name], math.inf
+                        self._counters, self._services[service], regions[name], math.inf
                     )
                 return self._session_redirects[key]
         return None
@@ -360,7 +344,7 @@ def _with_regions_down(status: Status, down: frozenset[str]) -> Status:
 
 
 def _decision_to_redirect(
-    owner: object, counters: Counters, services: Mapping[str, Service], decision: Decision
+    counters: Counters, services: Mapping[str, Service], decision: Decision
 ) -> PreparedRedirect | None:
     """Return the redirect to the first region, with the decision's alternatives as rotation."""
     if not decision.regions:
@@ -369,14 +353,12 @@ def _decision_to_redirect(
     rankings = decision.alternatives or (decision.regions,)
     service = services[decision.service]
     redirects = tuple(
-        _build_redirect(owner, counters, service, ranking[0], decision.valid_until)
-        for ranking in rankings
+        _build_redirect(counters, service, ranking[0], decision.valid_until) for ranking in rankings
     )
 
     # The first redirect represents the decision in the cache, and holds the rotation.
     if len(redirects) > 1:
         redirects[0].rotation = redirects
-        redirects[0].is_special = True
     return redirects[0]
 
 
@@ -387,11 +369,11 @@ def _redirect_unless_all_down(
 
 
 def _build_redirect(
-    owner: object, counters: Counters, service: Service, region: Region, valid_until: float
+    counters: Counters, service: Service, region: Region, valid_until: float
 ) -> PreparedRedirect:
     cell = partial(counters.index, service=service.name, region=region.name)
     cells = cell("gslb_frontdoor_redirects_total"), cell("gslb_frontdoor_forwarded_total")
-    return PreparedRedirect(owner, region.name, service.url_of(region), cells, valid_until)
+    return PreparedRedirect(region.name, service.url_of(region), cells, valid_until)
 
 
 def origin(url: bytes) -> bytes:

@@ -62,6 +62,14 @@ async def test_unfinished_uploads_take_no_slots(head, start, backend):
     assert running.proxy.guard.memory.upload_bytes == 0
 
 
+async def test_an_idle_connection_keeps_no_body(start, backend):
+    running = await start(plan_of(pool_of([await backend()])))
+    async with clients(running.port, [POST % 300_000 + bytes(300_000)]) as [(reader, _)]:
+        assert b" 200 OK" in await read_head(reader)
+        [connection] = running.proxy.connections
+        assert not connection.request.message
+
+
 @pytest.mark.parametrize(
     ("memory_bytes", "size"), [(0, 300_000), (0, 1_500_000), (4 << 20, 300_000)]
 )
