@@ -6,7 +6,7 @@ import time
 import pytest
 
 from gslb.cli.keys import generate_key_pair
-from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync
+from gslb.control.cluster.sync.store_sync import INTERVAL_S, LocalNode, StoreSync
 from gslb.edge.dns.updates.records import Change, DynamicRecords
 from gslb.edge.dns.wire import encode_name
 from gslb.store.signatures import Signer
@@ -61,7 +61,7 @@ class Hosts:
     def _hear_each_other(self):
         from_region = self.status()["regions"]["dublin"]["evidence"]["self-report (dublin/a)"]
         from_edge = self.status("dublin-a")["regions"]["virginia"]["evidence"]["view of edge-1"]
-        return max(from_region["age_s"], from_edge["age_s"]) < HEARD_S / 2
+        return max(from_region["age_s"], from_edge["age_s"]) < 1.5 * INTERVAL_S
 
     def send_forged_reports(self, stolen, payloads):
         """Let an attacker report from now on, and wait until the nodes have read that.
