@@ -26,6 +26,7 @@ from gslb.cli.options import (
     node_option,
 )
 from gslb.cli.terminal import escape, new_console
+from gslb.common.linux import require_linux
 from gslb.errors import NodeError
 from gslb.tools.drill.history import DrillHistory, DrillResult
 from gslb.tools.drill.html_report import html_report
@@ -139,6 +140,8 @@ def drill(
     runs = options["runs"]
     if node and not live:
         raise click.UsageError("--node selects the edge for a live drill: add --live")
+    if not live:
+        require_linux()
     kinds = _choose_kinds(options["kinds"], live=live, is_series=bool(runs))
     min_capacity = options["min_capacity"] / 100
     min_success = options["abort_below"] / 100

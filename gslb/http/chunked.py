@@ -99,7 +99,7 @@ _FRAMING = names(
     b"upgrade",
     b"expect",
 )
-_ROUTING = names(b"host", b"forwarded", b"x-real-ip", b"x-gslb-hop") + rb"|x[-_]forwarded[-_].*"
+_ROUTING = names(b"host", b"forwarded", b"x-real-ip", b"x-gslb-hop") + rb"|x[-_.]forwarded[-_.].*"
 _AUTHENTICATION = names(
     b"authorization",
     b"www-authenticate",

@@ -197,6 +197,7 @@ def _is_dropped(name: bytes, head: RequestHead, peer: Peer) -> bool:
         or name in _FORWARDING_FIELDS
         or name == b"transfer-encoding"
         or b"_" in name
+        or b"." in name
     ):
         return True
 

@@ -58,13 +58,13 @@ _TARGET = _PATH + rb"(?:\?[^\x00-\x20#\x7f]*+)?"
 def names(*field_names: bytes) -> bytes:
     """Return a pattern for lower-case field names, grouped by their first letters.
 
-    A `-` also matches `_`; see _CRITICAL.
+    A `-` also matches `_` and `.`, which CGI and PHP read alike; see _CRITICAL.
     """
     groups: dict[bytes, list[bytes]] = {}
     for name in sorted(field_names):
         groups.setdefault(name[:1], []).append(name[1:])
     parts = (first + b"(?:" + b"|".join(rest) + b")" for first, rest in groups.items())
-    return b"|".join(parts).replace(b"-", b"[-_]")
+    return b"|".join(parts).replace(b"-", b"[-_.]")
 
 
 def ordinary_field(
@@ -112,7 +112,7 @@ REQUEST_SPECIAL = (
         b"x-gslb-hop",
         b"x-gslb-probe",
     )
-    + rb"|x[-_]forwarded[-_][a-z0-9_-]*|"
+    + rb"|x[-_.]forwarded[-_.][a-z0-9_.-]*|"
     + CLIENT_CERT
 )
 

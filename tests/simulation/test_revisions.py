@@ -1,6 +1,7 @@
 """A revision that was accepted also starts, and a new node serves none that its peers refused."""
 
 import json
+import re
 import socket
 
 import pytest
@@ -189,7 +190,7 @@ def test_a_new_node_does_not_serve_what_its_peer_has_refused(new_cluster, remedy
             cluster.resolve()
     with cluster.on("edge-1") as node:
         reasons = json.loads(get(f"{admin_url(node)}/readyz").body)["waiting_for"]
-    assert "edge-2 has refused the version" in reasons[0]
+    assert re.search(r"edge-2 has refused the version \w+ \(see `gslb status`\)$", reasons[0])
 
     if remedy == "old files":
         file.path.write_text(old_text)

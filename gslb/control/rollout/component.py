@@ -448,7 +448,9 @@ class Rollout(Component):
                     await self._give_up(reason)
 
     def waiting_for(self) -> str:
-        return self._held_back and f"a corrected or confirmed configuration: {self._held_back}"
+        # Anybody may read this, and the peer's reason may quote the output of a check.
+        refusal, _, _ = self._held_back.partition(": ")
+        return refusal and f"a corrected or confirmed configuration: {refusal} (see `gslb status`)"
 
     # Rollbacks
 

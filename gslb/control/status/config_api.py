@@ -15,7 +15,7 @@ from gslb.runtime.component import Component
 # The schema refuses inline secrets, except in URLs. What follows the group is the secret.
 _SECRETS_IN_URLS = (
     re.compile(rb"(://[^\s/:@]*+:)[^\s/]+(?=@)"),
-    re.compile(rb"""([?&](?:sentinel_)?password=)[^\s&"']*[^\s&"',\]}]"""),
+    re.compile(rb"""([?&](?:sentinel_|ssl_)?password=)[^\s&"']*[^\s&"',\]}]"""),
     re.compile(rb"""(webhook["']?:\s++["']?https?://[^\s/?]++[/?])[^\s"']*[^\s"',\]}]"""),
 )
 

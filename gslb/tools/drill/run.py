@@ -12,7 +12,6 @@ from urllib.parse import urlsplit
 
 from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
-from gslb.common import linux
 from gslb.common.distance import travel_allowance_s
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
@@ -435,7 +434,6 @@ def local_drills(
         NodeError: If the cluster can't be started.
         PreCheckFailed: If the cluster doesn't become ready.
     """
-    linux.require_linux()
     needs_store = spec.kind in {"redis-loss", "partition"}
     with_store = needs_store or (stand_in.has_store and is_store_installed())
 

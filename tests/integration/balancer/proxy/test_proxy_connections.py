@@ -208,7 +208,7 @@ CLAIMS = (
     b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\nX-Forwarded-For: 192.0.2.1\r\nx-forwarded-for: 192.0.2.2\r\n"
     b"X-Forwarded-Proto: https\r\nX-Forwarded-Host: b\r\nX-Forwarded-Port: 443\r\nX-Real-IP: 192.0.2.1\r\n"
     b"Forwarded: for=192.0.2.1\r\nX-Request-Id: theirs\r\nVia: 1.1 them\r\nX_Forwarded_For: 192.0.2.3\r\n"
-    b"traceparent: 00-aa-bb-01\r\n\r\n"
+    b"X.Forwarded.For: 192.0.2.3\r\ntraceparent: 00-aa-bb-01\r\n\r\n"
 )
 
 

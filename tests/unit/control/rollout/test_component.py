@@ -51,6 +51,9 @@ class Servers:
     async def check(self, config):
         return []
 
+    def unusable_addresses(self, config):
+        return ()
+
     def problem(self):
         return ""
 
