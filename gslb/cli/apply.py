@@ -27,10 +27,15 @@ from gslb.config.files.source import KeyChecks
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load
 from gslb.config.schema.config import Config
-from gslb.control.rollout.bundle_versions import next_serial, version_in_use
+from gslb.control.rollout.bundle_versions import next_serial
 from gslb.control.rollout.bundles.models import BundlePreview
 from gslb.control.rollout.models import RolloutOverview
-from gslb.control.rollout.progress import Goal, bundle_in_use, newest_manifest, node_states
+from gslb.control.rollout.progress import (
+    Goal,
+    newest_manifest,
+    node_states,
+    replaced_version,
+)
 from gslb.errors import ConfigError, GslbError
 from gslb.model.identifiers import is_region_node
 
@@ -157,7 +162,7 @@ def _apply(  # noqa: PLR0913 - the options of the command
     manifest = Manifest(
         cluster=config.cluster,
         version=_next_version(highest),
-        replaces=version_in_use(map(bundle_in_use, node_states(session.views).values())),
+        replaces=replaced_version(session.views),
         author=(author or client.operator())[:AUTHOR_MAX],
         accept=accept,
         skip_canary=skip_canary,

@@ -101,6 +101,37 @@ def test_accept_allows_a_virtual_dns_address_but_not_the_loss_of_all_others(new_
     assert "edge-1: activating" in output
 
 
+def test_dns_only_on_loopback_needs_a_confirmation(new_cluster):
+    cluster = with_bundles(new_cluster)
+    start(cluster)
+    cluster.file("gslb.yaml").update("edges/edge-1", dns={"listen": ["127.0.0.1:5300"]})
+    assert "only this host can reach" in cluster.output(*apply_command(cluster), exit_code=1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("edge_count", [1, 3])
+def test_a_rollback_leaves_no_node_with_a_revision_that_does_not_start(new_cluster, edge_count):
+    """A single edge is the majority of the edges, so the rollback skips what it has refused."""
+    cluster = with_bundles(new_cluster, region_count=2, edge_count=edge_count)
+    file = cluster.file("gslb.yaml")
+    start(cluster)
+    first = apply(cluster)["version"]
+    with occupy(cluster, "0.0.0.0", 81):
+        file.set("edge/frontdoor/listen", ["0.0.0.0:81"])
+        cluster.output(*apply_command(cluster, "--skip-canary"), exit_code=1)
+        file.set("edge/frontdoor/listen", ["0.0.0.0:82"])
+        last = apply(cluster)["version"]
+        cluster.wait(5)
+        output = cluster.output("rollback", "--yes", exit_code=int(edge_count == 3))
+        assert "changed: edge" in output
+
+        cluster.kill("edge-1")
+        cluster.start("edge-1")
+        cluster.wait(15)
+        assert configuration(cluster)["version"] == (first if edge_count == 1 else last)
+        assert apply(cluster)["ok"]
+
+
 def test_a_failed_restart_restores_no_token(new_cluster):
     cluster = with_bundles(new_cluster)
     file = cluster.file("gslb.yaml")

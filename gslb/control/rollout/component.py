@@ -249,18 +249,21 @@ class Rollout(Component):
         """Raise ConfigError if a revision is refused, or needs an operator's confirmation."""
         if objection := decisions.objection(self.plans.revisions, revision.version):
             raise self._error(objection)
-        # `--accept` may be meant for another part of the change, and a canary wouldn't notice this.
-        if missing := self._precheck.unusable_addresses(config):
-            raise self._error(
-                f"this machine has none of the addresses {', '.join(missing)}",
-                "behind NAT, listen on 0.0.0.0; beside a virtual address, list one of this machine",
-            )
+        self._check_addresses(config)
         if options.accept:
             return
         if options.catches_up_with != revision.version:
             await check_clients(self.plans, config, self._context.config_directory)
         if revision.version != self.plans.revisions.active.version:
             await self._precheck.check(config)
+
+    def _check_addresses(self, config: Config) -> None:
+        # `--accept` may be meant for another part of the change, and a canary wouldn't notice this.
+        if missing := self._precheck.unusable_addresses(config):
+            raise self._error(
+                f"this machine has none of the addresses {', '.join(missing)}",
+                "behind NAT, listen on 0.0.0.0; beside a virtual address, list one of this machine",
+            )
 
     def _error(self, text: str, remedy: str = "") -> ConfigError:
         return ConfigError([ConfigProblem(self._directory, 0, "", text, remedy)])
@@ -396,7 +399,7 @@ class Rollout(Component):
                 raise self._error(failure)
         finally:
             if self.plans.revisions == revisions:
-                await self.plans.save_revisions(replace(revisions, phase="serving", baseline=None))
+                await self.plans.save_revisions(decisions.restarted(revisions))
 
     async def _restart(self) -> str:
         """Request a restart in place. This returns only if it is refused, with the reason."""
@@ -517,14 +520,19 @@ class Rollout(Component):
             raise self._error(failure or "this node has no previous configuration")
         self._precheck.watch(self._baseline(0.0))
         config, _ = await self.plans.read(revisions.previous)
+        if not failure:
+            self._check_addresses(config)
         # A name that can't be resolved doesn't stop a rollback: its last addresses are still known.
         await self._regions.names.resolve_new(config)
         await self._sign_config(config)
         # With the same paths, the open databases stay, since those on disk may have been refused.
         if config.geo != self.plans.config.geo:
             await self.plans.open_databases(config)
-        revisions = decisions.reverted(revisions, failure)
-        await self.plans.apply(config, self._with_restart(revisions, config, is_new=False))
+        reverted = decisions.reverted(revisions, failure)
+        reverted = self._with_restart(reverted, config, is_new=not failure)
+        if reverted.baseline:  # the older revision may not start on this host
+            reverted = replace(reverted, previous=revisions.active)
+        await self.plans.apply(config, reverted)
 
     async def add_missed(self, revision: Revision, expected: Revisions, *, use: bool) -> None:
         """Make a revision that the node has missed its previous one, or `use` it as in a rollback.
@@ -536,6 +544,8 @@ class Rollout(Component):
                 return
             carry_out = self._revert if use else self.plans.save_revisions
             with self._refusing():
+                if use and expected.failure and expected.latest == revision.version:
+                    raise self._error(expected.failure)
                 await carry_out(replace(expected, previous=revision))
 
     # Reports, status and metrics

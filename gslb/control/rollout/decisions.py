@@ -103,6 +103,13 @@ def activated(revisions: Revisions, revision: Revision, *, skips_active: bool = 
     return replace(offered(revisions, revision.version), active=revision, previous=previous)
 
 
+def restarted(revisions: Revisions) -> Revisions:
+    """Return the state after a restart. A revision that was rolled back was kept only until then."""
+    if revisions.previous.version == revisions.rollback.version:
+        revisions = replace(revisions, previous=NOTHING)
+    return replace(revisions, phase="serving", baseline=None)
+
+
 def reverted(revisions: Revisions, failure: str = "") -> Revisions:
     """Return the state with the previous revision in use, after a rollback or a `failure`."""
     latest = revisions.active.version if failure else revisions.latest

@@ -8,6 +8,7 @@ from itertools import islice
 from gslb.admin.reload_responses import ReloadPreview
 from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
+from gslb.control.plans.changed_settings import changed_settings
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import compare_config
 from gslb.control.rollout.component import Rollout
@@ -44,6 +45,9 @@ class ReloadPreviews:
             try:
                 config, revision = await plans.read(saved)
                 changes = await asyncio.to_thread(describe_changes, plans, config)
+                if saved == plans.revisions.previous:  # it may bring back a token or a key
+                    keys = await asyncio.to_thread(changed_settings, plans.config, config)
+                    changes += [f"changed: {key}" for key in keys[:CHANGES_MAX]]
                 if not accept:
                     await self._rollout.check(config, revision, ReloadRequest())
             except ConfigError as error:

@@ -8,13 +8,14 @@ from typing import Literal
 
 from gslb.config.files.bundle import Manifest
 from gslb.config.files.deploy_keys import PUBLIC_FILE
+from gslb.control.rollout.bundle_versions import version_in_use
 from gslb.control.rollout.models import (
     KEY_PREFIX,
     UNKNOWN_VERSION,
     ConfigurationState,
     RolloutOverview,
 )
-from gslb.model.identifiers import NodeId
+from gslb.model.identifiers import NodeId, is_region_node
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +79,24 @@ def newest_manifest(overviews: Sequence[RolloutOverview]) -> Manifest | None:
     """Return the newest bundle that one of the nodes knows."""
     manifests = [overview.newest for overview in overviews if overview.newest is not None]
     return max(manifests, key=lambda manifest: manifest.version, default=None)
+
+
+def replaced_version(overviews: Sequence[RolloutOverview]) -> str:
+    """Return the version to which a rollback of the next bundle returns.
+
+    It skips one that the edges have refused while the regions use it, or the reverse.
+    """
+    states = node_states(overviews)
+    version = version_in_use(map(bundle_in_use, states.values()))
+    newest = newest_manifest(overviews)
+    if newest is None or newest.version != version:
+        return version
+    for is_region in (False, True):
+        group = [state for node, state in states.items() if is_region_node(node) == is_region]
+        refusing = [one for one in group if one.refused and bundle_in_use(one) == newest.replaces]
+        if refusing and 2 * len(refusing) >= len(group):
+            return newest.replaces
+    return version
 
 
 def cluster_progress(

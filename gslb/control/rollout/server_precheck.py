@@ -15,6 +15,7 @@ from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from gslb.balancer.availability import eligible, of_pool
+from gslb.balancer.own_address import is_loopback
 from gslb.common.resolver.client import NoReply
 from gslb.config.files.revisions import Baseline
 from gslb.config.schema.config import Config
@@ -85,20 +86,23 @@ class ServerPreCheck:
     def unusable_addresses(self, config: Config) -> Sequence[str]:
         """Return the new addresses of DNS or of the listeners, if none that the host has is left."""
 
-        def groups(of: Config) -> list[Sequence[str]]:
-            settings = self._context.settings(of)
-            return [settings.dns_listen, [listener.address for listener in settings.listeners]]
-
         def exists(address: str) -> bool:
             return address.startswith(UNIX) or is_local(split(address)[0])
 
-        for old, new in zip(groups(self._plans.config), groups(config), strict=True):
+        for old, new in self._client_addresses(config):
             if new and any(map(exists, old)) and not any(map(exists, new)):
                 return new
         return ()
 
+    def _client_addresses(self, config: Config) -> Iterable[tuple[Sequence[str], Sequence[str]]]:
+        """Yield the active and the new addresses of DNS, and then those of the listeners."""
+        old = self._context.settings(self._plans.config)
+        new = self._context.settings(config)
+        yield old.dns_listen, new.dns_listen
+        yield [each.address for each in old.listeners], [each.address for each in new.listeners]
+
     def _check_addresses(self, config: Config) -> list[ConfigProblem]:
-        """Find new addresses that the host lacks. A node starts with them, but gets no clients."""
+        """Find new addresses with which a node would start, but get no clients."""
 
         def hosts(of: Config) -> set[str]:
             settings = self._context.settings(of)
@@ -106,6 +110,16 @@ class ServerPreCheck:
             listen += [listener.address for listener in settings.listeners]
             return {split(address)[0] for address in listen if not address.startswith(UNIX)}
 
+        def is_public(addresses: Sequence[str]) -> bool:
+            return any(
+                not (each.startswith(UNIX) or is_loopback(split(each)[0])) for each in addresses
+            )
+
+        for old, new in self._client_addresses(config):
+            if new and is_public(old) and not is_public(new):
+                return [
+                    self._config_problem("listen", f"only this host can reach {', '.join(new)}")
+                ]
         return [
             self._config_problem("listen", f"this machine doesn't have the address {host}")
             for host in sorted(hosts(config) - hosts(self._plans.config))
