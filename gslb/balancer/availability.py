@@ -7,7 +7,7 @@ A server that has not passed a check yet (UNKNOWN) waits as long as another serv
 usable. Only new servers are UNKNOWN: those that the node started with count as up until a check
 fails (see control/health/server_monitor.py).
 
-In panic mode (docs/reference/breaker.md#panic), all servers get requests. That is better than overloading the
+In panic mode (docs/reference/health.md#panic), all servers get requests. That is better than overloading the
 few that are left, and if most servers look unhealthy, the checks themselves may be wrong.
 """
 

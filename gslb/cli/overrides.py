@@ -323,7 +323,7 @@ def _print_cost(cost: DrainCost) -> None:
         click.echo(f"{loss.region}: {users} will have to log in again: {loss.reason}")
     if losses:
         click.echo(
-            "Logins that all regions can read are not affected; see docs/concepts/sessions.md for the "
+            "Logins that all regions can read are not affected; see docs/howto/sessions.md for the "
             "others."
         )
 

@@ -151,7 +151,7 @@ def _render_section(model: type[Any], headings: dict[type[Any], str]) -> Iterato
             0,
             (
                 "`type`",
-                "[check](../concepts/health.md#checks)",
+                "[check](../reference/health.md#checks)",
                 "*required*",
                 "write its options at the same level as these keys",
             ),

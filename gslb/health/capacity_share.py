@@ -1,6 +1,6 @@
 """Decides what share of its clients a region can take, from its own measurements.
 
-docs/concepts/health.md#capacity-share has the rules. The share for the healthy servers is their part
+docs/reference/health.md#capacity-share has the rules. The share for the healthy servers is their part
 of the weights times 1.4 (Envoy's overprovisioning factor), rounded up to a quarter. So all clients
 stay until more than 46 % of the servers are down. The decaying average of failures is Akamai's
 score, in which intermittent failures count, too.

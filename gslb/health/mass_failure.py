@@ -3,7 +3,7 @@
 A common cause is likely: the path of the check, its certificate, or this observer's network. So a
 region that is evaluated as down keeps its state as long as no other region has answered a probe
 since its first failure, or too much of the capacity would be withdrawn. Compare Envoy's panic
-threshold. docs/concepts/health.md#mass-failures has the rules.
+threshold. docs/reference/health.md#mass-failures has the rules.
 """
 
 from __future__ import annotations

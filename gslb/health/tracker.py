@@ -1,6 +1,6 @@
 """Turns the results of checks into a state that doesn't flap.
 
-docs/concepts/health.md#rise-and-fall has the rule, with `rise`, `fall` and `ok`. It is that of
+docs/reference/health.md#rise-and-fall has the rule, with `rise`, `fall` and `ok`. It is that of
 gdnsd (`ok_thresh`), so a target that fails every second check goes down. From UNKNOWN, one success
 is enough, because a starting node must answer; one failure is not.
 

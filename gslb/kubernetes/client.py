@@ -67,7 +67,7 @@ class KubernetesClient:
         if not host or not port.isdecimal():
             raise KubernetesError(
                 "no Kubernetes API server is known: outside a pod, set KUBERNETES_SERVICE_HOST, "
-                "KUBERNETES_SERVICE_PORT and GSLB_SERVICE_ACCOUNT (see docs/howto/watcher.md)"
+                "KUBERNETES_SERVICE_PORT and GSLB_SERVICE_ACCOUNT (see docs/howto/kubernetes.md)"
             )
         self._url = f"https://{host_port(host, int(port))}"
         self._account = Path(os.environ.get("GSLB_SERVICE_ACCOUNT", ACCOUNT_DIRECTORY))
@@ -213,9 +213,7 @@ class KubernetesClient:
 
     def _refusal(self, path: str, status: int, message: str) -> KubernetesError:
         if status == HTTPStatus.FORBIDDEN:
-            message = (
-                "allow the service account to list and watch these objects: see docs/howto/helm.md"
-            )
+            message = "allow the service account to list and watch these objects: see docs/howto/kubernetes.md"
         return KubernetesError(f"{self._url}{path}: status {status}: {message}", status)
 
 

@@ -179,7 +179,7 @@ class Sticky:
     by: Annotated[
         str,
         Hint("key"),
-        doc("what identifies a session: see docs/reference/sticky.md"),
+        doc("what identifies a session: see docs/howto/sessions.md"),
     ] = "cookie"
     name: Annotated[
         CookieName, NullIs(""), doc("the name of our cookie; default: `gslb-` and the pool's name")
@@ -246,7 +246,7 @@ class Queue:
 
 @dataclass(frozen=True, slots=True)
 class Discovery:
-    """Servers from DNS or Kubernetes. They stay if a lookup fails: see docs/howto/discovery.md."""
+    """Servers from DNS or Kubernetes. They stay if a lookup fails: see docs/howto/servers.md."""
 
     name: Annotated[
         HostName, NullIs(""), doc("the full DNS name; for SRV like `_http._tcp.app.example.com`")

@@ -148,7 +148,7 @@ class ListenTls:
         doc(
             "chosen by the server name that the client sends (SNI): an exact name, then a "
             "wildcard, else the first. A name may have an RSA and an ECDSA certificate. `auto` "
-            "obtains them from a CA: see docs/reference/certificates.md",
+            "obtains them from a CA: see docs/reference/tls.md",
             name="certificates",
         ),
     ]
@@ -225,7 +225,7 @@ class Listener:
     http2: Annotated[
         bool,
         doc(
-            "whether clients may speak HTTP/2, too; without `tls` h2c: see docs/reference/http2.md"
+            "whether clients may speak HTTP/2, too; without `tls` h2c: see docs/reference/proxy.md"
         ),
     ] = False
     name: Annotated[

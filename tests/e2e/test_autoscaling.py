@@ -103,4 +103,4 @@ def test_demo_driver_refuses_to_run_outside_the_demo():
         words, input="{}", capture_output=True, text=True, env=environment, check=False
     )
     assert done.returncode != 0
-    assert "docs/howto/scaling.md" in done.stderr
+    assert "docs/howto/servers.md" in done.stderr

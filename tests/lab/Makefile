@@ -44,7 +44,7 @@ compare-failures: .venv  ## count client errors when servers fail behind gslb, n
 	.ci/apt nginx:nginx haproxy:haproxy taskset:util-linux
 	$(BIN)/python -m tests.lab.bench.failures --runs $(or $(RUNS),5) $(if $(PAIRWISE),--pairwise) $(FAILURES)
 
-sessions: .venv  ## count the sessions that users of a shop lose in each event; SESSIONS="--only reload" runs some, SESSIONS=--docs updates the table in docs/concepts/sessions.md
+sessions: .venv  ## count the sessions that users of a shop lose in each event; SESSIONS="--only reload" runs some, SESSIONS=--docs updates the table in docs/howto/sessions.md
 	.ci/apt redis-server:redis-server chromium:chromium
 	$(BIN)/pytest -m browser tests/lab/bench/sessions
 	$(BIN)/python -m tests.lab.bench.sessions $(SESSIONS)

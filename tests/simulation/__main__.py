@@ -1,7 +1,7 @@
 """Runs whole clusters on a virtual clock through random faults: `make simulate`.
 
 A scenario that violates an invariant is shrunk and printed, and the exit code is 1.
-See docs/howto/simulation.md.
+See tests/simulation/README.md.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-# docs/howto/helm.md describes this chart, and docs/howto/kubernetes.md is a tutorial.
+# docs/howto/kubernetes.md describes this chart, and docs/howto/kubernetes.md is a tutorial.
 
 # The region that this cluster is (required). It begins the name of every object, so the edges of eu-west are
 # eu-west-edge-0, eu-west-edge-1 and so on.
@@ -31,7 +31,7 @@ edge:
   secret: ""  # more files for /etc/gslb, such as the edges' node.key
   dnssecSecret: ""  # the files of `gslb dnssec`; they appear in /etc/gslb/dnssec
   # The `listen` ports of the configuration. The Service maps 53, 80 and 443 to them. 0: not used.
-  # Before you change `dns` or `storage` later, read "Upgrades" in docs/howto/helm.md.
+  # Before you change `dns` or `storage` later, read "Upgrades" in docs/howto/kubernetes.md.
   ports: {dns: 5300, http: 0, https: 0, admin: 9470}
   service: {type: LoadBalancer, annotations: {}, sourceRanges: [], loadBalancerIP: "", loadBalancerClass: ""}
   storage: {size: 1Gi, className: ""}

@@ -1,7 +1,7 @@
 """Outlier ejection: takes servers that do worse than the others out of their pool.
 
 It runs in control. The rules are those of Envoy ("Outlier detection" in its manual;
-`outlier_detection_impl.cc`); see docs/reference/breaker.md. A server's count of ejections falls by one for
+`outlier_detection_impl.cc`); see docs/reference/health.md. A server's count of ejections falls by one for
 every interval without an ejection. `max_ejected` is rounded down, but allows at least one server.
 """
 

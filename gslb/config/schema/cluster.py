@@ -138,7 +138,7 @@ class DnsSection(Section):
     ] = Field(
         64 << 10,
         description="response rate limiting: what a /24 or /48 gets over UDP each second, beyond "
-        "three times the size of its queries: see docs/reference/floods.md",
+        "three times the size of its queries: see docs/reference/dns.md",
     )
     query_log: QueryLog | None = Field(
         None, description="a log of a sample of the queries: see docs/reference/logs.md"

@@ -203,7 +203,7 @@ class PoolSection(Section):
     discovery: Annotated[Discovery, AfterValidator(_validate_discovery)] | None = Field(
         None,
         alias="discover",
-        description="more servers, from DNS or Kubernetes: see docs/howto/discovery.md",
+        description="more servers, from DNS or Kubernetes: see docs/howto/servers.md",
     )
     algorithm: Annotated[
         Any,
@@ -229,7 +229,7 @@ class PoolSection(Section):
     )
     close_on_down: bool = Field(
         False,
-        description="close a server's active connections when it is marked down: see docs/concepts/health.md",
+        description="close a server's active connections when it is marked down: see docs/reference/health.md",
     )
     retries: Annotated[Retries, AfterValidator(_separate_retry_statuses)] = Field(
         Retries(), description="when a request is sent again, if possible to another server"
@@ -251,7 +251,7 @@ class PoolSection(Section):
     http2: bool = Field(
         False,
         description=(
-            "HTTP/2 to the servers, as gRPC needs it; without `tls` it is h2c: see docs/reference/http2.md"
+            "HTTP/2 to the servers, as gRPC needs it; without `tls` it is h2c: see docs/reference/proxy.md"
         ),
     )
     proxy_protocol: Literal["v1", "v2"] | None = Field(
@@ -268,7 +268,7 @@ class PoolSection(Section):
     )
     breaker: BreakerRule | None = Field(
         None,
-        description="send no requests to a server that fails: see docs/reference/breaker.md; default: off",
+        description="send no requests to a server that fails: see docs/reference/health.md; default: off",
     )
     outliers: OutlierRule | None = Field(
         None,
@@ -304,7 +304,7 @@ class PoolSection(Section):
     )
     sticky: (
         Annotated[Sticky, BeforeValidator(_without_name), AfterValidator(_validate_sticky)] | None
-    ) = Field(None, description="sticky sessions: see docs/reference/sticky.md")
+    ) = Field(None, description="sticky sessions: see docs/howto/sessions.md")
     connections: Connections = Field(
         Connections(), description="persistent connections of each worker to each server"
     )
@@ -315,7 +315,7 @@ class PoolSection(Section):
         ),
     )
     scaling: Scaling | None = Field(
-        None, description="start and stop servers by load: see docs/howto/scaling.md; default: off"
+        None, description="start and stop servers by load: see docs/howto/servers.md; default: off"
     )
 
     @model_validator(mode="after")

@@ -279,7 +279,7 @@ class RegionFile(Section):
     )
     targets: Annotated[tuple[Target, ...], MinLen(1), MaxLen(TARGETS_MAX)] = Field(
         (),
-        description="the addresses or host names of a balancer other than gslb: see docs/concepts/health.md",
+        description="the addresses or host names of a balancer other than gslb: see docs/reference/health.md",
     )
     answer: Literal["addresses", "cname"] = Field(
         "addresses",

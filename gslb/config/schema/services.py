@@ -259,7 +259,7 @@ class ServiceSection(Section):
         None,
         description=(
             "how this service is checked in each of its regions, such as `{type: http, path: "
-            "/healthz}`; a failure takes only this service out of the region: see docs/concepts/health.md"
+            "/healthz}`; a failure takes only this service out of the region: see docs/reference/health.md"
         ),
     )
     ttl: TtlSection = Field(TtlSection(), description="the range of the answers' TTL")

@@ -1,6 +1,6 @@
 """What features know of the cluster: its members, their shared values, and who acts.
 
-docs/concepts/cluster.md has the design. In all methods, `now` is on the monotonic clock.
+docs/concepts/state.md has the design. In all methods, `now` is on the monotonic clock.
 """
 
 from __future__ import annotations

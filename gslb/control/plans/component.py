@@ -243,7 +243,7 @@ class Plans(Component):
         ):
             log.warning(
                 "a sticky session ends when its client comes to another region: nodes share no key",
-                extra={"remedy": "set secrets.cookie, see docs/reference/sticky.md"},
+                extra={"remedy": "set secrets.cookie, see docs/howto/sessions.md"},
             )
         secret, *old_secrets = self._session_secrets(config)
         plan = replace(

@@ -1,4 +1,4 @@
-"""The time limit of one probe. docs/concepts/health.md#timeouts has the rule."""
+"""The time limit of one probe. docs/reference/health.md#timeouts has the rule."""
 
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
 Usage: `python -m gslb.tools.demo.scaler`, with a call on standard input.
 
 It works only within `gslb demo`, which sets two environment variables: the folder for its files,
-and the process whose exit stops all servers. docs/howto/scaling.md explains how to write your own driver.
+and the process whose exit stops all servers. docs/howto/servers.md explains how to write your own driver.
 """
 
 from __future__ import annotations
@@ -123,7 +123,7 @@ def main() -> None:
     folder_name = os.environ.get(FOLDER)
     if not folder_name:
         raise SystemExit(
-            "this driver starts servers for `gslb demo` only; see docs/howto/scaling.md for your own"
+            "this driver starts servers for `gslb demo` only; see docs/howto/servers.md for your own"
         )
     print(json.dumps({"servers": scale(json.load(sys.stdin), Path(folder_name))}))
 

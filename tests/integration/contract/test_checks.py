@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from gslb.errors import UnknownName
 from gslb.health.check import CHECKS, Command, Exchange, Handshake, ProbeReply, ProbeRequest, Result
 
-PAGE = Path(__file__).resolve().parents[3] / "docs/concepts/health.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs/reference/health.md"
 pytestmark = pytest.mark.parametrize("name", sorted(CHECKS.known()))
 REPLIES = st.builds(
     ProbeReply,

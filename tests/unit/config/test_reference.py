@@ -34,7 +34,7 @@ def test_the_statuses_that_a_check_accepts_differ_by_its_place():
     rule = adapter_of(Check).validate_python({"type": "http"})
     (row,) = (
         line
-        for line in (PAGE.parent / "../concepts/health.md").read_text().splitlines()
+        for line in (PAGE.parent / "../reference/health.md").read_text().splitlines()
         if "expected statuses" in line
     )
     assert f"| `{HttpCheck().expect}` |" in row

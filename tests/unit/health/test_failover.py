@@ -21,8 +21,8 @@ SETTLED_S = 6.0  # between two events
 
 
 def table() -> dict[frozenset[str], tuple[str, ...]]:
-    """The table in docs/concepts/health.md: whether a lost region leaves the answers, by what was lost before it."""
-    text = (Path(__file__).parents[3] / "docs/concepts/health.md").read_text()
+    """The table in docs/reference/health.md: whether a lost region leaves the answers, by what was lost before it."""
+    text = (Path(__file__).parents[3] / "docs/reference/health.md").read_text()
     rows = text.partition("| lost before |")[2].partition("\n\n")[0].splitlines()[2:]
     events = {
         "nothing": "",

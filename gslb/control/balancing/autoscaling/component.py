@@ -274,7 +274,7 @@ def _listed_servers(pool: str, response: JsonObject) -> list[ListedServer]:
     entries = response.get("servers")
     if not isinstance(entries, list) or not all(isinstance(entry, dict) for entry in entries):
         raise HookFailed(
-            "the response has no list of objects in `servers`: see docs/howto/scaling.md"
+            "the response has no list of objects in `servers`: see docs/howto/servers.md"
         )
     servers = []
     for entry in entries:

@@ -11,7 +11,7 @@ from gslb.model.keys import doc
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DriverCall:
-    """The JSON object that a driver receives. See docs/howto/scaling.md."""
+    """The JSON object that a driver receives. See docs/howto/servers.md."""
 
     region: str
     pool: str

@@ -1,4 +1,4 @@
 """Automatic certificates: an edge orders them (issuer.py), and all nodes share them (component.py).
 
-docs/reference/certificates.md describes the behavior.
+docs/reference/tls.md describes the behavior.
 """

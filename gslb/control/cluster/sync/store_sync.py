@@ -1,4 +1,4 @@
-"""Makes this node's heartbeats, and coordinates its Redis servers. See docs/concepts/cluster.md."""
+"""Makes this node's heartbeats, and coordinates its Redis servers. See docs/concepts/state.md."""
 
 from __future__ import annotations
 

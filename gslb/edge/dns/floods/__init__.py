@@ -1,1 +1,1 @@
-"""Protection against floods of UDP queries: see docs/reference/floods.md."""
+"""Protection against floods of UDP queries: see docs/reference/dns.md."""

@@ -37,7 +37,7 @@ def main() -> int:
     )
     parser.add_argument("--json", action="store_true", help="print JSON with every figure")
     parser.add_argument(
-        "--docs", action="store_true", help="renew the table in docs/concepts/sessions.md, too"
+        "--docs", action="store_true", help="renew the table in docs/howto/sessions.md, too"
     )
     args = parser.parse_args()
     keys = args.only.split(",")

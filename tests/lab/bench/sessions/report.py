@@ -18,7 +18,7 @@ COLUMNS = {
     "immediate": "`cookie`, `failback: immediate`",
     SHARED: "state in a shared store",
 }
-PAGE = ROOT / "docs/concepts/sessions.md"
+PAGE = ROOT / "docs/howto/sessions.md"
 PAGE_COLUMNS = (
     ("cookie", "`cookie`"),
     ("learned", "`learned`"),
@@ -81,7 +81,7 @@ class Row:
 
 
 def as_markdown(rows: Sequence[Row], customers: int) -> str:
-    """A table for a terminal and for docs/concepts/sessions.md; `customers` in each column."""
+    """A table for a terminal and for docs/howto/sessions.md; `customers` in each column."""
     lines = [(f"log-ins lost, of {customers}", *(COLUMNS[column] for column in rows[0].losses))]
     for row in rows:
         name = EVENTS[row.event].name + ("" if row.redis else ", without Redis")
@@ -104,7 +104,7 @@ def _table(lines: Sequence[Sequence[str]]) -> str:
 
 
 def renew_page(rows: Iterable[Row], customers: int) -> None:
-    """Writes the log-ins lost into docs/concepts/sessions.md; `rows` has each event with Redis and without."""
+    """Writes the log-ins lost into docs/howto/sessions.md; `rows` has each event with Redis and without."""
     totals = {
         (row.event, row.redis): {column: losses.total for column, losses in row.losses.items()}
         for row in rows

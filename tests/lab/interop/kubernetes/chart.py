@@ -1,4 +1,4 @@
-"""The tasks of docs/howto/helm.md on real kubelets, under load (`make -C tests/lab kubernetes`).
+"""The tasks of docs/howto/kubernetes.md on real kubelets, under load (`make -C tests/lab kubernetes`).
 
 The tests share one installation, and run in the order of this file. The first one gives us-east two
 edges and two region nodes, so that no query and no request to its load balancers may fail.
@@ -155,7 +155,7 @@ def test_a_new_pod_with_a_refused_revision_is_unready_until_the_config_map_is_co
 
 def test_a_changed_redis_password(site, tmp_path):
     """Runs the commands of the guide."""
-    guide = (ROOT / "docs/howto/helm.md").read_text().partition("**change the password**")[2]
+    guide = (ROOT / "docs/howto/kubernetes.md").read_text().partition("**change the password**")[2]
     commands = guide.split("```")[1].removeprefix("sh")
     old = site.secrets["redis-password"]
     site.set_redis_password("q" * 64)
