@@ -46,66 +46,53 @@ nav:
       - Run the demo: tutorials/demo.md
       - Start with your load balancers: tutorials/start.md
   - How-to guides:
-      - Set up:
-          - Set up a cluster: howto/init.md
-          - Deploy and upgrade: howto/deploy.md
-          - Connect Kubernetes clusters: howto/kubernetes.md
-          - Install with Helm: howto/helm.md
-          - Run the Kubernetes watcher: howto/watcher.md
+      - Operate:
+          - Respond to an alert: howto/paged.md
+          - Status and dashboard: howto/status.md
+          - Drain and override: howto/draining.md
           - Apply a change: howto/apply.md
+          - Manage servers: howto/servers.md
+          - Install and upgrade: howto/deploy.md
+          - Run drills: howto/drills.md
+          - Back up and restore: howto/backup.md
+      - Set up:
+          - Prepare for production: howto/production.md
+          - Hosts and secrets: howto/init.md
+          - Sessions and logins: howto/sessions.md
+          - Alerts: howto/alerts.md
+          - Admin access: howto/admin.md
+          - Kubernetes: howto/kubernetes.md
           - Migrate a domain: howto/migration.md
           - Come from nginx, HAProxy or Traefik: howto/coming-from.md
           - Run behind a load balancer: howto/behind-a-balancer.md
-          - Secure the admin API: howto/admin.md
           - Follow a database primary: howto/leader.md
-      - Operate:
-          - Use the dashboard: howto/dashboard.md
-          - Check the status: howto/status.md
-          - Set overrides: howto/overrides.md
-          - Send alerts: howto/alerts.md
-          - Review the history: howto/history.md
-          - Run failover drills: howto/drills.md
-          - Back up and restore: howto/backup.md
-      - Manage servers:
-          - Add and remove servers: howto/registry.md
-          - Discover servers: howto/discovery.md
-          - Scale automatically: howto/scaling.md
       - Contribute: repository/CONTRIBUTING.md
-      - Simulate a cluster: howto/simulation.md
   - Reference:
       - Configuration: reference/configuration.md
+      - Problems: reference/problems.md
+      - Health checks: reference/health.md
       - Admin API: reference/api.md
       - Metrics: reference/metrics.md
       - Logs: reference/logs.md
-      - Problems: reference/problems.md
       - Changelog: repository/CHANGELOG.md
       - Edges:
-          - DNS: reference/dns.md
-          - DNS floods: reference/floods.md
           - Steering policies: reference/steering.md
+          - DNS: reference/dns.md
+          - DNSSEC: reference/dnssec.md
           - Front door: reference/frontdoor.md
           - GeoIP database: repository/data/README.md
       - Regions:
-          - HTTP proxy: reference/proxy.md
+          - HTTP and gRPC: reference/proxy.md
           - Routing: reference/routing.md
-          - Load balancing algorithms: reference/algorithms.md
-          - Sticky sessions: reference/sticky.md
-          - Circuit breakers: reference/breaker.md
+          - Algorithms: reference/algorithms.md
           - Limits: reference/limits.md
-          - Listeners and TLS: reference/tls.md
-          - Automatic certificates: reference/certificates.md
-          - DNSSEC: reference/dnssec.md
-          - HTTP/2 and gRPC: reference/http2.md
+          - TLS and certificates: reference/tls.md
           - TCP: reference/tcp.md
   - Concepts:
-      - Overview: concepts/overview.md
-      - Glossary: concepts/glossary.md
-      - Health checks: concepts/health.md
-      - Draining and region failover: concepts/draining.md
-      - Sessions: concepts/sessions.md
+      - How gslb works: concepts/overview.md
+      - Failover: concepts/failover.md
       - Shared state: concepts/state.md
-      - The cluster layer: concepts/cluster.md
-      - Failover times: concepts/failover-times.md
       - Performance: concepts/performance.md
       - Security: repository/SECURITY.md
       - Architecture: repository/gslb/ARCHITECTURE.md
+      - Glossary: concepts/glossary.md

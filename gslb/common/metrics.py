@@ -278,7 +278,7 @@ _ALL = (
     _control(
         "gslb_dns_known_networks",
         "gauge",
-        "Networks of [known resolvers](floods.md): `verified`, `regular` or `suspended`.",
+        "Networks of [known resolvers](dns.md#known-resolvers): `verified`, `regular` or `suspended`.",
         ("state",),
     ),
     Metric("gslb_dns_tcp_connections", "gauge", "Open DNS connections over TCP."),

@@ -1,7 +1,7 @@
 """Decides whether a region is up, from all evidence about it.
 
 Control calls `decide_status` for every region on every tick, with fresh evidence only. The first
-kind of evidence that is conclusive decides; docs/reference/health.md#region-state has the table. If all regions
+kind of evidence that is conclusive decides; docs/reference/health.md#region-state has the order. If all regions
 are down, the steering engine follows the service's `when_all_down`.
 """
 

@@ -22,8 +22,8 @@ def job(tmp_path):
     shown = re.search(r"^```yaml\n(# \.github/.*?)^```", page, re.MULTILINE | re.DOTALL)[1]
     [steps] = [one["steps"] for one in YAML(typ="safe", pure=True).load(shown)["jobs"].values()]
     for folder in (tmp_path, tmp_path / "old"):
-        shutil.copytree(ROOT / "regions", folder / "regions", ignore=shutil.ignore_patterns(".*"))
-        ConfigFile(folder / "regions/gslb.yaml").add("secrets", SECRETS)
+        shutil.copytree(ROOT / "regions", folder / "config", ignore=shutil.ignore_patterns(".*"))
+        ConfigFile(folder / "config/gslb.yaml").add("secrets", SECRETS)
 
     def run():
         environment, output = {"PATH": f"{programs}:{os.environ['PATH']}"}, ""
@@ -44,7 +44,7 @@ def job(tmp_path):
 
 def test_it_tells_what_changes_and_fails_after_a_mistake(job, tmp_path):
     assert "no client moves" in job()[1]
-    file = ConfigFile(tmp_path / "regions/gslb.yaml")
+    file = ConfigFile(tmp_path / "config/gslb.yaml")
     file.set("services/www.example.com/steering", [{"failover": {"order": ["us-east"]}}])
     succeeded, output = job()
     assert succeeded == 2, output

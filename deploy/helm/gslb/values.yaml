@@ -1,4 +1,4 @@
-# docs/howto/kubernetes.md describes this chart, and docs/howto/kubernetes.md is a tutorial.
+# docs/howto/kubernetes.md describes this chart, and begins with a tutorial.
 
 # The region that this cluster is (required). It begins the name of every object, so the edges of eu-west are
 # eu-west-edge-0, eu-west-edge-1 and so on.

@@ -87,7 +87,7 @@ function headline(preview, receivers) {
 
 const effect = (iconName, text) => h("li", {}, icon(iconName), h("span", {}, text));
 
-// What happens to sticky sessions and open connections: see docs/howto/draining.md and docs/howto/draining.md.
+// What happens to sticky sessions and open connections: see docs/howto/draining.md.
 function sessionEffect({ action, target, lost_logins, moved_share }) {
   if (isServerTarget(target)) {
     if (action === "down") {

@@ -110,10 +110,7 @@ class NameServer:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A problem, its remedy, and the servers at which it was observed.
-
-    docs/reference/dns.md lists the values of `kind`.
-    """
+    """A problem, its remedy, and the servers at which it was observed."""
 
     kind: str
     message: str

@@ -2,7 +2,7 @@
 
 Each line keeps its number, so errors are reported at their position in the export. A line that
 isn't understood is left unchanged for the master file parser to validate.
-docs/howto/migration.md#zone-files-of-providers lists the dialects.
+docs/howto/migration.md#zone-files-of-providers names the providers.
 """
 
 from __future__ import annotations

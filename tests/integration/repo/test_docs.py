@@ -364,6 +364,16 @@ def test_a_link_leads_somewhere() -> None:
     ] == []
 
 
+def test_pages_that_messages_and_comments_name_exist() -> None:
+    named = {
+        target
+        for module in (ROOT / "gslb").rglob("*.py")
+        for target in re.findall(r"\bdocs/[\w/-]+\.md(?:#[\w-]+)?", module.read_text())
+    }
+    assert named
+    assert [target for target in named if not leads_somewhere(ROOT / "README.md", target)] == []
+
+
 def test_paths_in_the_prose_exist() -> None:
     """`tests/…`, `deploy/…`, `docs/…` and `.ci/…` in backticks, unless they hold a pattern or a placeholder."""
     named_paths = {

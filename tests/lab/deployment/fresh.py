@@ -51,13 +51,13 @@ class Machine:
         self.root = root
         self.make = ["make"]
 
-    def build(self) -> None:
+    def build(self, packages: str) -> None:
         sources = next(Path(one) for one in SOURCES if Path(one).exists())
         command = [
             "mmdebstrap",
             "--quiet",
             "--variant=minbase",
-            f"--include={PACKAGES}",
+            f"--include={packages}",
             "",
             str(self.root),
             "-",
@@ -290,11 +290,11 @@ def run_tests(machine: Machine) -> None:
 def check(root: Path, options: argparse.Namespace) -> None:
     """All steps; this runs in the new namespaces."""
     machine = Machine(root)
-    with step(f"a minimal Debian with {PACKAGES}"):
+    with step(f"a minimal Debian with {options.packages}"):
         if options.base and (options.base / "etc/debian_version").exists():
             subprocess.run(["cp", "--archive", options.base, root], check=True)
         else:
-            machine.build()
+            machine.build(options.packages)
             if options.base:
                 subprocess.run(
                     ["cp", "--archive", "--no-target-directory", root, options.base], check=True
@@ -324,6 +324,7 @@ def main() -> int:
     parser.add_argument(
         "--pause", action="store_true", help="wait for Enter while the demo runs, to look at it"
     )
+    parser.add_argument("--packages", default=PACKAGES, help="of the new Debian: %(default)s")
     parser.add_argument("--root", type=Path, help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.root:

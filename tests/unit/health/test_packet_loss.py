@@ -1,7 +1,8 @@
 """Simulates observers that each lose half of their probes for ten minutes: how often their view of a region changes.
 
-`python -m tests.unit.health.test_packet_loss [FIRST LAST]` repeats the measurement of docs/reference/health.md, which
-takes some minutes. The numbers are a range of seeds, by default 0 and 120.
+`python -m tests.unit.health.test_packet_loss [FIRST LAST]` measures this over a range of seeds, by default 0 to 120,
+which takes some minutes. With those and 1000 to 1300, 13,855 of 13,860 pairs of observer and region saw at most one
+change, and the other five saw three.
 """
 
 import random
@@ -62,7 +63,7 @@ def transitions(observers: int, seed: int, loss: float = 0.5) -> list[int]:
 
 
 def test_a_region_hardly_flaps_while_every_observer_loses_half_of_its_probes():
-    """The bar is two; docs/reference/health.md says what was seen over many runs. (5, 5) and (2, 33) had three once."""
+    """The bar is two; the module's docstring says what was seen over many runs. (5, 5) and (2, 33) had three once."""
     runs = [(1, 0), (2, 33), (5, 5)]
     assert max(count for observers, seed in runs for count in transitions(observers, seed)) <= 2
 
