@@ -31,7 +31,7 @@ class ProbeOptions:
         ),
     ] = None
     rise: Annotated[Count, doc("consecutive successful probes that mark a region up")] = 10
-    fall: Annotated[Count, doc("consecutive failed probes that mark a region down")] = 3
+    fall: Annotated[Count, doc("failed probes that mark a region down")] = 3
     rise_max: Annotated[int | None, Internal()] = None  # from a `check`
     hold_s: Annotated[
         LongTime,
