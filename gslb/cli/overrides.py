@@ -25,7 +25,7 @@ from gslb.control.cluster.nodes.models import NodeStatus
 from gslb.control.cluster.sync.models import StoreEndpointStatus, StoreStatus
 from gslb.control.overrides.models import DrainCost, DrainReport, DrainStatus, OverrideList
 from gslb.errors import GslbError
-from gslb.health.overrides import PERCENT_MAX, ActiveOverride, weight_action
+from gslb.health.overrides import PERCENT_MAX, ActiveOverride, matches, weight_action
 from gslb.model import NodeId, OverrideTarget
 
 NOT_FOUND = 404
@@ -413,7 +413,7 @@ def _wait_for_drain(urls: Mapping[str, AdminUrl], target: str, timeout_s: float)
         while True:
             drains = {}
             for name, url in urls.items():
-                progress = _drain_progress(url)
+                progress = _drain_progress(url, target)
                 if progress is not None:
                     drains[name] = progress
             if drains:
@@ -473,8 +473,10 @@ def _active_drains(urls: Mapping[str, AdminUrl], target: str) -> list[ActiveOver
     return drains
 
 
-def _drain_progress(url: AdminUrl) -> DrainReport | None:
+def _drain_progress(url: AdminUrl, target: str) -> DrainReport | None:
     try:
-        return client.request(url, "/status", DrainStatus).drain
+        status = client.request_json(url, "/status")
     except (client.NodeUnreachable, client.NodeRefused):
         return None
+    node = NodeId.parse(client.parse(NodeStatus, status, url).node)
+    return client.parse(DrainStatus, status, url).drain if matches(target, node.name) else None

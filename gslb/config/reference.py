@@ -173,7 +173,7 @@ def _key_row(key: str, field: FieldInfo, headings: dict[type[Any], str]) -> tupl
     if (mapping := _model_with_own_table(key, field)) is not None:
         heading = headings[mapping[0]].lower()
         kind = f"[{kind}](#{re.sub('[^a-z_-]', '', heading)})"
-    meaning = re.sub(r"docs/([\w-]+\.md)", r"[\1](\1)", meaning)
+    meaning = re.sub(r"docs/([\w-]+/([\w-]+\.md))", r"[\2](../\1)", meaning)
     return f"`{key}`", kind, _format_default(field) or default, meaning
 
 

@@ -9,9 +9,18 @@ import json
 from dataclasses import replace
 
 from gslb.common.json_documents import JsonObject
+from gslb.config.files.revisions import Revisions
 from gslb.config.files.texts import Revision
 from gslb.config.files.yaml_reader import read
 from gslb.config.schema.config import MAIN_FILE
+
+
+def keeping_revocations(revisions: Revisions) -> Revisions:
+    """Return the state with a previous revision to which the node may fall back."""
+    # During a rollback, the previous one is the newer one.
+    if revisions.previous.version in {"", revisions.rollback.version}:
+        return revisions
+    return replace(revisions, previous=without_revoked(revisions.previous, revisions.active))
 
 
 def without_revoked(older: Revision, newer: Revision) -> Revision:

@@ -19,7 +19,7 @@ from gslb.admin.reload_responses import ReloadResult
 from gslb.common.events import RESTART_REFUSED, emit
 from gslb.common.json_documents import to_json
 from gslb.config.files.revisions import Baseline, Revisions, Rollback
-from gslb.config.files.revocations import without_revoked
+from gslb.config.files.revocations import keeping_revocations
 from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
 from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
@@ -249,7 +249,7 @@ class Rollout(Component):
         """Raise ConfigError if a revision is refused, or needs an operator's confirmation."""
         if objection := decisions.objection(self.plans.revisions, revision.version):
             raise self._error(objection)
-        self._check_addresses(config)
+        self.check_addresses(config)
         if options.accept:
             return
         if options.catches_up_with != revision.version:
@@ -257,7 +257,8 @@ class Rollout(Component):
         if revision.version != self.plans.revisions.active.version:
             await self._precheck.check(config)
 
-    def _check_addresses(self, config: Config) -> None:
+    def check_addresses(self, config: Config) -> None:
+        """Raise ConfigError if no client could reach this node."""
         # `--accept` may be meant for another part of the change, and a canary wouldn't notice this.
         if missing := self._precheck.unusable_addresses(config):
             raise self._error(
@@ -506,11 +507,8 @@ class Rollout(Component):
     async def _give_up(self, failure: str) -> None:
         """Leave a revision that doesn't work, and raise the reason as a ConfigError."""
         revisions = self.plans.revisions
-        if revisions.previous.version:  # the other nodes may keep the newer one
-            previous = await asyncio.to_thread(
-                without_revoked, revisions.previous, revisions.active
-            )
-            revisions = replace(revisions, previous=previous)
+        if revisions.phase == "restarting":
+            revisions = await asyncio.to_thread(keeping_revocations, revisions)
         await self._revert(revisions, failure)
         raise self._error(decisions.objection(self.plans.revisions, self.plans.revisions.latest))
 
@@ -521,7 +519,7 @@ class Rollout(Component):
         self._precheck.watch(self._baseline(0.0))
         config, _ = await self.plans.read(revisions.previous)
         if not failure:
-            self._check_addresses(config)
+            self.check_addresses(config)
         # A name that can't be resolved doesn't stop a rollback: its last addresses are still known.
         await self._regions.names.resolve_new(config)
         await self._sign_config(config)

@@ -48,6 +48,7 @@ class ReloadPreviews:
                 if saved == plans.revisions.previous:  # it may bring back a token or a key
                     keys = await asyncio.to_thread(changed_settings, plans.config, config)
                     changes += [f"changed: {key}" for key in keys[:CHANGES_MAX]]
+                    self._rollout.check_addresses(config)
                 if not accept:
                     await self._rollout.check(config, revision, ReloadRequest())
             except ConfigError as error:

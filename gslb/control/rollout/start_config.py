@@ -17,7 +17,7 @@ from gslb.config.files.bundle import manifest_of
 from gslb.config.files.deploy_keys import has_public_keys, read_public_keys
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.revisions import BUNDLE_FILE, STATE_FILE, Revisions
-from gslb.config.files.revocations import without_revoked
+from gslb.config.files.revocations import keeping_revocations
 from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
 from gslb.control.dns.dnssec.rings import newest_ring, saved_zones
@@ -141,12 +141,9 @@ class _Starter:
     def _fall_back(self, revisions: Revisions, error: Exception) -> StartConfig:
         """Start with the previous revision, or else raise the error of the active one."""
         if revisions.previous.version and not self._dry_run and self._trusts(revisions.previous):
-            previous = without_revoked(revisions.previous, revisions.active)
             failure = f"it doesn't start: {getattr(error, 'summary', error)}"
             with contextlib.suppress(*_UNUSABLE):
-                return self._load(
-                    decisions.reverted(replace(revisions, previous=previous), failure)
-                )
+                return self._load(decisions.reverted(keeping_revocations(revisions), failure))
         raise error
 
     def _trusts(self, revision: Revision) -> bool:
