@@ -280,6 +280,8 @@ class RolloutSession:
             is_new = goal.version and progress != self.result.nodes.get(node)
             if progress.state in {"waiting", "activating"} and (is_new or not progress.detail):
                 continue
+            if progress.state in {"lost", "unreachable"} and self._is_starting:
+                continue  # a node that has just restarted hasn't heard the others yet
             if (node, progress) not in self._shown:
                 self._shown.add((node, progress))
                 self.say(": ".join(filter(None, [node, progress.state, progress.detail])))

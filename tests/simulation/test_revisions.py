@@ -124,6 +124,8 @@ def test_a_rollback_leaves_no_node_with_a_revision_that_does_not_start(new_clust
         cluster.wait(5)
         output = cluster.output("rollback", "--yes", exit_code=int(edge_count == 3))
         assert "changed: edge" in output
+        assert ("Failed on edge-1." in output) == (edge_count == 3), output
+        assert "lost" not in output
 
         cluster.kill("edge-1")
         cluster.start("edge-1")
@@ -132,15 +134,18 @@ def test_a_rollback_leaves_no_node_with_a_revision_that_does_not_start(new_clust
         assert apply(cluster)["ok"]
 
 
-def test_a_failed_restart_restores_no_token(new_cluster):
+def test_a_failed_restart_restores_no_token(new_cluster, monkeypatch):
+    async def fail_dry_run(_):  # the simulation has no supervisor, which would make it
+        return "the port is taken"
+
+    monkeypatch.setattr("gslb.control.rollout.component.Rollout._restart", fail_dry_run)
     cluster = with_bundles(new_cluster)
     file = cluster.file("gslb.yaml")
     file.add("admin", {"operators": {"eve": {"token": fingerprint("gslb_eve")}}})
     start(cluster)
     file.remove("admin")
     file.set("edge/frontdoor/listen", ["0.0.0.0:81"])
-    with occupy(cluster, "0.0.0.0", 81):
-        assert "doesn't start" in cluster.output(*apply_command(cluster), exit_code=1)
+    assert "doesn't start" in cluster.output(*apply_command(cluster), exit_code=1)
     assert "eve" not in cluster.output("config", "gslb.yaml")
 
 

@@ -154,7 +154,10 @@ class ConfigSource:
         source: Literal["files", "bundles"] = "bundles" if self.is_bundles else "files"
         pending = ""
         refused = ""
-        if self.manifest and self.is_rolled_back:
+        is_stuck = revisions.failure and revisions.active.version == revisions.rollback.version
+        if is_stuck and self.allows(revisions.active.version):
+            refused = f"it can't return to the older configuration: {revisions.failure}"
+        elif self.manifest and self.is_rolled_back:
             if is_out_of_reach(self.manifest, revisions):
                 refused = "it goes back at most to its own previous version: apply the older files"
         elif self.manifest and not self.newest.packed:
