@@ -1,4 +1,4 @@
-"""Features specific to Linux: child processes that exit with their parent, and memory.
+"""Features specific to Linux: child processes that exit with their parent, and memory files.
 
 The Python builds of conda-forge and uv target an old C library, so they may lack `os.memfd_create`
 and the constants for seals, even on a new system. This module therefore always calls the C library
@@ -18,8 +18,6 @@ _MFD_CLOEXEC = 0x1
 _MFD_ALLOW_SEALING = 0x2
 _MFD_NOEXEC_SEAL = 0x8
 _PR_SET_PDEATHSIG = 1
-_M_TRIM_THRESHOLD = -1
-_M_MMAP_THRESHOLD = -3
 
 F_ADD_SEALS = 1033
 F_SEAL_SEAL = 0x1
@@ -45,13 +43,6 @@ def require_linux() -> None:
 def end_with_parent() -> None:
     """Have the kernel kill this process when the thread that started it exits."""
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-
-
-def keep_freed_memory(size_bytes: int) -> None:
-    """Have glibc's malloc keep this much free memory, and take blocks of up to a quarter from it."""
-    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
-        mallopt(_M_TRIM_THRESHOLD, size_bytes)
-        mallopt(_M_MMAP_THRESHOLD, size_bytes // 4)
 
 
 def memfd_create(name: str) -> int:

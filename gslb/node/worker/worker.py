@@ -20,7 +20,6 @@ from dataclasses import dataclass, field, replace
 
 import uvloop
 
-from gslb.common.linux import keep_freed_memory
 from gslb.common.tasks import current_tasks, keep_running, run_once, watch
 from gslb.errors import GslbError
 from gslb.model import Plan, Status, World
@@ -57,9 +56,6 @@ from gslb.runtime.shared_memory import (
 BEAT_INTERVAL_S = 0.25
 FAILURES_INTERVAL_S = 1.0
 DRAIN_GRACE_S = 10.0
-# By default, malloc returns the buffers of a large body to the kernel, and the next body pays with
-# a hundred page faults for each MiB.
-FREED_BYTES_MAX = 16 << 20
 # The time to drain for a worker that gets SIGUSR2, but has no row in the OldWorkerTable, which
 # would hold its deadline.
 HANDOVER_GRACE_S = 60.0
@@ -376,7 +372,5 @@ def run_worker(context: NodeContext, index: int, channel: socket.socket) -> int:
     gc.set_threshold(GC_THRESHOLD, 50, 100)
     gc.enable()
     raise_descriptor_limit()
-    if context.scoreboard.rows[index + 1].serves != DNS:
-        keep_freed_memory(FREED_BYTES_MAX)
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         return runner.run(_main(context, index, channel))
