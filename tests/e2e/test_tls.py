@@ -66,6 +66,7 @@ class Secure:
             input="GET / HTTP/1.1\r\nHost: www.example.com\r\nConnection: close\r\n\r\n",
             capture_output=True,
             text=True,
+            errors="replace",  # with HTTP/2, it may print binary frames before it exits
             check=False,
             timeout=20,
         )
