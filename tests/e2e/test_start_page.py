@@ -4,7 +4,7 @@ resolvers, nginx and HAProxy.
 Every command runs on the host that the last comment `# on HOST` names. What the page shows below a command must be in
 its output, at once or after a while. The test itself does what needs people or a whole machine: it copies for `scp`,
 starts and stops for `systemctl`, enters records at the DNS provider, and empties the resolvers' caches where time
-passes. certbot asks Pebble instead of Let's Encrypt. SOONER shortens the waiting.
+passes. SOONER shortens the waiting.
 """
 
 import contextlib
@@ -19,8 +19,7 @@ import pytest
 from tests.support import reference_proxies
 from tests.support.constants import NO_PREFIX_TABLES, constants_environment
 from tests.support.forked_gslb import forked_gslb
-from tests.support.network import Network, inside
-from tests.support.pebble import Pebble
+from tests.support.network import Network
 from tests.support.reference_dns import nsd, unbound
 from tests.support.sandbox import ROOT, until
 
@@ -29,7 +28,6 @@ pytestmark = [
     pytest.mark.slow,
     pytest.mark.timeout(600),
     pytest.mark.needs("namespaces", "ip", "nsd", "unbound", "dig", "nginx", "haproxy", "curl"),
-    pytest.mark.needs("pebble", "certbot", "certbot-dns-rfc2136", "lego"),
 ]
 
 ADDRESSES = {
@@ -59,25 +57,10 @@ www 300 IN A 192.0.2.80
 class Reader:
     """Somebody who reads the page, and has what it asks for."""
 
-    def __init__(self, network: Network, pebble: Pebble, programs: dict[str, str]) -> None:
+    def __init__(self, network: Network, programs: dict[str, str]) -> None:
         """`programs`: by host, the folder of a `gslb` that starts faster."""
         self.programs = programs
         self.network, self.folder, self.records = network, network.folder, [PARENT]
-        settings = {
-            "server": pebble.url,
-            "agree-tos": "true",
-            "email": "a@example.com",
-            "non-interactive": "true",
-        }
-        settings |= {
-            f"{kind}-dir": str(self.folder / "certbot" / kind)
-            for kind in ("config", "work", "logs")
-        }
-        (self.folder / "letsencrypt").mkdir()
-        (self.folder / "letsencrypt/cli.ini").write_text(
-            "".join(f"{key} = {one}\n" for key, one in settings.items())
-        )
-        self.setting = f"export XDG_CONFIG_HOME={self.folder} REQUESTS_CA_BUNDLE={pebble.ca}"
         for host in ADDRESSES:
             (self.folder / host / "regions").mkdir(parents=True)
         self.balancers = {
@@ -162,7 +145,8 @@ class Reader:
 
     def shows(self, host: str, command: str, shown: list[str]) -> str:
         """Runs a command, again and again until it prints what the page shows. Returns what it prints."""
-        last, script = ["", ""], f"{self.setting}\n{command}"
+        last = ["", ""]
+        script = command
         # this one needs the resolver of its host
         if host in self.programs and "--verify" not in command:
             script = f"PATH={self.programs[host]}:$PATH\n{script}"
@@ -191,17 +175,11 @@ def reader(tmp_path) -> Iterator[Reader]:
             host: stack.enter_context(forked_gslb(network.namespace(host)))
             for host in ("edge-1", "edge-2")
         }
-        (tmp_path / "pebble").mkdir()
-        with inside(network.namespace("fra")):
-            pebble = Pebble(tmp_path / "pebble", (ADDRESSES[PLACES[0]], 53))
-            pebble.__enter__()
         try:
-            yield Reader(network, pebble, programs)
+            yield Reader(network, programs)
         except BaseException:
             print(network.logs())
             raise
-        finally:
-            pebble.__exit__()
 
 
 def test_steps_of_the_start_page_work_as_documented(reader):
