@@ -16,6 +16,13 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--minutes", type=float, help="start random scenarios for this long")
     parser.add_argument("--seed", type=int, help="replay this seed; with --minutes, begin with it")
     parser.add_argument("--scenario", action="append", metavar="JSON", help="play this scenario")
+    parser.add_argument(
+        "--load",
+        nargs="*",
+        metavar="NAME",
+        help="play load scenarios by name or seed; or all named",
+    )
+    parser.add_argument("--table", action="store_true", help="print a load's requests over time")
     parser.add_argument("--log", action="store_true", help="print the logs of all nodes")
     parser.add_argument("--no-shrink", action="store_true", help="only report failed scenarios")
     parser.add_argument("--json", action="store_true", help="print a JSON object for each run")

@@ -41,7 +41,7 @@ SCOPE_TIMEOUT_S = 0.1  # for a whole sample, so that the answer can't change twi
 SUBNET_BITS = 24
 NEGATIVE_QUESTIONS = (("missing.example.com", "A"), (NEAREST, "AAAA"), (NEAREST, "MX"))
 ID_BYTES = 2
-_SET_COOKIE = re.compile(r"\r\nset-cookie: *([^;\r]+)", re.IGNORECASE)
+SET_COOKIE = re.compile(r"\r\nset-cookie: *([^;\r]+)", re.IGNORECASE)
 
 Question = tuple[str, str]  # a service and a client
 
@@ -213,7 +213,7 @@ class Visitor:
                 pass
             break
         head, _, body = response.partition("\r\n\r\n")
-        if cookie := _SET_COOKIE.search(head):
+        if cookie := SET_COOKIE.search(head):
             self._cookie = cookie[1]
         status = int(head.split()[1]) if head else 0
         server = body if body in self._cluster.servers else ""

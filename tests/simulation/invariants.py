@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
+from typing import TypeVar
 
 from tests.simulation import (
     invariant_alerts,
@@ -17,6 +18,7 @@ from tests.simulation.invariant_verdict import verdicts_are_true
 from tests.simulation.scenario import PLANNED, WARM_UP_S, WITH_BUNDLES, Scenario
 from tests.simulation.trace import Trace
 
+S = TypeVar("S")
 Invariant = Callable[[Scenario, Trace], Iterator[str]]
 
 
@@ -47,7 +49,7 @@ def planned_work_is_unnoticed(scenario: Scenario, trace: Trace) -> Iterator[str]
             yield f"a failed request without a fault: {visit}"
 
 
-def no_exceptions(_: Scenario, trace: Trace) -> Iterator[str]:
+def no_exceptions(_: object, trace: Trace) -> Iterator[str]:
     """No node logs a traceback."""
     yield from trace.exceptions
 
@@ -80,5 +82,11 @@ def violations(scenario: Scenario, trace: Trace) -> list[Violation]:
     """Check all invariants. They get the scenario with its steps as they were really played."""
     if trace.steps:
         scenario = replace(scenario, steps=tuple(sorted(trace.steps, key=lambda step: step.at_s)))
-    examples = {invariant.__name__: list(invariant(scenario, trace)) for invariant in INVARIANTS}
+    return check(INVARIANTS, scenario, trace)
+
+
+def check(
+    invariants: Iterable[Callable[[S, Trace], Iterator[str]]], scenario: S, trace: Trace
+) -> list[Violation]:
+    examples = {invariant.__name__: list(invariant(scenario, trace)) for invariant in invariants}
     return [Violation(name, texts[0], len(texts)) for name, texts in examples.items() if texts]

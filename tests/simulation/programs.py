@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import math
 import random
 from abc import ABC, abstractmethod
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -33,6 +35,15 @@ HTTP_PORT = 80
 REDIS_PORT = 6379
 TOKEN = "gslb_simulated-operator"
 CLUSTER_KEY = "k" * 64
+
+# Of a FiniteServer.
+COST_S = 0.16  # how long a request takes a worker
+MISS_COST_S = 4 * COST_S
+WARMING_REQUESTS = 37.5  # for each worker; after these, cache misses have fallen to 37 %
+QUEUE_S = 2.0  # the queue holds this much work
+POLL_PATH = "/poll"
+POLL_S = 20.0
+BROKEN_PATH = "/broken"
 
 
 class Program(ABC):
@@ -162,11 +173,76 @@ class Server(Program):
     async def main(self) -> None:
         await self._listen(partial(_ServerConnection, self), HTTP_PORT)
 
-    def respond(self, head: str) -> bytes:
+    def receive(self, head: str, transport: asyncio.Transport) -> None:
         self.requests.append(head)
-        status = self.statuses.get(head.split()[1], self.status)
+        self._respond(transport, self.statuses.get(head.split()[1], self.status), self.delay_s)
+
+    def _respond(self, transport: asyncio.Transport, status: int, after_s: float = 0.0) -> None:
         body = self.host.name
-        return f"HTTP/1.1 {status} -\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+        response = f"HTTP/1.1 {status} -\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+
+        def send() -> None:
+            if not transport.is_closing():
+                transport.write(response)
+
+        asyncio.get_running_loop().call_later(after_s, send)
+
+
+class FiniteServer(Server):
+    """A server whose requests wait for a worker, and get 503 if its queue is full.
+
+    Health checks cost nothing, but wait in the same queue. Long polls and the broken path need
+    no worker. `delay_s` follows after the work, as if the server waited for a dependency.
+
+    Attributes:
+        error_share: The share of the requests that get 500, other than health checks.
+        is_cold: Whether it starts with an empty cache, which fills with the requests it serves.
+    """
+
+    def __init__(self, host: Host, workers: int) -> None:
+        super().__init__(host)
+        self.error_share = 0.0
+        self.is_cold = False
+        self._workers = workers
+        self._queue_max = round(workers * QUEUE_S / COST_S)
+
+    async def main(self) -> None:
+        self._queue = deque[tuple[str, asyncio.Transport]]()
+        self._idle_workers = self._workers
+        self._served = 0
+        await super().main()
+
+    def receive(self, head: str, transport: asyncio.Transport) -> None:
+        path = head.split(maxsplit=2)[1]
+        if path == POLL_PATH:
+            self._respond(transport, 200, POLL_S)
+        elif path == BROKEN_PATH:
+            self._respond(transport, 500)
+        elif len(self._queue) >= self._queue_max:
+            self._respond(transport, 503)
+        else:
+            self._queue.append((path, transport))
+            self._work()
+
+    def _work(self) -> None:
+        while self._queue and self._idle_workers:
+            path, transport = self._queue.popleft()
+            if path in self.statuses:
+                self._respond(transport, self.statuses[path])
+            elif not transport.is_closing():
+                self._idle_workers -= 1
+                asyncio.get_running_loop().call_later(self._cost_s(), self._finish, transport)
+
+    def _cost_s(self) -> float:
+        miss_share = math.exp(-self._served / self._workers / WARMING_REQUESTS)
+        return MISS_COST_S if self.is_cold and random.random() < miss_share else COST_S
+
+    def _finish(self, transport: asyncio.Transport) -> None:
+        self._idle_workers += 1
+        self._served += 1
+        status = 500 if random.random() < self.error_share else self.status
+        self._respond(transport, status, self.delay_s)
+        self._work()
 
 
 class _ServerConnection(asyncio.Protocol):
@@ -184,12 +260,7 @@ class _ServerConnection(asyncio.Protocol):
             return
         *heads, self._received = (self._received + data.decode()).split("\r\n\r\n")
         for head in heads:
-            response = self._server.respond(head)
-            asyncio.get_running_loop().call_later(self._server.delay_s, self._send, response)
-
-    def _send(self, response: bytes) -> None:
-        if not self._transport.is_closing():
-            self._transport.write(response)
+            self._server.receive(head, self._transport)
 
 
 class _StoreConnection(FakeRedisProtocol):

@@ -178,7 +178,7 @@ class Scenario:
         steps = [Step(**step | {"action": Action(step["action"])}) for step in fields["steps"]]
         features = map(Feature, fields.get("features", ()))
         topology = fields["topology"]
-        for name in ("edge_sites", "store_sites"):
+        for name in ("region_sites", "edge_sites", "store_sites"):
             topology[name] = tuple(topology.get(name, ()))
         return cls(fields["seed"], Topology(**topology), tuple(steps), tuple(features))
 

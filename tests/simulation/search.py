@@ -11,19 +11,26 @@ from collections.abc import Iterator
 from dataclasses import asdict
 from functools import partial
 
+from tests.simulation.invariant_outcomes import load_violations
 from tests.simulation.invariants import Violation, violations
 from tests.simulation.launcher import SimulationCrashed, run_forked
+from tests.simulation.load import simulate_load
+from tests.simulation.load_scenarios import NAMED, LoadScenario, generate_load
+from tests.simulation.outcomes import summary, table
 from tests.simulation.scenario import FAULTS, LARGE, Action, Scenario, generate
 from tests.simulation.simulation import simulate
 from tests.simulation.trace import Trace
 
+LOAD_EVERY = 5  # in a search, seeds that are multiples of this also play their load scenario
+
 real_clock = time.perf_counter  # the simulation doesn't replace this one
 
 
-def run(scenario: Scenario) -> Trace:
+def run(scenario: Scenario | LoadScenario) -> Trace:
     """Play a scenario in a child process. If a node ends by itself, so does that process."""
+    play = simulate_load if isinstance(scenario, LoadScenario) else simulate
     try:
-        return run_forked(partial(simulate, scenario))
+        return run_forked(partial(play, scenario))
     except SimulationCrashed:
         return Trace(exceptions=["the simulation has crashed; see the traceback above"])
 
@@ -60,12 +67,38 @@ def print_result(scenario: Scenario, trace: Trace, violated: list[Violation]) ->
     if violated:
         for step in sorted(trace.steps or scenario.steps, key=lambda step: step.at_s):
             print(f"    {step}")
+    print_violations(violated)
+
+
+def print_violations(violated: list[Violation]) -> None:
     for violation in violated:
         print(f"    {violation.invariant}, {violation.count} times: {violation.example}")
 
 
+def report_load(name: str, options: argparse.Namespace) -> bool:
+    """Play the load scenario with a name or a seed, print its figures, and return if it failed."""
+    if not name.isdigit() and name not in NAMED:
+        raise SystemExit(f"{name!r} is neither a seed nor one of {', '.join(NAMED)}")
+    scenario = NAMED.get(name) or generate_load(int(name))
+    started_s = real_clock()
+    trace = run(scenario)
+    violated = load_violations(scenario, trace)
+    if options.log:
+        print("\n".join(trace.log))
+    if options.table:
+        print("\n".join(table(trace.requests)))
+    verdict = "FAILED" if violated else "ok"
+    print(f"--load {name}: {scenario}, played in {real_clock() - started_s:.0f} s: {verdict}")
+    for phase in scenario.phases:
+        print(f"    {summary(scenario, phase, trace.requests)}")
+    print_violations(violated)
+    return bool(violated)
+
+
 def search(options: argparse.Namespace) -> int:
     """Play the scenarios that the options ask for, and return the exit code."""
+    if options.load is not None:
+        return max(report_load(name, options) for name in options.load or NAMED)
     count = 0
     large = 0
     failed = 0
@@ -89,6 +122,9 @@ def search(options: argparse.Namespace) -> int:
         if violated and not options.no_shrink:
             shortest = shrink(scenario, violated[0].invariant)
             print(f"    shrunk to: --scenario '{shortest.to_json()}'")
+        if options.minutes and not options.scenario and scenario.seed % LOAD_EVERY == 0:
+            count += 1
+            failed += report_load(str(scenario.seed), options)
     if not options.json:
         faults = sum(action in FAULTS for action in actions)
         cpu_s = sum(os.times()[:4])  # of this process and its children

@@ -30,6 +30,7 @@ class Topology:
     `redis`, `redis-2` and so on.
 
     Attributes:
+        region_sites: The LOCATIONS that the regions are named after; by default, the first ones.
         edge_sites: The LOCATIONS that the edges get in turn; by default, those of the regions.
         store_sites: The same for the Redis servers; by default, those of the edges.
         round_trip_s: Between any two sites; by default, it depends on their distance.
@@ -45,6 +46,7 @@ class Topology:
     store_sites: tuple[str, ...] = ()
     round_trip_s: float | None = None
     loss: float = 0.0
+    region_sites: tuple[str, ...] = ()
 
     @property
     def edges(self) -> list[str]:
@@ -52,7 +54,7 @@ class Topology:
 
     @property
     def regions(self) -> list[str]:
-        return list(LOCATIONS)[: self.region_count]
+        return list(self.region_sites or LOCATIONS)[: self.region_count]
 
     def nodes_of(self, region: str) -> list[str]:
         return [f"{region}-{letter}" for letter in string.ascii_lowercase[: self.nodes_per_region]]

@@ -39,6 +39,37 @@ class Answer:
 
 
 @dataclass(frozen=True, slots=True)
+class Request:
+    """A request of a crowd. `at_s` is when the client began, before it asked DNS.
+
+    Attributes:
+        home: The region that the client is near.
+        by_dns: The region to which DNS has sent it; "" without an answer.
+        served_by: The region of the server that has responded, with any status; or "".
+        result: The status, or "timeout", "refused", "reset" or "no address".
+        is_measured: As in its Crowd.
+    """
+
+    at_s: float
+    network: str
+    home: str
+    by_dns: str
+    served_by: str
+    result: str
+    duration_s: float
+    is_measured: bool = True
+
+    @property
+    def has_failed(self) -> bool:
+        return self.result != "200"
+
+    @property
+    def destination(self) -> str:
+        """The last region that it is known to have reached."""
+        return self.served_by or self.by_dns or self.home
+
+
+@dataclass(frozen=True, slots=True)
 class ScopedAnswer:
     """The response to a query for a name with a client subnet (RFC 7871)."""
 
@@ -194,6 +225,7 @@ class Trace:
     scopes: list[ScopeSample] = field(default_factory=list)
     limits: list[ReachedLimit] = field(default_factory=list)
     visits: list[Visit] = field(default_factory=list)
+    requests: list[Request] = field(default_factory=list)
     verdicts: list[Verdict] = field(default_factory=list)
     notifications: list[Notification] = field(default_factory=list)
     diagnoses: list[Diagnosis] = field(default_factory=list)

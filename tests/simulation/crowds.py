@@ -1,0 +1,243 @@
+"""Many clients, who cache DNS answers and keep their connections, and give up after a while.
+
+A scenario has ten thousand requests or so, and so these clients use no HTTP library.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import math
+import random
+import re
+import socket
+from dataclasses import dataclass
+from functools import cache
+
+import dns.message
+
+from tests.simulation.clients import ID_BYTES, SET_COOKIE
+from tests.simulation.cluster import Cluster, address
+from tests.simulation.network import DNS_PORT, network
+from tests.simulation.processes import Process, clock
+from tests.simulation.programs import HTTP_PORT
+from tests.simulation.scenario import WARM_UP_S
+from tests.simulation.topology import LOCATIONS
+from tests.simulation.trace import NEAREST, Request
+
+PATIENCE_S = 5.0
+DNS_TIMEOUT_S = 1.0
+_CONTENT_LENGTH = re.compile(r"\r\ncontent-length: *(\d+)", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class Crowd:
+    """Requests that arrive at random times. Crowds with the same home share their networks.
+
+    Attributes:
+        home: The region that the clients are near.
+        networks: How many /24 networks they are in, at most 200. Each has one client.
+        resolvers: How many resolvers they share, which send no client subnet. With 0, each
+            network has answers of its own.
+        paths: Each request gets one of these at random.
+        is_measured: Whether its failures count. Its moves always do.
+    """
+
+    home: str
+    requests_per_s: float
+    from_s: float = WARM_UP_S
+    until_s: float = math.inf
+    networks: int = 60
+    resolvers: int = 0
+    keeps_cookies: bool = False
+    service: str = NEAREST
+    method: str = "GET"
+    paths: tuple[str, ...] = ("/",)
+    is_measured: bool = True
+
+
+def start_crowds(cluster: Cluster, *crowds: Crowd) -> list[asyncio.Task[None]]:
+    """Start crowds, which add their requests to the trace. Call `locate_crowds` first.
+
+    A task ends when its crowd has had its last response, or with the exception of a client.
+    """
+    return [asyncio.create_task(_arrive(cluster, crowd)) for crowd in crowds]
+
+
+def locate_crowds(cluster: Cluster) -> None:
+    """Tell gslb where the networks of crowds are, before the nodes start."""
+    keys = "latitude", "longitude", "country"
+    corrections = {
+        f"{_prefix(region)}.0.0/16": dict(zip(keys, LOCATIONS[region], strict=True))
+        for region in cluster.topology.regions
+    }
+    cluster.file("gslb.yaml").add("geo", {"corrections": corrections})
+
+
+def _prefix(region: str) -> str:
+    return f"11.{list(LOCATIONS).index(region)}"
+
+
+def _process_near(region: str, number: int) -> Process:
+    name = f"{_prefix(region)}.{number}.7"
+    return Process(network.hosts.get(name) or network.add_host(name, name, site=region))
+
+
+async def _arrive(cluster: Cluster, crowd: Crowd) -> None:
+    chance = random.Random()  # its own, so that the arrivals don't depend on what gslb does
+    numbers = range(255 - crowd.resolvers, 255) or range(crowd.networks)
+    caches = [_DnsCache(cluster, crowd.service, _process_near(crowd.home, n)) for n in numbers]
+    clients = [
+        _Client(cluster, crowd, _process_near(crowd.home, number), caches[number % len(caches)])
+        for number in range(crowd.networks)
+    ]
+    visits = []
+    at_s = max(crowd.from_s, clock.elapsed_s)
+    while (at_s := at_s + chance.expovariate(crowd.requests_per_s)) < crowd.until_s:
+        await asyncio.sleep(at_s - clock.elapsed_s)
+        client = chance.choice(clients)
+        visits.append(client.process.start(client.visit(chance.choice(crowd.paths))))
+    await asyncio.gather(*visits)
+
+
+class _DnsCache:
+    """The answer for one service, which it gets from the edges and keeps for the TTL."""
+
+    def __init__(self, cluster: Cluster, service: str, process: Process) -> None:
+        self._edges = cluster.topology.edges
+        self._query = dns.message.make_query(service, "A").to_wire()
+        self._process = process
+        self._addresses: tuple[str, ...] = ()
+        self._expires_s = 0.0
+        self._lookup: asyncio.Task[None] | None = None
+
+    async def resolve(self) -> tuple[str, ...]:
+        if clock.elapsed_s >= self._expires_s:
+            if self._lookup is None or self._lookup.done():
+                self._lookup = self._process.start(self._look_up())
+            await asyncio.shield(self._lookup)
+        return self._addresses
+
+    async def _look_up(self) -> None:
+        loop = asyncio.get_running_loop()
+        for edge in itertools.cycle(random.sample(self._edges, len(self._edges))):
+            with socket.socket(type=socket.SOCK_DGRAM) as sock, contextlib.suppress(TimeoutError):
+                sock.connect((address(edge), DNS_PORT))
+                sock.send(self._query)
+                async with asyncio.timeout(DNS_TIMEOUT_S):
+                    response = await loop.sock_recv(sock, 65_535)
+                addresses, ttl_s = _parse_answer(response[ID_BYTES:])
+                self._addresses = tuple(random.sample(addresses, len(addresses)))
+                self._expires_s = clock.elapsed_s + ttl_s
+                return
+
+
+@cache
+def _parse_answer(without_id: bytes) -> tuple[list[str], int]:
+    records = dns.message.from_wire(bytes(ID_BYTES) + without_id).answer
+    addresses = [item.address for rrset in records for item in rrset]
+    return addresses, min((rrset.ttl for rrset in records), default=0)
+
+
+class _Client:
+    """Uses an idle connection only while DNS still gives it that address."""
+
+    def __init__(self, cluster: Cluster, crowd: Crowd, process: Process, cache: _DnsCache) -> None:
+        self.process = process
+        self._cluster = cluster
+        self._crowd = crowd
+        self._cache = cache
+        self._idle: list[_Connection] = []
+        self._cookies: dict[str, str] = {}
+
+    async def visit(self, path: str) -> None:
+        crowd = self._crowd
+        at_s = clock.elapsed_s
+        by_dns = served_by = ""
+        result = "no address"
+        try:
+            async with asyncio.timeout(PATIENCE_S):
+                if addresses := await self._cache.resolve():
+                    by_dns = _region_at(self._cluster, addresses[0])
+                    head, body = await self._request(addresses, path)
+                    result = head.split(maxsplit=2)[1]
+                    if body in network.hosts:
+                        served_by = network.hosts[body].site
+                    if crowd.keeps_cookies:
+                        self._cookies |= {c.partition("=")[0]: c for c in SET_COOKIE.findall(head)}
+        except TimeoutError:
+            result = "timeout"
+        except ConnectionRefusedError:
+            result = "refused"
+        except ConnectionResetError:
+            result = "reset"
+        fields = self.process.host.address, crowd.home, by_dns, served_by, result
+        request = Request(at_s, *fields, clock.elapsed_s - at_s, crowd.is_measured)
+        self._cluster.trace.requests.append(request)
+
+    async def _request(self, addresses: tuple[str, ...], path: str) -> tuple[str, str]:
+        lines = [f"{self._crowd.method} {path} HTTP/1.1", f"Host: {self._crowd.service}"]
+        if self._crowd.method != "GET":
+            lines.append("Content-Length: 0")
+        if self._cookies:
+            lines.append(f"Cookie: {'; '.join(self._cookies.values())}")
+        request = "\r\n".join([*lines, "", ""]).encode()
+        connection = self._take_idle(addresses) or await self._connect(addresses)
+        try:
+            response = await connection.exchange(request)
+        except BaseException:
+            connection.transport.close()  # which tells the other side that the client has given up
+            raise
+        self._idle.append(connection)
+        return response
+
+    def _take_idle(self, addresses: tuple[str, ...]) -> _Connection | None:
+        while self._idle:
+            connection = self._idle.pop()
+            transport = connection.transport
+            if not transport.is_closing() and transport.get_extra_info("peername")[0] in addresses:
+                return connection
+            transport.close()
+        return None
+
+    async def _connect(self, addresses: tuple[str, ...]) -> _Connection:
+        loop = asyncio.get_running_loop()
+        for each in addresses:
+            with contextlib.suppress(ConnectionRefusedError):
+                return (await loop.create_connection(_Connection, each, HTTP_PORT))[1]
+        raise ConnectionRefusedError
+
+
+_region_at = cache(Cluster.region_at)
+
+
+class _Connection(asyncio.Protocol):
+    """Reads responses that have a `Content-Length`, as those of gslb and of `Server` do."""
+
+    def __init__(self) -> None:
+        self.transport: asyncio.Transport
+        self._received = ""
+        self._response: asyncio.Future[tuple[str, str]] | None = None
+
+    def connection_made(self, transport: asyncio.Transport) -> None:
+        self.transport = transport
+
+    def exchange(self, request: bytes) -> asyncio.Future[tuple[str, str]]:
+        """Send a request. The result is the head and the body of the response."""
+        self._received = ""
+        self._response = asyncio.get_running_loop().create_future()
+        self.transport.write(request)
+        return self._response
+
+    def data_received(self, data: bytes) -> None:
+        self._received += data.decode("latin-1")
+        head, end, body = self._received.partition("\r\n\r\n")
+        if end and len(body) >= int(_CONTENT_LENGTH.search(head)[1]) and not self._response.done():
+            self._response.set_result((head, body))
+            if "\r\nconnection: close" in head.lower():
+                self.transport.close()
+
+    def connection_lost(self, _error: Exception | None) -> None:
+        if self._response is not None and not self._response.done():
+            self._response.set_exception(ConnectionResetError())

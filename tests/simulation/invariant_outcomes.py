@@ -1,0 +1,101 @@
+"""What must be true of every load scenario."""
+
+from __future__ import annotations
+
+import itertools
+import math
+from collections.abc import Iterator
+
+from tests.simulation.invariants import Violation, check, no_exceptions
+from tests.simulation.load_scenarios import CAPACITY_PER_S, LoadScenario, Phase
+from tests.simulation.outcomes import between, failed_share, has_moved, measured, unavoidable_share
+from tests.simulation.programs import BROKEN_PATH, POLL_PATH
+from tests.simulation.trace import Trace
+
+# A few clients stay in a bad region as evidence, and a region's limit is found only by exceeding
+# it. The named scenarios aim at 1 to 5 points above the unavoidable share for these reasons.
+AVOIDABLE_MAX = 0.05
+# Above this share of its capacity, random arrivals fill a region's queues now and then.
+HEALTHY_LOAD_MAX = 0.8
+# DNS follows only after a minute, so shares may change direction until then.
+SETTLING_S = 60.0
+WINDOW_S = 10.0
+# Clients return by a point a second until the region is full again, and then some leave. A swing
+# of more than two windows of this is an oscillation.
+SWING_MAX = 0.2
+SIGMAS = 3  # chance exceeds this many standard deviations in about one of a thousand comparisons
+
+
+def failures_stay_near_the_unavoidable(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
+    """Once gslb has had time to react, clients get nearly what the best regions could give."""
+    for phase in scenario.phases:
+        requests = measured(trace.requests, phase)
+        if not requests:
+            yield f"{phase.name}: there were no requests"
+            continue
+        allowed = phase.aim
+        if allowed is None:
+            unavoidable = unavoidable_share(scenario, phase, requests)
+            allowed = unavoidable + AVOIDABLE_MAX + _chance(unavoidable, len(requests))
+        if (failed := failed_share(requests)) > allowed:
+            yield f"{phase.name}: {failed:.1%} failed, and {allowed:.1%} may"
+
+
+def healthy_cluster_moves_nobody(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
+    """Until one region is worse than another or is overloaded, every request stays at home."""
+    reasons_s = (phase.from_s for phase in scenario.phases if _may_move(scenario, phase))
+    until_s = min(reasons_s, default=math.inf)
+    for request in trace.requests:
+        if has_moved(request) and request.at_s + request.duration_s < until_s:
+            yield f"moved without a reason: {request}"
+
+
+def _may_move(scenario: LoadScenario, phase: Phase) -> bool:
+    regions = scenario.topology.regions
+    conditions = set(map(phase.condition_of, regions))
+    if len(conditions) > 1 or any(condition.fails_checks for condition in conditions):
+        return True
+    loads_per_s = dict.fromkeys(regions, 0.0)
+    for crowd in scenario.crowds:
+        needs_workers = not set(crowd.paths) <= {POLL_PATH, BROKEN_PATH}
+        if needs_workers and crowd.from_s < phase.until_s and phase.from_s < crowd.until_s:
+            loads_per_s[crowd.home] += crowd.requests_per_s
+    return max(loads_per_s.values()) > HEALTHY_LOAD_MAX * CAPACITY_PER_S
+
+
+def shares_settle(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
+    """Late in a phase, clients don't go back and forth. They may still move in one direction."""
+    regions = scenario.topology.regions
+    for phase, home in itertools.product(scenario.phases, regions):
+        requests = [request for request in trace.requests if request.home == home]
+        first_s = phase.from_s + SETTLING_S
+        starts_s = [
+            first_s + n * WINDOW_S for n in range(int((phase.until_s - first_s) / WINDOW_S))
+        ]
+        windows = [each for s in starts_s if (each := between(requests, s, s + WINDOW_S))]
+        for region in regions if windows else ():
+            shares = [sum(r.destination == region for r in each) / len(each) for each in windows]
+            changes = [later - earlier for earlier, later in itertools.combinations(shares, 2)]
+            swing = min(max(changes, default=0.0), -min(changes, default=0.0))
+            # The difference of two samples varies as much as one of half the size.
+            chance = _chance(sum(shares) / len(shares), min(map(len, windows)) / 2)
+            if swing > SWING_MAX + chance:
+                series = ", ".join(f"{share:.0%}" for share in shares)
+                yield f"{phase.name}: from {first_s:g} s, {region} got {series} of {home}'s clients"
+
+
+def _chance(share: float, count: float) -> float:
+    """Return how far the share in a sample of this size may be from the true one."""
+    return SIGMAS * math.sqrt(max(0.0, share * (1 - share)) / count)
+
+
+LOAD_INVARIANTS = (
+    no_exceptions,
+    failures_stay_near_the_unavoidable,
+    healthy_cluster_moves_nobody,
+    shares_settle,
+)
+
+
+def load_violations(scenario: LoadScenario, trace: Trace) -> list[Violation]:
+    return check(LOAD_INVARIANTS, scenario, trace)

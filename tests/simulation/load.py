@@ -1,0 +1,86 @@
+"""Plays one load scenario, and returns what was observed."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from tests.simulation.cluster import Cluster
+from tests.simulation.config_edits import remove_redis
+from tests.simulation.crowds import PATIENCE_S, locate_crowds, start_crowds
+from tests.simulation.helpers import use_other_balancer
+from tests.simulation.load_scenarios import (
+    CAPACITY_PER_S,
+    WORKERS_PER_REGION,
+    Condition,
+    LoadScenario,
+)
+from tests.simulation.processes import clock
+from tests.simulation.programs import FiniteServer
+from tests.simulation.trace import NEAREST, Trace
+
+
+def simulate_load(scenario: LoadScenario, folder: Path) -> Trace:
+    """Run a scenario in an empty directory, as `simulate` does."""
+    return play_load(scenario, Cluster(scenario.topology, folder, scenario.seed))
+
+
+def play_load(scenario: LoadScenario, cluster: Cluster) -> Trace:
+    """Configure a cluster that hasn't started, and play the scenario on it."""
+    _configure(scenario, cluster)
+    end_s = scenario.phases[-1].until_s
+    crowds = [replace(crowd, until_s=min(crowd.until_s, end_s)) for crowd in scenario.crowds]
+    tasks = start_crowds(cluster, *crowds)
+    cluster.start()
+    for phase in scenario.phases:
+        cluster.wait(phase.from_s - clock.elapsed_s)
+        cluster.log(f"begins: {phase.name}")
+        for region in cluster.topology.regions:
+            _set_condition(scenario, cluster, region, phase.condition_of(region))
+    cluster.wait(end_s + PATIENCE_S + 1 - clock.elapsed_s)
+    cluster.raise_crashes()
+    for task in tasks:
+        task.result()
+    cluster.trace.duration_s = clock.elapsed_s
+    return cluster.trace
+
+
+def use_finite_servers(cluster: Cluster) -> None:
+    """Give each region the capacity CAPACITY_PER_S, before its servers start."""
+    workers = WORKERS_PER_REGION // cluster.topology.servers_per_region
+    for name in cluster.topology.servers:
+        cluster.servers[name] = cluster.add(name, partial(FiniteServer, workers=workers))
+
+
+def _configure(scenario: LoadScenario, cluster: Cluster) -> None:
+    regions = cluster.topology.regions
+    service = {"regions": regions, "steering": [scenario.steering]}
+    cluster.file("gslb.yaml").set("services", {NEAREST: service})
+    use_finite_servers(cluster)
+    locate_crowds(cluster)
+    if not scenario.has_redis:
+        remove_redis(cluster)
+    if scenario.is_external:
+        for region in regions:
+            use_other_balancer(cluster, region, capacity=CAPACITY_PER_S)
+
+
+def _set_condition(
+    scenario: LoadScenario, cluster: Cluster, region: str, condition: Condition
+) -> None:
+    servers = cluster.topology.servers_of(region)
+    for name in servers:
+        server = cluster.servers[name]
+        server.statuses["/health"] = 503 if condition.fails_checks else 200
+        server.error_share = condition.error_share
+        server.delay_s = condition.delay_s
+        server.is_cold = condition.is_cold
+    balancers = servers if scenario.is_external else cluster.topology.nodes_of(region)
+    is_killed = dict.fromkeys(servers, condition.has_no_servers)
+    is_killed |= dict.fromkeys(balancers, condition.is_dead)
+    for name, killed in is_killed.items():
+        if killed and cluster.is_running(name):
+            cluster.kill(name)
+        elif not killed and not cluster.is_running(name):
+            cluster.start(name)
