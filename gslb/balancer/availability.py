@@ -9,6 +9,11 @@ fails (see control/health/server_monitor.py).
 
 In panic mode (docs/reference/health.md#panic), all servers get requests. That is better than overloading the
 few that are left, and if most servers look unhealthy, the checks themselves may be wrong.
+
+For the same reason, a pool in which no server passes its check fails open, to the servers in
+`Status.fail_open`. Unlike in panic mode, they are held back for the requests that no other region
+can serve (see `RegionFailover.is_last_resort`). They don't count as available, so the region is
+still reported as down.
 """
 
 from __future__ import annotations
@@ -21,6 +26,7 @@ from gslb.model import BreakerPhase, BreakerState, Pool, Server, State
 
 T = TypeVar("T")
 _IN_USE = (State.UP, State.UNKNOWN)
+OPEN_PHASES = (BreakerPhase.OPEN, BreakerPhase.HALF_OPEN)
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,12 +38,14 @@ class EligibleServers:
         available: How many servers are healthy and not kept out by a breaker.
         total: How many servers count towards the panic threshold.
         panic: Whether too few are available, so that the pool is in panic mode.
+        fails_open: Whether `servers` fail their checks, and are only the last resort.
     """
 
     servers: tuple[Server, ...]
     available: int
     total: int
     panic: bool
+    fails_open: bool = False
 
 
 def is_in_use(
@@ -72,11 +80,31 @@ def in_use(
     return checked or available
 
 
+def breaker_room(
+    pool: Pool,
+    states: Mapping[str, State],
+    breakers: Mapping[str, BreakerState],
+    tripped: Collection[str] = (),
+) -> int:
+    """Return how many more breakers `max_open` allows to open; negative if too many are. O(n)."""
+    if pool.breaker is None or pool.breaker.max_open >= 1:
+        return len(pool.servers)
+    healthy = 0
+    opened = 0
+    for server in in_use(pool.servers, states, {}):
+        phase = breakers[server.id].phase if server.id in breakers else BreakerPhase.CLOSED
+        if phase is not BreakerPhase.EJECTED:
+            healthy += 1
+            opened += phase in OPEN_PHASES or server.id in tripped
+    return int(pool.breaker.max_open * healthy) - opened
+
+
 def eligible(
     pool: Pool,
     states: Mapping[str, State],
     breakers: Mapping[str, BreakerState],
     tripped: Collection[str] = (),
+    fail_open: Collection[str] = (),
 ) -> EligibleServers:
     """Return the servers that get requests. O(n).
 
@@ -85,15 +113,26 @@ def eligible(
         states: The states of the servers that are not up, by id.
         breakers: The states of the circuit breakers, by server id.
         tripped: The ids of the servers that this worker has taken out by itself.
+        fail_open: The ids of the servers in `Status.fail_open`.
     """
     weighted = [server for server in pool.servers if server.weight > 0]
     available = in_use(weighted, states, breakers, tripped)
+    # Clients can cause breakers to open and servers to be ejected, so these never leave a pool
+    # without servers: not when its other servers go down later, and not through `panic: fail`.
+    healthy = available
+    if (breakers or tripped) and (pool.breaker is None or pool.breaker.max_open < 1):
+        healthy = in_use(weighted, states, {})
     # While any server is up, new servers wait, and don't count towards the panic threshold.
     if any(states.get(server.id, State.UP) is State.UP for server in available):
         weighted = [server for server in weighted if states.get(server.id) is not State.UNKNOWN]
-    panic = bool(weighted) and len(available) < pool.panic_threshold * len(weighted)
+    counted = healthy if pool.panic == "fail" else available
+    panic = bool(weighted) and len(counted) < pool.panic_threshold * len(weighted)
+    if fail_open and not panic and not in_use(weighted, states, {}):
+        failing = tuple(server for server in weighted if server.id in fail_open)
+        servers = _preferred(pool, weighted, failing)
+        return EligibleServers(servers, 0, len(weighted), panic=False, fails_open=bool(servers))
     if not panic:
-        servers = _preferred(pool, weighted, available)
+        servers = _preferred(pool, weighted, available or healthy)
     elif pool.panic == "fail":
         servers = ()
     else:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Container, Iterable, Iterator,
 from dataclasses import replace
 from typing import Any
 
-from gslb.balancer.availability import EligibleServers, eligible, of_pool
+from gslb.balancer.availability import EligibleServers, breaker_room, eligible, of_pool
 from gslb.balancer.selection.algorithm import PICK_TRIES_MAX, Picker
 from gslb.balancer.selection.hashed import KeyedPicker
 from gslb.balancer.selection.inflight import ALONE, InflightCounters
@@ -68,15 +68,19 @@ class PoolState:
         observe: The picker's method of this name (see algorithm.py), or None if the algorithm has
             no use for it. An `update` with another algorithm replaces it.
         report: Like `observe`.
+        holds_back: The pool fails open, so sessions must not find its servers. See
+            `ProxyPool.failing_open`.
     """
 
     inflight: InflightCounters = ALONE
+    holds_back = False
     observe: Callable[[str, float, bool, float], None] | None
     report: Callable[[str, LoadReport, float], None] | None
 
     def __init__(self, pool: Pool, servers: Mapping[str, State] | None = None) -> None:
         self.pool = pool
         self._states: Mapping[str, State] = {}
+        self._fail_open: Mapping[str, bool] = {}
         self._servers_by_id: Mapping[str, Server] = {}
         # These servers are kept out of use only by a breaker or an ejection.
         self._suspended: Collection[str] = ()
@@ -109,6 +113,7 @@ class PoolState:
         servers: Mapping[str, State],
         breakers: Mapping[str, BreakerState] | None = None,
         now: float = 0.0,
+        fail_open: Mapping[str, bool] | None = None,
     ) -> None:
         """Apply a new Plan or Status. Do nothing if neither changes this pool.
 
@@ -117,11 +122,15 @@ class PoolState:
             servers: `Status.servers`.
             breakers: `Status.breakers`.
             now: The time, on the clock of `pick` and `sweep`.
+            fail_open: `Status.fail_open`.
         """
         states = of_pool(pool.name, servers)
         own_breakers = of_pool(pool.name, breakers or {})
-        if pool is self.pool and states == self._states and own_breakers == self._breakers:
+        own_fail_open = of_pool(pool.name, fail_open or {})
+        known = self._states, self._breakers, self._fail_open
+        if pool is self.pool and (states, own_breakers, own_fail_open) == known:
             return
+        self._fail_open = own_fail_open
 
         # Once control has changed the breaker of a server, its decision replaces our own.
         for server_id in list(self._tripped):
@@ -182,7 +191,12 @@ class PoolState:
         self, pool: Pool, states: Mapping[str, State], own_breakers: Mapping[str, BreakerState]
     ) -> None:
         """Recompute the usable servers, and pass them to the picker."""
-        self._eligible = eligible(pool, states, own_breakers, self._tripped)
+        # Control may have opened other breakers since this worker took servers out.
+        while self._tripped and breaker_room(pool, states, own_breakers, self._tripped) < 0:
+            self._tripped.popitem()
+
+        self._eligible = eligible(pool, states, own_breakers, self._tripped, self._fail_open)
+        self.holds_back = self._eligible.fails_open
         usable = self._eligible.servers
         if own_breakers:
             usable = tuple(_with_epoch(server, own_breakers) for server in usable)
@@ -221,8 +235,8 @@ class PoolState:
             for name, breaker in own_breakers.items()
             if breaker.phase is not BreakerPhase.CLOSED
         )
-        if self._eligible.panic:
-            suspended.clear()
+        if self._eligible.panic or not self._eligible.available:
+            suspended -= {server.id for server in usable}
         self._suspended = {name for name in suspended if states.get(name, State.UP) in _IN_USE}
 
         picker: Any = self._picker
@@ -246,10 +260,12 @@ class PoolState:
     def trip(self, server_id: str, until: float) -> None:
         """Take a server out of use because it has failed too often in this worker.
 
-        It stays out until a new Status changes its breaker, or until the time `until`.
+        It stays out until a new Status changes its breaker, or until the time `until`. Nothing
+        happens if `max_open` allows no further breaker to open.
         """
-        self._tripped[server_id] = until
-        self._apply(self.pool, self._states, self._breakers)
+        if breaker_room(self.pool, self._states, self._breakers, self._tripped) > 0:
+            self._tripped[server_id] = until
+            self._apply(self.pool, self._states, self._breakers)
 
     def sweep(self, now: float) -> list[str]:
         """Advance slow starts. Return the tripped servers whose time is over."""
@@ -455,9 +471,10 @@ class PoolState:
     def session_server(self, server_id: str) -> Server | None:
         """Return the server unless it is down. As in HAProxy, a draining one keeps its sessions."""
         server = self._servers_by_id.get(server_id)
-        if server is None or self._states.get(server_id) is _DOWN:
-            return None
-        return server
+        if server is None or self._states.get(server_id) is not _DOWN:
+            return server
+        is_last_resort = self._eligible.fails_open and server_id in self._fail_open
+        return server if is_last_resort and not self.holds_back else None
 
     def own_server(self, server_id: str) -> Server | None:
         """Return the server to which a client has a private connection.
@@ -494,6 +511,8 @@ class PoolState:
 
     def candidates(self) -> Iterable[Server]:
         """Return the servers that may get new sessions, including full ones."""
+        if self.holds_back:
+            return ()
         return itertools.chain(self._free_servers.values(), self._full_servers.values())
 
     # For metrics and status
@@ -509,8 +528,8 @@ class PoolState:
 
     @property
     def usable(self) -> int:
-        """How many servers may get requests, including full ones."""
-        return len(self._free_servers) + len(self._full_servers)
+        """How many servers may get requests, including full ones, unless they are held back."""
+        return 0 if self.holds_back else len(self._free_servers) + len(self._full_servers)
 
     @property
     def usable_servers(self) -> tuple[Server, ...]:

@@ -70,6 +70,7 @@ class Peer:
         via: Whether servers get a Via field.
         from_edge: Whether the front door of an edge has forwarded the request.
         certificate: The certificate that it has presented.
+        is_unserved: Whether the region that has forwarded the request has no server for it.
     """
 
     address: bytes
@@ -80,6 +81,7 @@ class Peer:
     via: bool = False
     from_edge: bool = False
     certificate: ClientCertificate = NO_CERTIFICATE
+    is_unserved: bool = False
 
 
 # Requests

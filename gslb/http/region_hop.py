@@ -9,6 +9,9 @@ field.
 `;session=stays` before the signature means that the first region can't reach its servers for the
 moment, but keeps the client's sticky session.
 
+`;servers=none` after that means that the first region has no server for the request. The receiver
+then fails open, if it has to (see balancer/availability.py).
+
 `;cert=…` before the signature is the digest of the fields with the client's certificate. Without
 it, the receiver removes them (see client_certificate.py).
 
@@ -39,10 +42,11 @@ MISDIRECTED = 421
 AGE_MAX_S = 60  # the clocks of regions may differ by this
 MAC_BYTES = 12
 # The groups are: all signed parameters, the time, the client's address, its scheme, the mark of a
-# session that stays, the digest of a certificate, and the signature.
+# session that stays, that of a region without servers, the digest of a certificate, and the
+# signature.
 _match_value = re.compile(
     rb"(1;from=[A-Za-z0-9._-]{1,64};at=([0-9]{1,12});for=([0-9A-Fa-f.:]{2,45});proto=(https?)"
-    rb"(;session=stays)?(?:;cert=([0-9a-f]{32}))?);sig=([A-Za-z0-9_-]{16})"
+    rb"(;session=stays)?(;servers=none)?(?:;cert=([0-9a-f]{32}))?);sig=([A-Za-z0-9_-]{16})"
 ).fullmatch
 _FROM_EDGE = b"1;from=%b;" % EDGE.encode()
 _HOST_LINE = re.compile(rb"\r\nhost:[^\r\n]*", re.IGNORECASE)
@@ -58,6 +62,7 @@ class RegionHop(NamedTuple):
         keeps_session: Its sticky session stays in the first region.
         from_edge: An edge has forwarded the request, not a region.
         certificate_digest: See ClientCertificate; b"" if it has presented none.
+        is_unserved: The first region has no server for the request.
     """
 
     address: bytes
@@ -65,6 +70,7 @@ class RegionHop(NamedTuple):
     keeps_session: bool = False
     from_edge: bool = False
     certificate_digest: bytes = b""
+    is_unserved: bool = False
 
 
 def sign(
@@ -90,6 +96,8 @@ def sign(
     )
     if client.keeps_session:
         parameters += b";session=stays"
+    if client.is_unserved:
+        parameters += b";servers=none"
     if client.certificate_digest:
         parameters += b";cert=" + client.certificate_digest
     end = request.index(b"\r\n\r\n")
@@ -131,9 +139,14 @@ def verify(
     ):
         return None
     for key in (secret, *old):
-        if hmac.compare_digest(match[7], _mac(match[1], method, host, target, key)):
+        if hmac.compare_digest(match[8], _mac(match[1], method, host, target, key)):
             return RegionHop(
-                match[3], match[4], bool(match[5]), value.startswith(_FROM_EDGE), match[6] or b""
+                match[3],
+                match[4],
+                keeps_session=bool(match[5]),
+                from_edge=value.startswith(_FROM_EDGE),
+                certificate_digest=match[7] or b"",
+                is_unserved=bool(match[6]),
             )
     return None
 

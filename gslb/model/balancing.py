@@ -567,6 +567,7 @@ class Balancer:
         response_fields: Changes to the responses of all routes, and to the proxy's own ones.
         listener_names: The names of the listeners, by address.
         error_pages: The bodies of the proxy's own errors, by status.
+        tcp_pools: The pools to which TCP listeners forward connections.
     """
 
     region: str
@@ -588,6 +589,7 @@ class Balancer:
     response_fields: HeadEdits | None = None
     listener_names: Mapping[str, str] = field(default_factory=dict)
     error_pages: Mapping[int, ErrorPage] = field(default_factory=dict)
+    tcp_pools: tuple[str, ...] = ()
 
     @property
     def server_tls(self) -> set[ServerTls]:

@@ -12,7 +12,7 @@ from typing import Annotated
 
 from annotated_types import Ge, Le
 
-from gslb.model.keys import Internal, NullIs, doc
+from gslb.model.keys import NullIs, doc
 from gslb.model.types import LongTime, Percentage, PositiveShare, ShortTime
 from gslb.model.units import Duration, DurationRange
 
@@ -64,14 +64,13 @@ class BreakerRule:
         DurationRange("0s", "1h"),
         doc("how long a server's share then takes to grow back; 0s: no time. Routes have no ramp"),
     ] = 10.0
-    max_open_5xx: Annotated[
+    max_open: Annotated[
         Percentage,
         doc(
-            "the share of a pool's healthy servers whose breakers 5xx responses may open. Routes "
-            "have no such limit"
+            "the share of a pool's healthy servers whose breakers may be open, rounded down. With "
+            "100%, one broken URL can take out the pool. Routes have no such limit"
         ),
     ] = 0.5
-    statuses: Annotated[bool, Internal()] = True  # whether a response of 500 or more is a failure
 
     def __post_init__(self) -> None:
         """Raise `ValueError` if nothing can open the breaker."""

@@ -215,6 +215,8 @@ class Status:
         signatures: The dynamic content of signed zones, by their `Zones.signed_versions`.
         claims: The regions that claim each name. They don't affect `generation`, so that the
             answers for other names stay cached.
+        fail_open: The servers that only their checks keep out, and that get requests if no other
+            can (balancer/availability.py), by ``pool/server id``. All values are true.
     """
 
     generation: int = 0
@@ -234,6 +236,7 @@ class Status:
     geo_missing: bool = False
     signatures: Mapping[str, DynamicSignatures] = field(default_factory=dict)
     claims: Mapping[str, Claims] = field(default_factory=dict)
+    fail_open: Mapping[str, bool] = field(default_factory=dict)
 
     def claims_for(self, name: str, service: str) -> Claims:
         """Return the claims for a name of a service, or else those for the service's own name."""

@@ -146,6 +146,7 @@ class StatusEvaluator:
             self._publisher.status,
             regions=regions,
             servers=components.servers.evaluate(overrides.servers()),
+            fail_open={} if drain_reason else components.servers.fail_open(),
             services=services,
             stale=components.regions.health.stale,
             draining=bool(drain_reason),

@@ -108,6 +108,7 @@ class StatusChange(Message):
     geo_missing: bool = False
     signatures: Mapping[str, DynamicSignatures | None] = field(default_factory=dict)
     claims: Mapping[str, Claims | None] = field(default_factory=dict)
+    fail_open: Mapping[str, bool | None] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

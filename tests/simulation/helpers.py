@@ -45,6 +45,11 @@ def alert_at_once(cluster: Cluster, *rules: str) -> None:
     cluster.file("gslb.yaml").update("alerts", rules={rule: {"for": "0s"} for rule in rules})
 
 
+def share_cookie_key(cluster: Cluster) -> None:
+    cluster.file("cookie.key").path.write_text("c" * 64)
+    cluster.file("gslb.yaml").add("secrets", {"cookie": {"file": "cookie.key"}})
+
+
 def use_other_balancer(cluster: Cluster, region: str, *targets: str, **settings: Any) -> None:
     """Make it a region without gslb. By default, its first server plays its load balancer."""
     targets = targets or (address(cluster.topology.servers_of(region)[0]),)

@@ -54,7 +54,7 @@ def test_only_one_of_three_servers_is_ejected_as_an_outlier(cluster):
 
 @pytest.mark.slow
 def test_in_panic_mode_all_servers_get_requests(cluster):
-    breaker = {"failures": 2, "open_for": "1h", "max_open_5xx": "100%"}
+    breaker = {"failures": 2, "open_for": "1h", "max_open": "100%"}
     cluster.file("dublin.yaml").update(POOL, breaker=breaker, panic_threshold="60%")
     start_without_edge(cluster)
     cluster.servers[SECOND].status = cluster.servers[THIRD].status = 500

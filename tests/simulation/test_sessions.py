@@ -16,6 +16,7 @@ from tests.simulation.helpers import (
     node_status,
     region_status,
     reload,
+    share_cookie_key,
     start,
     start_without_edge,
     wait_until_serving,
@@ -36,11 +37,6 @@ def open_shops(cluster, **sticky):
         cluster.file(f"{region}.yaml").add(f"{POOL}/sticky", sticky)
     for server in cluster.topology.servers:
         cluster.add(server, Shop)
-
-
-def share_cookie_key(cluster):
-    cluster.file("cookie.key").path.write_text("c" * 64)
-    cluster.file("gslb.yaml").add("secrets", {"cookie": {"file": "cookie.key"}})
 
 
 @pytest.mark.slow

@@ -2,8 +2,8 @@
 
 A worker has one OutcomeTally for each pool with breakers or outlier ejection. A result counts only
 if its request began in the server's current epoch. If one worker's failures are enough to open the
-breaker (see failure_window.py), this worker takes the server out at once, and reports why. Control
-sums the reports of all workers, and decides.
+breaker (see failure_window.py), this worker takes the server out at once, as far as `max_open` allows,
+and reports why. Control sums the reports of all workers, and decides.
 """
 
 from __future__ import annotations
@@ -133,8 +133,8 @@ class OutcomeTally:
         count.gateway_run = count.gateway_run + 1 if kind in GATEWAY_KINDS else 0
         if count.window is None or count.tripped:
             return ""
-        if kind in STATUS_KINDS and self._rule is not None and self._rule.max_open_5xx < 1:
-            # Only control knows how many breakers are open.
+        if kind in STATUS_KINDS and self._rule is not None and self._rule.max_open < 1:
+            # The server responds, so it can wait for control, which sees all workers' results.
             return ""
         count.tripped = count.window.add(count.uncounted, 1, 1, now)
         count.uncounted = 0
@@ -172,6 +172,7 @@ class OutcomeTally:
                 outcomes.append(outcome)
                 count.successes = 0
                 count.failures = {}
+                count.tripped = ""  # `max_open` may have kept the server in use
         outcomes += self._probe_results
         self._probe_results = []
         return outcomes

@@ -7,8 +7,9 @@ into the Status, and `changes` into the logs.
 Each change of a server's state begins a new epoch. Results carry their epoch, so late ones don't
 count.
 
-A 5xx response may be the fault of one URL, which fails on every server. So such responses open only
-`max_open_5xx` of the breakers. Beyond that, they are ignored.
+Any failure may be the fault of one request, which fails on every server. That includes a refused
+connection, if the request crashes servers that restart at once. So only `max_open` of the breakers
+open. Beyond that, failures are ignored.
 """
 
 from __future__ import annotations
@@ -16,9 +17,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from gslb.balancer.availability import in_use
+from gslb.balancer.availability import OPEN_PHASES, breaker_room, in_use
 from gslb.balancer.breakers.breaker import Breaker
-from gslb.balancer.breakers.outcomes import GATEWAY_KINDS, STATUS_KINDS, Outcome
+from gslb.balancer.breakers.outcomes import GATEWAY_KINDS, Outcome
 from gslb.balancer.breakers.outliers import OutlierDetector
 from gslb.model import BreakerPhase, BreakerState, Pool, State
 
@@ -49,10 +50,9 @@ class PoolBreakers:
         self._breakers: dict[str, Breaker] = {}
         self._detector: OutlierDetector | None = None
         self._turn = 0  # which worker gets the next lease
-        self._open_for_5xx: set[str] = set()
-        self._room_for_5xx: int | None = None  # caches `_count_room` until the next tick
-        # Whether `max_open_5xx` has kept failures from counting. The caller resets this.
-        self.has_ignored_5xx = False
+        self._room: int | None = None  # caches `breaker_room` until the next tick or change
+        # Whether `max_open` has kept failures from counting. The caller resets this.
+        self.has_ignored_failures = False
         self.states: dict[str, BreakerState] = {}
         # The caller empties this list after each call.
         self.changes: list[tuple[str, BreakerState]] = []
@@ -64,8 +64,7 @@ class PoolBreakers:
         """Apply a new Plan. Servers keep their state, unless the rule has changed."""
         ids = {server.id for server in pool.servers}
         self._server_ids = ids
-        self._open_for_5xx &= ids
-        self._room_for_5xx = None
+        self._room = None
         old = self._pool
         self._pool = pool
         if pool.breaker != old.breaker:
@@ -117,49 +116,31 @@ class PoolBreakers:
     def _count(
         self, breaker: Breaker, outcome: Outcome, states: Mapping[str, State], now: float
     ) -> None:
-        """Pass a report to a closed breaker, within the limit of `max_open_5xx`."""
+        """Pass a report to a closed breaker, within the limit of `max_open`."""
         failures = sum(outcome.failures.values())
-        statuses = sum(outcome.failures.get(kind, 0) for kind in STATUS_KINDS)
-        if not statuses or outcome.tripped:
+        if failures and self._room is None:
+            self._room = breaker_room(self._pool, states, self.states)
+        if failures and self._room is not None and self._room <= 0:
+            self.has_ignored_failures = True
+            breaker.count(outcome.successes, 0, 0, now)
+        else:
             breaker.count(outcome.successes, failures, outcome.runs[0], now, outcome.tripped)
-            return
-
-        if self._room_for_5xx is None:
-            self._room_for_5xx = self._count_room(states)
-        if self._room_for_5xx <= 0:
-            self.has_ignored_5xx = True
-            breaker.count(outcome.successes, failures - statuses, 0, now)
-            return
-
-        breaker.count(outcome.successes, failures, outcome.runs[0], now)
-        if breaker.phase is BreakerPhase.OPEN:
-            self._open_for_5xx.add(outcome.server)
-            self._room_for_5xx -= 1
-
-    def _healthy_but_open(self, states: Mapping[str, State]) -> list[str]:
-        """Return the servers that only their 5xx responses keep out of use."""
-        healthy = in_use(self._pool.servers, states, {})
-        return [server.id for server in healthy if server.id in self._open_for_5xx]
-
-    def _count_room(self, states: Mapping[str, State]) -> int:
-        """Return how many more breakers 5xx responses may open; negative if too many are. O(n)."""
-        assert self._pool.breaker is not None
-        opened = len(self._healthy_but_open(states))
-        healthy = opened + len(self._available_ids(states))
-        return int(self._pool.breaker.max_open_5xx * healthy) - opened
 
     def _close_excess(self, states: Mapping[str, State], now: float) -> None:
-        """Keep to `max_open_5xx` when other servers go down or leave."""
-        excess = max(0, -self._count_room(states))
-        for server in self._healthy_but_open(states)[:excess]:
-            self._breakers[server].close("too few other servers are left (max_open_5xx)", now)
+        """Keep to `max_open` when other servers go down or leave."""
+        opened = {server for server, state in self.states.items() if state.phase in OPEN_PHASES}
+        if not opened:
+            return
+        excess = max(0, -breaker_room(self._pool, states, self.states))
+        healthy = in_use(self._pool.servers, states, {})
+        for server in [server.id for server in healthy if server.id in opened][:excess]:
+            self._breakers[server].close("too few other servers are left (max_open)", now)
             self._update_state(server, now)
 
     def tick(self, states: Mapping[str, State], now: float) -> None:
         """Advance the time. Call this several times a second."""
-        self._room_for_5xx = None
-        if self._open_for_5xx:
-            self._close_excess(states, now)
+        self._room = None
+        self._close_excess(states, now)
         for server, state in tuple(self.states.items()):
             # A closed breaker doesn't change with time.
             if state.phase is not BreakerPhase.CLOSED and server in self._breakers:
@@ -223,8 +204,6 @@ class PoolBreakers:
         else:
             phase = BreakerPhase.CLOSED
             reason = ""
-        if breaker is None or breaker.phase is BreakerPhase.CLOSED:
-            self._open_for_5xx.discard(server)
         old = self.states.get(server)
         if phase is (old.phase if old else BreakerPhase.CLOSED):
             return False
@@ -232,6 +211,7 @@ class PoolBreakers:
             reason = "its ejection has ended"
         new = BreakerState(phase, (old.epoch if old else self._first_epoch) + 1, reason, now)
         self.states[server] = new
+        self._room = None
         self.changes.append((server, new))
         if phase is BreakerPhase.OPEN:
             self.opened[server] = self.opened.get(server, 0) + 1

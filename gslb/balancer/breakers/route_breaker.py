@@ -61,8 +61,8 @@ def names_of(routes: Sequence[Route]) -> list[str]:
 
 
 def _for_route(rule: BreakerRule) -> BreakerRule:
-    """Let 5xx responses open the breaker, although ALL is the only server."""
-    return replace(rule, max_open_5xx=1.0)
+    """Let failures open the breaker, although ALL is the only server."""
+    return replace(rule, max_open=1.0)
 
 
 def pools_of(routes: Sequence[Route]) -> dict[str, Pool]:

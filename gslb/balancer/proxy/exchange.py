@@ -139,8 +139,9 @@ class HttpExchange(Request):
 
     # These are for region failover.
     original = b""  # the message before a step changed it: another region applies its own rules
-    local_message = b""  # the message for this region, while that of the session has the request
+    local_message = b""  # the message for this region, while another one has the request
     reason = ""  # why the request has left
+    has_failed_open = False  # it goes to servers that fail their checks, and to no other region
 
     # These are for the access log.
     log_target = b""  # empty if the request isn't logged

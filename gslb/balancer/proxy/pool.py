@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import logging
 from bisect import bisect_left
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 
 from gslb.balancer.pool import PoolState
 from gslb.balancer.proxy.reports.outcome_reporter import OutcomeRecorder, OutcomeReporter
@@ -42,6 +43,11 @@ _ZERO = ord("0")
 _FIVE = ord("5")
 
 log = logging.getLogger("gslb.worker")
+
+
+def _no_server(key: bytes | int | None, now: float, tried: Collection[str] = ()) -> Server | None:
+    del key, now, tried
+    return None
 
 
 class ProxyPool:
@@ -163,7 +169,7 @@ class ProxyPool:
         if pool.bounds_loads:
             cells[ALL] = counters.own("gslb_pool_slots_in_use", pool=pool.name)
         self.inflight.update({key: cell for key, cell in cells.items() if cell is not None})
-        self.state.update(pool, status.servers, status.breakers, self.runtime.clock())
+        self.update_status(pool, status, self.runtime.clock())
         self.state.share_inflight(self.inflight)
 
         # The cells of these servers were just written, and may need clearing later.
@@ -201,6 +207,27 @@ class ProxyPool:
         self.report = self.state.report
         key_text = getattr(pool.algorithm, "key", None)
         self.key = parse_key(key_text) if key_text is not None else None
+
+    def update_status(self, pool: Pool, status: Status, now: float) -> None:
+        """Apply a new Status."""
+        self.state.update(pool, status.servers, status.breakers, now, status.fail_open)
+        self.bind_pick()
+
+    @contextmanager
+    def failing_open(self) -> Iterator[None]:
+        """Let a request choose among the servers that are held back.
+
+        At other times the pool has no server for a new request, so that requests and sessions leave
+        the region just as if its servers were dead. Retries and the queue aren't held back, because
+        their requests have been admitted.
+        """
+        self.state.holds_back = False
+        self.bind_pick()
+        try:
+            yield
+        finally:
+            self.state.holds_back = True
+            self.bind_pick()
 
     @property
     def slots(self) -> int:
@@ -244,6 +271,8 @@ class ProxyPool:
             queue.pick_server = pick
             self.pick = queue.pick
             self.ended = queue.ended
+        if self.state.holds_back:
+            self.pick = _no_server
 
     def enqueue(self, request: QueuedRequest) -> tuple[float, str]:
         """Add a request to the pool's queue, because no server has a free slot.
@@ -253,7 +282,7 @@ class ProxyPool:
             reason from `own_responses.ERRORS`.
         """
         rule = self.state.pool.queue
-        if not self.state.usable:
+        if not self.state.usable_servers:
             return 0.0, "no_healthy_server"
         if self.queue is None:
             return 0.0, "servers_full"

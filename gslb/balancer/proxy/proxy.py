@@ -202,7 +202,7 @@ class Proxy:
         else:
             now = self.runtime.clock()
             for pool in self.pools.values():
-                pool.state.update(pool.state.pool, status.servers, status.breakers, now)
+                pool.update_status(pool.state.pool, status, now)
             self.reporter.update(status.breakers)
 
         self.sticky.session_share = status.session_share
@@ -283,11 +283,10 @@ class Proxy:
 
         # Connect the circuit breakers of routes and pools to the reporter.
         breakers = self.reporter.route_breakers(balancer.routes)
-        pools = {**self.pools, **self._region_pools}
-        for pool in pools.values():
+        for pool in self.pools.values():
             pool.record_outcomes(self.reporter)
         recorders = {
-            name: pool.recorder for name, pool in pools.items() if pool.recorder is not None
+            name: pool.recorder for name, pool in self.pools.items() if pool.recorder is not None
         }
         self.reporter.configure(recorders, breakers, status.breakers)
 

@@ -220,9 +220,52 @@ class RegionFailover:
                 keeps_session=client.keeps_session,
                 trusted=False,
                 from_edge=client.from_edge,
+                is_unserved=client.is_unserved,
                 certificate=forwarded_certificate(head.specials, client.certificate_digest),
             )
         return None
+
+    # Failing open
+
+    def is_last_resort(self, exchange: HttpExchange, *, has_returned: bool = False) -> bool:
+        """Whether no other region can serve a request for a pool that fails open.
+
+        This is decided for each request, because the services and the clients of one pool may have
+        different regions. The states of the regions are not enough: they lag behind by a moment,
+        and a region stays up while one of its pools fails. So a request that another region had no
+        server for is served here, and so is one that `has_returned` from there unserved.
+        """
+        assert self._world is not None
+        status = self._world.status
+        hop = exchange.hop
+        service, named = self._find_service(exchange.host)
+        name = service or self._world.plan.service_of(host_name(exchange.host))
+
+        # A service's check must keep failing, and an override for the service holds.
+        own = status.of(name, self._runtime.balancer.region)
+        is_removed = own is not None and own.forced and own.state is not State.UP
+        if exchange.request.is_check or is_removed:
+            return False
+        if has_returned:
+            return True
+        if hop is not None and not hop.from_edge:
+            return hop.is_unserved
+
+        configured = self._world.plan.services.get(name)
+        others = {region.name for region in configured.regions} if configured else {*status.regions}
+        others.discard(self._runtime.balancer.region)
+        if service:
+            request = exchange.original or exchange.request.message
+            client = self._identify_client(request, hop or exchange.connection.peer)
+            permitted = self._decisions.permitted(
+                self._steered_as(service, exchange.host, named=named),
+                _parse_client_address(client.address),
+            )
+            others = others if permitted is None else others & permitted
+
+        # A drained region gets the clients if no other is up. It may be the primary by now.
+        states = (status.of(name, other) for other in others)
+        return all(health is not None and health.state is State.DOWN for health in states)
 
     # To another region
 
@@ -260,7 +303,12 @@ class RegionFailover:
             return None
         message = exchange.original or exchange.request.message
         return self.decide(
-            exchange.host, message, connection.peer, exchange.hop, keeps_session=keeps_session
+            exchange.host,
+            message,
+            connection.peer,
+            exchange.hop,
+            keeps_session=keeps_session,
+            is_unserved=bool(exchange.reason),
         )
 
     def decide(
@@ -271,6 +319,7 @@ class RegionFailover:
         hop: Peer | None,
         *,
         keeps_session: bool = False,
+        is_unserved: bool = False,
     ) -> Forward | RegionRedirect | None:
         """Decide where a request goes. Return None if no other region can take it.
 
@@ -280,6 +329,7 @@ class RegionFailover:
             peer: The peer of the client connection.
             hop: The client, if another node has forwarded the request (see `forwarded_client`).
             keeps_session: Only this request leaves; its sticky session stays here.
+            is_unserved: The request leaves because no server here could take it.
         """
         # A request that came from another region is never forwarded again, which prevents loops.
         if hop is not None and not hop.from_edge:
@@ -320,7 +370,8 @@ class RegionFailover:
         # region knows.
         self._count("proxied")
         public_name = "" if named else self._public_name(service, host)
-        signed = self._sign(request, client._replace(keeps_session=keeps_session), public_name)
+        client = client._replace(keeps_session=keeps_session, is_unserved=is_unserved)
+        signed = self._sign(request, client, public_name)
         return Forward(pool, server, signed)
 
     def decide_by_session(

@@ -87,7 +87,7 @@ class StickySessions:
             return self._pools[name]
 
         pools = [self._pools[name] for name in split.order(request)]
-        usable = [pool for pool in pools if pool.state.usable] or pools
+        usable = [pool for pool in pools if self._serves(pool, split)] or pools
         # Don't wait for the health checks of a pool whose servers all refuse connections.
         reachable = (pool for pool in usable if len(pool.state.suspects) < pool.state.usable)
         return next(reachable, usable[0])
@@ -111,9 +111,15 @@ class StickySessions:
 
             # Another region has its own weights and servers.
             is_away = pool.stickiness.forwards and session.region != self._runtime.balancer.region
-            if (is_away and may_forward) or (name in split.pools and pool.state.usable):
+            if (is_away and may_forward) or (name in split.pools and self._serves(pool, split)):
                 ranks[name] = (name not in self._pools_with_own_route, session.issued)
         return max(ranks, key=ranks.__getitem__, default=None)
+
+    def _serves(self, pool: ProxyPool, split: TrafficSplitter) -> bool:
+        """Whether a pool of a split has usable servers, or fails open while none of them has any."""
+        if pool.state.holds_back:
+            return not any(self._pools[name].state.usable for name in split.pools)
+        return bool(pool.state.usable)
 
     def pick_cached(self, exchange: HttpExchange) -> None:
         """Like `pick`, with a cache by the Cookie line. No step may have changed that line."""
@@ -168,9 +174,8 @@ class StickySessions:
             guest: MOVES or STAYS to serve a session of another region here. See
                 `CookieStickiness.find`.
         """
-        split = (
-            exchange.route.actions.split if guest and exchange.route.actions is not None else None
-        )
+        actions = exchange.route.actions if guest and not exchange.has_failed_open else None
+        split = actions.split if actions is not None else None
         # A reload may have removed a pool while the request was in another region.
         if split is not None and self._pools.keys() >= {*split.pools, *split.unweighted}:
             exchange.pool = self.choose_split_pool(split, exchange, may_forward=False)

@@ -26,7 +26,7 @@ from gslb.balancer.proxy.exchange import (
     Verdict,
 )
 from gslb.balancer.proxy.pool import ProxyPool
-from gslb.balancer.proxy.region_failover import RegionFailover
+from gslb.balancer.proxy.region_failover import UNSENT, RegionFailover
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, FAILURES, failure_kind_of
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.rules import Rules
@@ -37,7 +37,7 @@ from gslb.balancer.proxy.streams.uploads import UnfinishedRequest
 from gslb.balancer.proxy.upstream import Upstream
 from gslb.balancer.proxy.upstream_request import COLLECTING, IDLE, STREAMING, UpstreamRequest
 from gslb.balancer.routing.rewrite import HeaderEdits
-from gslb.balancer.sessions.stickiness import STAYS
+from gslb.balancer.sessions.stickiness import MOVES, STAYS
 from gslb.errors import HttpError
 from gslb.http.forwarding import (
     client_scheme,
@@ -362,7 +362,27 @@ class Stream:
                 return False
             self._shared.sticky.pick(exchange, decision)
 
-        return exchange.server is not None or request.enqueue(exchange.pool)
+        return exchange.server is not None or self._wait_or_fail()
+
+    def _wait_or_fail(self) -> bool:
+        """Queue, fail open or fail a request without a server. Return whether it goes on here."""
+        exchange = self.exchange
+        if not exchange.pool.state.holds_back:
+            return self.request.enqueue(exchange.pool)
+        if self._shared.failover.is_last_resort(exchange):
+            return self._fail_open()
+        self.request.pool = exchange.pool
+        self.fail("no_healthy_server")
+        return False
+
+    def _fail_open(self) -> bool:
+        """Pick a server that fails its check, or wait for one. Return whether the request goes on."""
+        exchange = self.exchange
+        exchange.has_failed_open = True
+        stays = exchange.hop is not None and exchange.hop.keeps_session
+        with exchange.pool.failing_open():
+            self._shared.sticky.pick(exchange, STAYS if stays else MOVES)
+        return exchange.server is not None or self.request.enqueue(exchange.pool)
 
     # Responses that are not plain
 
@@ -461,7 +481,7 @@ class Stream:
         if failover.is_session_pool(request.pool):
             return True
 
-        if self.exchange.route.config.stays_in_region:
+        if self.exchange.route.config.stays_in_region or self.exchange.has_failed_open:
             return False
 
         # A request that came from another region is never forwarded a second time.
@@ -474,7 +494,7 @@ class Stream:
         )
 
     def _try_elsewhere(self, reason: str, pool: ProxyPool | None) -> bool:
-        """Send a failed request to another region, or from its session's region back to this one.
+        """Send a failed request to another region, or from there back to this one.
 
         Returns:
             Whether the request is handled. Otherwise the client gets the error.
@@ -483,8 +503,12 @@ class Stream:
         failover = self._shared.failover
         exchange = self.exchange
 
+        if exchange.has_failed_open:
+            return False
+
         if failover.applies(reason, request):
             exchange.reason = reason
+            exchange.local_message = request.message
             # The session moves only if its server is down.
             stays = reason != "no_healthy_server" or exchange.session.spill
             decision = failover.leave(exchange, keeps_session=stays)
@@ -492,19 +516,29 @@ class Stream:
                 self._send_to_region(decision)
             return decision is not None
 
-        if not failover.serves_again(reason, pool, repeatable=request.repeatable):
+        # If the region of the session has failed, serve this request here, but don't move the
+        # session. If the request has left for lack of servers, those that are held back are its last.
+        is_session_lost = failover.serves_again(reason, pool, repeatable=request.repeatable)
+        fails_open = (
+            bool(exchange.reason)
+            and reason in UNSENT
+            and exchange.pool.state.holds_back
+            and failover.is_last_resort(exchange, has_returned=True)
+        )
+        if not is_session_lost and not fails_open:
             return False
 
-        # The region of the session has failed. Serve this request here, but don't move the session.
         request.retries = None
         request.message = exchange.local_message
-        self._shared.sticky.pick(exchange, STAYS)
         request.key = exchange.key
         request.inspects_response = True
-
-        if exchange.server is None:
-            request.enqueue(exchange.pool)
+        if is_session_lost:
+            self._shared.sticky.pick(exchange, STAYS)
+            goes_on = exchange.server is not None or self._wait_or_fail()
         else:
+            goes_on = self._fail_open()
+
+        if goes_on and exchange.server is not None:
             request.try_next(exchange.pool, exchange.server)
         return True
 

@@ -13,6 +13,14 @@ def services_of_pools(plan: Plan) -> Mapping[str, str]:
 
     The value is "pool NAME" if several services share the pool, or none is known.
     """
+    return {
+        name: next(iter(served)) if len(served) == 1 else f"pool {name}"
+        for name, served in all_services_of_pools(plan).items()
+    }
+
+
+def all_services_of_pools(plan: Plan) -> Mapping[str, set[str]]:
+    """Return the services whose requests each pool of this region may get."""
     balancer = plan.balancer
     if balancer is None:
         return {}
@@ -45,10 +53,7 @@ def services_of_pools(plan: Plan) -> Mapping[str, str]:
                 services.add(plan.service_of(host))
         for pool in route.pools:
             by_pool.setdefault(pool, set()).update(services - {""})
-    return {
-        name: next(iter(served)) if len(served) == 1 else f"pool {name}"
-        for name, served in by_pool.items()
-    }
+    return by_pool
 
 
 def _hosts(route: Route) -> list[str]:

@@ -71,6 +71,7 @@ def compile_balancer(
         response_fields=balancer.response_headers.rule() if balancer.response_headers else None,
         listener_names={listener.address: listener.name for listener in balancer.listen},
         error_pages={int(status): page for status, page in balancer.error_pages.items()},
+        tcp_pools=tuple(listener.pool for listener in balancer.listen if listener.pool),
     )
 
 

@@ -11,7 +11,6 @@ from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.config.compile.region_names import authorities, direct_addresses
 from gslb.http.region_hop import MISDIRECTED
 from gslb.model import (
-    BreakerRule,
     Connections,
     Pool,
     Region,
@@ -30,8 +29,6 @@ FENCED = "@fence"
 _UNSERVED = frozenset({MISDIRECTED})
 # One lost SYN to the other side of the Earth doesn't make a region slow.
 _CONNECTIONS = Connections(slow_s=1.6, between_sites=True)
-# A region that responds is healthy, whatever the status: only failed and slow connections count.
-_BREAKER = BreakerRule(failures=5, open_for_s=5.0, statuses=False)
 
 
 def compile_region_failover(
@@ -163,14 +160,17 @@ def region_pool(name: str, regions: Iterable[Server], ca: str) -> Pool:
 
 
 def _sessions_pool(regions: Iterable[Server], ca: str) -> Pool:
-    """Create a pool whose servers are regions, for requests that only one region can serve."""
+    """Create a pool whose servers are regions, for requests that only one region can serve.
+
+    It has no circuit breaker, with which one client's failing requests would cut all sessions off
+    from their region. A region that accepts no connections is avoided as a suspect.
+    """
     return Pool(
         SESSIONS,
         tuple(regions),
         ALGORITHMS.get("round_robin")(),
         retries=Retries(attempts=1, statuses=_UNSERVED),
         tls=ServerTls(ca=ca),
-        breaker=_BREAKER,
         connections=_CONNECTIONS,
     )
 

@@ -282,7 +282,11 @@ class PoolSection(Section):
     )
     panic: Literal["all", "fail"] = Field(
         "all",
-        description="`all`: every server gets requests, except draining ones; `fail`: none does",
+        description=(
+            "`all`: every server gets requests, except draining ones; `fail`: none does, and at "
+            "any threshold a failed check always counts, even if the pool is busy or checks fail "
+            "everywhere"
+        ),
     )
     queue: Queue | None = Field(
         None, description="where requests wait while all servers are full; default: 503"

@@ -16,7 +16,7 @@ from gslb.balancer.breakers.route_breaker import pools_of
 from gslb.common.events import emit
 from gslb.common.logs import is_repeat
 from gslb.control.health.responses import BreakersSection, PoolPanic, TrippedBreaker
-from gslb.model import BreakerPhase, BreakerState, Plan, Pool, State
+from gslb.model import BreakerPhase, BreakerState, Plan, Pool, State, Status
 from gslb.model.identifiers import ServerKey
 from gslb.runtime.component import Component
 from gslb.runtime.messages import Lease, Outcomes
@@ -53,6 +53,8 @@ class BreakerControl(Component):
         self._panic_pools: dict[str, EligibleServers] = {}  # the pools with a panic threshold
         # The server states from which `_panic_pools` was computed; None if it is out of date.
         self._panic_checked_for: Mapping[str, State] | None = None
+        self._open_pools: set[str] = set()  # the pools that fail open
+        self._logged_status: Status | None = None
 
     def configure(self, plan: Plan) -> None:
         """Apply a new Plan. Servers that remain keep their breakers."""
@@ -93,15 +95,16 @@ class BreakerControl(Component):
         servers = self._publisher.status.servers
         for name, breakers in self._breakers.items():
             breakers.tick(of_pool(name, servers), now)
-            if breakers.has_ignored_5xx and not is_repeat("max_open_5xx", name):
+            if breakers.has_ignored_failures and not is_repeat("max_open", name):
                 log.info(
-                    "pool %s: 5xx responses open no further breaker",
+                    "pool %s: failures open no further breaker",
                     name,
-                    extra={"key": f"balancer.pools.{name}.breaker.max_open_5xx"},
+                    extra={"key": f"balancer.pools.{name}.breaker.max_open"},
                 )
-            breakers.has_ignored_5xx = False
+            breakers.has_ignored_failures = False
         self._log_changes()
         self._check_panic(servers)
+        self._log_fail_open(self._publisher.status)
 
     def _on_worker_lost(self, slot: int) -> None:
         for breakers in self._breakers.values():
@@ -170,6 +173,28 @@ class BreakerControl(Component):
                     text = f"pool {name}: panic mode has ended"
                 emit(log, "pool", name, state, text, reason=reason)
         self._panic_pools = by_pool
+
+    def _log_fail_open(self, status: Status) -> None:
+        """Log when a pool begins to fail open, and when that ends."""
+        if status is self._logged_status:
+            return
+        self._logged_status = status
+        before = self._open_pools
+        self._open_pools = set()
+        for name in sorted({ServerKey.parse(key).pool for key in status.fail_open}):
+            if name not in self._pools:
+                continue
+            states = of_pool(name, status.servers)
+            current = eligible(self._pools[name], states, {}, (), of_pool(name, status.fail_open))
+            if current.fails_open:
+                self._open_pools.add(name)
+            if current.fails_open and name not in before:
+                text = f"pool {name}: fails open for requests that no other region can serve"
+                reason = "no server passes its check, but some still accept connections"
+                emit(log, "pool", name, "fail open", text, reason=reason)
+        for name in sorted(before - self._open_pools):
+            text = f"pool {name}: no longer fails open"
+            emit(log, "pool", name, "no fail open", text, level=logging.INFO)
 
     # Status and metrics
 

@@ -53,6 +53,7 @@ class SavedServers:
 
     checks: Mapping[str, State] = field(default_factory=dict)  # by `pool/id host:port`
     agents: Mapping[str, AgentReply] = field(default_factory=dict)  # by `pool/id`
+    passed: Sequence[str] = ()  # the keys in `checks` that have ever passed a check
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,13 +7,15 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
+from gslb.balancer.routing.pool_services import all_services_of_pools
 from gslb.balancer.self_report import has_servers, healthy_capacity, reported_state
 from gslb.balancer.server_stats import NOTHING, ServerStats
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject
+from gslb.common.logs import is_repeat
 from gslb.common.text import counted
 from gslb.control.health.agents import AgentMonitor
 from gslb.control.health.models import SavedServers
@@ -21,8 +23,9 @@ from gslb.control.health.probes import Probes, SendProbe
 from gslb.control.health.problems.checks import region_capacity_short, servers_down
 from gslb.control.health.problems.state_changes import StateChanges, flapping_servers
 from gslb.control.health.responses import MonitoredServer, ServerHealthSection
+from gslb.health.busy_pool import BusyPool, CheckResult, RequestTotals
 from gslb.health.checks.http import HttpCheck
-from gslb.health.connection_burst import ConnectionBurst
+from gslb.health.probing.prober import uses_tcp
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.region_reports import REGION, REGION_STATE, SHARE
 from gslb.health.tracker import Tracker, server_state
@@ -34,11 +37,11 @@ from gslb.model.server_address import network_host, unix_path
 from gslb.model.units import host_port
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.publisher import Publisher
+from gslb.steering.restrictions import follows_leader
 
 LOGGED_MAX = 50  # state changes that are logged at a time; one line counts the rest
 FAST_INTERVAL_DIVISOR = 5  # a server's fast interval is its interval divided by this
 FAST_MIN_S = 0.3  # the shortest fast interval
-TIMED_OUT_SHARE = 0.99  # of the timeout; the timers of the event loop may end a millisecond early
 AGENT_REASON = "reported by its agent"
 
 log = logging.getLogger("gslb.control")
@@ -53,20 +56,29 @@ class WatchedServer:
         check_settings: How it is checked. If this changes, the server gets a new tracker.
         address: Its host and port.
         new: Whether it must pass a check before it gets requests.
-        timeout_s: The timeout of its check.
-        burst: Knows whether our own handshakes delay its checks; None without TLS.
+        health: Its check.
+        is_checked_directly: Whether the check connects to the port that requests use.
+        is_strict: Whether a failed check may mean that it must not get requests, such as a replica.
+        has_passed: Whether it has ever passed a check at this address.
+        accepts: False unless it may accept connections, as far as its last check can tell.
         reason: The result of the last check, as text.
         at: The time of the last check on the monotonic clock.
+        was_refused: Whether it was too busy for the last check. The next one follows soon, because
+            only a check that gets into its queue shows that it isn't failing them on purpose.
     """
 
     tracker: Tracker
     check_settings: Hashable
     address: str
     new: bool
-    timeout_s: float
-    burst: ConnectionBurst | None
+    health: HealthCheck
+    is_checked_directly: bool
+    is_strict: bool
+    has_passed: bool
+    accepts: bool
     reason: str = "not checked yet"
     at: float | None = None
+    was_refused: bool = False
 
     @property
     def state(self) -> State:
@@ -100,6 +112,8 @@ class ServerMonitor(Component):
         self._publisher = publisher
         self._agents = agents
         self._restored: Mapping[str, State] = {}
+        self._restored_passed: Collection[str] = ()
+        self._busy_pools: dict[str, BusyPool] = {}
         self.probes = Probes(self._record_result, self._is_changing, probe=probe)
         # The servers that have a health check. All servers are identified by `pool/server id`.
         self._watched: dict[str, WatchedServer] = {}
@@ -121,15 +135,16 @@ class ServerMonitor(Component):
         self._restored = {
             key: state for key, state in saved.checks.items() if is_recent or state is State.DOWN
         }
+        self._restored_passed = set(saved.passed)
         if is_recent:
             self._agents.restore(saved.agents)
 
     def saved_state(self) -> SavedServers:
         """Return the states that must survive a restart."""
-        checks = {
-            f"{key} {watched.address}": watched.state for key, watched in self._watched.items()
-        }
-        return SavedServers(checks, self._agents.replies())
+        servers = {f"{key} {watched.address}": watched for key, watched in self._watched.items()}
+        checks = {key: watched.state for key, watched in servers.items()}
+        passed = [key for key, watched in servers.items() if watched.has_passed]
+        return SavedServers(checks, self._agents.replies(), passed)
 
     def configure(self, plan: Plan) -> None:
         """Start to check the servers of a Plan. Servers without a health check count as up."""
@@ -141,6 +156,7 @@ class ServerMonitor(Component):
         self._watched = {}
         self._unchecked_servers = []
         self._draining_servers = []
+        strict_pools = _strict_pools(plan, plan.balancer)
         for pool in plan.balancer.pools.values():
             for server in pool.servers:
                 key = str(ServerKey(pool.name, server.id))
@@ -152,6 +168,7 @@ class ServerMonitor(Component):
                     continue
                 old = previous.get(key)
                 address = host_port(server.host, server.port)
+                is_strict = pool.name in strict_pools or health.initial == "down"
                 check_settings = (
                     health.check,
                     health.fall,
@@ -163,37 +180,59 @@ class ServerMonitor(Component):
                     and old.check_settings == check_settings
                     and old.address == address
                 ):
-                    old.timeout_s = health.timeout_s
+                    old.health = health
+                    old.is_strict = is_strict
                     self._watched[key] = old
                     continue
                 initial = State(health.initial)
                 if is_first_plan:
                     restored = self._restored.get(f"{key} {address}")
                     is_new = restored is State.UNKNOWN
+                    has_passed = f"{key} {address}" in self._restored_passed
                     if restored is not None:
                         # A server that was up gets requests, and is shown as not checked yet.
                         initial = State.DOWN if restored is State.DOWN else State.UNKNOWN
                 else:
                     is_new = old is None or old.address != address or old.state is not State.UP
+                    has_passed = old is not None and old.address == address and old.has_passed
                     if not is_new:
                         initial = State.UNKNOWN
                 tracker = Tracker(health.rise, health.fall, initial=initial)
-                burst = None if pool.tls_to(server) is None else ConnectionBurst()
                 self._watched[key] = WatchedServer(
-                    tracker, check_settings, address, is_new, health.timeout_s, burst
+                    tracker,
+                    check_settings,
+                    address,
+                    is_new,
+                    health,
+                    is_checked_directly=_is_checked_directly(server, health),
+                    is_strict=is_strict,
+                    has_passed=has_passed,
+                    accepts=has_passed,
                 )
+        self._configure_busy_pools(plan.balancer.pools.values())
         self.probes.runner.set_targets(server_targets(plan.balancer.pools.values()))
+
+    def _configure_busy_pools(self, pools: Iterable[Pool]) -> None:
+        previous = self._busy_pools
+        self._busy_pools = {}
+        for pool in pools:
+            if pool.panic != "fail":
+                busy = self._busy_pools[pool.name] = previous.get(pool.name) or BusyPool()
+                busy.keep_only({server.id for server in pool.servers})
 
     # Evidence
 
     def _record_result(
         self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
     ) -> None:
-        del body
         watched = self._watched[str(key)]
         watched.at = now
-        if self._is_excused(str(key), ok, now):
-            watched.reason = f"{reason}; ignored during a burst of new TLS connections"
+        watched.has_passed |= ok
+        watched.accepts = self.probes.runner.has_connected or not watched.is_checked_directly
+        is_excused = self._is_excused(str(key), ok, now, has_replied=body is not None)
+        watched.was_refused = is_excused and body is not None
+        if is_excused:
+            watched.reason = f"{reason}; ignored, because its pool is busy and it answers requests"
             return
         was_unknown = watched.tracker.state is State.UNKNOWN
         new_state = watched.tracker.observe(ok, now)
@@ -201,23 +240,31 @@ class ServerMonitor(Component):
             self._first_passes += 1
         watched.reason = reason
 
-    def _is_excused(self, key: str, ok: bool, now: float) -> bool:
-        """Return whether to ignore a check because our own TLS handshakes may have delayed it."""
+    def _is_excused(self, key: str, ok: bool, now: float, *, has_replied: bool) -> bool:
+        """Return whether to ignore a failed check because the server's pool is busy."""
         watched = self._watched[key]
-        if watched.burst is None:
+        server_key = ServerKey.parse(key)
+        pool, server = server_key
+        busy = self._busy_pools.get(pool)
+        if busy is None:
             return False
-        stats = self._stats_of(ServerKey.parse(key))
-        return watched.burst.excuses(
-            passed=ok,
-            timed_out=self.probes.took_s >= TIMED_OUT_SHARE * watched.timeout_s,
-            connects=stats.tls_connects,
-            responses=stats.answers - stats.errors,
-            now=now,
-        )
+        stats = self._stats_of(server_key)
+        answers = stats.answers - stats.errors
+        traffic = RequestTotals(answers, stats.errors, stats.seconds, stats.tls_connects)
+        timeout_s = watched.health.timeout_s
+        may_be_refusal = has_replied and not watched.is_strict
+        check = CheckResult(ok, self.probes.took_s / timeout_s, may_be_refusal)
+        if not busy.excuses(server, check, traffic, timeout_s, now):
+            return False
+        if not is_repeat("busy_pool", pool):
+            text = f"pool {pool}: busy, so servers that answer requests stay up"
+            reason = "its requests and most of its checks have to wait"
+            emit(log, "pool", pool, "busy", text, reason=reason)
+        return True
 
     def _is_changing(self, key: Hashable) -> bool:
         watched = self._watched[str(key)]
-        return watched.at is None or watched.tracker.changing
+        return watched.at is None or watched.was_refused or watched.tracker.changing
 
     # Evaluation
 
@@ -245,6 +292,19 @@ class ServerMonitor(Component):
             if state is not State.UP:
                 states[key] = state
         return states
+
+    def fail_open(self) -> dict[str, bool]:
+        """Return `Status.fail_open`, for the overrides of the last `evaluate`."""
+        removed = {*self._overrides, *self._agents.states(), *self._draining_servers}
+        return {
+            key: True
+            for key, watched in self._watched.items()
+            if watched.tracker.state is State.DOWN
+            and watched.has_passed
+            and watched.accepts
+            and not watched.is_strict
+            and key not in removed
+        }
 
     def report(self) -> JsonObject:
         """Return the fields of the region's self-report that other nodes read."""
@@ -381,6 +441,25 @@ class ServerMonitor(Component):
         for key, row in self._rows_without_overrides().items():
             pool, server = ServerKey.parse(key)
             put("gslb_server_up", row.state in {State.UP, State.UNKNOWN}, pool=pool, server=server)
+
+
+def _strict_pools(plan: Plan, balancer: Balancer) -> set[str]:
+    """Return the pools whose checks may select a primary, or that are told never to fail open."""
+    leaders = {name for name, service in plan.services.items() if follows_leader(service.chain)}
+    services = all_services_of_pools(plan) if leaders else {}
+    return {
+        name
+        for name, pool in balancer.pools.items()
+        if pool.panic == "fail"
+        or pool.close_on_down
+        or name in balancer.tcp_pools
+        or not leaders.isdisjoint(services.get(name, ()))
+    }
+
+
+def _is_checked_directly(server: Server, health: HealthCheck) -> bool:
+    is_elsewhere = bool(health.url) or health.uses_other_port(server)
+    return not is_elsewhere and uses_tcp(health.check.request())
 
 
 def server_targets(pools: Iterable[Pool]) -> dict[Hashable, ProbeTarget]:

@@ -77,7 +77,7 @@ class Prober:
         notes = ProbeNotes(next(iter(target.addresses), ""))
         with Contained(f"a probe of {target.url}"):
             request = target.check.request()
-            timer = ProbeTimeout(target, uses_tcp=_uses_tcp(request))
+            timer = ProbeTimeout(target, uses_tcp=uses_tcp(request))
             notes.on_connect = timer.on_connect
             result, reply = await self._send_and_evaluate(
                 replace(target, notes=notes), request, timer
@@ -147,7 +147,8 @@ class Prober:
         return await connect(target)
 
 
-def _uses_tcp(action: ProbeAction) -> bool:
+def uses_tcp(action: ProbeAction) -> bool:
+    """Whether a probe begins with a connection to its target."""
     if isinstance(action, Exchange):
         return not action.udp
     return not isinstance(action, Command)

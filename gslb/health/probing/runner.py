@@ -58,6 +58,7 @@ class _ProbeGroup:
         certificate: The label of that certificate.
         last_duration_s: How long the last probe took, or None if it failed.
         last_outcome: The result of the last probe, which new members get at once.
+        has_connected: Whether the target accepted the connection of the last probe at once.
         due_event: Is set when the next probe is due.
         first_address: The index of the address that the last probe tried first.
         round_trip: The distance of the target, by the TCP handshakes of the last probes.
@@ -70,6 +71,7 @@ class _ProbeGroup:
     certificate: str = ""
     last_duration_s: float | None = None
     last_outcome: _Outcome | None = None
+    has_connected: bool = False
     due_event: asyncio.Event = field(default_factory=asyncio.Event)
     first_address: int = -1
     round_trip: RoundTrip = field(default_factory=RoundTrip)
@@ -138,6 +140,7 @@ class ProbeRunner:
         self._spacing_s = 1.0 / rate_max
         self._next_turn = -math.inf
         self._is_running = False
+        self.has_connected = False  # as in _ProbeGroup, for the result that is reported now
         self._send_probe = probe or Prober().probe
 
     # What to probe
@@ -184,6 +187,7 @@ class ProbeRunner:
         # A target that has joined an existing group gets that group's last result at once.
         for group_key, group in groups.items():
             if group.last_outcome is not None:
+                self.has_connected = group.has_connected
                 for key in group.members.keys() - before[group_key]:
                     self._report(key, *group.last_outcome)
 
@@ -288,9 +292,11 @@ class ProbeRunner:
             group.certificate = result.certificate
 
         group.last_outcome = _Outcome(result.ok, result.reason, now - started, result.excerpt, now)
+        group.has_connected = result.round_trip_s is not None
         for key in tuple(group.members):
             # An earlier callback may have removed this target.
             if key in group.members:
+                self.has_connected = group.has_connected
                 self._report(key, *group.last_outcome)
 
     def _report(

@@ -16,9 +16,10 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-RULES = range(1, 19)  # the numbers of that list
+RULES = range(1, 20)  # the numbers of that list
 FENCE_PROPERTY = "tests/integration/steering/test_fence_property.py"
 SIMULATED_TESTS = "tests/simulation/test_rules.py"
+LAST_CAPACITY_TESTS = "tests/simulation/test_last_capacity.py"
 LEADER_TESTS = "tests/unit/control/health/test_leader_monitor.py"
 
 
@@ -217,6 +218,48 @@ GUARDS = [
         "updates = {**updates, **signed_updates}",
         "pass",
         "tests/unit/edge/dns/dnssec/test_signed_zone.py -k only_with_its_signature",
+    ),
+    Guard(
+        19,
+        "gslb/balancer/availability.py",
+        "fails_open=bool(servers)",
+        "fails_open=False",
+        f"{LAST_CAPACITY_TESTS} -k fail_alone",
+    ),
+    Guard(
+        19,
+        "gslb/balancer/proxy/region_failover.py",
+        "return hop.is_unserved",
+        "return False",
+        f"{LAST_CAPACITY_TESTS} -k first_region_has_no_servers",
+    ),
+    Guard(
+        19,
+        "gslb/node/evaluator.py",
+        "else components.servers.fail_open()",
+        "else {}",
+        f"{LAST_CAPACITY_TESTS} -k follow_when_all_down",
+    ),
+    Guard(
+        19,
+        "gslb/health/busy_pool.py",
+        "and (timed_out or was_refused)",
+        "and False",
+        f"{LAST_CAPACITY_TESTS} -k busy_servers_stay_up",
+    ),
+    Guard(
+        19,
+        "gslb/balancer/availability.py",
+        "return int(pool.breaker.max_open * healthy) - opened",
+        "return healthy",
+        "tests/unit/balancer/breakers/test_pool_breakers.py",
+    ),
+    Guard(
+        19,
+        "gslb/balancer/availability.py",
+        "available or healthy",
+        "available",
+        f"{LAST_CAPACITY_TESTS} -k ejected_server_returns",
     ),
 ]
 

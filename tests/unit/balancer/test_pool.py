@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from gslb.balancer.algorithms.least_connections import LeastConnections
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.balancer.pool import PoolState
-from gslb.model import Pool, Server, State
+from gslb.model import BreakerPhase, BreakerRule, BreakerState, Pool, Server, State
 
 
 def make(*servers: Server, algorithm=None) -> Pool:
@@ -29,6 +29,15 @@ def test_which_states_are_usable(state, usable):
 def test_unknown_servers_take_their_equal_share_at_once():
     pool = PoolState(make(A, B), {"web/a": State.UNKNOWN, "web/b": State.UNKNOWN})
     assert [pool.pick(None, 0.0).id for _ in range(4)] == ["a", "b", "a", "b"]
+
+
+def test_a_worker_and_control_together_keep_to_max_open():
+    pool = PoolState(replace(make(A, B, C), breaker=BreakerRule()))
+    for server in "ab":
+        pool.trip(server, 30.0)
+    assert [server.id for server in pool.usable_servers] == ["b", "c"]
+    pool.update(pool.pool, {}, {"web/c": BreakerState(BreakerPhase.OPEN, 1)})
+    assert [server.id for server in pool.usable_servers] == ["a", "b"]
 
 
 def test_none_usable_is_none():

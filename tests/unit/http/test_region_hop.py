@@ -34,6 +34,13 @@ def test_hop_header_signs_the_keeps_session_flag():
     assert verify(value.replace(b";session=stays", b""), *arguments, SECRET, NOW) is None
 
 
+def test_hop_header_signs_that_the_first_region_has_no_server():
+    unserved = CLIENT._replace(is_unserved=True)
+    value, *arguments = shown(sign(REQUEST, "eu-west", unserved, SECRET, NOW))
+    assert verify(value, *arguments, SECRET, NOW) == unserved
+    assert verify(value.replace(b";servers=none", b""), *arguments, SECRET, NOW) is None
+
+
 def test_a_request_that_named_the_region_names_the_service_from_then_on():
     marked = sign(
         REQUEST.replace(b"www.example.com", b"eu.example.test:8101"),

@@ -177,10 +177,8 @@ class OutcomeRecorder:
         if not self._guarded:
             return
 
-        # An error status counts as a failure, unless the pool's breaker ignores statuses.
         failure_kind = failure_kind_of(line)
-        rule = self._state.pool.breaker
-        if failure_kind and (rule is None or rule.statuses):
+        if failure_kind:
             self._record_failure(server, failure_kind)
             return
 

@@ -344,9 +344,7 @@ async def test_a_request_for_which_nginx_closes_the_connection_harms_no_other(
         f"server {{ {listens} location / {{ proxy_pass http://127.0.0.1:{application.port}; }} }}"
     )
     with nginx_at(tmp_path, config, "127.0.0.1", ports[0]):
-        running = await start(
-            plan_of(pool(*ports, breaker=BreakerRule(max_open_5xx=1.0, failures=1)))
-        )
+        running = await start(plan_of(pool(*ports, breaker=BreakerRule(max_open=1.0, failures=1))))
         others = [
             asyncio.create_task(talk(running.port, POST.replace(b"/", b"/abc", 1)))
             for _ in range(20)
@@ -500,7 +498,7 @@ async def test_the_status_of_a_call_is_its_outcome(
     http2, backend, status, code, opens, with_message
 ):
     server = await backend(failing(status, with_message=with_message))
-    running = await http2(pool(server, breaker=BreakerRule(max_open_5xx=1.0, failures=2)))
+    running = await http2(pool(server, breaker=BreakerRule(max_open=1.0, failures=2)))
     async with Http2Client(running.port) as client:
         for _ in range(2):
             reply = await unary(client)
@@ -569,7 +567,7 @@ async def test_a_deadline_of_the_client_is_no_failure_of_the_server(http2, backe
         call.refuse(ErrorCodes.CANCEL)  # as grpc-go does
 
     running = await http2(
-        pool(await backend(serving(cancel)), breaker=BreakerRule(max_open_5xx=1.0, failures=1))
+        pool(await backend(serving(cancel)), breaker=BreakerRule(max_open=1.0, failures=1))
     )
     async with Http2Client(running.port) as client:
         assert (await client.get()).status == 502

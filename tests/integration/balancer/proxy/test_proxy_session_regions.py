@@ -447,7 +447,7 @@ async def test_errors_of_servers_are_no_reason_to_avoid_their_region(cluster):
     assert [(await ask(both.ports["us-east"], cookies))[0] for _ in range(7)] == [500] * 7
 
 
-async def test_a_region_that_loses_requests_gets_none_for_a_while(cluster):
+async def test_lost_requests_are_no_reason_to_avoid_a_region(cluster):
     async def lose(origin, reader, writer):
         del origin, writer
         await reader.readuntil(b"\r\n\r\n")
@@ -459,8 +459,8 @@ async def test_a_region_that_loses_requests_gets_none_for_a_while(cluster):
     node.last = both.plan("us-east", {"eu-west": there.port})
     both.see("us-east")
     post = b"POST / HTTP/1.1", b"Content-Length: 0\r\n"
-    assert [(await ask(node.port, cookies, *post))[0] for _ in range(7)] == [502] * 5 + [200] * 2
-    assert there.connections == 5
+    assert [(await ask(node.port, cookies, *post))[0] for _ in range(7)] == [502] * 7
+    assert there.connections == 7
 
 
 async def test_a_safe_request_that_its_region_loses_is_repeated_here(cluster):

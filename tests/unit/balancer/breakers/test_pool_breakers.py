@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
-from gslb.balancer.breakers.outcomes import CONNECT, SERVER_ERROR, Outcome
+from gslb.balancer.breakers.outcomes import CONNECT, KINDS, SERVER_ERROR, Outcome
 from gslb.balancer.breakers.pool_breakers import PoolBreakers
 from gslb.model import BreakerPhase, BreakerRule, OutlierRule, Pool, Server, State
 
@@ -161,30 +161,32 @@ def open_servers(breakers: PoolBreakers) -> list[str]:
     ("count", "share", "opened"), [(1, 0.5, 0), (2, 0.5, 1), (3, 0.5, 1), (3, 0.0, 0), (3, 1.0, 3)]
 )
 def test_5xx_responses_open_only_a_share_of_the_breakers(count, share, opened):
-    rule = replace(RULE, max_open_5xx=share)
+    rule = replace(RULE, max_open=share)
     breakers = guards(replace(POOL, servers=SERVERS[:count], breaker=rule))
     for server in SERVERS[:count]:
         failures(breakers, server.id)
     assert len(open_servers(breakers)) == opened
-    assert breakers.has_ignored_5xx == (opened < count)
+    assert breakers.has_ignored_failures == (opened < count)
 
 
-def test_failed_connections_open_all_breakers():
+@pytest.mark.parametrize("tripped", ["", "3 failures in a row"])
+@pytest.mark.parametrize("kind", KINDS)
+def test_no_kind_of_failure_opens_all_breakers(kind, tripped):
     breakers = guards()
     for server in "abc":
-        breakers.add(Outcome("web", server, 0, 0, {CONNECT: 3}, (3, 3)), {}, 0.0)
-    breakers.tick({}, 1.0)
-    assert open_servers(breakers) == ["a", "b", "c"]
+        breakers.add(Outcome("web", server, 0, 0, {kind: 3}, (3, 3), tripped), {}, 0.0)
+    assert open_servers(breakers) == ["a"]
 
 
-def test_ignored_5xx_responses_do_not_add_up_with_another_failure():
-    breakers = guards(replace(POOL, servers=SERVERS[:1]))
-    failures(breakers, count=9)
+def test_ignored_failures_do_not_add_up_with_later_ones():
+    breakers = guards()
+    failures(breakers, count=9, states={"b": State.DOWN, "c": State.DOWN})
+    breakers.tick({}, 0.0)
     breakers.add(Outcome("web", "a", 0, 0, {CONNECT: 1}, (10, 1)), {}, 0.0)
     assert open_servers(breakers) == []
 
 
-def test_a_breaker_that_5xx_responses_opened_closes_when_the_other_servers_are_down():
+def test_an_open_breaker_closes_when_the_other_servers_are_down():
     breakers = guards()
     failures(breakers)
     breakers.tick({"b": State.DOWN}, 1.0)

@@ -75,7 +75,7 @@ def test_sessions_have_a_pool_that_limits_each_region_and_tries_no_other():
     failover = compile_region_failover("redirect", EU, services, sessions=True)
     pool = failover.pools[failover.sessions]
     assert {server.id: server.max_connections for server in pool.servers} == {"us": 0, "ap": 0}
-    assert (pool.retries.attempts, pool.breaker.statuses) == (1, False)
+    assert (pool.retries.attempts, pool.breaker) == (1, None)
     assert failover.sessions not in failover.pool_of.values()
     single = compile_region_failover("proxy", EU, {"a": service("a", EU)}, sessions=True)
     assert (single.sessions, dict(single.pools)) == ("", {})

@@ -155,6 +155,26 @@ def test_timeouts_behind_our_own_handshakes_take_no_server_down(tls_connects, st
     assert monitor.evaluate({}) == states
 
 
+@pytest.mark.parametrize(
+    ("health", "server", "has_connected", "fails_open"),
+    [
+        (HEALTH, WEB_1, True, True),
+        (HEALTH, WEB_1, False, False),
+        (replace(HEALTH, port=7), WEB_1, False, True),
+        (HEALTH, replace(WEB_1, draining=True), True, False),
+    ],
+)
+def test_a_server_fails_open_unless_its_own_port_is_closed_or_it_is_in_maintenance(
+    health, server, has_connected, fails_open
+):
+    monitor = monitor_of(health, server)
+    result(monitor, True, 0.0)
+    monitor.probes.runner.has_connected = has_connected
+    for now in (1.0, 2.0):
+        result(monitor, False, now)
+    assert bool(monitor.fail_open()) == fails_open
+
+
 def test_a_server_that_has_recovered_since_the_last_status_is_not_blamed_on_an_agent():
     publisher = Publisher()
     monitor = ServerMonitor(publisher, AgentMonitor())
