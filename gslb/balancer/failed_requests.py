@@ -5,24 +5,18 @@ Each worker fills a `FailureTable`, and sends its contents to the control proces
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Mapping
 from typing import NamedTuple
+
+from gslb.http.paths import path_prefix
 
 COUNTED_MAX = 300  # failed requests that a worker counts per second; it ignores the rest
 KINDS_MAX = 50  # distinct kinds among them
 CLIENT_MAX = 5  # distinct kinds per client, so that one client can't hide the failures of others
 NEARLY_ALL = 0.9  # the share of the failures that `common_path` must cover
 HOST_MAX = 100
-UNKNOWN = ""
 
-# The first segments of a path, up to one that contains a number and is probably an id: /v1/orders
-# of /v1/orders/1234/items.
-_match_path = re.compile(
-    rb"(?:/(?![!-.0->@-~]{0,30}[0-9]{2})[!-.0->@-~]{1,32}(?=[/? ]|\Z)){1,3}"
-).match
-_PATH_BYTES_MAX = 128
 _TRUNCATING_KINDS = frozenset({"truncated", "idle_timeout"})
 _CLIENT_FIELD = b"\r\nX-Real-IP: "
 
@@ -106,11 +100,7 @@ def origin_of(message: bytes) -> tuple[str, str]:
     """Return the first segments of a request's path, and the client in its X-Real-IP header."""
     line_end = message.find(b"\r\n")
     target_start = message.find(b" ", 0, max(0, line_end)) + 1
-    match = (
-        _match_path(message, target_start, min(line_end, target_start + _PATH_BYTES_MAX))
-        if target_start
-        else None
-    )
+    path = path_prefix(message[target_start:line_end]) if target_start else b""
     head_end = message.find(b"\r\n\r\n")
     value_start = message.rfind(_CLIENT_FIELD, 0, max(0, head_end)) + len(_CLIENT_FIELD)
     client = (
@@ -118,13 +108,7 @@ def origin_of(message: bytes) -> tuple[str, str]:
         if value_start >= len(_CLIENT_FIELD)
         else b""
     )
-    if match is not None:
-        path = match[0].decode("ascii")
-    elif target_start:
-        path = "/"
-    else:
-        path = UNKNOWN
-    return path, client.decode("latin-1")
+    return path.decode("ascii"), client.decode("latin-1")
 
 
 def common_path(counts: Mapping[str, int]) -> str:

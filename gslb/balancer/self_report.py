@@ -4,13 +4,20 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Mapping
+from dataclasses import replace
 
 from gslb.balancer.availability import eligible, is_in_use, of_pool
+from gslb.health.region_reports import POOLS, for_probes, pool_reports
 from gslb.model import Balancer, BreakerState, Pool, Server, Status
 
 
 def self_report(
-    balancer: Balancer, status: Status, generation: int, draining: bool = False
+    balancer: Balancer,
+    status: Status,
+    generation: int,
+    draining: bool = False,
+    *,
+    with_pools: bool = False,
 ) -> bytes:
     """Return the JSON body of `/.well-known/gslb`.
 
@@ -25,10 +32,12 @@ def self_report(
     `healthy_capacity` is the usable share of the servers' weights, and `share` is the share of its
     clients that the region can take. Breakers and ejections lower the capacity, but don't change
     the state: it takes new requests to end them, and a region that reports no servers gets none.
+
+    `with_pools` adds `pools`, with an array for each `PoolReport`.
     """
     pools = _routed_pools(balancer)
     usable = _usable_counts(balancer, status)
-    report = {
+    report: dict[str, object] = {
         "region": balancer.region,
         "state": "draining" if draining else reported_state(balancer, status),
         "servers": {"up": sum(usable.values()), "total": sum(len(pool.servers) for pool in pools)},
@@ -36,6 +45,8 @@ def self_report(
         "share": status.share,
         "generation": generation,
     }
+    if with_pools:
+        report[POOLS.name] = for_probes(pool_reports(status.pool_shares))
     return json.dumps(report).encode() + b"\n"
 
 
@@ -90,6 +101,14 @@ def healthy_capacity(balancer: Balancer, status: Status, leaving: Collection[str
         return 0.0
     usable_weight = sum(server.weight for name in pools for server in usable[name])
     return round(usable_weight / total_weight, 4)
+
+
+def checked_capacity(balancer: Balancer, status: Status, leaving: Collection[str] = ()) -> float:
+    """Like `healthy_capacity`, by checks and overrides alone.
+
+    This is what moves clients. One client can open breakers, and must not move the others.
+    """
+    return healthy_capacity(balancer, replace(status, breakers={}), leaving)
 
 
 def _usable_servers(

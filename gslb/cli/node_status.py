@@ -29,6 +29,7 @@ from gslb.control.health.responses import (
     BreakersSection,
     CapacityShareSection,
     LeadersSection,
+    PoolSharesSection,
     RegionHealthSection,
     ServerHealthSection,
 )
@@ -54,6 +55,7 @@ class _Sections:
     leaders: LeadersSection
     claims: ClaimsStatus
     capacity: CapacityShareSection
+    shares: PoolSharesSection
     servers: ServerHealthSection
     discovery: DiscoveryStatus
     registry: RegistryStatus
@@ -186,6 +188,9 @@ def _health_rows(status: _Sections) -> _Rows:
     if capacity.reason:
         reason = f"of its clients can be served: {capacity.reason}"
         yield "share", f"[yellow]{capacity.share:.0%}[/]", reason
+    for row in status.shares.pool_shares:
+        reason = f"of the clients of {row.service or 'its services'} stay: {row.reason}"
+        yield f"pool {row.pool}", f"[yellow]{row.share:.0%}[/]", reason
 
 
 def _discovery_rows(status: DiscoveryStatus) -> _Rows:

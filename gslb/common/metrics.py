@@ -545,7 +545,13 @@ _ALL = (
     _control(
         "gslb_own_capacity_ratio",
         "gauge",
-        "Share of its clients for which this region has capacity, as it reports.",
+        "Share of its clients for which this region has healthy servers, as it reports.",
+    ),
+    _control(
+        "gslb_pool_kept_ratio",
+        "gauge",
+        "Share of its clients that the pool keeps, for the service of which it keeps the least.",
+        ("pool",),
     ),
     _control(
         "gslb_region_state_age_seconds",

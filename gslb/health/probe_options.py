@@ -42,13 +42,13 @@ class ProbeOptions:
     ] = 30.0
     spill: Annotated[
         Share,
-        ShareRange("0%", "75%"),
+        ShareRange("0%", "100%"),
         doc(
-            "the largest share of a region's clients that its self-report may send to other "
-            "regions when servers are down, requests fail or the load exceeds its `capacity`; "
-            "0%: none"
+            "the largest share of a region's clients that gslb sends to other regions while it is "
+            "up: when servers are down, requests fail or are slow, the load exceeds its "
+            "`capacity`, or it has just returned; 0%: none"
         ),
-    ] = 0.75
+    ] = 1.0
     ca: Annotated[
         FilePath,
         NullIs(""),

@@ -9,6 +9,7 @@ from typing import ClassVar
 from gslb.common.text import quoted
 from gslb.health.check import ProbeReply, Result
 from gslb.health.checks.http import HttpCheck
+from gslb.health.region_reports import POOLS, SHARE, for_probes
 from gslb.health.region_view import parse_self_report
 
 
@@ -48,5 +49,9 @@ class RegionCheck(HttpCheck):
         self_report = parse_self_report(reply.body)
         if self_report is None:
             return result
-        state, share = self_report
-        return replace(result, excerpt=json.dumps({"state": state.value, "share": share}).encode())
+        excerpt = {
+            "state": self_report.state,
+            SHARE.name: self_report.share,
+            POOLS.name: for_probes(self_report.pools),
+        }
+        return replace(result, excerpt=json.dumps(excerpt).encode())

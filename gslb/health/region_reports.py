@@ -2,21 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Annotated, Protocol, TypeVar
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Annotated, NamedTuple, Protocol, TypeVar
 
 from annotated_types import Ge, Le
 from pydantic import AfterValidator, Strict
 
-from gslb.common.report_fields import Displayed, Entries, Name, Quantity, ReportField, declare_field
+from gslb.common.report_fields import (
+    Displayed,
+    Entries,
+    Name,
+    Quantity,
+    ReportField,
+    Row,
+    declare_field,
+)
 from gslb.health.capacity_share import SHARE_MIN, SHARE_STEP
 from gslb.health.quorum import SelfReportState
-from gslb.model import State
+from gslb.model import PoolShare, ServicePool, ShareCause, State
 from gslb.model.keys import FromText
 from gslb.model.regions import REGIONS_MAX
 
 REASON_MAX = 100  # characters of the reason why a probe failed
 FRESH_S = 3.0  # votes and self-reports that are older than this don't count
+POOLS_MAX = 500  # a node reports this many of its pools, the worst first
+# A probe's response has only as many as fit into this size, which is about 30.
+POOLS_BYTES_MAX = 3000
 
 T = TypeVar("T")
 
@@ -32,11 +44,35 @@ CapacityShare = Annotated[
 ReportedState = Annotated[State, FromText(State)]
 ReportedSelfState = Annotated[SelfReportState, FromText(SelfReportState)]
 
+Fraction = Annotated[Quantity, Le(1)]
+
+
+class PoolReport(NamedTuple):
+    """How the clients of one service fare in one pool of a region. See PoolShare."""
+
+    service: Name
+    pool: Name
+    score: Fraction
+    share: Fraction
+    dns_share: Fraction
+    cause: Annotated[ShareCause, FromText(ShareCause)]
+
+
+# By region and service.
+RegionReports = Mapping[str, Mapping[str, Sequence[PoolReport]]]
+
 REGION: ReportField[str | None] = declare_field("region", Name, default=None, from_any_region=True)
 REGION_STATE: ReportField[SelfReportState | None] = declare_field(
     "state", ReportedSelfState, default=None, from_any_region=True
 )
 SHARE: ReportField[float] = declare_field("share", CapacityShare, default=1.0, from_any_region=True)
+# The pools that aren't listed have no bad outcomes, and keep all their clients.
+POOLS: ReportField[tuple[PoolReport, ...]] = declare_field(
+    "pools",
+    Annotated[tuple[Row[PoolReport], ...], Entries(POOLS_MAX)],
+    default=(),
+    from_any_region=True,
+)
 # The sender's votes: the state of each region by its probes.
 VIEW: ReportField[Mapping[str, State]] = declare_field(
     "regions",
@@ -61,6 +97,49 @@ ROUND_TRIPS: ReportField[Mapping[str, float]] = declare_field(
     from_any_region=True,
     is_urgent=False,
 )
+
+
+def pool_reports(shares: Mapping[ServicePool, PoolShare]) -> list[PoolReport]:
+    """Return the value of POOLS for `Status.pool_shares`. A trial is nobody else's concern."""
+    reports = [
+        PoolReport(*key, own.score, 1.0 if own.is_trial else own.share, own.dns_share, own.cause)
+        for key, own in shares.items()
+        if key.service
+    ]
+    return sorted(reports, key=lambda row: (row.dns_share, row.share, -row.score))[:POOLS_MAX]
+
+
+def for_probes(reports: Iterable[PoolReport]) -> list[PoolReport]:
+    """Return as many of the first reports as a probe's response has room for."""
+    fitting = []
+    size_bytes = 0
+    for report in reports:
+        size_bytes += len(json.dumps(report)) + len(", ")
+        if size_bytes > POOLS_BYTES_MAX:
+            break
+        fitting.append(report)
+    return fitting
+
+
+def mean_of_nodes(by_node: Sequence[Iterable[PoolReport]]) -> dict[str, list[PoolReport]]:
+    """Combine the reports of a region's nodes, by service. An unlisted pool has no trouble."""
+    by_pool: dict[ServicePool, list[PoolReport]] = {}
+    for reports in by_node:
+        for key, report in {ServicePool(row.service, row.pool): row for row in reports}.items():
+            by_pool.setdefault(key, []).append(report)
+
+    count = len(by_node)
+    by_service: dict[str, list[PoolReport]] = {}
+    for key, rows in by_pool.items():
+        mean = PoolReport(
+            *key,
+            score=sum(row.score for row in rows) / count,
+            share=1.0 - sum(1.0 - row.share for row in rows) / count,
+            dns_share=round(1.0 - sum(1.0 - row.dns_share for row in rows) / count, 2),
+            cause=min(rows, key=lambda row: row.share).cause,
+        )
+        by_service.setdefault(key.service, []).append(mean)
+    return by_service
 
 
 class Voter(Protocol):

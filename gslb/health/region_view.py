@@ -25,11 +25,15 @@ from gslb.health.quorum import SelfReportState, decide_status
 from gslb.health.region_reports import (
     FAILURES,
     FRESH_S,
+    POOLS,
     REASON_MAX,
     REGION_STATE,
     SHARE,
     VIEW,
+    PoolReport,
+    RegionReports,
     Voter,
+    mean_of_nodes,
 )
 from gslb.health.tracker import Tracker
 from gslb.health.uptimes import Uptimes
@@ -101,7 +105,8 @@ class SelfReport:
 
     state: SelfReportState
     at: float
-    share: float = 1.0  # the share of its clients that the region can take
+    share: float = 1.0  # the share of its clients for which the region has healthy servers
+    pools: tuple[PoolReport, ...] = ()
 
 
 @dataclass(slots=True)
@@ -236,9 +241,8 @@ class RegionHealth:
             due_at = min(now, observation.sent_at + observation.usual_s)
             observation.last = LastProbes(observation.last.answered_at, due_at)
 
-        if ok and body and (report := parse_self_report(body)) is not None:
-            state, share = report
-            observation.self_report = SelfReport(state, now, share)
+        if ok and body and (report := parse_self_report(body, now)) is not None:
+            observation.self_report = report
 
     def _fresh_peers(self, now: float) -> list[Voter]:
         return [peer for peer in self.peers.values() if now - peer.heard_at <= FRESH_S]
@@ -256,7 +260,11 @@ class RegionHealth:
                 reports[name][OWN_PROBE] = observation.self_report
         for peer in peers:
             if (state := peer.get(REGION_STATE)) is not None:
-                reports[peer.region][peer.node] = SelfReport(state, peer.heard_at, peer.get(SHARE))
+                # A Redis that passes heartbeats but withholds values must not keep clients away.
+                is_current = peer.heard_at - peer.current_at(POOLS) <= FRESH_S
+                pools = peer.get(POOLS) if is_current else ()
+                report = SelfReport(state, peer.heard_at, peer.get(SHARE), pools)
+                reports[peer.region][peer.node] = report
         return reports
 
     # Evaluation
@@ -327,18 +335,17 @@ class RegionHealth:
     def _share(self, reports: Mapping[str, SelfReport], now: float) -> float:
         """Return the share of its clients that a region can take, at least SHARE_MIN.
 
-        It is the mean of the fresh reports of its nodes, or else what the last probe returned.
+        It is the mean of the reports of its nodes.
         """
-        fresh = {
-            source: report.share for source, report in reports.items() if now - report.at <= FRESH_S
-        }
-        if not fresh:
-            return 1.0
-
-        shares = [share for source, share in fresh.items() if source != OWN_PROBE] or [
-            fresh[OWN_PROBE]
-        ]
+        shares = [report.share for report in _of_nodes(reports, now)] or [1.0]
         return max(SHARE_MIN, 1.0 - self.options.spill, sum(shares) / len(shares))
+
+    def pool_reports(self, now: float) -> RegionReports:
+        """Return what each region reports about its pools, as the mean of its nodes."""
+        return {
+            name: mean_of_nodes([report.pools for report in _of_nodes(reports, now)])
+            for name, reports in self._self_reports(self._fresh_peers(now)).items()
+        }
 
     def evaluate(
         self, now: float, overrides: Mapping[str, tuple[State, str]] | None = None
@@ -643,10 +650,17 @@ def _find_suspects(views: Mapping[str, Mapping[str, State]]) -> tuple[str, ...]:
     return ()
 
 
-def parse_self_report(body: bytes) -> tuple[SelfReportState, float] | None:
-    """Return the state and the share in a response of `/.well-known/gslb`; None if invalid."""
+def _of_nodes(reports: Mapping[str, SelfReport], now: float) -> list[SelfReport]:
+    """Return the fresh reports of a region's nodes, or else what the last probe has returned."""
+    fresh = {source: report for source, report in reports.items() if now - report.at <= FRESH_S}
+    return [report for source, report in fresh.items() if source != OWN_PROBE] or [*fresh.values()]
+
+
+def parse_self_report(body: bytes, now: float = 0.0) -> SelfReport | None:
+    """Parse a response of `/.well-known/gslb` that has arrived at `now`; None if it is invalid."""
     try:
         document = json.loads(body[:BODY_MAX_BYTES])
-        return SelfReportState(document["state"]), SHARE.read(document)
+        state = SelfReportState(document["state"])
+        return SelfReport(state, now, SHARE.read(document), POOLS.read(document))
     except (ValueError, KeyError, TypeError, RecursionError):
         return None

@@ -195,8 +195,7 @@ class Targets:
         self._last_results[address] = describe_result(reason, self.trackers[address], ok=ok)
         report = parse_self_report(body) if ok and body else None
         if report is not None and body is not None:
-            state, _ = report
-            self._self_reports[address] = _AddressReport(state, body)
+            self._self_reports[address] = _AddressReport(report.state, body)
         if not all(other in self._round for other in needed):
             return None
         results = {other: self._round[other] for other in needed}

@@ -63,6 +63,7 @@ from gslb.model.routes import (
     RouteTimeouts,
     Split,
 )
+from gslb.model.shares import Destination, PoolShare, ServicePool, ShareCause
 from gslb.model.steering import (
     Candidate,
     Decision,

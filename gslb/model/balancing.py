@@ -17,7 +17,7 @@ from gslb.model.identifiers import ServerKey
 from gslb.model.keys import IN_FILES, FromText, Hint, Internal, NullIs, WrittenAs, doc, refusal
 from gslb.model.limits import Limits
 from gslb.model.listeners import ServerTls
-from gslb.model.routes import ErrorPage, HeadEdits, Route, RouteTimeouts
+from gslb.model.routes import SLOW_DOC, ErrorPage, HeadEdits, Route, RouteTimeouts
 from gslb.model.steering import Service
 from gslb.model.types import (
     FAILBACK_DELAY,
@@ -424,6 +424,7 @@ class Timeouts:
     first_byte_s: Annotated[
         LongTime, doc("from the request's end to the response's first byte")
     ] = 300.0
+    slow_s: Annotated[LongTime, doc(SLOW_DOC)] = 2.0
     idle_s: Annotated[LongTime, doc("without any data in either direction")] = 60.0
     head_s: Annotated[
         ShortTime, doc("for a client's TLS handshake, and for the head of its request")

@@ -68,6 +68,12 @@ BodySize = Annotated[
 ]
 
 
+SLOW_DOC = (
+    "a request without a first byte after this time counts as slow, but continues: see "
+    "docs/concepts/outcomes.md"
+)
+
+
 @dataclass(frozen=True, slots=True)
 class RouteTimeouts:
     """Timeouts of a route or a pool.
@@ -81,6 +87,7 @@ class RouteTimeouts:
     first_byte_s: Annotated[
         LongTime, NullIs(0.0), doc("from the request's end to the response's first byte")
     ] = 0.0
+    slow_s: Annotated[LongTime, NullIs(0.0), doc(SLOW_DOC)] = 0.0
     idle_s: Annotated[
         LongTime, NullIs(0.0), doc("without any data in either direction, during a request")
     ] = 0.0

@@ -154,6 +154,8 @@ class Service:
         aliases: Its public names, whose CNAMEs in other zones point here. DNS doesn't answer for
             them, so they are left out of ``repr``, from which a zone's serial is computed.
         takes_claims: Whether it has `from: kubernetes`.
+        is_active_passive: Whether two regions must never serve it at once, because it has the
+            policy `leader`, or a manual failback of its own or of a region. No share splits it.
         claims: Empty in the Plan; see `with_claims`.
     """
 
@@ -173,6 +175,7 @@ class Service:
     ipv4_only: tuple[str, ...] = ()
     aliases: tuple[str, ...] = field(default=(), repr=False)
     takes_claims: bool = field(default=False, repr=False)
+    is_active_passive: bool = field(default=False, repr=False)
     claims: Claims = field(default=(), repr=False)
 
     def with_claims(self, claims: Claims) -> Service:

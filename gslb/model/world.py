@@ -13,6 +13,7 @@ from gslb.model.forwarding import Forwarding
 from gslb.model.listeners import Listener
 from gslb.model.regions import Location, Region, RegionAddresses
 from gslb.model.request_logs import RequestLogRule
+from gslb.model.shares import PoolShare, ServicePool
 from gslb.model.steering import Claims, Service, State, below
 from gslb.model.zones import Zone, ZoneUpdates
 
@@ -203,7 +204,7 @@ class Status:
         breakers: The servers whose breaker has ever opened or that were ejected, by ``pool/server
             id``. A closed breaker stays, since its epoch tells late results from new ones.
         services: States by ``service@region``, which take precedence over the region's own.
-        share: The share of its clients that this node's region can serve
+        share: The share of its clients for which this node's region has healthy servers
             (health/capacity_share.py).
         updates: The records set by dynamic updates, by zone.
         addresses: The addresses of each region for which they differ from the Plan's.
@@ -217,6 +218,7 @@ class Status:
             answers for other names stay cached.
         fail_open: The servers that only their checks keep out, and that get requests if no other
             can (balancer/availability.py), by ``pool/server id``. All values are true.
+        pool_shares: The pools of this node whose clients have bad outcomes, or are sent away.
     """
 
     generation: int = 0
@@ -237,6 +239,7 @@ class Status:
     signatures: Mapping[str, DynamicSignatures] = field(default_factory=dict)
     claims: Mapping[str, Claims] = field(default_factory=dict)
     fail_open: Mapping[str, bool] = field(default_factory=dict)
+    pool_shares: Mapping[ServicePool, PoolShare] = field(default_factory=dict)
 
     def claims_for(self, name: str, service: str) -> Claims:
         """Return the claims for a name of a service, or else those for the service's own name."""

@@ -38,6 +38,7 @@ from gslb.control.health.breakers import BreakerControl
 from gslb.control.health.capacity_share import CapacityMonitor
 from gslb.control.health.leader_monitor import LeaderMonitor
 from gslb.control.health.name_servers import NameServerMonitor
+from gslb.control.health.outcome_monitor import OutcomeMonitor
 from gslb.control.health.prober_process import RemoteProber
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.server_monitor import ServerMonitor
@@ -170,6 +171,7 @@ class Components:
             self._override_api,
             # Health
             self.capacity,
+            self.outcomes,
             # The certificates come before the probes, which use their keys.
             self.certificates,
             self.automatic_certificates,
@@ -259,6 +261,7 @@ class Components:
         self.agents = AgentMonitor(probe)
         self.servers = ServerMonitor(publisher, self.agents, probe, self._server_stats)
         self.capacity = CapacityMonitor(context, plans)
+        self.outcomes = OutcomeMonitor(context, plans, publisher, self.regions, self.members)
         self.breakers = BreakerControl(restarts, publisher, self.evidence_changed.send)
         self._name_servers = NameServerMonitor(
             context, plans, self.members, lambda: self.regions.health.isolated, probe
@@ -340,6 +343,7 @@ class Components:
             context,
             plans,
             publisher,
+            self.outcomes.outcomes,
             measure=registry.traffic.recent if registry else None,
             summarize=registry.summary if registry else None,
         )

@@ -159,6 +159,7 @@ class StatusEvaluator:
 
         # Each of the following steps needs the results of those before it.
         status = replace(status, share=components.capacity.measure(plan, status, now))
+        status = components.outcomes.evaluate(status, now)
         status = replace(
             status,
             last_resort=components.regions.last_resort(plan, status, now),

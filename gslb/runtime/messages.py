@@ -18,14 +18,17 @@ from gslb.common.tasks import TaskFailures
 from gslb.edge.dns.floods.networks import Network
 from gslb.edge.dns.floods.report import SourceReport
 from gslb.edge.dns.updates.message import UpdateMessage
+from gslb.health.outcomes import OutcomeSample
 from gslb.health.probing.probes import ProbeResult, ProbeTarget
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import (
     BreakerState,
     Leadership,
     Plan,
+    PoolShare,
     RegionAddresses,
     RegionStatus,
+    ServicePool,
     SharedBytes,
     State,
     Status,
@@ -109,6 +112,7 @@ class StatusChange(Message):
     signatures: Mapping[str, DynamicSignatures | None] = field(default_factory=dict)
     claims: Mapping[str, Claims | None] = field(default_factory=dict)
     fail_open: Mapping[str, bool | None] = field(default_factory=dict)
+    pool_shares: Mapping[ServicePool, PoolShare | None] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,6 +174,14 @@ class Outcomes(Message):
     """The results of requests to servers that have a breaker or may be ejected."""
 
     outcomes: tuple[Outcome, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ClientOutcomes(Message):
+    """What the clients of a worker have got in the last `duration_s`."""
+
+    samples: tuple[OutcomeSample, ...]
+    duration_s: float
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,15 +8,27 @@ scopes (`edge/dns/steered_answers.py`).
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Mapping
+from dataclasses import replace
+from functools import partial
 from typing import Generic, TypeVar
 
-from gslb.model import Address, Client, Decision, Service, Status
+from gslb.model import (
+    Address,
+    Client,
+    Decision,
+    OverrideTarget,
+    RegionStatus,
+    Service,
+    State,
+    Status,
+)
 from gslb.model.steering import Claims
 from gslb.steering.engine import decide
 from gslb.steering.hashing import client_unit
 from gslb.steering.restrictions import is_restricted, restriction
 
 DECISIONS_MAX = 65_536
+EXCLUDED_SETS_MAX = 32  # see `find_without`
 
 T = TypeVar("T")
 # The signature of geo.locate.Locator.find.
@@ -49,11 +61,13 @@ class DecisionCache(Generic[T]):
         self._entries: dict[Hashable, tuple[T, float]] = {}  # the value, and when it expires
         # The services and classes whose decisions depend on the hash unit.
         self._hashed: set[Hashable] = set()
+        self._without: dict[frozenset[str], DecisionCache[T | None]] = {}
         self._set_status(status)
 
     def update(self, status: Status) -> None:
         """Switch to a new Status of the same Plan. A new generation clears the cache."""
         if status.generation != self._status.generation:
+            self._without.clear()
             self._entries.clear()
             self._hashed.clear()
         self._set_status(status)
@@ -99,3 +113,48 @@ class DecisionCache(Generic[T]):
         value = self._convert(decision)
         self._entries[key] = value, decision.valid_until
         return value
+
+    def find_without(
+        self,
+        excluded: frozenset[str],
+        service: str,
+        client: Address,
+        now: float,
+        claims: Claims = (),
+    ) -> T | None:
+        """Like `find`, as if these regions were down. None if no other one is up or draining."""
+        if not excluded:
+            return self.find(service, client, now, claims)
+        if excluded not in self._without:
+            if len(self._without) >= EXCLUDED_SETS_MAX:
+                self._without.clear()
+            status = _with_regions_down(self._status, excluded)
+            convert = partial(_unless_all_down, self._convert)
+            self._without[excluded] = DecisionCache(self._services, status, self._locate, convert)
+
+        claims = tuple(
+            claim._replace(forced=None) if claim.region in excluded else claim for claim in claims
+        )
+        return self._without[excluded].find(service, client, now, claims)
+
+
+def _unless_all_down(convert: Callable[[Decision], T], decision: Decision) -> T | None:
+    return None if decision.outcome == "all_down" else convert(decision)
+
+
+def _with_regions_down(status: Status, down: frozenset[str]) -> Status:
+    """Return the Status as it would be if these regions were down."""
+    regions = {**status.regions, **dict.fromkeys(down, RegionStatus(State.DOWN))}
+
+    # Drop the results of service checks in these regions, so that the regions' state applies.
+    services = {
+        key: service_status
+        for key, service_status in status.services.items()
+        if OverrideTarget.parse(key).region not in down
+    }
+
+    leaders = {}
+    for service, leader in status.leaders.items():
+        checks = {region: check for region, check in leader.checks.items() if region not in down}
+        leaders[service] = replace(leader, checks=checks)
+    return replace(status, regions=regions, services=services, leaders=leaders)

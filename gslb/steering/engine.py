@@ -10,7 +10,7 @@ Three outcomes have no address:
 - "restricted" is an error: the client may get none of the regions that have an address.
 
 A region that can take only a share of its clients is a candidate for that share, which is chosen by
-a hash of the client.
+a hash of the client. This never applies to an active-passive service.
 
 A client's network has an effect only through `views`. Equal views, hash units and statuses give
 equal decisions, apart from the texts of the trace.
@@ -60,6 +60,7 @@ ADDRESSES_MAX = 8
 ALTERNATIVES_MAX = 64
 FALLBACKS_CACHED = 1024
 _NO_EVIDENCE = RegionStatus(State.UNKNOWN, "no evidence yet")
+_NEVER_SPLIT = "its share of {:.0%} doesn't apply: a service with a manual failback is never split"
 # The states in which a region can be answered, the preferred ones first. Each group has the outcome
 # that a decision gets if it uses the group.
 _STATES_BY_OUTCOME = (("steered", (State.UP, State.UNKNOWN)), ("draining", (State.DRAINING,)))
@@ -548,6 +549,15 @@ def _shed_full_regions(
     shares = [
         (status.of(service.name, candidate.region.name) or _NO_EVIDENCE).share for candidate in pool
     ]
+
+    # An active-passive service is never split. A share of 0 moves all its clients together.
+    if service.is_active_passive:
+        notes.extend(
+            Note("share", candidate.region.name, kept=True, reason=_NEVER_SPLIT.format(share))
+            for candidate, share in zip(pool, shares, strict=True)
+            if 0.0 < share < 1.0
+        )
+        shares = [math.ceil(share) for share in shares]
 
     # There is nothing to shed if no region is full, or if there is no other region to go to.
     if len(pool) < 2 or min(shares) >= 1.0:

@@ -19,8 +19,9 @@ The life of a request:
 7. `response_done` goes back up: the UpstreamRequest counts the response, the Stream logs it and
    releases its limits, and the connection (`client_side.py`) waits for the next request.
 
-If the region drains or has no server left, `region_failover.py` chooses another region. After a 101
-response, `tunnel.py` takes over both connections. Each HTTP/2 stream has a Connection of its own
+If the region drains or has no server left, `region_failover.py` chooses another region. So it does
+for the clients that `pool_shares.py` sends away, by what `outcome_meter.py` has measured.
+After a 101 response, `tunnel.py` takes over both connections. Each HTTP/2 stream has a Connection of its own
 (`gslb/http/http2/`). The front door takes the same path, with steps that choose a region.
 
 Imports follow the request, and import-linter checks this. Events travel the other way, so a module

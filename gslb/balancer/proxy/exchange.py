@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from gslb.balancer.breakers.route_breaker import Permit
 from gslb.balancer.limits.concurrency import ConcurrencyLimiter
@@ -85,7 +85,7 @@ class CompiledRoute:
         inspects_response: Whether even a plain response head must be parsed.
         checks: Those of the steps that also run before a body is buffered.
         steps: The steps of a request. The last one picks a server, or returns a verdict.
-        shedding_steps: They replace `steps` in overload or a drain.
+        shedding_steps: They replace `steps` in overload, in a drain, and while clients are moved.
     """
 
     config: Route
@@ -109,7 +109,7 @@ class HttpExchange(Request):
     """
 
     route: CompiledRoute
-    pool: ProxyPool  # in this region
+    pool = cast("ProxyPool", None)  # in this region; None unless the route has one
 
     # These come from the special fields of the head.
     specials: Sequence[Field] = ()
@@ -142,6 +142,11 @@ class HttpExchange(Request):
     local_message = b""  # the message for this region, while another one has the request
     reason = ""  # why the request has left
     has_failed_open = False  # it goes to servers that fail their checks, and to no other region
+    forwarded_to = ""  # the region that has the request
+    is_moved = False  # it has left because its pool keeps only a share of its clients
+    was_turned_back = False  # it was moved, but the other region couldn't take it
+
+    is_slow = False  # the OutcomeMeter has counted it as slow
 
     # These are for the access log.
     log_target = b""  # empty if the request isn't logged

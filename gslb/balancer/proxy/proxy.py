@@ -11,6 +11,7 @@ import contextlib
 import math
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import cast
 
 from gslb.balancer.failed_requests import FailureCounts
@@ -21,7 +22,9 @@ from gslb.balancer.proxy.client_side import CLIENT_LEFT
 from gslb.balancer.proxy.connection import Connection
 from gslb.balancer.proxy.connector import Connector
 from gslb.balancer.proxy.limiter import Limiter
+from gslb.balancer.proxy.outcome_meter import OutcomeMeter
 from gslb.balancer.proxy.pool import ProxyPool
+from gslb.balancer.proxy.pool_shares import PoolShares
 from gslb.balancer.proxy.protocols import UpstreamProtocol, protocols_of
 from gslb.balancer.proxy.region_failover import RegionFailover
 from gslb.balancer.proxy.reports.channel import NO_CONTROL, ControlChannel
@@ -73,7 +76,7 @@ BALANCER_IDLE_S = 10.0
 # when its WebSockets have left, and ordinary requests have ended.
 STATUS_STALE_S = WEBSOCKETS_LEAVE_S
 
-# The running requests and the loads of servers are published for control at this interval.
+# The running requests, the loads of servers and the outcomes of requests are published for control at this interval.
 LOADS_INTERVAL_S = 1.0
 
 # The arguments of ServerConnections.
@@ -156,6 +159,10 @@ class Proxy:
         self._mirrors = Mirrors(runtime.loop, self.connector.context)
         self.used_sessions = UsedSessionSender(control.send_used_sessions)
         self.sticky = StickySessions(runtime, self.sessions, self.lookups, self.used_sessions)
+        self.meter = OutcomeMeter(clock, self.sticky.session_of)
+        self._send_client_outcomes = control.send_client_outcomes
+        self._metered_at = clock()
+        self.shares = PoolShares(runtime, self.meter, self.sticky, self.failover)
         self._rules = self._new_rules()
         self._shared = SharedComponents(
             runtime,
@@ -165,6 +172,7 @@ class Proxy:
             self.connector,
             self._mirrors,
             self.guard,
+            self.meter,
         )
 
         clear_loads(self._cells, self._counters(plan).slots)
@@ -173,7 +181,9 @@ class Proxy:
         self._sweep()
 
     def _new_rules(self) -> Rules:
-        return Rules(self.runtime, self.limiter, self.sticky, self.failover, self.guard)
+        return Rules(
+            self.runtime, self.limiter, self.sticky, self.failover, self.guard, self.shares
+        )
 
     def _stick_tables(self) -> dict[str, StickTable]:
         return {
@@ -205,6 +215,8 @@ class Proxy:
                 pool.update_status(pool.state.pool, status, now)
             self.reporter.update(status.breakers)
 
+        self.meter.shares = status.pool_shares
+        self.shares.update()
         self.sticky.session_share = status.session_share
         self.failover.swap(world, self._region_pools, self._counters(world.plan))
         if self.failover.draining:
@@ -255,6 +267,7 @@ class Proxy:
         self._mirrors.configure(counters)
         self.lookups.configure(counters)
         self.connector.configure(balancer)
+        self.meter.configure(plan)
 
         # Update the pools, and collect the server connections that they still use.
         in_use: dict[_ConnectionsKey, ServerConnections] = {}
@@ -353,9 +366,11 @@ class Proxy:
         world = self._world
         runtime = self.runtime
         leaving = runtime.draining and not self._handover
-        runtime.self_report = self_report(
-            runtime.balancer, world.status, world.plan.generation, leaving
+        report = partial(
+            self_report, runtime.balancer, world.status, world.plan.generation, leaving
         )
+        runtime.self_report = report()
+        runtime.full_self_report = report(with_pools=True) if world.status.pool_shares else b""
 
     # For the worker
 
@@ -387,9 +402,9 @@ class Proxy:
         return cast("set[Connection]", self.runtime.connections)
 
     def _choose_inspection(self) -> None:
-        """Give the routes their additional steps in overload or a drain, and only then."""
+        """Give the routes their additional steps while requests may leave or be refused."""
         is_scarce = self.limiter.shedder.active or self.guard.restricts_clients
-        self._rules.is_shedding = is_scarce or self.failover.draining
+        self._rules.is_shedding = is_scarce or self.failover.draining or self.shares.is_moving
 
     def _measure_load(self, late_s: float, now: float) -> None:
         """Decide whether new requests wait in a run queue. `late_s` is how late the sweep is."""
@@ -464,11 +479,15 @@ class Proxy:
         self.serve_queues()
 
         if now >= self._loads_due:
-            self._loads_due = now + LOADS_INTERVAL_S
+            # Sweeps aren't exact, and the one after a second must not come a moment too early.
+            self._loads_due = now + LOADS_INTERVAL_S - SWEEP_INTERVAL_S / 2
             for pool in self.pools.values():
                 pool.publish_loads(now)
             if failures := runtime.failures.take():
                 self.report_failures(failures)
+            if samples := self.meter.take():
+                self._send_client_outcomes(samples, now - self._metered_at)
+            self._metered_at = now
 
         self.connector.keep_warm(self.pools.values(), now)
         self.connector.test_suspects(pools, now)
@@ -515,6 +534,7 @@ class Proxy:
             if connection.phase == BUSY:
                 request = connection.request
                 deadline = request.deadline
+                self.meter.count_if_slow(connection.stream.exchange)
                 if request.server is not None and request.pool is not None:
                     requests += 1
                     request.pool.active += 1

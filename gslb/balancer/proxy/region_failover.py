@@ -2,7 +2,7 @@
 
 This happens while the region drains, or when it has no usable server. The choice follows the same
 steering as at the front door, but leaves out this region. A request is also forwarded if its sticky
-session lives in another region.
+session lives in another region, or if its pool keeps only a share of its clients.
 
 The other regions are the servers of special pools, with persistent connections. This module only
 decides, and the Stream carries out the decision. A request goes to at most one other region (see
@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 from http import HTTPStatus
+from typing import NamedTuple
 
 from gslb.balancer.proxy.exchange import Forward, HttpExchange, RegionRedirect
 from gslb.balancer.proxy.pool import ProxyPool
@@ -33,6 +34,7 @@ from gslb.http.signed_urls import is_presigned
 from gslb.model import (
     Address,
     Decision,
+    Destination,
     Region,
     RegionFailoverRule,
     Server,
@@ -44,6 +46,7 @@ from gslb.model import (
 )
 from gslb.steering.decision_cache import DecisionCache
 from gslb.steering.geo.locate import Locator
+from gslb.steering.hashing import unit_share
 
 _REFUSE = RegionFailoverRule("refuse")
 
@@ -66,6 +69,14 @@ UNSENT = frozenset(
 
 # The values of the label `result` of `gslb_remote_session_requests_total`.
 FORWARDS = ("forwarded", "busy", "failed", "no_tls", "unknown_host")
+
+
+class _Choice(NamedTuple):
+    """Another region, with the pool and the server that stand for it."""
+
+    pool: ProxyPool
+    server: Server
+    region: Region
 
 
 class RegionFailover:
@@ -271,7 +282,7 @@ class RegionFailover:
 
     def applies(self, reason: str, request: UpstreamRequest) -> bool:
         """Whether a request that has failed may be sent to another region."""
-        return _may_leave_region(reason, request) and not self.has_left(request)
+        return may_be_sent_again(reason, request) and not self.has_left(request)
 
     def has_left(self, request: UpstreamRequest) -> bool:
         """Whether a request was sent to another region."""
@@ -283,7 +294,7 @@ class RegionFailover:
         The status 421 lets the node that has forwarded the request serve it elsewhere.
         """
         status, detail = ERRORS[reason]
-        if exchange.hop is not None and _may_leave_region(reason, exchange.request):
+        if exchange.hop is not None and may_be_sent_again(reason, exchange.request):
             return region_hop.MISDIRECTED, detail
         return status, detail
 
@@ -373,6 +384,57 @@ class RegionFailover:
         client = client._replace(keeps_session=keeps_session, is_unserved=is_unserved)
         signed = self._sign(request, client, public_name)
         return Forward(pool, server, signed)
+
+    def move(
+        self,
+        exchange: HttpExchange,
+        service: str,
+        network: int,
+        destinations: Mapping[str, Destination],
+        *,
+        keeps_session: bool,
+    ) -> Forward | None:
+        """Forward a request to the best of `destinations` that takes its client, if there is one.
+
+        Unlike with `decide`, this region could still serve the request.
+
+        Args:
+            exchange: The request.
+            service: The service for which the destinations were chosen; "" if it is unknown.
+            network: The `client_unit` of its client.
+            destinations: See `PoolShare.destinations`.
+            keeps_session: Only this request leaves; its sticky session stays here.
+        """
+        hop = exchange.hop
+        host = exchange.host
+        if (hop is not None and not hop.from_edge) or exchange.route.config.stays_in_region:
+            return None
+        # The other region would take any other Host for one of the first service.
+        found, named = self._find_service(host)
+        if not found or not (found == service if service else self._own_host(host)):
+            return None
+
+        message = exchange.original or exchange.request.message
+        client = self._identify_client(message, hop or exchange.connection.peer)
+        steered_as = self._steered_as(found, host, named=named)
+        settings = self._rule.services[found]
+        regions = frozenset(region.name for region in settings.regions)
+        takers = {
+            name
+            for name, destination in destinations.items()
+            if destination.share >= 1.0 or unit_share(network, name) < destination.share
+        }
+        overflow = takers.intersection(settings.overflow.get(self._runtime.balancer.region, ()))
+        for candidates in filter(None, (overflow, takers)):
+            choice = self._choose_region(
+                found, steered_as, client.address, host, regions - candidates
+            )
+            if choice is not None:
+                self._count("proxied")
+                name = "" if named else self._public_name(found, host)
+                signed = self._sign(message, client._replace(keeps_session=keeps_session), name)
+                return Forward(choice.pool, choice.server, signed)
+        return None
 
     def decide_by_session(
         self, exchange: HttpExchange, peer: Peer
@@ -530,21 +592,23 @@ class RegionFailover:
         return key if key in self._rule.shared else service
 
     def _choose_region(
-        self, service: str, steered_as: str, address: bytes, host: str
-    ) -> tuple[ProxyPool, Server, Region] | None:
-        """Choose another region for a client.
+        self,
+        service: str,
+        steered_as: str,
+        address: bytes,
+        host: str,
+        excluded: frozenset[str] = frozenset(),
+    ) -> _Choice | None:
+        """Choose another region for a client, except the `excluded`. Return None if none is up.
 
         A retry may go to any server of the returned pool. That pool therefore contains only the
         regions to which this client may be sent.
-
-        Returns:
-            The pool, the server that stands for the region, and the region. None if no other region
-            is up.
         """
         client = _parse_client_address(address)
         rule = self._rule
         claims = self._world.status.claims_for(host_name(host), service) if self._world else ()
-        region = self._decisions.find(steered_as, client, self._runtime.clock(), claims)
+        now = self._runtime.clock()
+        region = self._decisions.find_without(excluded, steered_as, client, now, claims)
         if region is None or (claims and all(claim.region != region.name for claim in claims)):
             return None
 
@@ -560,11 +624,11 @@ class RegionFailover:
 
         for server in pool.state.usable_servers:
             if server.id == region.name:
-                return pool, server, region
+                return _Choice(pool, server, region)
         return None
 
 
-def _may_leave_region(reason: str, request: UpstreamRequest) -> bool:
+def may_be_sent_again(reason: str, request: UpstreamRequest) -> bool:
     """Whether a failed request may be sent to another region.
 
     It may only if its last try wasn't sent, or wasn't read by the server.

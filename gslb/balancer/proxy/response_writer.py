@@ -165,16 +165,20 @@ class ResponseWriter:
             self.ending,
         )
 
-    def self_report(self, *, to_head: bool, padded: bool) -> None:
+    def self_report(self, *, to_head: bool, padded: bool, is_probe: bool) -> None:
         """Write the region's self-report.
 
         Args:
             to_head: The request was a HEAD.
             padded: Make it as long as a web page. Some networks lose long responses although short
                 ones pass.
+            is_probe: The request has the cluster's probe token. Others aren't told the names of
+                services and pools.
         """
         runtime = self.runtime
-        report = runtime.self_report + PADDING if padded else runtime.self_report
+        report = (is_probe and runtime.full_self_report) or runtime.self_report
+        if padded:
+            report += PADDING
         self.respond(
             self_report_response(report, runtime.date, close=self.closing, to_head=to_head)
         )

@@ -22,6 +22,7 @@ from gslb.balancer.proxy.exchange import (
 )
 from gslb.balancer.proxy.limiter import Limiter
 from gslb.balancer.proxy.pool import ProxyPool
+from gslb.balancer.proxy.pool_shares import PoolShares
 from gslb.balancer.proxy.region_failover import RegionFailover
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.runtime import RouteDeadlines, Runtime
@@ -41,7 +42,7 @@ from gslb.http.client_address import NOBODY, client_key, parse_address
 from gslb.http.compression import Compression, coded_head, not_modified_head
 from gslb.http.region_hop import is_check
 from gslb.http.request_head import bad_request, is_strict_target
-from gslb.model import Balancer, Respond, Route
+from gslb.model import Balancer, Respond, Route, Split
 from gslb.model.units import host_port
 
 _NOT_MODIFIED = b"HTTP/1.1 304 "
@@ -64,12 +65,14 @@ class Rules:
         sticky: StickySessions,
         failover: RegionFailover,
         guard: ResourceGuard,
+        shares: PoolShares,
     ) -> None:
         self._runtime = runtime
         self._limiter = limiter
         self._sticky = sticky
         self._failover = failover
         self._guard = guard
+        self._shares = shares
         self.is_shedding = False
 
     def find(self, exchange: HttpExchange) -> CompiledRoute:
@@ -143,7 +146,14 @@ class Rules:
         # The checks come first, so a refused request reaches no server, mirror or other region.
         route.checks = tuple(self._checks(config))
         first = *self._validation(), *route.checks
-        shedding = self._leave_in_drain, self._restrict_client, self._limiter.shed_load
+        shedding: list[Step] = [
+            self._leave_in_drain,
+            self._restrict_client,
+            self._limiter.shed_load,
+        ]
+        # The pool of a split is known only later: see `_split`.
+        if pools and not isinstance(config.action, Split):
+            shedding.append(self._shares.move)
         rules = tuple(self._request_steps(route, pools, breaker))
         route.steps = *first, *rules
         route.shedding_steps = *first, *shedding, *rules
@@ -239,6 +249,8 @@ class Rules:
     ) -> Verdict | None:
         """Choose one of the route's pools, and apply its limits."""
         exchange.pool = self._sticky.choose_split_pool(split, exchange)
+        if (forward := self._shares.move(exchange)) is not None:
+            return forward
         for step in pool_steps.get(exchange.pool.name, ()):
             if (verdict := step(exchange)) is not None:
                 return verdict

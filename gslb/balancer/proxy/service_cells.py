@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from gslb.balancer.routing.pool_services import service_of_host
 from gslb.common.metrics import OTHER, SERVICE_RESULTS
 from gslb.common.telemetry import Counters
-from gslb.http.request import host_name
 from gslb.model import Plan
 
 HOSTS_MAX = 4096  # in the cache; clients choose the Host
@@ -42,22 +42,9 @@ class ServiceCells:
     def _find(self, host: str) -> tuple[int, int]:
         if self._plan is None:
             return _UNCOUNTED
-        service = _service_name(self._plan, host)
+        service = service_of_host(self._plan, host) or OTHER
         ok, failed = (
             self._counters.index("gslb_service_requests_total", service=service, result=result)
             for result in SERVICE_RESULTS
         )
         return ok, failed
-
-
-def _service_name(plan: Plan, host: str) -> str:
-    """Return the service of a Host.
-
-    A region's own name counts for a service if only this service redirects clients there.
-    """
-    service = plan.services.get(plan.service_of(host_name(host.lower())))
-    if service is None:
-        return OTHER
-    if service.home:
-        return service.users[0] if len(service.users) == 1 else OTHER
-    return service.name

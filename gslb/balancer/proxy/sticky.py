@@ -268,7 +268,7 @@ class StickySessions:
             names = (current,)
 
         for name in names:
-            session = self._session_in(self._pools[name], request)
+            session = self.session_in(self._pools[name], request)
             # None means that the session may live elsewhere, and b"" that the pool has none.
             if session is None:
                 return False
@@ -283,9 +283,10 @@ class StickySessions:
 
     def session_of(self, exchange: HttpExchange) -> bytes:
         """Return the id of the request's sticky session in this region; b"" without one."""
-        return self._session_in(exchange.pool, exchange) or b""
+        return self.session_in(exchange.pool, exchange) or b""
 
-    def _session_in(self, pool: ProxyPool, request: Request) -> bytes | None:
+    def session_in(self, pool: ProxyPool, request: Request) -> bytes | None:
+        """Like `session_of`, for any pool. Return None if the session may live in another region."""
         rule = pool.stickiness
         return b"" if rule is None else rule.session_here(request, pool.state, self._runtime.wall_s)
 

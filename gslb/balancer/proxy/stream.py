@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
+from http import HTTPStatus
 from typing import NamedTuple
 
 from gslb.balancer.breakers.outcomes import GATEWAY
@@ -25,8 +26,9 @@ from gslb.balancer.proxy.exchange import (
     Step,
     Verdict,
 )
+from gslb.balancer.proxy.outcome_meter import OutcomeMeter
 from gslb.balancer.proxy.pool import ProxyPool
-from gslb.balancer.proxy.region_failover import UNSENT, RegionFailover
+from gslb.balancer.proxy.region_failover import UNSENT, RegionFailover, may_be_sent_again
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, FAILURES, failure_kind_of
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.rules import Rules
@@ -48,7 +50,7 @@ from gslb.http.forwarding import (
 )
 from gslb.http.own_responses import ERRORS, HEALTH_AGENT, WELL_KNOWN
 from gslb.http.probe_token import has_token
-from gslb.http.region_hop import is_check
+from gslb.http.region_hop import MISDIRECTED, is_check
 from gslb.http.request_head import CHUNKED, TARGET_BYTES_MAX, RequestHead
 from gslb.http.response_head import ResponseHead
 from gslb.model import BuiltinLimit, Server
@@ -74,6 +76,7 @@ class SharedComponents(NamedTuple):
     connector: Connector
     mirrors: Mirrors
     guard: ResourceGuard
+    meter: OutcomeMeter
 
 
 class Stream:
@@ -91,12 +94,22 @@ class Stream:
         exchange: The current request as it came, which the connection sets; or else NO_EXCHANGE.
     """
 
-    __slots__ = ("_connection", "_rules", "_runtime", "_shared", "_writer", "exchange", "request")
+    __slots__ = (
+        "_connection",
+        "_meter",
+        "_rules",
+        "_runtime",
+        "_shared",
+        "_writer",
+        "exchange",
+        "request",
+    )
 
     def __init__(self, shared: SharedComponents, connection: ClientSide) -> None:
         self._shared = shared
         self._runtime = shared.runtime
         self._rules = shared.rules
+        self._meter = shared.meter
         self._connection = connection
         self._writer = connection.writer
         self.request = UpstreamRequest(self, connection, connection.writer, shared.connector)
@@ -168,6 +181,7 @@ class Stream:
     def send_head(self, head: bytes, body: bytes | None = None) -> None:
         """Run the response steps on a server's final head, and write it. See ResponseReceiver."""
         exchange = self.exchange
+        self._meter.responded(exchange, head)
 
         # If the response comes from another region, that has applied its own rules.
         if exchange.pool is self.request.pool:
@@ -418,6 +432,7 @@ class Stream:
         """
         exchange = self.exchange
         self._writer.respond(switch_head(data, head, exchange.upgrade))
+        self._meter.responded(exchange, data)
 
         # In a drain, a tunnel leaves together with its session. Without a session, the request id
         # determines when it leaves.
@@ -477,8 +492,8 @@ class Stream:
         failover = self._shared.failover
         request = self.request
 
-        # If the region of its session is unreachable, the request can still be served here.
-        if failover.is_session_pool(request.pool):
+        # If the other region is unreachable, these requests can still be served here.
+        if failover.is_session_pool(request.pool) or self.exchange.is_moved:
             return True
 
         if self.exchange.route.config.stays_in_region or self.exchange.has_failed_open:
@@ -505,6 +520,9 @@ class Stream:
 
         if exchange.has_failed_open:
             return False
+        if exchange.is_moved and may_be_sent_again(reason, request):
+            self._turn_back()
+            return True
 
         if failover.applies(reason, request):
             exchange.reason = reason
@@ -512,9 +530,13 @@ class Stream:
             # The session moves only if its server is down.
             stays = reason != "no_healthy_server" or exchange.session.spill
             decision = failover.leave(exchange, keeps_session=stays)
-            if decision is not None:
-                self._send_to_region(decision)
-            return decision is not None
+            if decision is None:
+                return False
+            # The health checks tell of a pool without servers, but not of one that is unreachable.
+            if reason != "no_healthy_server":
+                self._meter.passed_on(exchange)
+            self._send_to_region(decision)
+            return True
 
         # If the region of the session has failed, serve this request here, but don't move the
         # session. If the request has left for lack of servers, those that are held back are its last.
@@ -528,6 +550,7 @@ class Stream:
         if not is_session_lost and not fails_open:
             return False
 
+        exchange.forwarded_to = ""
         request.retries = None
         request.message = exchange.local_message
         request.key = exchange.key
@@ -542,12 +565,27 @@ class Stream:
             request.try_next(exchange.pool, exchange.server)
         return True
 
+    def _turn_back(self) -> None:
+        """Serve a request here after all, because the region to which it was moved can't take it."""
+        request = self.request
+        exchange = self.exchange
+        self._meter.passed_on(exchange)
+        exchange.is_moved = False
+        exchange.was_turned_back = True
+        exchange.forwarded_to = ""
+        request.retries = None
+        request.message = exchange.local_message
+        if self._run(exchange, exchange.route, exchange.route.steps):
+            self._forward(exchange)
+            request.resume_after_wait()
+
     def _send_to_region(self, decision: Forward | RegionRedirect) -> None:
         """Carry out the decision to forward the request or to redirect the client."""
         request = self.request
         request.retries = None
 
         if isinstance(decision, Forward):
+            self.exchange.forwarded_to = decision.server.id
             request.message = decision.request
             request.key = None
             request.inspects_response = True
@@ -607,6 +645,8 @@ class Stream:
         to_head = self.request.method == b"HEAD"
         build = partial(self._writer.error, status, reason, detail, to_head=to_head, fields=fields)
         exchange = self.exchange
+        if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == MISDIRECTED:
+            self._meter.failed(exchange)
         self._write_own_response(build, self._rules.own_edits)
         log_unserved(exchange, status, reason, pool)
         self._connection.response_done()
@@ -622,7 +662,9 @@ class Stream:
     def _send_self_report(self, exchange: HttpExchange) -> None:
         self._end_exchange()
         self._writer.self_report(
-            to_head=exchange.method == b"HEAD", padded=HEALTH_AGENT in exchange.head
+            to_head=exchange.method == b"HEAD",
+            padded=HEALTH_AGENT in exchange.head,
+            is_probe=has_token(exchange.head, self._runtime.clients.probe_tokens),
         )
         self._connection.response_done()
 
@@ -687,6 +729,7 @@ class Stream:
 
     def close(self) -> None:
         """Log an incomplete response after the connection has closed, and free the Stream."""
+        self._meter.closed(self.exchange)
         if self.exchange.log_target:
             log_closed(self.exchange)
         if self.request.private is not None:

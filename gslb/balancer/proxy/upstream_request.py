@@ -285,7 +285,7 @@ class UpstreamRequest:
             self.server = server
             self.send(upstream)
 
-        self._end_wait()
+        self.resume_after_wait()
 
     def apply_route_timeout(self) -> None:
         """Replace the deadline that `send` has just set with that of the route's own timeouts."""
@@ -294,7 +294,7 @@ class UpstreamRequest:
             per_try_s = self.pool.state.pool.retries.per_try_s or first_byte_s
             self.deadline = self.runtime.now + min(per_try_s, first_byte_s)
 
-    def _end_wait(self) -> None:
+    def resume_after_wait(self) -> None:
         """Resume reading the body, and limit the new try to the deadline of all tries."""
         if self.deadlines is not self.runtime:
             self.apply_route_timeout()
@@ -349,7 +349,7 @@ class UpstreamRequest:
         if self.pool and self.server:
             self.pool.state.trust(self.server.id)
         self.send(upstream)
-        self._end_wait()
+        self.resume_after_wait()
 
     def addresses(self) -> ConnectionAddresses:
         """Return the addresses of the client's connection, for a PROXY header."""
@@ -595,6 +595,11 @@ class UpstreamRequest:
     def idle_s(self) -> float:
         """How long ago the last part of the request came."""
         return self.runtime.now - (self.started if self.message else self._body_at)
+
+    @property
+    def completed_at(self) -> float:
+        """When the last part of the request came, so that its server could begin to respond."""
+        return max(self.started, self._body_at)
 
     def time_out_client(self, limit: BuiltinLimit | None) -> None:
         """Fail a request whose body is late, without blaming its server.

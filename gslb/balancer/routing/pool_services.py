@@ -8,30 +8,63 @@ from gslb.http.request import host_name
 from gslb.model import Plan, Route
 
 
+class PoolServices:
+    """Tells which services a region's requests are for, under one Plan.
+
+    Attributes:
+        local: The services that have this region.
+        by_pool: The services that each pool may serve.
+    """
+
+    def __init__(self, plan: Plan) -> None:
+        self._plan = plan
+        region = plan.balancer.region if plan.balancer is not None else ""
+        self.local = frozenset(
+            name
+            for name, service in plan.services.items()
+            if not service.home and any(other.name == region for other in service.regions)
+        )
+        self.by_pool = _services_by_pool(plan, self.local)
+
+    def only_service(self, pool: str) -> str:
+        """Return the service of a pool; "" if several share it, or none is known."""
+        services = self.by_pool.get(pool, ())
+        return next(iter(services)) if len(services) == 1 else ""
+
+    def of_request(self, host: str, pool: str) -> str:
+        """Return the service of a request by its Host, or else by its pool; "" if neither tells."""
+        return service_of_host(self._plan, host) or self.only_service(pool)
+
+
+def service_of_host(plan: Plan, host: str) -> str:
+    """Return the service of a Host, or "".
+
+    A region's own name counts for a service if only this service redirects clients there.
+    """
+    service = plan.services.get(plan.service_of(host_name(host.lower())))
+    if service is None:
+        return ""
+    if service.home:
+        return service.users[0] if len(service.users) == 1 else ""
+    return service.name
+
+
 def services_of_pools(plan: Plan) -> Mapping[str, str]:
     """Return the service of each pool of this region.
 
     The value is "pool NAME" if several services share the pool, or none is known.
     """
-    return {
-        name: next(iter(served)) if len(served) == 1 else f"pool {name}"
-        for name, served in all_services_of_pools(plan).items()
-    }
+    services = PoolServices(plan)
+    return {pool: services.only_service(pool) or f"pool {pool}" for pool in services.by_pool}
 
 
-def all_services_of_pools(plan: Plan) -> Mapping[str, set[str]]:
-    """Return the services whose requests each pool of this region may get."""
+def _services_by_pool(plan: Plan, local: frozenset[str]) -> Mapping[str, frozenset[str]]:
     balancer = plan.balancer
     if balancer is None:
         return {}
-    local_services = {
-        name
-        for name, service in plan.services.items()
-        if not service.home and any(region.name == balancer.region for region in service.regions)
-    }
     service_by_name = {
-        **{name: name for name in local_services},
-        **{alias: name for alias, name in plan.aliases.items() if name in local_services},
+        **{name: name for name in local},
+        **{alias: name for alias, name in plan.aliases.items() if name in local},
     }
     fully_routed = {
         plan.service_of(host)
@@ -39,7 +72,7 @@ def all_services_of_pools(plan: Plan) -> Mapping[str, set[str]]:
         if route.takes_any
         for host in _hosts(route)
     }
-    by_pool: dict[str, set[str]] = {name: set() for name in balancer.pools}
+    by_pool = dict.fromkeys(balancer.pools, frozenset[str]())
     for route in balancer.routes:
         services = set[str]()
         for host in _hosts(route) or ("*",):
@@ -52,7 +85,7 @@ def all_services_of_pools(plan: Plan) -> Mapping[str, set[str]]:
             else:
                 services.add(plan.service_of(host))
         for pool in route.pools:
-            by_pool.setdefault(pool, set()).update(services - {""})
+            by_pool[pool] = by_pool.get(pool, frozenset()) | (services - {""})
     return by_pool
 
 

@@ -43,7 +43,7 @@ def request_limits(balancer: Balancer, route: Route) -> RequestLimits:
     body_bytes_max = balancer.body_bytes_max
     keys: dict[BuiltinLimit, str] = {}
     for section, settings in ((f"balancer.pools.{pool.name}", pool), ("balancer.routes", route)):
-        own_timeouts = settings.timeouts.written
+        own_timeouts = settings.timeouts.written.keys() & _TIMEOUT_LIMITS.keys()
         timeouts = timeouts.overridden_by(settings.timeouts)
         keys |= {_TIMEOUT_LIMITS[key]: f"{section}.timeouts.{key}" for key in own_timeouts}
         if settings.body_bytes_max:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from operator import attrgetter
@@ -44,6 +45,7 @@ from gslb.model import (
 from gslb.model.alerts import AlertRule
 from gslb.steering.geo.centroids import continent
 from gslb.steering.geo.cities import country_of
+from gslb.steering.restrictions import follows_leader
 
 SOA_TIMERS = "ttl", "refresh", "retry", "expire", "minimum"
 # `workers: auto` starts at most this many workers.
@@ -315,6 +317,7 @@ def _compile_region(region: RegionFile) -> Region:
 
 def compile_service(name: str, service: ServiceSection, regions: Mapping[str, Region]) -> Service:
     """Compile a service, keeping its regions in the configured order."""
+    failbacks_s = service.failback, *(regions[region].failback_s for region in service.regions)
     compiled = Service(
         name=name,
         regions=tuple(
@@ -327,6 +330,7 @@ def compile_service(name: str, service: ServiceSection, regions: Mapping[str, Re
         failback_s=service.failback,
         aliases=service.aliases,
         takes_claims=service.source is not None,
+        is_active_passive=math.inf in failbacks_s or follows_leader(service.steering),
         chains_by_location=service.by_location.rule(),
         ttl_min_s=service.ttl.min,
         ttl_max_s=service.ttl.max,

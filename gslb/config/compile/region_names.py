@@ -102,6 +102,7 @@ def _build_service(
         urls=dict.fromkeys((region.name for region in regions), url),
         home=home.name,
         users=tuple(user.name for user in users),
+        is_active_passive=any(user.is_active_passive for user in users),
     )
 
 

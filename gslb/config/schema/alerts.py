@@ -148,10 +148,10 @@ class ReceiverSection(Section):
 
 @dataclass(frozen=True, slots=True)
 class ErrorRateRule(AlertRule):
-    """Too many requests to a pool fail: 5xx, or a TCP connection without a server."""
+    """Too many requests to a pool fail: 5xx, a client that gives up, or no TCP server."""
 
     above: Annotated[
-        Share, ShareRange("0.1%", "100%"), doc("share of the responses within a minute")
+        Share, ShareRange("0.1%", "100%"), doc("share of the requests within a minute")
     ] = 0.05
     requests: Annotated[
         float, Ge(0), Le(1e6), doc("requests a second; the rule ignores pools with fewer")
@@ -193,6 +193,13 @@ class RulesSection(Section):
     """All alert rules with their defaults."""
 
     region_down: AlertRule = Field(AlertRule(level="page"), description="a region is down")
+    region_degraded: AlertRule = Field(
+        AlertRule(for_s=30.0),
+        description=(
+            "a pool sends clients to other regions, because it is slow, fails requests or is at "
+            "its `capacity`. In the first two cases, it pages if less than half of them stay"
+        ),
+    )
     service_down: AlertRule = Field(
         AlertRule(for_s=5.0),
         description=(
@@ -314,7 +321,7 @@ class RulesSection(Section):
     )
     error_rate: ErrorRateRule = Field(
         ErrorRateRule(for_s=30.0, level="page"),
-        description="too many requests to a pool fail: 5xx, or a TCP connection without a server",
+        description="too many requests to a pool fail: 5xx, a client that gives up, or no TCP server",
     )
     latency: LatencyRule = Field(
         LatencyRule(for_s=60.0, level="page"), description="the responses of a pool take too long"

@@ -83,6 +83,7 @@ class RegionMonitor(Component):
         new: The regions with `certificates: auto` that this node has never seen up, and since when
             it observes them. They can't be up before the edges run, so their problems don't page.
         observers: The regions that probe each region.
+        round_trips_s: To each region that this node probes.
         failover_services: All except those with the policy `leader`, whose checks normally fail.
     """
 
@@ -107,7 +108,7 @@ class RegionMonitor(Component):
         self._outages = LostRegions()
         self._losses = RegionLosses()
         self._unserved = UnservedServices()
-        self._round_trips_s: dict[str, float] = {}
+        self.round_trips_s: dict[str, float] = {}
         self.new: dict[str, float] = {}
         self.observers: Mapping[str, frozenset[str]] = {}
         self._state_changes = StateChanges()
@@ -264,7 +265,7 @@ class RegionMonitor(Component):
         self._update_round_trips()
         payload: dict[str, object] = {
             VIEW.name: {name: state.value for name, state in self.health.own_view().items()},
-            ROUND_TRIPS.name: self._round_trips_s,
+            ROUND_TRIPS.name: self.round_trips_s,
         }
         if failures := self.health.own_failures():
             payload[FAILURES.name] = failures
@@ -272,14 +273,14 @@ class RegionMonitor(Component):
 
     def _update_round_trips(self) -> None:
         measured = {_region_of(key): seconds for key, seconds in self.probes.runner.round_trips()}
-        reported = self._round_trips_s
-        self._round_trips_s = {}
+        reported = self.round_trips_s
+        self.round_trips_s = {}
         for name, new_s in measured.items():
             old_s = reported.get(name, math.inf)
             is_close = math.isclose(
                 new_s, old_s, rel_tol=ROUND_TRIP_STEP_SHARE, abs_tol=ROUND_TRIP_STEP_S
             )
-            self._round_trips_s[name] = old_s if is_close else round(new_s, 3)
+            self.round_trips_s[name] = old_s if is_close else round(new_s, 3)
 
     def failing(self) -> dict[str, str]:
         """Return the regions that would be down without their override, with the reasons."""

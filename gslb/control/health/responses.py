@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Annotated
 
 from gslb.health.evidence import RegionEvidence
-from gslb.model import BreakerPhase, State
+from gslb.model import BreakerPhase, ShareCause, State
 from gslb.model.keys import doc
 
 # Regions
@@ -62,7 +62,7 @@ class TargetNamesSection:
 
 @dataclass(frozen=True, slots=True)
 class OwnCapacityShare:
-    """The share of its clients that this node's region can serve."""
+    """The share of its clients for which this node's region has healthy servers."""
 
     share: Annotated[float, doc("from 0.25 to 1; always 1 at an edge")] = 1.0
     reason: Annotated[str, doc("why the share is below 1")] = ""
@@ -73,6 +73,25 @@ class CapacityShareSection:
     """The capacity share of a region node."""
 
     capacity_share: OwnCapacityShare = field(default_factory=OwnCapacityShare)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PoolShareRow:
+    """A pool that sends clients of a service to other regions."""
+
+    service: Annotated[str, doc("empty if it is unknown")]
+    pool: str
+    share: Annotated[float, doc("the share of the client networks that it keeps")]
+    dns_share: Annotated[float, doc("the share that DNS should send to the region")]
+    cause: ShareCause
+    reason: Annotated[str, doc("the evidence for the last cut of the share")]
+
+
+@dataclass(frozen=True, slots=True)
+class PoolSharesSection:
+    """Steering by outcomes at a region node."""
+
+    pool_shares: Sequence[PoolShareRow] = ()
 
 
 # Services

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from gslb.balancer.routing.pool_services import all_services_of_pools
+from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.self_report import has_servers, healthy_capacity, reported_state
 from gslb.balancer.server_stats import NOTHING, ServerStats
 from gslb.common.events import emit
@@ -446,7 +446,7 @@ class ServerMonitor(Component):
 def _strict_pools(plan: Plan, balancer: Balancer) -> set[str]:
     """Return the pools whose checks may select a primary, or that are told never to fail open."""
     leaders = {name for name, service in plan.services.items() if follows_leader(service.chain)}
-    services = all_services_of_pools(plan) if leaders else {}
+    services = PoolServices(plan).by_pool if leaders else {}
     return {
         name
         for name, pool in balancer.pools.items()

@@ -1,6 +1,7 @@
 """Compares the servers of each pool, and finds the services whose requests fail.
 
-The data comes from the workers' counters. problems/servers.py decides which servers are outliers.
+Servers are compared by the workers' counters, and problems/servers.py decides which are outliers.
+What is said about clients comes from their outcomes, by which steering decides, too.
 """
 
 from __future__ import annotations
@@ -13,14 +14,16 @@ from functools import partial
 from operator import sub
 
 from gslb.balancer.failed_requests import NEARLY_ALL, FailedRequest, common_path
+from gslb.balancer.region_outcomes import RegionOutcomes
 from gslb.balancer.routing.pool_services import services_of_pools
 from gslb.balancer.server_stats import PoolCounters
 from gslb.control.health.problems.pools import (
     dominant_client,
+    failing_pools,
     has_new_client_errors,
     is_failing,
-    pool_problems,
     shared_status,
+    slow_pools,
 )
 from gslb.control.health.problems.server_faults import (
     ServerFault,
@@ -36,6 +39,7 @@ from gslb.control.problems.traffic.models import (
     TRAFFIC,
     CountryShare,
     FailingService,
+    MovedService,
     TrafficReport,
     TrafficSummary,
 )
@@ -44,11 +48,11 @@ from gslb.control.problems.traffic.summary import (
     TrafficSample,
     busiest_services,
     response_times,
-    summary,
 )
+from gslb.health.outcomes import OutcomeCounts, Served
 from gslb.http.client_address import parse_address
 from gslb.http.request import host_name
-from gslb.model import BreakerPhase, Plan, State
+from gslb.model import BreakerPhase, Plan, ServicePool, State
 from gslb.model.identifiers import ServerKey
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
@@ -63,6 +67,7 @@ COMPARE_S = 10.0  # the interval between two comparisons
 WINDOW_STEPS = (2, 1)
 KINDS_MAX = 10_000  # kinds of failed requests that are stored at a time
 COUNTRIES_MAX = 3
+MOVED_S = 10.0  # the figures of clients that are moved cover this time, because they change quickly
 
 # The result of `Traffic.recent`.
 RecentTraffic = tuple[TrafficSample, TrafficSample, Mapping[str, PoolCounters]]
@@ -79,6 +84,7 @@ class TrafficMonitor(Component):
         context: NodeContext,
         plans: Plans,
         publisher: Publisher,
+        outcomes: RegionOutcomes,
         measure: Callable[[], RecentTraffic] | None,
         summarize: Callable[[float], TrafficSummary] | None = None,
     ) -> None:
@@ -88,12 +94,14 @@ class TrafficMonitor(Component):
             context: The identity and the clock of the node.
             plans: Provides the current Plan.
             publisher: Provides the current Status, and the workers' reports of failed requests.
+            outcomes: What the clients of the node have got.
             measure: Returns the recent counters (`Traffic.recent`); None at an edge.
             summarize: Returns the traffic summary (`ServerRegistry.summary`); None at an edge.
         """
         self._context = context
         self._plans = plans
         self._publisher = publisher
+        self._outcomes = outcomes
         self._recent_traffic = measure
         self._summarize = summarize
         self._samples = deque[Mapping[str, PoolCounters]](maxlen=3 * max(WINDOW_STEPS) + 1)
@@ -101,8 +109,8 @@ class TrafficMonitor(Component):
         self._failures = deque[tuple[float, FailedRequest, int]](maxlen=KINDS_MAX)
         self._faults: dict[tuple[str, str], ServerFault] = {}
         self._problems: list[Problem] = []
-        # By class of status and by pool: when these errors began, in Unix seconds.
-        self._errors_since: dict[str, dict[str, int]] = {}
+        # By their kind: when errors began, in Unix seconds.
+        self._errors_since: dict[str, dict[ServicePool, int]] = {}
         self._services: Mapping[str, str] = {}  # by pool
         self._report: TrafficReport | None = None
         self._last_sample: TrafficSample | None = None  # the start of the next rates
@@ -150,7 +158,7 @@ class TrafficMonitor(Component):
         retained = {key: fault for key, fault in self._faults.items() if fault.server in not_closed}
         self._faults = retained | current
         self._problems = list(problems_of(balancer.region, self._faults.values()))
-        self._report = self._build_report(old, new)
+        self._report = self._build_report(old, new, now)
 
     def _find_faults(
         self, step: int, old: TrafficSample, new: TrafficSample, now: float
@@ -185,67 +193,114 @@ class TrafficMonitor(Component):
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         yield from self._problems
         if self._summarize is not None:
-            yield from pool_problems(
-                self._context.region,
-                self._summarize,
-                snapshot.rules,
-                self.common_source,
-                self.shared_fault,
-            )
+            region = self._context.region
+            count = partial(self._delivered_by_pool, snapshot.now)
+            rules = snapshot.rules
+            yield from failing_pools(region, count, rules, self.common_source, self.shared_fault)
+            yield from slow_pools(region, self._summarize, rules)
+
+    def _delivered_by_pool(self, now: float, within_s: float) -> dict[str, OutcomeCounts]:
+        by_pool: dict[str, list[OutcomeCounts]] = {}
+        for key, counts in self._outcomes.delivered(now - within_s).items():
+            by_pool.setdefault(key.pool, []).append(counts)
+        return {pool: OutcomeCounts.sum(counts) for pool, counts in by_pool.items()}
 
     # Services
 
-    def _build_report(self, old: TrafficSample, new: TrafficSample) -> TrafficReport:
+    def _build_report(self, old: TrafficSample, new: TrafficSample, now: float) -> TrafficReport:
         """Return the traffic summary that `report` sends to the other nodes."""
         window_s = max(new.at - old.at, COMPARE_S)
-        failing = {}  # by pool: the requests with a 5xx status, and all requests
-        rejecting = {}  # the same with a 4xx status
+        failing = {
+            key: (counts.failed, counts.requests)
+            for key, counts in self._outcomes.delivered(now - window_s).items()
+            if is_failing(counts.failed, counts.requests)
+        }
+        recent = self._outcomes.delivered(now - COMPARE_S)
+        slow = {
+            key: (counts.slow, counts.requests)
+            for key, counts in recent.items()
+            if counts.slow and self._outcomes.is_slow(key, now)
+        }
+        rejecting = {}
         for name, current in new.pools.items():
             previous = old.pools.get(name, PoolSample())
             requests = current.requests - previous.requests
-            failed = current.failed - previous.failed
-            if is_failing(failed, requests):
-                failing[name] = failed, requests
             client_errors = current.client_errors - previous.client_errors
             usual_share = previous.client_errors / max(1, previous.requests)
             if has_new_client_errors(client_errors, requests, usual_share):
-                rejecting[name] = client_errors, requests
+                rejecting[ServicePool("", name)] = client_errors, requests
+
         last = self._last_sample or old
         self._last_sample = new
-        totals = summary(last, new, {})
-        success_rate = totals.success_rate
+        total = OutcomeCounts.sum(recent.values())
         return TrafficReport(
-            requests_per_s=totals.requests_per_second,
-            failed_share=None if success_rate is None else round(1 - success_rate, 5),
+            requests_per_s=round(total.requests / COMPARE_S, 3),
+            failed_share=round(total.failed_share, 5) if total.requests else None,
             times=list(response_times(last, new)),
             services=tuple(busiest_services(last, new, SERVICES_MAX)),
-            failing=self._error_rows("5xx", failing, window_s),
+            failing=self._error_rows("failed", failing, window_s),
             client_errors=self._error_rows("4xx", rejecting, window_s),
+            slow=self._error_rows("slow", slow, COMPARE_S),
+            moved=self._moved_services(now),
         )
 
+    def _moved_services(self, now: float) -> tuple[MovedService, ...]:
+        """Return what the clients get that pools send away, the busiest services first."""
+        shares = self._publisher.status.pool_shares
+        moving = [key for key in self._outcomes.moving() if key in shares]
+        if not moving:
+            return ()
+
+        groups = self._outcomes.counts(now - MOVED_S)
+        rows = []
+        for key in moving:
+            own = {
+                group: counts
+                for group, counts in groups.items()
+                if group.key == key and group.served is not Served.AS_GUEST
+            }
+            forwarded = Counter[str]()
+            for group, counts in own.items():
+                if group.region and counts.requests:
+                    forwarded[group.region] += counts.requests
+            total = OutcomeCounts.sum(own.values())
+            row = MovedService(
+                self._label(key),
+                shares[key].cause,
+                shares[key].dns_share,
+                total.requests / MOVED_S,
+                total.failed / MOVED_S,
+                {region: count / MOVED_S for region, count in forwarded.most_common(ROWS_MAX)},
+            )
+            rows.append(row)
+        return tuple(sorted(rows, key=lambda row: -row.requests_per_s)[:ROWS_MAX])
+
+    def _label(self, key: ServicePool) -> str:
+        return key.service or self._services.get(key.pool, key.pool)
+
     def _error_rows(
-        self, status: str, pools: Mapping[str, tuple[int, int]], window_s: float
+        self, kind: str, errors: Mapping[ServicePool, tuple[int, int]], window_s: float
     ) -> tuple[FailingService, ...]:
         """Return the rows of the pools with the most errors, and remember when these began.
 
         Args:
-            status: "4xx" or "5xx". The clients are only known for the latter.
-            pools: The number of errors and of all requests, by pool.
+            kind: "failed", "slow" or "4xx". The clients are only known for the first.
+            errors: The number of errors and of all requests.
             window_s: The time in which they were counted.
         """
-        known = self._errors_since.get(status, {})
-        since = {name: known.get(name, int(self._context.unix_s())) for name in pools}
-        self._errors_since[status] = since
-        worst = sorted(pools.items(), key=lambda item: item[1], reverse=True)[:ROWS_MAX]
+        known = self._errors_since.get(kind, {})
+        since = {key: known.get(key, int(self._context.unix_s())) for key in errors}
+        self._errors_since[kind] = since
+        worst = sorted(errors.items(), key=lambda item: item[1], reverse=True)[:ROWS_MAX]
         return tuple(
             FailingService(
-                service=self._services.get(name, name),
+                service=self._label(key),
                 requests_per_s=round(requests / window_s, 1),
-                failed_share=round(errors / max(errors, requests), 4),
-                since_unix_s=since[name],
-                countries=self._countries(name) if status == "5xx" else (),
+                failed_share=round(count / max(count, requests), 4),
+                since_unix_s=since[key],
+                countries=self._countries(key.pool) if kind == "failed" else (),
             )
-            for name, (errors, requests) in worst
+            for key, (count, requests) in worst
         )
 
     def report(self) -> Mapping[str, object]:

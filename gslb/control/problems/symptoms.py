@@ -11,6 +11,7 @@ from gslb.control.problems.merge import ClusterProblem, Key, site_of, worst_firs
 # The symptoms of a region that is down, within this region.
 REGION_DOWN_SYMPTOMS = frozenset(
     {
+        "region_degraded",
         "service_down",
         "watcher_down",
         "address_down",
@@ -43,6 +44,7 @@ SEEN_WHEN_OVERLOADED = frozenset(
 SYMPTOMS = {
     "servers_down": "capacity_short",
     "server_failing": "error_rate",
+    "region_degraded": "error_rate",
     "server_slow": "latency",
     "resource_shortage": "state_unsaved",
     "node_unreachable": "name_server_unreachable",

@@ -1,6 +1,6 @@
 """Decides what the status, the dashboard and the alerts say about the impact on clients.
 
-There are two kinds of evidence: the responses that region nodes have counted, and the health by
+There are two kinds of evidence: the outcomes that region nodes have counted, and the health by
 which steering chooses regions. The rule of a problem is no evidence: a region that is down may have
 no clients, and a service whose check fails may still serve all of them. Where evidence is missing,
 the result states the worst problem, and then what is unknown.
@@ -12,13 +12,15 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 
 from gslb.common.text import NAMES_MAX, some_names
-from gslb.control.problems.traffic.models import FailingService, TrafficReport
+from gslb.control.health.problems.pools import FAILING_SHARE
+from gslb.control.problems.traffic.models import FailingService, MovedService, TrafficReport
 from gslb.control.status.cluster_facts import ClusterFacts
 from gslb.control.status.cluster_responses import ClientImpact, ClusterServiceErrors, ImpactLevel
-from gslb.model import Service, State
+from gslb.health.share_controller import DNS_ONLY_STEP
+from gslb.model import Service, ShareCause, State
 from gslb.model.identifiers import NodeId, region_of_node
 from gslb.steering.restrictions import fenced_groups, follows_leader
 
@@ -29,6 +31,8 @@ _HEALTH_TEXTS = {
     State.UNKNOWN: "Health checks have no result for {} yet",
 }
 _NO_ERRORS = "The measured error rate is normal"
+_NO_REQUESTS = "There are no recent requests"
+_ALL_PASS = f"All health checks pass. {_NO_REQUESTS}"
 # The statement with which the text of a problem begins. Quotations are kept whole.
 _STATEMENT = re.compile(r'(?:"[^"]*"|[^":;]|[:;](?! [^"]))*')
 # Any other first word of a problem may be a name, which must keep its case.
@@ -44,8 +48,21 @@ def client_impact(facts: ClusterFacts) -> ClientImpact:
 
 def evident_impact(facts: ClusterFacts) -> ClientImpact | None:
     """Return the worst impact for which there is evidence, if any."""
-    if failing := failing_services(facts):
+    # What the servers of a region deliver isn't the impact if its clients are served elsewhere.
+    moves = _moves(facts)
+    moved = {(service, move.region) for move in moves for service in move.services}
+    failing = [
+        errors
+        for errors in failing_services(facts)
+        if (errors.service, NodeId.parse(errors.where).name) not in moved
+    ]
+    worst_per_s = max(
+        (errors.requests_per_s * errors.failed_share for errors in failing), default=0
+    )
+    if failing and not (moves and moves[0].failed_per_s >= worst_per_s):
         return _of_errors("page", failing, "fail")
+    if moves:
+        return _of_moves(facts, moves, others=len(failing))
     # These have the level "unknown": clients may reach a region that is cut off from the cluster.
     states = {region.state for region in facts.regions.values()}
     if states == {State.DOWN} and not facts.counted_regions():
@@ -60,12 +77,15 @@ def evident_impact(facts: ClusterFacts) -> ClientImpact | None:
     # A 4xx status may be the fault of a deployment, or of the clients themselves.
     if rejecting := _summed_errors(facts, lambda traffic: traffic.client_errors):
         return _of_errors("unknown", rejecting, "get a 4xx status")
+    if slow := _summed_errors(facts, lambda traffic: traffic.slow):
+        return _of_errors("unknown", slow, "are slow")
     return None
 
 
 def _without_evidence(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpact:
     """Return the result if no impact was found. Problems may have one that isn't counted."""
     counted = facts.counted_regions()
+    has_requests = any(traffic.requests_per_s for _, _, traffic in facts.traffic_reports())
     may_be_affected = any(problem.level == "page" for problem in facts.problems) or any(
         region.state in {State.DOWN, State.UNKNOWN}
         for name, region in facts.regions.items()
@@ -73,10 +93,12 @@ def _without_evidence(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpa
     )
     if headline := _describe_worst_problem(facts):
         text = headline
-        if counted:
-            unknown = [f"{_NO_ERRORS}, but excludes failed connections and delays", *unknown]
+        if has_requests:
+            unknown = [f"{_NO_ERRORS}, but excludes failed connections", *unknown]
     elif not counted:
         text = ""
+    elif not has_requests:
+        text = _NO_REQUESTS if unknown or facts.problems else _ALL_PASS
     elif unknown or facts.problems:
         text = _NO_ERRORS
     else:
@@ -168,11 +190,91 @@ def _of_errors(
     )
 
 
+# Clients that are moved
+
+
+@dataclass(slots=True)
+class _Move:
+    """The clients that a region sends away, summed over its nodes and services.
+
+    The rates are estimates for all its clients, including those that DNS has sent elsewhere.
+    """
+
+    region: str
+    cause: ShareCause
+    services: set[str] = field(default_factory=set)
+    requests_per_s: float = 0.0
+    failed_per_s: float = 0.0
+    kept_per_s: float = 0.0
+    destinations: set[str] = field(default_factory=set)
+
+    def add(self, row: MovedService) -> None:
+        self.services.add(row.service)
+        self.requests_per_s += row.requests_per_s / max(row.dns_share, DNS_ONLY_STEP)
+        self.failed_per_s += row.failed_per_s
+        self.kept_per_s += max(0.0, row.requests_per_s - sum(row.forwarded_per_s.values()))
+        self.destinations.update(row.forwarded_per_s)
+
+
+def _moves(facts: ClusterFacts) -> list[_Move]:
+    """Return the regions that send clients away, those with the most failures first."""
+    moves: dict[str, _Move] = {}
+    for _, region, traffic in facts.traffic_reports():
+        for row in traffic.moved:
+            moves.setdefault(region, _Move(region, row.cause)).add(row)
+    # The report of a region that has gone down or was drained may still list its moves.
+    current = (
+        move
+        for name, move in moves.items()
+        if name in facts.regions
+        and facts.regions[name].state is State.UP
+        and move.kept_per_s < move.requests_per_s
+    )
+    return sorted(current, key=lambda move: (-move.failed_per_s, move.region))
+
+
+def _of_moves(facts: ClusterFacts, moves: Sequence[_Move], others: int) -> ClientImpact:
+    """Describe the first move with both views: what is wrong there, and what its clients get."""
+    move = moves[0]
+    subject = f"{move.region} {move.cause.predicate}"
+    if any(service.name not in move.services for service in facts.services):
+        subject += f" for {some_names(move.services)}"
+    destinations = move.destinations or _destinations_by_dns(facts, move.region)
+    served = percent(1.0 - move.kept_per_s / move.requests_per_s)
+    failed_share = min(1.0, move.failed_per_s / move.requests_per_s)
+    failing = f"{percent(failed_share)} of requests fail" if failed_share else "no request fails"
+    text = f"{subject}. {served} of its clients are served by {_named(destinations)}, and {failing}"
+
+    if down := [name for name, region in facts.regions.items() if region.state is State.DOWN]:
+        text = f"{_describe_failover(facts, set(down))}. {text}"
+    level: ImpactLevel = "page" if failed_share > FAILING_SHARE else "unknown"
+    return ClientImpact(level=level, text=text, others=others + len(moves) - 1)
+
+
+def _named(regions: Collection[str]) -> str:
+    return some_names(regions) if 0 < len(regions) <= NAMES_MAX else "other regions"
+
+
 # Steering
 
 
+def _destinations_by_dns(facts: ClusterFacts, region: str) -> set[str]:
+    """Return the regions that the edges have given to a region's clients, since these last returned.
+
+    An edge finds them from the subnets that have queried it: see history/client_moves.py.
+    """
+    destinations: set[str] = set()
+    for event in sorted(facts.events or (), key=lambda event: event.at):
+        if event.subject == region and event.kind in {"clients", "region"}:
+            if event.kind == "clients" and event.state == "left":
+                destinations.update(event.details.get("others", "").split(", "))
+            elif event.state in {"joined", State.UP}:
+                destinations.clear()
+    return destinations & facts.regions.keys()
+
+
 def _describe_failover(facts: ClusterFacts, down: AbstractSet[str]) -> str:
-    """Name the regions that are down, and those among which their services' policies now choose."""
+    """Name the regions that are down, and those to which their clients go."""
     verb, pronoun = ("is", "Its") if len(down) == 1 else ("are", "Their")
     text = f"{some_names(down)} {verb} down"
     if stranded := _stranded_clients(facts, counted=set()):
@@ -189,8 +291,10 @@ def _describe_failover(facts: ClusterFacts, down: AbstractSet[str]) -> str:
                 remaining.add(region)
     if not remaining:
         return text
-    destination = some_names(remaining) if len(remaining) <= NAMES_MAX else "other regions"
-    return f"{text}. {pronoun} clients now go to {destination}"
+    taking = remaining & {name for region in down for name in _destinations_by_dns(facts, region)}
+    if taking or len(remaining) == 1:
+        return f"{text}. {pronoun} clients now go to {_named(taking or remaining)}"
+    return f"{text}. {pronoun} clients now go to other regions"
 
 
 def _stranded_clients(facts: ClusterFacts, counted: AbstractSet[str]) -> list[str]:

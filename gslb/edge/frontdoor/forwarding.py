@@ -194,7 +194,9 @@ class ForwardingRules(Rules):
     """Gives each service a route with the steps `_admit`, `_steer` and `_sign`."""
 
     def __init__(self, proxy: ForwardingProxy) -> None:
-        super().__init__(proxy.runtime, proxy.limiter, proxy.sticky, proxy.failover, proxy.guard)
+        super().__init__(
+            proxy.runtime, proxy.limiter, proxy.sticky, proxy.failover, proxy.guard, proxy.shares
+        )
         self._proxy = proxy
 
     def configure(

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 from urllib.parse import urlsplit
@@ -25,13 +24,9 @@ from gslb.model import (
     Decision,
     FrontDoorMode,
     Region,
-    RegionStatus,
     Service,
-    State,
-    Status,
     World,
 )
-from gslb.model.identifiers import OverrideTarget
 from gslb.model.steering import Claims
 from gslb.steering.claims import status_for_claims
 from gslb.steering.decision_cache import DecisionCache
@@ -40,9 +35,6 @@ from gslb.steering.geo.locate import Locator
 # The limit on cached Host values. It is needed because one service can be written in many ways.
 HOSTS_MAX = 4096
 CLIENTS_MAX = 16_384  # whose redirect is cached
-# A retry needs a decision without the regions that it has tried. Decisions are cached for this many
-# such sets of regions.
-EXCLUDED_SETS_MAX = 32
 
 
 class ServiceHost(NamedTuple):
@@ -193,8 +185,6 @@ class Redirects:
 
         # This saves locating a client for each of its requests.
         self._by_client: dict[tuple[str, Claims, Address], PreparedRedirect | None] = {}
-        # This caches the decisions for retries, by the set of regions that are treated as down.
-        self._decisions_without: dict[frozenset[str], DecisionCache[PreparedRedirect | None]] = {}
         # The redirects for sessions, by service and region.
         self._session_redirects: dict[tuple[str, str], PreparedRedirect] = {}
 
@@ -267,20 +257,7 @@ class Redirects:
         claims: Claims = (),
     ) -> PreparedRedirect | None:
         """Like `find`, as if these regions were down. None if no other one is up or draining."""
-        excluded = frozenset(regions)
-        if excluded not in self._decisions_without:
-            if len(self._decisions_without) >= EXCLUDED_SETS_MAX:
-                self._decisions_without.clear()
-            status = _with_regions_down(self._status, excluded)
-            convert = partial(_redirect_unless_all_down, self._decision_to_redirect)
-            self._decisions_without[excluded] = DecisionCache(
-                self._services, status, self._locator.find, convert
-            )
-
-        claims = tuple(
-            claim._replace(forced=None) if claim.region in excluded else claim for claim in claims
-        )
-        redirect = self._decisions_without[excluded].find(service, client, now, claims)
+        redirect = self._decisions.find_without(frozenset(regions), service, client, now, claims)
         return redirect and redirect.next_in_rotation()
 
     # Sessions
@@ -325,24 +302,6 @@ class Redirects:
         return None
 
 
-def _with_regions_down(status: Status, down: frozenset[str]) -> Status:
-    """Return the Status as it would be if these regions were down."""
-    regions = {**status.regions, **dict.fromkeys(down, RegionStatus(State.DOWN))}
-
-    # Drop the results of service checks in these regions, so that the regions' state applies.
-    services = {
-        key: service_status
-        for key, service_status in status.services.items()
-        if OverrideTarget.parse(key).region not in down
-    }
-
-    leaders = {}
-    for service, leader in status.leaders.items():
-        checks = {region: check for region, check in leader.checks.items() if region not in down}
-        leaders[service] = replace(leader, checks=checks)
-    return replace(status, regions=regions, services=services, leaders=leaders)
-
-
 def _decision_to_redirect(
     counters: Counters, services: Mapping[str, Service], decision: Decision
 ) -> PreparedRedirect | None:
@@ -360,12 +319,6 @@ def _decision_to_redirect(
     if len(redirects) > 1:
         redirects[0].rotation = redirects
     return redirects[0]
-
-
-def _redirect_unless_all_down(
-    prepare: Callable[[Decision], PreparedRedirect | None], decision: Decision
-) -> PreparedRedirect | None:
-    return None if decision.outcome == "all_down" else prepare(decision)
 
 
 def _build_redirect(

@@ -36,7 +36,7 @@ from gslb.http.tls.material import TlsSecrets
 from gslb.model import ServerTls
 
 CONTEXTS_MAX = 1000
-EXCERPT_MAX_BYTES = 1024
+EXCERPT_MAX_BYTES = 4096
 NOT_EVALUATED = Result(False, "its reply can't be evaluated: see this node's log")
 
 log = logging.getLogger("gslb.control")

@@ -19,6 +19,7 @@ from gslb.node.worker.geo_locator import GeoLocator
 from gslb.node.worker.listeners import Listeners
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import (
+    ClientOutcomes,
     FailedRequests,
     FoundSessions,
     Lease,
@@ -79,7 +80,9 @@ class RegionPlane(DataPlane):
                 proxy.sessions.store_initial(pool, entries)
             self._early_sessions.clear()
             head_s = proxy.runtime.balancer.timeouts.head_s
-            forwarder = self._forwarder = Forwarder(lambda: proxy.pools, self._listeners.clients)
+            forwarder = self._forwarder = Forwarder(
+                lambda: proxy.pools, self._listeners.clients, proxy.meter
+            )
             # Its access rules must apply to the first connection.
             forwarder.swap(world.plan, Counters(self._row.cells, world.plan.counters))
             await self._listeners.open(
@@ -108,6 +111,7 @@ class RegionPlane(DataPlane):
         send = self._send
         return ControlChannel(
             send_outcomes=lambda outcomes: send(Outcomes(outcomes)),
+            send_client_outcomes=lambda samples, seconds: send(ClientOutcomes(samples, seconds)),
             send_failures=lambda failures: send(FailedRequests(failures)),
             send_usage=lambda usage: send(LimitUsage(usage)),
             send_sessions=lambda pool, entries: send(Sessions(pool, entries)),

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from gslb.balancer.breakers.outcomes import Outcome
 from gslb.balancer.failed_requests import FailureCounts
 from gslb.balancer.limits.rate import Usage
+from gslb.health.outcomes import OutcomeSample
 
 
 def _unreachable(*_: object) -> bool:
@@ -22,6 +23,7 @@ class ControlChannel:
 
     Attributes:
         send_outcomes: Reports the results of requests, for circuit breakers.
+        send_client_outcomes: Reports what clients have got, and in how many seconds.
         send_failures: Reports failed requests by server, path and client.
         send_usage: Reports the requests that shared rate limits have admitted.
         send_sessions: Reports the new and changed sessions of a pool.
@@ -30,6 +32,7 @@ class ControlChannel:
     """
 
     send_outcomes: Callable[[tuple[Outcome, ...]], bool] = _unreachable
+    send_client_outcomes: Callable[[tuple[OutcomeSample, ...], float], bool] = _unreachable
     send_failures: Callable[[FailureCounts], bool] = _unreachable
     send_usage: Callable[[tuple[Usage, ...]], bool] = _unreachable
     send_sessions: Callable[[str, tuple[tuple[bytes, str], ...]], bool] = _unreachable

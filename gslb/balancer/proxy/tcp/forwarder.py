@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping
 
 from gslb.balancer.own_address import HostPort
 from gslb.balancer.proxy.connector import refuse_admin
+from gslb.balancer.proxy.outcome_meter import OutcomeMeter
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.tcp.relay import Relay
 from gslb.balancer.server_stats import TOOK_US
@@ -45,11 +46,16 @@ class Forwarder:
     Args:
         pools: Returns the worker's current pools, by name.
         clients: The connections of all listeners of the worker.
+        meter: Counts the outcomes of the connections.
     """
 
     def __init__(
-        self, pools: Callable[[], Mapping[str, ProxyPool]], clients: ClientConnections
+        self,
+        pools: Callable[[], Mapping[str, ProxyPool]],
+        clients: ClientConnections,
+        meter: OutcomeMeter,
     ) -> None:
+        self.meter = meter
         self.pools = pools
         self.clock = time.monotonic
         self.loop = asyncio.get_running_loop()
@@ -243,6 +249,7 @@ class TcpSession:
             timeout_s = timeouts.connect_failover_s if has_other else timeouts.connect_limit_s
             sock, reason = await self._connect(server, timeout_s)
             if sock is not None:
+                self._forwarder.meter.count_connection(self._pool, address, has_server=True)
                 self._on_connected(server, sock)
                 return
 
@@ -251,6 +258,7 @@ class TcpSession:
             tried.append(server.id)
 
         self._forwarder.count("gslb_tcp_connections_total", 1, pool=self.pool_name, result=result)
+        self._forwarder.meter.count_connection(self._pool, address, has_server=False)
         self._task = None
         self._client.close()
         self._on_closed()

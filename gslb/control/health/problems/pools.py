@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 
 from gslb.balancer.failed_requests import NEARLY_ALL
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.health.problems.servers import BAD_MIN
 from gslb.control.problems.traffic.models import RequestStatistics, TrafficSummary
 from gslb.control.problems.traffic.summary import PERCENTILES
+from gslb.health.outcomes import COUNTED_S, OutcomeCounts
 from gslb.model.problems import Problem
 
 # A service is reported as failing from this share and this number of failed requests in a minute.
@@ -28,60 +29,62 @@ RECENT_S = 20.0
 LATENCY_RATE_MIN = 1.0  # requests a second; with fewer, a batch job decides the percentile
 
 
-def pool_problems(
+def failing_pools(
     region: str,
-    summarize: Callable[[float], TrafficSummary],
+    count: Callable[[float], Mapping[str, OutcomeCounts]],
     rules: RulesSection,
     common_source: Callable[[str], str],
     common_fault: Callable[[str], str],
 ) -> Iterator[Problem]:
-    """Report the pools that exceed the rules `error_rate` and `latency`.
+    """Report the pools that exceed the rule `error_rate`.
 
     Args:
         region: The region of this node.
-        summarize: Returns its traffic of the last minute, or of fewer seconds.
+        count: Returns the outcomes of each pool's servers in the last so many seconds.
         rules: The thresholds.
         common_source: Describes what nearly all failed requests to a pool share, or returns "".
         common_fault: Describes how all servers of a pool fail alike, or returns "".
     """
+    rule = rules.error_rate
+    recent: Mapping[str, OutcomeCounts] = {}  # rarely needed, and costly with many pools
+    for pool, counts in count(COUNTED_S).items():
+        if counts.failed_share <= rule.above:
+            continue
+        if not is_significant(counts.failed, counts.requests / COUNTED_S, rule.requests):
+            continue
+        text = f"{counts.failed_share:.1%} of the requests to pool {pool} fail at {{nodes}}"
+        if source := common_source(pool):
+            text += f", nearly all of them {source}"
+        if fault := common_fault(pool):
+            text += f"; {fault}"
+        recent = recent or count(RECENT_S)
+        is_current = recent[pool].failed_share > rule.above
+        yield _problem("error_rate", f"{region}/{pool}", text, is_current=is_current)
+
+
+def slow_pools(
+    region: str, summarize: Callable[[float], TrafficSummary], rules: RulesSection
+) -> Iterator[Problem]:
+    """Report the pools that exceed the rule `latency`.
+
+    `summarize` returns the node's traffic of the last minute, or of fewer seconds.
+    """
     summary = summarize(math.inf)
     recent: TrafficSummary | None = None  # rarely needed, and costly with many pools
     for pool, traffic in summary.pools.items():
-        component = f"{region}/{pool}"
-        if _exceeds_error_rate(traffic, summary.window_s, rules):
-            text = f"{_failed_share(traffic):.1%} of the requests to pool {pool} fail at {{nodes}}"
-            if source := common_source(pool):
-                text += f", nearly all of them {source}"
-            if fault := common_fault(pool):
-                text += f"; {fault}"
-            recent = recent or summarize(RECENT_S)
-            is_current = _failed_share(recent.pools[pool]) > rules.error_rate.above
-            yield _problem("error_rate", component, text, is_current=is_current)
         if _exceeds_latency(traffic, summary.window_s, rules):
             percentile = rules.latency.percentile
             latency_s = getattr(traffic, percentile)
             text = f"pool {pool} is slow at {{nodes}}: {percentile} is {latency_s:.2f} s"
             recent = recent or summarize(RECENT_S)
             is_current = (getattr(recent.pools[pool], percentile) or 0.0) > rules.latency.above
-            yield _problem("latency", component, text, is_current=is_current)
+            yield _problem("latency", f"{region}/{pool}", text, is_current=is_current)
 
 
 def _problem(rule: str, component: str, text: str, *, is_current: bool) -> Problem:
     if is_current:
         return Problem(rule, component, text)
     return Problem(rule, component, f"in the last minute, but not right now, {text}", "ticket")
-
-
-def _failed_share(traffic: RequestStatistics) -> float:
-    return 0.0 if traffic.success_rate is None else 1 - traffic.success_rate
-
-
-def _exceeds_error_rate(traffic: RequestStatistics, window_s: float, rules: RulesSection) -> bool:
-    share = _failed_share(traffic)
-    if share <= rules.error_rate.above:
-        return False
-    rate = traffic.requests_per_second
-    return is_significant(share * (rate * window_s), rate, rules.error_rate.requests)
 
 
 def _exceeds_latency(traffic: RequestStatistics, window_s: float, rules: RulesSection) -> bool:

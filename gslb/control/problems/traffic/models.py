@@ -14,6 +14,7 @@ from gslb.common.report_fields import (
     Count,
     Entries,
     Label,
+    Name,
     OrDefault,
     Quantity,
     ReportField,
@@ -22,7 +23,8 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.control.problems.traffic.latency import BUCKETS, is_histogram
-from gslb.model.keys import doc
+from gslb.model import ShareCause
+from gslb.model.keys import FromText, doc
 
 ROWS_MAX = 10  # failing services, and their countries
 SERVICES_MAX = 20  # a node reports the rates of its busiest services
@@ -89,14 +91,35 @@ class FailingService:
 
 
 @dataclass(frozen=True, slots=True)
+class MovedService:
+    """A service whose clients one node sends to other regions, and what they get.
+
+    The rates are those of the requests that come to this node, wherever they are served.
+
+    Attributes:
+        dns_share: The share of the clients that DNS still sends here.
+        forwarded_per_s: By the region that has served them.
+    """
+
+    service: Label
+    cause: Annotated[ShareCause, FromText(ShareCause)]
+    dns_share: Share
+    requests_per_s: Quantity
+    failed_per_s: Quantity
+    forwarded_per_s: Annotated[Mapping[Name, Quantity], Entries(ROWS_MAX)]
+
+
+@dataclass(frozen=True, slots=True)
 class TrafficReport:
     """The recent requests of one region node. None means unknown.
 
     Attributes:
         times: The response times.
         services: The busiest services.
-        failing: The services with 5xx responses.
+        failing: The services whose requests fail here.
         client_errors: The services with more 4xx responses than usual.
+        slow: The services with many slow requests. `failed_share` is the share of those.
+        moved: The services whose clients are sent to other regions.
     """
 
     requests_per_s: OrDefault[Quantity | None] = None
@@ -107,6 +130,8 @@ class TrafficReport:
     )
     failing: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
     client_errors: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
+    slow: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
+    moved: OrDefault[Annotated[tuple[Row[MovedService], ...], Entries(ROWS_MAX)]] = ()
 
     def to_payload(self) -> dict[str, object]:
         """Return the JSON that is sent to other nodes, with each row as an array."""

@@ -48,7 +48,10 @@ class ClientMoves(Component):
             networks = self._plans.recent.networks()  # not in the thread: the loop changes them
             for move in await asyncio.to_thread(self._find_moves, before, after, networks):
                 state = "left" if move.left else "joined"
-                emit(log, "clients", move.region, state, move.text, level=logging.INFO)
+                others = ", ".join(name for name, _, _ in move.others if name)
+                emit(
+                    log, "clients", move.region, state, move.text, level=logging.INFO, others=others
+                )
             before = after
             await asyncio.sleep(COOLDOWN_S)
 

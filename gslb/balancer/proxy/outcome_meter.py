@@ -1,0 +1,239 @@
+"""Judges each request of a worker by what its client gets. See health/outcomes.py.
+
+A request has one outcome, at the first of these events:
+
+- The head of its response is written, or an error of our own.
+- It has waited for that head for `timeouts.slow`. The proxy's sweep notices this, so a region that
+  hangs is found after seconds, and not when its requests finally time out.
+
+A slow request may fail later, which is then added to the counts.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Mapping
+from functools import lru_cache
+
+from gslb.balancer.proxy.exchange import HttpExchange
+from gslb.balancer.proxy.pool import ProxyPool
+from gslb.balancer.proxy.reports.outcome_reporter import failure_kind_of
+from gslb.balancer.proxy.service_cells import HOST_MAX
+from gslb.balancer.proxy.upstream_request import CONNECTING, QUEUED, WAITING
+from gslb.balancer.routing.pool_services import PoolServices
+from gslb.health.outcomes import OutcomeSample, RequestGroup, Served, VoteTally
+from gslb.http.client_address import NOBODY, parse_address
+from gslb.model import Plan, PoolShare, ServicePool
+from gslb.steering.hashing import client_unit
+
+# A session may leave after this many failures in a row. A worker counts them for SESSIONS_MAX.
+SESSION_FAILURES = 3
+SESSIONS_MAX = 10_000
+
+# One network adds at most this share of the region's `capacity` to a worker's load, or else it
+# alone could send all others away.
+NETWORK_LOAD_SHARE = 0.05
+NETWORK_LOAD_MIN = 10.0  # requests a second
+
+_AWAITING_HEAD = frozenset({QUEUED, CONNECTING, WAITING})
+_CLIENT_ERROR = ord("4")
+_UNAUTHORIZED = b"401"
+
+
+@lru_cache(maxsize=16_384)
+def network_of(address: bytes) -> int:
+    """Return the `client_unit` of a client's address."""
+    client = parse_address(address.decode("ascii", "replace")) or NOBODY
+    return client_unit(int(client), client.version)
+
+
+class OutcomeMeter:
+    """Counts the outcomes of one worker's requests, until `take` hands them over.
+
+    Args:
+        clock: Returns monotonic seconds.
+        session_of: Returns the id of a request's sticky session in this region, or b"".
+
+    Attributes:
+        shares: `Status.pool_shares`. The proxy keeps it up to date.
+    """
+
+    def __init__(
+        self, clock: Callable[[], float], session_of: Callable[[HttpExchange], bytes]
+    ) -> None:
+        self._clock = clock
+        self._session_of = session_of
+        self.shares: Mapping[ServicePool, PoolShare] = {}
+        self._tallies = defaultdict[RequestGroup, VoteTally](VoteTally)
+        # These are caches by pool and Host, for as long as the tallies last.
+        self._keys: dict[tuple[ProxyPool, str], ServicePool] = {}
+        self._tallies_here: dict[tuple[ProxyPool, str], VoteTally] = {}
+        self._session_failures: dict[bytes, int] = {}
+
+    def configure(self, plan: Plan) -> None:
+        assert plan.balancer is not None
+        self._services = PoolServices(plan)
+        region = plan.regions.get(plan.balancer.region)
+        capacity = region.capacity if region is not None else 0.0
+        self._network_load_max = max(NETWORK_LOAD_MIN, NETWORK_LOAD_SHARE * capacity)
+
+    def take(self) -> tuple[OutcomeSample, ...]:
+        """Return the outcomes since the last call."""
+        samples = tuple(
+            tally.sample(group, self._network_load_max) for group, tally in self._tallies.items()
+        )
+        self._tallies.clear()
+        self._keys.clear()
+        self._tallies_here.clear()
+        if not any(share.destinations for share in self.shares.values()):
+            self._session_failures.clear()
+        return samples
+
+    # Events
+
+    def responded(self, exchange: HttpExchange, head: bytes) -> None:
+        """Count the final head of a server or of another region. This is on the hot path."""
+        request = exchange.request
+        pool = exchange.pool
+        tally = self._tallies_here.get((pool, exchange.host))
+        is_usual = head[9] < _CLIENT_ERROR and request.pool is pool and exchange.hop is None
+        if (
+            tally is not None
+            and is_usual
+            and self._clock() - request.started <= exchange.route.deadlines.timeouts.slow_s
+            and not self._session_failures
+        ):
+            tally.add_good(network_of(exchange.address), exchange.target)
+        elif failure_kind_of(head):
+            self.failed(exchange)
+        elif not request.is_check:
+            self._count_response(exchange, head)
+
+    def _count_response(self, exchange: HttpExchange, head: bytes) -> None:
+        """Count a response that is no error of its server."""
+        if self._session_failures and exchange.request.pool is exchange.pool:
+            self._session_failures.pop(self._session_of(exchange), None)
+        if self.count_if_slow(exchange):
+            return
+
+        tally = self._tally_of(exchange)
+        network = network_of(exchange.address)
+        # A region that refuses the requests quickly must not win a trial. It may ask for a login.
+        is_refusal = head[9] == _CLIENT_ERROR and head[9:12] != _UNAUTHORIZED
+        if is_refusal and exchange.is_moved and self._share_of(exchange).is_trial:
+            tally.add_bad(network, exchange.target, is_slow=False)
+        else:
+            tally.add_good(network, exchange.target)
+
+    def failed(self, exchange: HttpExchange) -> None:
+        """Count a request that gets a 5xx status, or whose client has given up."""
+        if not _is_counted(exchange):
+            return
+        tally = self._tally_of(exchange)
+        network = network_of(exchange.address)
+        if not exchange.is_slow:
+            tally.add_bad(network, exchange.target, is_slow=False)
+        tally.add_failure(network)
+        if self._share_of(exchange).destinations and not exchange.forwarded_to:
+            self._count_session_failure(self._session_of(exchange))
+
+    def passed_on(self, exchange: HttpExchange) -> None:
+        """Count a request against the region that couldn't serve it, although another one does."""
+        if not exchange.is_slow and _is_counted(exchange):
+            self._tally_of(exchange).add_passed_on(network_of(exchange.address), exchange.target)
+
+    def closed(self, exchange: HttpExchange) -> None:
+        """Count a failure if the client has left while its request was slow."""
+        if self.count_if_slow(exchange) and exchange.request.phase in _AWAITING_HEAD:
+            self.failed(exchange)
+
+    def count_if_slow(self, exchange: HttpExchange) -> bool:
+        """Count a request once if it has waited too long for its head. Return whether it has."""
+        if not exchange.is_slow and _is_counted(exchange) and self._is_late(exchange):
+            exchange.is_slow = True
+            network = network_of(exchange.address)
+            self._tally_of(exchange).add_bad(network, exchange.target, is_slow=True)
+        return exchange.is_slow
+
+    def count_connection(self, pool: ProxyPool, address: bytes, *, has_server: bool) -> None:
+        """Count a connection to a TCP listener. Nothing is known about what happens on it."""
+        tally = self._tallies[RequestGroup("", pool.name)]
+        network = network_of(address)
+        if has_server:
+            tally.add_good(network, b"")
+        else:
+            tally.add_bad(network, b"", is_slow=False)
+            tally.add_failure(network)
+
+    def _is_late(self, exchange: HttpExchange) -> bool:
+        request = exchange.request
+        if request.phase not in _AWAITING_HEAD or request.body_left:
+            return False
+
+        waited_s = self._clock() - request.completed_at
+        slow_s = exchange.route.deadlines.timeouts.slow_s
+        if waited_s <= slow_s:
+            return False
+        destination = self._share_of(exchange).destinations.get(exchange.forwarded_to)
+        if destination is not None and waited_s <= slow_s + destination.round_trip_s:
+            return False
+        # Many servers send the head of an event stream together with its first event.
+        return b"text/event-stream" not in (exchange.header(b"accept") or b"")
+
+    # Groups
+
+    def key_of(self, exchange: HttpExchange) -> ServicePool:
+        """Return the service and the pool of a request that has been routed to a pool."""
+        pool = exchange.pool
+        host = exchange.host
+        key = self._keys.get((pool, host))
+        if key is None:
+            key = ServicePool(self._services.of_request(host, pool.name), pool.name)
+            if len(host) <= HOST_MAX:
+                self._keys[pool, host] = key
+        return key
+
+    def _share_of(self, exchange: HttpExchange) -> PoolShare:
+        return self.shares.get(self.key_of(exchange)) or _ALL
+
+    def _tally_of(self, exchange: HttpExchange) -> VoteTally:
+        key = self.key_of(exchange)
+        if exchange.forwarded_to:
+            # A retry may have gone to another region than the first try.
+            server = exchange.request.server
+            region = exchange.forwarded_to if server is None else server.id
+            served = Served.MOVED if exchange.is_moved else Served.ELSEWHERE
+            return self._tallies[RequestGroup(*key, served, region)]
+
+        hop = exchange.hop
+        if hop is not None and not (hop.from_edge or exchange.has_invalid_signature):
+            return self._tallies[RequestGroup(*key, Served.AS_GUEST)]
+
+        tally = self._tallies[RequestGroup(*key)]
+        if len(exchange.host) <= HOST_MAX:
+            self._tallies_here[exchange.pool, exchange.host] = tally
+        return tally
+
+    # Sticky sessions
+
+    def keeps_failing(self, session: bytes) -> bool:
+        """Whether a session's last SESSION_FAILURES requests to this worker have all failed.
+
+        They are only counted while its pool sends other clients away.
+        """
+        return self._session_failures.get(session, 0) >= SESSION_FAILURES
+
+    def _count_session_failure(self, session: bytes) -> None:
+        failures = self._session_failures
+        if session:
+            failures[session] = failures.pop(session, 0) + 1
+        if len(failures) > SESSIONS_MAX:
+            del failures[next(iter(failures))]
+
+
+_ALL = PoolShare()
+
+
+def _is_counted(exchange: HttpExchange) -> bool:
+    """Whether a request is a client's, and has been routed to a pool."""
+    return exchange.pool is not None and not exchange.request.is_check

@@ -1,0 +1,80 @@
+"""Forwards the clients beyond the share that a pool keeps. See docs/concepts/outcomes.md."""
+
+from __future__ import annotations
+
+from gslb.balancer.proxy.exchange import Forward, HttpExchange
+from gslb.balancer.proxy.outcome_meter import OutcomeMeter, network_of
+from gslb.balancer.proxy.region_failover import RegionFailover
+from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.proxy.sticky import StickySessions
+from gslb.model import ServicePool
+from gslb.steering.hashing import unit_share
+
+# One in so many requests stays although its network has left. They show when the pool has
+# recovered. If some networks stayed instead, all their requests would fail, and they might be too
+# few to vote.
+EVIDENCE_EVERY = 50
+
+
+class PoolShares:
+    """The step that moves a request to another region, for one worker.
+
+    Attributes:
+        is_moving: Whether any pool sends clients away, so that requests need the step.
+    """
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        meter: OutcomeMeter,
+        sticky: StickySessions,
+        failover: RegionFailover,
+    ) -> None:
+        self._runtime = runtime
+        self._meter = meter
+        self._sticky = sticky
+        self._failover = failover
+        self.is_moving = False
+        self._leaving: dict[ServicePool, int] = {}  # requests so far
+
+    def update(self) -> None:
+        """Apply a change of `OutcomeMeter.shares`."""
+        self._leaving = {
+            key: self._leaving.get(key, 0)
+            for key, share in self._meter.shares.items()
+            if share.destinations
+        }
+        self.is_moving = bool(self._leaving)
+
+    def move(self, exchange: HttpExchange) -> Forward | None:
+        """Forward a request whose network is beyond its pool's share, unless something keeps it."""
+        if not self.is_moving or exchange.was_turned_back:
+            return None
+        key = self._meter.key_of(exchange)
+        if key not in self._leaving:
+            return None
+
+        # DNS uses the same hash, so that it takes away the networks that are forwarded anyway.
+        share = self._meter.shares[key]
+        network = network_of(exchange.address)
+        if unit_share(network, self._runtime.balancer.region) < share.share:
+            return None
+
+        # A login that is tied to its connection would be lost, like a session.
+        session = self._sticky.session_in(exchange.pool, exchange)
+        if session is None or exchange.request.private is not None:
+            return None
+        if session and not self._meter.keeps_failing(session):
+            return None
+
+        self._leaving[key] += 1
+        if self._leaving[key] % EVIDENCE_EVERY == 0:
+            return None
+        keeps_session = bool(session) and share.is_trial
+        forward = self._failover.move(
+            exchange, key.service, network, share.destinations, keeps_session=keeps_session
+        )
+        if forward is not None:
+            exchange.is_moved = True
+            exchange.local_message = exchange.original or exchange.request.message
+        return forward

@@ -1,0 +1,284 @@
+"""The outcomes of all workers of a region node, and the shares that follow from them.
+
+This module decides who may go where. health/share_controller.py decides how many do.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from gslb.balancer.routing.pool_services import PoolServices
+from gslb.balancer.self_report import checked_capacity
+from gslb.health.outcomes import (
+    COUNTED_S,
+    PRECISE_VOTES,
+    OutcomeCounts,
+    OutcomeSample,
+    OutcomeWindow,
+    RequestGroup,
+    Served,
+)
+from gslb.health.region_reports import PoolReport, RegionReports
+from gslb.health.share_controller import MARGIN, NETWORKS_MIN, Phase, PoolEvidence, ShareController
+from gslb.model import Destination, Plan, PoolShare, ServicePool, State, Status
+
+LOAD_SAMPLES = 2  # the load of a worker is that of its last messages, which come once a second
+LOAD_FRESH_S = 1.5
+MAJOR_SHARE = 0.25
+SCORE_STEP = 0.02  # smaller changes aren't worth a message to all workers and nodes
+ROUND_TRIP_S = 0.2  # is assumed for a region that this node doesn't probe
+
+_SERVED_HERE = (Served.HERE, Served.AS_GUEST)
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterEvidence:
+    """What a region node knows about the rest of the cluster.
+
+    Attributes:
+        status: Has the states and shares of the other regions, and of its own servers.
+        reports: What each other region reports about its pools.
+        round_trips_s: To each region that it probes.
+        nodes: How many nodes its own region has.
+    """
+
+    status: Status
+    reports: RegionReports = field(default_factory=dict)
+    round_trips_s: Mapping[str, float] = field(default_factory=dict)
+    nodes: int = 1
+
+
+class _Scope(NamedTuple):
+    """What the configuration allows for the requests of one service and pool.
+
+    Attributes:
+        services: The services that they may be for.
+        regions: The other regions to which they may be moved.
+        dns_ttl_s: See PoolEvidence.
+        is_tcp: The pool has a TCP listener, and its share is that of all these services.
+    """
+
+    services: Collection[str]
+    regions: Collection[str] = ()
+    dns_ttl_s: float = 0.0
+    is_tcp: bool = False
+
+
+class RegionOutcomes:
+    """Keeps the recent outcomes of a node, and a controller for each service and pool with requests.
+
+    Call `configure` with each Plan, `add` with each message of a worker, and `update` once a second.
+    Times are monotonic seconds.
+    """
+
+    def __init__(self) -> None:
+        self.windows = defaultdict[RequestGroup, OutcomeWindow](OutcomeWindow)
+        self.controllers: dict[ServicePool, ShareController] = {}
+        # By worker: when its last messages came, with their load and duration.
+        self._loads: dict[int, deque[tuple[float, int, float]]] = {}
+        # By service and pool, and when they were counted: see `_is_major`.
+        self._requests = defaultdict[str, Counter[str]](Counter)
+        self._requests_at = 0.0
+
+    def configure(self, plan: Plan, spill: float, pools: Mapping[str, Collection[str]]) -> None:
+        """Apply a Plan with a balancer. `pools` has the names of the pools of each region."""
+        assert plan.balancer is not None
+        self._plan = plan
+        self._balancer = plan.balancer
+        self._services = PoolServices(plan)
+        self._share_min = 1.0 - spill
+        self._pools_by_region = pools
+        self._tcp_pools = plan.balancer.tcp_pools
+        self._scopes: dict[ServicePool, _Scope] = {}
+
+    # The measurement
+
+    def add(
+        self, worker: int, samples: Iterable[OutcomeSample], duration_s: float, now: float
+    ) -> None:
+        load = 0
+        for sample in samples:
+            self.windows[sample.group].add(sample, now)
+            if sample.group.served in _SERVED_HERE:
+                load += sample.load
+        self._loads.setdefault(worker, deque(maxlen=LOAD_SAMPLES)).append((now, load, duration_s))
+
+    def counts(self, since: float) -> dict[RequestGroup, OutcomeCounts]:
+        """Return the requests of each group after a time, within the last minute."""
+        return {group: window.counts(since) for group, window in self.windows.items()}
+
+    def delivered(self, since: float) -> dict[ServicePool, OutcomeCounts]:
+        """Like `counts`, for what this node's own servers have delivered, to whichever clients."""
+        by_key = defaultdict[ServicePool, list[OutcomeCounts]](list)
+        for group, window in self.windows.items():
+            if group.served in _SERVED_HERE:
+                by_key[group.key].append(window.counts(since))
+        return {key: OutcomeCounts.sum(counts) for key, counts in by_key.items()}
+
+    def is_slow(self, key: ServicePool, now: float) -> bool:
+        """Whether many clients of a pool wait too long, and not only for one URL."""
+        score = self.windows.get(RequestGroup(*key), OutcomeWindow()).score(
+            now, enough=PRECISE_VOTES
+        )
+        return score.slow >= MARGIN and score.bad_networks >= NETWORKS_MIN and not score.is_one_url
+
+    def _load(self, cluster: ClusterEvidence, now: float) -> float:
+        """Return the region's load as a share of its `capacity`; 0 if it has none."""
+        capacity = self._plan.regions[self._balancer.region].capacity
+        if not capacity:
+            return 0.0
+        requests_per_s = sum(
+            sum(load for _, load, _ in recent) / sum(seconds for _, _, seconds in recent)
+            for recent in self._loads.values()
+            if now - recent[-1][0] <= LOAD_FRESH_S
+        )
+        capacity *= checked_capacity(self._balancer, cluster.status)
+        # The nodes of a region get equal parts of its clients.
+        return cluster.nodes * requests_per_s / capacity if capacity else 0.0
+
+    # The shares
+
+    def update(self, cluster: ClusterEvidence, now: float) -> dict[ServicePool, PoolShare]:
+        """Run all controllers, and return `Status.pool_shares`."""
+        moved = defaultdict[ServicePool, dict[str, OutcomeWindow]](dict)
+        for group, window in list(self.windows.items()):
+            window.expire(now)
+            if not window or group.pool not in self._balancer.pools:
+                del self.windows[group]
+            elif group.served is Served.MOVED:
+                moved[group.key][group.region] = window
+
+        # A pool whose clients have all left by DNS keeps its controller, so that they return.
+        active = {group.key for group in self.windows} | self.moving().keys()
+        self.controllers = {
+            key: self.controllers.get(key) or ShareController()
+            for key in sorted(active)
+            if key.pool in self._balancer.pools
+        }
+
+        load = self._load(cluster, now)
+        shares = {}
+        for key, controller in self.controllers.items():
+            here = self.windows.get(RequestGroup(*key)) or OutcomeWindow()
+            if controller.rest(here, load, now):
+                continue
+            scope = self._scope_of(key)
+            others = self._reported_scores(key, scope, cluster)
+            evidence = PoolEvidence(
+                here, moved[key], others, load, scope.dns_ttl_s, self._share_min
+            )
+            controller.update(evidence, now)
+
+            share = self._share_of(key, scope, cluster, now)
+            if share.score or controller.phase is not Phase.KEEPING:
+                shares[key] = share
+                if scope.is_tcp:
+                    shares |= {ServicePool(name, key.pool): share for name in scope.services}
+        return shares
+
+    def moving(self) -> dict[ServicePool, ShareController]:
+        """Return the controllers that send clients away, other than for a trial."""
+        return {key: one for key, one in self.controllers.items() if one.phase is Phase.MOVING}
+
+    def _reported_scores(
+        self, key: ServicePool, scope: _Scope, cluster: ClusterEvidence
+    ) -> dict[str, float]:
+        """Return `PoolEvidence.others`: the regions that are up for all of the services."""
+        if cluster.status.draining:
+            return {}
+        scores = {}
+        for region in scope.regions:
+            statuses = [cluster.status.of(service, region) for service in scope.services]
+            if all(one is not None and one.state is State.UP and one.share for one in statuses):
+                reports = self._counterparts(key.pool, scope, region, cluster)
+                scores[region] = max((report.score for report in reports), default=0.0)
+        return scores
+
+    def _counterparts(
+        self, pool: str, scope: _Scope, region: str, cluster: ClusterEvidence
+    ) -> list[PoolReport]:
+        """Return a region's reports on the pool of the same name, or else on all that may match."""
+        by_service = cluster.reports.get(region, {})
+        reports = [report for name in scope.services for report in by_service.get(name, ())]
+        if pool in self._pools_by_region.get(region, ()):
+            return [report for report in reports if report.pool == pool]
+        return reports
+
+    def _share_of(
+        self, key: ServicePool, scope: _Scope, cluster: ClusterEvidence, now: float
+    ) -> PoolShare:
+        controller = self.controllers[key]
+        destinations = {}
+        dns_share = controller.dns_share
+        if not scope.dns_ttl_s:
+            for region, share in controller.destinations.items():
+                room = self._room_in(region, key.pool, scope, cluster)
+                round_trip_s = cluster.round_trips_s.get(region, ROUND_TRIP_S)
+                destinations[region] = Destination(round(share * room, 2), round_trip_s)
+            # A minor pool must not move its whole service. Forwarding is enough for it.
+            if dns_share < 1.0 and not self._is_major(key, now):
+                dns_share = 1.0
+        return PoolShare(
+            score=round(round(controller.reported_score / SCORE_STEP) * SCORE_STEP, 2),
+            share=round(controller.share, 2),
+            dns_share=dns_share,
+            cause=controller.cause,
+            is_trial=controller.phase is Phase.TRYING,
+            destinations=destinations,
+        )
+
+    def _room_in(self, region: str, pool: str, scope: _Scope, cluster: ClusterEvidence) -> float:
+        """Return the share of the networks that a region keeps. It has no room for others."""
+        statuses = (cluster.status.of(service, region) for service in scope.services)
+        reports = self._counterparts(pool, scope, region, cluster)
+        return min(one.share for one in (*statuses, *reports) if one is not None)
+
+    def _is_major(self, key: ServicePool, now: float) -> bool:
+        """Whether a pool has got at least MAJOR_SHARE of the requests for its service."""
+        if self._requests_at != now:
+            self._requests_at = now
+            self._requests = defaultdict(Counter)
+            for group, counts in self.counts(now - COUNTED_S).items():
+                self._requests[group.service][group.pool] += counts.requests
+        requests = self._requests[key.service]
+        return requests[key.pool] >= MAJOR_SHARE * requests.total()
+
+    # The configuration
+
+    def _scope_of(self, key: ServicePool) -> _Scope:
+        if key not in self._scopes:
+            self._scopes[key] = self._find_scope(key)
+        return self._scopes[key]
+
+    def _find_scope(self, key: ServicePool) -> _Scope:
+        pools = self._services
+        is_tcp = key.pool in self._tcp_pools and not key.service
+        if key.service:
+            names = pools.local & {key.service}
+        elif is_tcp:
+            # Nothing tells which service a connection is for. Leave alone those that HTTP may serve.
+            by_http = (
+                names for pool, names in pools.by_pool.items() if pool not in self._tcp_pools
+            )
+            names = pools.local.difference(*by_http)
+        else:
+            names = pools.local  # as for a name of the region that several services share
+
+        services = [self._plan.services[name] for name in names]
+        if not services or any(service.is_active_passive for service in services):
+            return _Scope(names)
+
+        rule = self._balancer.region_failover
+        can_forward = not is_tcp and rule.mode == "proxy" and names <= rule.services.keys()
+        if can_forward:
+            services = [rule.services[name] for name in names]
+        elif not (key.service or is_tcp):
+            return _Scope(names)
+
+        regions = set.intersection(*({one.name for one in each.regions} for each in services))
+        regions.discard(self._balancer.region)
+        ttl_s = 0.0 if can_forward else max(1.0, *(service.ttl_max_s for service in services))
+        return _Scope(names, sorted(regions), ttl_s, is_tcp)

@@ -1,0 +1,157 @@
+"""Steers by what clients get. docs/concepts/outcomes.md has the design.
+
+At a region node, this component collects the outcomes from the workers, and runs the controllers of
+balancer/region_outcomes.py. At every node, it applies the shares that other regions report.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+
+from gslb.balancer.region_outcomes import ClusterEvidence, RegionOutcomes
+from gslb.common.events import emit
+from gslb.control.cluster.members import Members
+from gslb.control.health.problems.outcomes import moving_pools
+from gslb.control.health.region_monitor import RegionMonitor
+from gslb.control.health.responses import PoolShareRow, PoolSharesSection
+from gslb.control.plans.component import Plans
+from gslb.health.region_reports import POOLS, pool_reports
+from gslb.health.service_shares import with_pool_shares
+from gslb.health.share_controller import Phase
+from gslb.model import Plan, PoolShare, ServicePool, Status
+from gslb.model.problems import Problem
+from gslb.runtime.component import Component, NodeSnapshot
+from gslb.runtime.context import NodeContext
+from gslb.runtime.messages import ClientOutcomes
+from gslb.runtime.publisher import Publisher
+
+INTERVAL_S = 0.9  # evaluations come every 0.25 s or sooner, so this gives about a second
+LOGGED_MAX = 20  # changes that are logged at a time; one line counts the rest
+
+log = logging.getLogger("gslb.control")
+
+
+class OutcomeMonitor(Component):
+    """The evaluator calls `evaluate` for each new Status.
+
+    Attributes:
+        outcomes: The measurement. It stays empty at an edge.
+    """
+
+    def __init__(
+        self,
+        context: NodeContext,
+        plans: Plans,
+        publisher: Publisher,
+        regions: RegionMonitor,
+        members: Members,
+    ) -> None:
+        self._region = context.region
+        self._plans = plans
+        self._regions = regions
+        self._members = members
+        self.outcomes = RegionOutcomes()
+        self._shares: Mapping[ServicePool, PoolShare] = {}
+        self._updated_at = 0.0
+        # The phase and the share for DNS that were last logged, unless all clients are kept.
+        self._logged: dict[ServicePool, tuple[Phase, float]] = {}
+        publisher.on(ClientOutcomes, self._receive)
+
+    def configure(self, plan: Plan) -> None:
+        if plan.balancer is not None:
+            config = self._plans.config
+            pools = {region: balancer.pools.keys() for region, balancer in config.balancers.items()}
+            self.outcomes.configure(plan, config.probe.spill, pools)
+
+    def _receive(self, slot: int, message: ClientOutcomes) -> None:
+        self.outcomes.add(slot, message.samples, message.duration_s, time.monotonic())
+
+    def evaluate(self, status: Status, now: float) -> Status:
+        """Add the shares of other regions and of this node's pools to an almost complete Status."""
+        reports = self._regions.health.pool_reports(now)
+        spill = self._plans.config.probe.spill
+        status = with_pool_shares(status, self._plans.plan, reports, spill)
+
+        if self._region and now - self._updated_at >= INTERVAL_S:
+            self._updated_at = now
+            nodes = self._members.of_region(self._region, now)
+            serving = 1 + sum(not node.has_left for node in nodes)
+            cluster = ClusterEvidence(status, reports, self._regions.round_trips_s, serving)
+            old = self.report()
+            self._shares = self.outcomes.update(cluster, now)
+            self._log_changes()
+            if self.report() != old:
+                self._members.own_changed.send()
+        return replace(status, pool_shares=self._shares)
+
+    def report(self) -> Mapping[str, object]:
+        reports = pool_reports(self._shares)
+        return {POOLS.name: [list(report) for report in reports]} if reports else {}
+
+    # For operators
+
+    def _log_changes(self) -> None:
+        """Emit an event when a trial or a move begins or ends, and when DNS follows."""
+        old = self._logged
+        self._logged = {
+            key: (controller.phase, self._shares[key].dns_share)
+            for key, controller in self.outcomes.controllers.items()
+            if controller.phase is not Phase.KEEPING
+        }
+        changed = sorted({key for key, _ in old.items() ^ self._logged.items()})
+        for key in changed[:LOGGED_MAX]:
+            previous_phase, _ = old.get(key, (Phase.KEEPING, 1.0))
+            self._log_change(key, previous_phase)
+        if len(changed) > LOGGED_MAX:
+            log.warning("the shares of %d more services have changed", len(changed) - LOGGED_MAX)
+
+    def _log_change(self, key: ServicePool, previous_phase: Phase) -> None:
+        clients = f"clients of {key.label}"
+        controller = self.outcomes.controllers.get(key)
+        reason = controller.reason if controller is not None else "it has no requests any more"
+        level = logging.INFO
+        if controller is None or controller.phase is Phase.KEEPING:
+            state = "kept"
+            text = f"{self._region} keeps all {clients}"
+        elif controller.phase is Phase.TRYING:
+            state = "trial"
+            text = f"{self._region} tries whether some {clients} fare better elsewhere"
+        elif previous_phase is not Phase.MOVING:
+            state = "moved"
+            text = f"{self._region} {controller.cause.predicate}: {clients} move to other regions"
+            level = logging.WARNING
+        else:
+            state = f"{self._shares[key].dns_share:.2f}"
+            text = f"DNS sends {self._shares[key].dns_share:.0%} of the {clients} to {self._region}"
+        emit(log, "share", self._region, state, text, level=level, reason=reason, pool=key.pool)
+
+    def _rows(self) -> list[PoolShareRow]:
+        return [
+            PoolShareRow(
+                service=key.service,
+                pool=key.pool,
+                share=self._shares[key].share,
+                dns_share=self._shares[key].dns_share,
+                cause=controller.cause,
+                reason=controller.reason,
+            )
+            for key, controller in self.outcomes.moving().items()
+        ]
+
+    def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        del snapshot
+        return moving_pools(self._region, self._rows())
+
+    def describe(self) -> PoolSharesSection:
+        return PoolSharesSection(self._rows())
+
+    def gauge(self, put: Callable[..., None]) -> None:
+        balancer = self._plans.plan.balancer
+        lowest = dict.fromkeys(balancer.pools if balancer is not None else (), 1.0)
+        for row in self._rows():
+            lowest[row.pool] = min(lowest.get(row.pool, 1.0), row.share)
+        for pool, share in lowest.items():
+            put("gslb_pool_kept_ratio", share, pool=pool)

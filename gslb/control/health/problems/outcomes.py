@@ -1,0 +1,31 @@
+"""Pools that send clients to other regions, because they fare better there."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from gslb.common.text import some_names
+from gslb.control.health.responses import PoolShareRow
+from gslb.model import ShareCause
+from gslb.model.problems import Problem
+
+# A pool that keeps less is nearly as lost as a region that is down: the next failure hits clients.
+PAGES_BELOW = 0.5
+
+
+def moving_pools(region: str, rows: Iterable[PoolShareRow]) -> Iterator[Problem]:
+    """Report each pool once, with the numbers of the service of which it keeps the least."""
+    by_pool: dict[str, list[PoolShareRow]] = {}
+    for row in rows:
+        by_pool.setdefault(row.pool, []).append(row)
+
+    for pool, services in by_pool.items():
+        worst = min(services, key=lambda row: row.share)
+        names = some_names([row.service for row in services if row.service])
+        clients = f"the clients of {names}" if names else "its clients"
+        text = (
+            f"{region} {worst.cause.predicate}: pool {pool} keeps {worst.share:.0%} of {clients} "
+            f"at {{nodes}}; {worst.reason}"
+        )
+        pages = worst.share < PAGES_BELOW and worst.cause is not ShareCause.CAPACITY
+        yield Problem("region_degraded", f"{region}/{pool}", text, "page" if pages else "")
