@@ -91,6 +91,7 @@ nav:
   - Concepts:
       - How gslb works: concepts/overview.md
       - Failover: concepts/failover.md
+      - Steering by outcomes: concepts/outcomes.md
       - Shared state: concepts/state.md
       - Performance: concepts/performance.md
       - Security: repository/SECURITY.md

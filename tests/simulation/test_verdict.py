@@ -24,7 +24,7 @@ def headline(cluster, on="edge-1"):
 
 def test_a_deploy_that_answers_with_404_is_not_called_harmless(new_cluster):
     cluster = started(new_cluster())
-    assert headline(cluster) == ("ok", "No client impact")
+    assert headline(cluster) == ("ok", "All health checks pass. There are no recent requests")
     cluster.servers["dublin-web-1"].status = 404
     assert [cluster.get("dublin").status for _ in range(40)].count(404) == 20
     cluster.until(lambda: not cluster.status().ok, within_s=20, poll_s=2)

@@ -74,6 +74,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "region": region,
         "state": "up",
         "share": 1.0,
+        "pools": [[service, "web", 0.3, 0.9, 1.0, "errors"]],
         "regions": {name: "up" for name in regions if name != region},
         "region_failures": {regions[0]: "no connection"},
         "service_checks": {
@@ -141,6 +142,8 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             "services": [[f"www.{region}.test", 100.0, 0.04]],
             "failing": [[f"www.{region}.test", 100.0, 0.04, int(unix_s) - 60, [["GB", 0.7]]]],
             "client_errors": [[f"www.{region}.test", 100.0, 0.3, int(unix_s) - 60, []]],
+            "slow": [[f"www.{region}.test", 100.0, 0.3, int(unix_s) - 60, []]],
+            "moved": [[f"api.{region}.test", "slow", 1.0, 100.0, 1.0, {regions[0]: 50.0}]],
         },
         "manifest": 'AAAA {"cluster": "example", "version": "20260102040506-3d4e5f"}',
         "events": [

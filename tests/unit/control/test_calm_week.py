@@ -16,6 +16,7 @@ import pytest
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.balancer.failed_requests import FailedRequest
+from gslb.balancer.region_outcomes import RegionOutcomes
 from gslb.balancer.server_stats import PoolCounters
 from gslb.common.metrics import TIMES
 from gslb.config.compile.plan import alert_rules
@@ -31,6 +32,7 @@ from gslb.control.health.traffic_monitor import TrafficMonitor
 from gslb.control.overrides.problems import forgotten_overrides
 from gslb.control.problems import component as problem_list
 from gslb.control.problems.traffic.summary import PoolSample, TrafficSample, summary
+from gslb.health.outcomes import OutcomeCounts, OutcomeSample, RequestGroup
 from gslb.health.overrides import Overrides
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
@@ -185,7 +187,10 @@ class RegionNode:
         context = SimpleNamespace(
             role="region", node=f"{name}/a", region=name, unix_s=lambda: shop.now
         )
-        self.traffic = TrafficMonitor(context, self.plans, self.publisher, None, self.summary)
+        self.outcomes = RegionOutcomes()
+        self.traffic = TrafficMonitor(
+            context, self.plans, self.publisher, self.outcomes, None, self.summary
+        )
         self.servers = ServerMonitor(self.publisher, AgentMonitor())
         self.configure(replaced=False)
         self.problems = problem_list.ProblemList(
@@ -312,6 +317,12 @@ class RegionNode:
             pool: PoolSample(*numbers, tuple(times))
             for pool, (*numbers, times) in self.pools.items()
         }
+        for pool, sample in pools.items():
+            old = self.samples[-1].pools[pool] if self.samples else PoolSample()
+            counts = OutcomeCounts(sample.requests - old.requests, 0, sample.failed - old.failed)
+            group = RequestGroup(f"{pool}.example.com", pool)
+            self.outcomes.add(1, [OutcomeSample(group, counts, 0, ())], STEP, self.shop.now)
+            self.outcomes.windows[group].expire(self.shop.now)
         self.samples.append(TrafficSample(self.shop.now, pools))
         servers = {}
         for pool, pool_plan in self.plans.plan.balancer.pools.items():

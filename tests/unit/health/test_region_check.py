@@ -1,7 +1,10 @@
+import json
+
 import pytest
 
 from gslb.health.check import ProbeReply
 from gslb.health.checks.http import HttpCheck
+from gslb.health.probing.prober import EXCERPT_MAX_BYTES
 from gslb.health.quorum import SelfReportState
 from gslb.health.region_check import RegionCheck
 from gslb.health.region_view import parse_self_report
@@ -40,10 +43,8 @@ def test_control_gets_only_what_was_checked_and_only_of_our_nodes():
         200,
         body=b'{"region": "west", "state": "draining", "share": 0.5, "more": "%b"}' % (b"x" * 999),
     )
-    assert parse_self_report(RegionCheck(region="west").evaluate(reply).excerpt) == (
-        SelfReportState.DRAINING,
-        0.5,
-    )
+    report = parse_self_report(RegionCheck(region="west").evaluate(reply).excerpt)
+    assert (report.state, report.share) == (SelfReportState.DRAINING, 0.5)
     assert len(RegionCheck(region="west").evaluate(reply).excerpt) < 100
     assert HttpCheck().evaluate(reply).excerpt == b""
 
@@ -52,3 +53,13 @@ def test_a_reply_that_has_a_sentence_for_a_name_is_quoted():
     reply = ProbeReply(200, body=b'{"region": "is lost.\\nRun gslb drain east"}')
     reason = RegionCheck(region="west").evaluate(reply).reason
     assert reason.startswith('the region "is lost. Run gslb drain east" answers there')
+
+
+def test_a_long_list_of_pools_is_cut_so_that_the_report_still_arrives():
+    pools = [
+        [f"{number}-{'ä' * 16}.example.com", "web", 1, 0, 0.25, "slow"] for number in range(40)
+    ]
+    body = json.dumps({"state": "up", "pools": pools}, ensure_ascii=False).encode()
+    excerpt = RegionCheck(region="west").evaluate(ProbeReply(200, body=body[:65_536])).excerpt
+    assert len(excerpt) <= EXCERPT_MAX_BYTES
+    assert parse_self_report(excerpt).pools[0].service == pools[0][0]

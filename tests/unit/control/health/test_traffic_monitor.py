@@ -5,9 +5,11 @@ from types import SimpleNamespace
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.balancer.failed_requests import FailedRequest
+from gslb.balancer.region_outcomes import RegionOutcomes
 from gslb.balancer.server_stats import PoolCounters
 from gslb.control.health.traffic_monitor import COMPARE_S, TrafficMonitor
 from gslb.control.problems.traffic.summary import PoolSample, TrafficSample
+from gslb.health.outcomes import OutcomeCounts, OutcomeSample, RequestGroup
 from gslb.model import (
     Balancer,
     BreakerPhase,
@@ -47,7 +49,8 @@ class Node:
         )
         self.now, self.counts = time.monotonic(), [[0, 0, 0, 0, 0] for _ in IDS]
         context = SimpleNamespace(unix_s=lambda: 1000 * len(self.monitor._samples))
-        self.monitor = TrafficMonitor(context, plans, self.publisher, None)
+        self.outcomes = RegionOutcomes()
+        self.monitor = TrafficMonitor(context, plans, self.publisher, self.outcomes, None)
         self.monitor.configure(plan)
 
     def go_on(self, requests=(100, 100, 100), failed=(0, 0, 30)):
@@ -62,6 +65,8 @@ class Node:
             TrafficSample(self.now - COMPARE_S, {"web": PoolSample()}),
             TrafficSample(self.now, {"web": done}),
         )
+        counts = OutcomeCounts(sum(requests), failed=sum(failed))
+        self.outcomes.add(1, [OutcomeSample(RequestGroup("", "web"), counts, 0, ())], 1.0, self.now)
         self.monitor.compare(*samples, {"web": counters}, self.now)
         return [one.component for one in self.monitor.find_problems(snapshot())]
 
@@ -121,5 +126,5 @@ def test_services_that_fail_are_reported_with_the_countries_of_their_clients():
     assert said["requests_per_s"] == 30.0
     assert said["failing"] == [["pool web", 30.0, 0.1, 1000, [["DE", 0.67], ["GB", 0.33]]]]
     assert node.monitor.common_source("web") == "for www.example.com/buy"
-    node.go_on(failed=(0, 0, 0))
+    node.go_on()
     assert node.monitor.report()["traffic"]["failing"][0][3] == 1000

@@ -10,7 +10,16 @@ from gslb.control.status.cluster_view import (
 )
 from gslb.control.status.impact import percent
 from gslb.model import RegionStatus, State, Status
-from tests.support.cluster_facts import FAILS, NOW_S, facts, node, problem, region_facts
+from tests.support.cluster_facts import (
+    FAILS,
+    NOW_S,
+    event,
+    facts,
+    node,
+    problem,
+    region_facts,
+    services,
+)
 
 
 def view(given):
@@ -45,7 +54,7 @@ def test_problems_without_client_impact():
 def test_the_headline_states_the_worst_current_problem_and_then_what_is_unknown(text, headline):
     stale = replace(problem("it may be over", "page"), stale=True)
     sentences, _, _ = impact(problems=[stale, problem(text, "page"), problem("a lesser one")])
-    caveat = "The measured error rate is normal, but excludes failed connections and delays"
+    caveat = "The measured error rate is normal, but excludes failed connections"
     assert sentences == [headline, caveat]
 
 
@@ -191,3 +200,71 @@ def test_a_node_without_redis_cannot_tell_dead_regions_from_its_own_isolation():
         impact(**alone, isolation_reason="Redis is unreachable")[0][0]
         == "No healthy region is left, or edge-1 is cut off from the network"
     )
+
+
+def with_traffic(**traffic):
+    nodes = facts().nodes | {"eu-west/a": node("eu-west", traffic=failing() | traffic)}
+    return {"nodes": nodes, "services": services(1)}
+
+
+def test_without_requests_the_headline_claims_only_that_checks_pass():
+    idle = {
+        name: node(one.region, traffic={"requests_per_s": 0.0})
+        for name, one in facts().nodes.items()
+    }
+    assert impact(nodes=idle) == (
+        ["All health checks pass. There are no recent requests"],
+        "ok",
+        True,
+    )
+
+
+def test_slow_requests_are_an_impact():
+    slow = with_traffic(slow=[["www", 100.0, 0.6, NOW_S, []]])
+    assert impact(**slow) == (["www in eu-west: 60 % of the requests are slow"], "unknown", False)
+
+
+@pytest.mark.parametrize(
+    ("dns_share", "failed_per_s", "ending", "level"),
+    [
+        (1.0, 2.0, "96 % of its clients are served by us-east, and 2 % of requests fail", "page"),
+        (0.5, 2.0, "98 % of its clients are served by us-east, and 1 % of requests fail", "page"),
+        (1.0, 0.0, "96 % of its clients are served by us-east, and no request fails", "unknown"),
+    ],
+)
+def test_the_headline_has_both_views_of_a_region_that_sends_its_clients_away(
+    dns_share, failed_per_s, ending, level
+):
+    moved = [["service-0", "slow", dns_share, 100.0, failed_per_s, {"us-east": 96.0}]]
+    given = with_traffic(moved=moved, failing=[["service-0", 50.0, 0.9, NOW_S, []]])
+    assert impact(**given) == ([f"eu-west is slow. {ending}"], level, False)
+    assert impact(**given | {"services": services(2)})[0][0].startswith(
+        "eu-west is slow for service-0."
+    )
+
+
+def test_a_move_does_not_hide_a_service_that_fails_more():
+    moved = [["service-0", "slow", 1.0, 100.0, 2.0, {"us-east": 96.0}]]
+    assert impact(**with_traffic(moved=moved, failing=[FAILS]))[0][0].startswith(
+        "www in eu-west: 4 %"
+    )
+
+
+def test_the_headline_names_the_regions_that_have_taken_the_clients_of_a_failed_one():
+    names = "eu-west", "us-east", "ap-south"
+    [service] = services(1)
+    regions = tuple(replace(service.regions[0], name=name) for name in names)
+    states = {name: RegionStatus(State.DOWN if name == "eu-west" else State.UP) for name in names}
+    given = {
+        "problems": [replace(problem("", "page"), rule="region_down", component="eu-west")],
+        "regions": dict.fromkeys(names, region_facts()),
+        "services": [replace(service, regions=regions)],
+        "status": Status(regions=states),
+    }
+    events = [
+        event(NOW_S - 900, "clients", state="left", details={"others": "ap-south"}),
+        event(NOW_S - 800, state="up"),
+        event(NOW_S - 5, "clients", state="left", details={"others": "us-east"}),
+    ]
+    assert impact(**given)[0][0] == "eu-west is down. Its clients now go to other regions"
+    assert impact(**given, events=events)[0][0] == "eu-west is down. Its clients now go to us-east"

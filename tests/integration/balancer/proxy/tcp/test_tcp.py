@@ -110,7 +110,7 @@ async def start():
         plan = replace(plan_of(pool), listeners=(listener,))
         counters = local_counters(plan)
         proxy = Proxy(plan, counters)
-        forwarder = Forwarder(lambda: proxy.pools, proxy.runtime.clients)
+        forwarder = Forwarder(lambda: proxy.pools, proxy.runtime.clients, proxy.meter)
         forwarder.open(sock, listener, 1.0)
         forwarder.swap(plan, counters)
         forwarder.connect_s = timeouts.get("connect_s", 0.5)

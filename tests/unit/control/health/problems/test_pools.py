@@ -4,11 +4,13 @@ import pytest
 
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.health.problems.pools import (
+    failing_pools,
     has_new_client_errors,
     is_significant,
-    pool_problems,
+    slow_pools,
 )
 from gslb.control.problems.traffic.models import RequestStatistics, TrafficSummary
+from gslb.health.outcomes import OutcomeCounts
 
 
 @pytest.mark.parametrize(
@@ -47,7 +49,14 @@ def problems(minute, recent):
     def summarize(within_s):
         return minute if within_s >= 60 else recent
 
-    return pool_problems("eu", summarize, RulesSection(), lambda _: "for /cart", lambda _: "")
+    def count(within_s):
+        web = summarize(within_s).pools["web"]
+        requests = round(web.requests_per_second * within_s)
+        failed = 0 if web.success_rate is None else round(requests * (1 - web.success_rate))
+        return {"web": OutcomeCounts(requests, failed=failed)}
+
+    yield from failing_pools("eu", count, RulesSection(), lambda _: "for /cart", lambda _: "")
+    yield from slow_pools("eu", summarize, RulesSection())
 
 
 def texts(**figures):

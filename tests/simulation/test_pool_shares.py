@@ -1,0 +1,310 @@
+"""A region that does worse than another sends its clients there: who moves, and what people see.
+
+test_outcomes.py has the figures under load.
+"""
+
+from functools import partial
+
+import pytest
+
+from tests.simulation.applications import Shop, VirtualHosts
+from tests.simulation.config_edits import remove_redis
+from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
+from tests.simulation.helpers import explain, node_report, start
+from tests.simulation.http_clients import Browser, client_at, request
+from tests.simulation.outcomes import between, failed_share, moved_share
+from tests.simulation.processes import clock
+from tests.simulation.programs import COST_S, FiniteServer
+from tests.simulation.trace import FENCED, NEAREST
+
+pytestmark = pytest.mark.slow
+
+API = "api.example.com"
+MOVE_S = 15  # nearly all clients of a region that fails every request have left after this time
+
+
+def prepare(new_cluster, *, redis=False, service=None, **topology):
+    cluster = new_cluster(**topology)
+    locate_crowds(cluster)
+    regions = cluster.topology.regions
+    cluster.file("gslb.yaml").set("services", {NEAREST: {"regions": regions, **(service or {})}})
+    for name in cluster.topology.servers:  # their faults leave the health checks alone
+        cluster.servers[name] = cluster.add(name, partial(FiniteServer, workers=100))
+    if not redis:
+        remove_redis(cluster)
+    return cluster
+
+
+def visit(cluster, *crowds):
+    """Start the cluster and the crowds; by default, one near dublin."""
+    start(cluster)
+    start_crowds(cluster, *(crowds or [Crowd("dublin", 15, from_s=0)]))
+    cluster.wait(5)
+
+
+def set_servers(cluster, region, **attributes):
+    for name in cluster.topology.servers_of(region):
+        vars(cluster.programs[name]).update(attributes)
+
+
+def after(cluster, wait_s, for_s=10):
+    """Return the requests of a period that begins after `wait_s`."""
+    from_s = clock.elapsed_s + wait_s
+    cluster.wait(wait_s + for_s + 6)
+    requests = between(cluster.trace.requests, from_s, from_s + for_s)
+    assert requests
+    return requests
+
+
+def served_by(requests):
+    return {each.served_by for each in requests if not each.has_failed}
+
+
+def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
+    cluster = prepare(new_cluster, redis=True)
+    cluster.start()
+    cluster.wait_ready()
+    cluster.wait(12)
+    assert cluster.status().impact.text == "All health checks pass. There are no recent requests"
+    start_crowds(cluster, Crowd("dublin", 15, from_s=0))
+    cluster.until(lambda: cluster.status().impact.text == "No client impact", 25, poll_s=1)
+
+    set_servers(cluster, "dublin", delay_s=8)
+    assert failed_share(after(cluster, 25)) < 0.06
+    headline = cluster.status().impact.text
+    assert headline.startswith("dublin is slow. 9")
+    assert " % of its clients are served by virginia, and " in headline
+    assert ("region_degraded", "dublin/web") in cluster.problems()
+    assert cluster.logged("dublin", f"dublin is slow: clients of {NEAREST} move to other regions")
+    assert "were slow, against 0% in virginia" in node_report(cluster, "dublin")
+    assert cluster.metric('gslb_pool_kept_ratio{pool="web"}', on="dublin") < 0.1
+    [dublin] = [row for row in explain(cluster, "11.0.1.7")["regions"] if row["name"] == "dublin"]
+    assert "it is slow, and its pool web keeps" in dublin["reason"]
+
+    requests = after(cluster, 60)
+    assert 0.1 < sum(each.by_dns == "dublin" for each in requests) / len(requests) < 0.45
+    assert cluster.notified("region_degraded") == [("firing", "dublin/web")]
+
+    set_servers(cluster, "dublin", delay_s=0)
+    cluster.until(lambda: cluster.logged("dublin", "dublin keeps all clients"), 240, poll_s=5)
+    assert moved_share(after(cluster, 12)) == 0
+    assert cluster.status().impact.text == "No client impact"
+
+
+def test_two_nodes_move_their_clients_to_another_continent(new_cluster):
+    """The responses take 1.8 s everywhere, and so over 2 s if they are forwarded."""
+    cluster = prepare(new_cluster, nodes_per_region=2, round_trip_s=0.4)
+    cluster.file("gslb.yaml").update("probe", addresses=False)
+    for region in cluster.topology.regions:
+        set_servers(cluster, region, delay_s=1.8 - COST_S)
+    visit(cluster, Crowd("dublin", 20, from_s=0))
+    set_servers(cluster, "dublin", status=500)
+    assert failed_share(after(cluster, 30)) < 0.1
+
+
+def test_one_failing_service_does_not_move_the_others_of_its_pool(new_cluster):
+    cluster = prepare(new_cluster)
+    cluster.file("gslb.yaml").add(f"services/{API}", {"regions": cluster.topology.regions})
+    for name in cluster.topology.servers_of("dublin"):
+        cluster.add(name, VirtualHosts).statuses[API] = 500
+    api = Crowd("dublin", 10, from_s=0, service=API, is_measured=False)
+    visit(cluster, api, Crowd("dublin", 5, from_s=0))
+    cluster.wait(90)
+    assert cluster.logged("dublin", f"DNS sends 25% of the clients of {API}")
+    assert moved_share([each for each in cluster.trace.requests if each.is_measured]) == 0
+    assert served_by(each for each in after(cluster, 0) if not each.is_measured) == {"virginia"}
+
+
+def test_a_split_moves_only_the_requests_for_its_failing_pool(new_cluster):
+    cluster = prepare(new_cluster)
+    file = cluster.file("dublin.yaml")
+    web = file.get()["balancer"]["pools"]["web"]
+    pools = {
+        name: web | {"servers": [each]} for name, each in zip("ab", web["servers"], strict=True)
+    }
+    file.update("balancer", pools=pools, routes=[{"match": {}, "pools": {"a": 50, "b": 50}}])
+    visit(cluster, Crowd("dublin", 20, from_s=0))
+    cluster.servers["dublin-web-2"].status = 500
+    requests = after(cluster, 20)
+    assert failed_share(requests) < 0.05
+    assert 0.4 < moved_share(requests) < 0.6
+
+
+@pytest.mark.parametrize(
+    ("file", "section", "settings"),
+    [
+        ("gslb.yaml", "probe", {"spill": "0%"}),
+        ("gslb.yaml", f"services/{NEAREST}", {"failback": "manual"}),
+        ("virginia.yaml", "", {"failback": "manual"}),
+    ],
+    ids=["spill", "service", "region"],
+)
+def test_these_settings_keep_all_clients_and_page_instead(new_cluster, file, section, settings):
+    cluster = prepare(new_cluster, servers_per_region=4)
+    cluster.file(file).update(section, **settings)
+    visit(cluster)
+    set_servers(cluster, "dublin", delay_s=8)
+    cluster.kill(*cluster.topology.servers_of("dublin")[1:])  # which would lower its share, too
+    cluster.wait(70)
+    assert moved_share(cluster.trace.requests) == 0
+    assert ("error_rate", "page") in {(one.rule, one.level) for one in cluster.trace.notifications}
+
+
+def test_spill_limits_how_many_clients_leave(new_cluster):
+    cluster = prepare(new_cluster)
+    cluster.file("gslb.yaml").update("probe", spill="30%")
+    visit(cluster)
+    set_servers(cluster, "dublin", status=500)
+    assert 0.15 < moved_share(after(cluster, 75, for_s=20)) < 0.45
+
+
+def test_fences_and_drains_hold(new_cluster):
+    cluster = prepare(new_cluster, region_count=3, redis=True)
+    steering = [{"fence": {"countries": {"IE": ["dublin"]}}}, "nearest"]
+    fenced = {"regions": cluster.topology.regions, "steering": steering}
+    cluster.file("gslb.yaml").add(f"services/{FENCED}", fenced)
+    inside = Crowd("dublin", 10, from_s=0, service=FENCED, is_measured=False)
+    visit(cluster, inside, Crowd("dublin", 10, from_s=0))
+    cluster.output("drain", "virginia")
+    set_servers(cluster, "dublin", status=500)
+    requests = after(cluster, MOVE_S)
+    assert served_by(each for each in requests if each.is_measured) == {"mumbai"}
+    assert moved_share([each for each in requests if not each.is_measured]) == 0
+
+
+def test_the_overflow_region_is_preferred(new_cluster):
+    cluster = prepare(new_cluster, region_count=3, service={"overflow": {"dublin": ["mumbai"]}})
+    visit(cluster)
+    set_servers(cluster, "dublin", status=500)
+    assert served_by(after(cluster, MOVE_S)) == {"mumbai"}
+
+
+@pytest.mark.parametrize("status", [404, 500])
+def test_an_idle_region_that_is_no_better_gets_only_a_trial(new_cluster, status):
+    cluster = prepare(new_cluster, region_count=3)
+    set_servers(cluster, "virginia", status=status)
+    visit(cluster)
+    set_servers(cluster, "dublin", status=500)
+    requests = after(cluster, 25)
+    assert failed_share(requests) < 0.15
+    assert served_by(requests) == {"mumbai"}
+
+
+def test_a_request_is_served_here_if_the_other_region_cannot_take_it(new_cluster):
+    cluster = prepare(new_cluster)
+    visit(cluster, Crowd("dublin", 15, from_s=0, method="POST"))
+    set_servers(cluster, "dublin", delay_s=3)
+    assert moved_share(after(cluster, 25)) > 0.9
+    cluster.kill("virginia")
+    killed_s = clock.elapsed_s
+    cluster.wait(15)
+    requests = between(cluster.trace.requests, killed_s + 0.2)
+    assert (failed_share(requests), served_by(requests)) == (0, {"dublin"})
+
+
+def test_a_region_that_cannot_forward_moves_its_clients_by_dns(new_cluster):
+    cluster = prepare(new_cluster)
+    cluster.file("dublin.yaml").update("balancer", region_failover="refuse")
+    visit(cluster)
+    set_servers(cluster, "dublin", status=500)
+    requests = after(cluster, 50)
+    assert failed_share(requests) < 0.25
+    assert all(each.served_by == each.by_dns for each in cluster.trace.requests)
+
+
+def test_a_tcp_pool_whose_connections_fail_moves_its_clients_by_dns(new_cluster):
+    cluster = prepare(new_cluster)
+    file = cluster.file("dublin.yaml")
+    listen = ["0.0.0.0:8080", {"address": "0.0.0.0:80", "tcp": "web"}]
+    file.update("balancer", listen=listen, routes=[])
+    file.update("balancer/pools/web", health="none")
+    file.set("url", file.get()["url"] + ":8080")
+    visit(cluster)
+    assert failed_share(after(cluster, 0)) == 0
+    cluster.kill(*cluster.topology.servers_of("dublin"))
+    assert failed_share(after(cluster, 50)) < 0.25
+
+
+def test_a_capacity_is_an_upper_limit_that_one_network_cannot_exceed(new_cluster):
+    cluster = prepare(new_cluster)
+    cluster.file("dublin.yaml").update("", capacity=30)
+    one_network = Crowd("dublin", 60, from_s=0, until_s=25, networks=1)
+    visit(cluster, Crowd("dublin", 8, from_s=0), one_network, Crowd("dublin", 50, from_s=30))
+    requests = after(cluster, 45, for_s=20)
+    assert moved_share(between(cluster.trace.requests, 0, 30)) == 0
+    assert 18 < sum(each.served_by == "dublin" for each in requests) / 20 <= 32
+    assert cluster.logged("dublin", "dublin is at its capacity")
+
+
+def test_a_few_networks_move_nobody_in_a_quiet_region(new_cluster):
+    cluster = prepare(new_cluster)
+    paths = tuple(f"/{name}" for name in ("a", "b", "c"))
+    for name in cluster.topology.servers_of("dublin"):
+        cluster.servers[name].statuses |= dict.fromkeys(paths, 500)
+    attack = Crowd("dublin", 40, from_s=0, networks=4, paths=paths)
+    visit(cluster, attack, Crowd("dublin", 0.3, from_s=0))
+    cluster.wait(60)
+    assert moved_share(cluster.trace.requests) == 0
+
+
+def test_one_url_that_is_broken_in_one_region_moves_nobody(new_cluster):
+    cluster = prepare(new_cluster)
+    for name in cluster.topology.servers_of("dublin"):
+        cluster.servers[name].statuses["/export"] = 500
+    visit(cluster, Crowd("dublin", 20, from_s=0, paths=("/", "/", "/", "/export")))
+    cluster.wait(40)
+    assert moved_share(cluster.trace.requests) == 0
+
+
+@pytest.mark.parametrize("section", ["balancer", "balancer/pools/web"])
+def test_responses_within_the_configured_time_are_not_slow(new_cluster, section):
+    cluster = prepare(new_cluster)
+    cluster.file("dublin.yaml").update(section, timeouts={"slow": "4s"})
+    set_servers(cluster, "dublin", delay_s=3)
+    visit(cluster)
+    cluster.wait(25)
+    assert moved_share(cluster.trace.requests) == 0
+
+
+def test_a_session_stays_until_its_own_requests_keep_failing(new_cluster):
+    cluster = prepare(new_cluster)
+    for region in cluster.topology.regions:
+        cluster.file(f"{region}.yaml").update("balancer/pools/web", sticky={"by": "cookie"})
+    cluster.add("dublin-web-1", Shop)
+    cluster.add("dublin-web-2", VirtualHosts)
+    start(cluster)
+    users = [Browser(cluster, "/health") for _ in range(2)]
+    with client_at("11.0.1.7"):
+        for user in users:
+            user.visit("dublin")
+    lucky, unlucky = sorted(users, key=lambda user: user.server)
+    assert (lucky.server, unlucky.server) == ("dublin-web-1", "dublin-web-2")
+
+    cluster.programs["dublin-web-2"].statuses[NEAREST] = 500
+    start_crowds(cluster, Crowd("dublin", 30, from_s=0, paths=("/health",)))
+    cluster.wait(25)
+    with client_at("11.0.1.7"):
+        assert request(cluster, "dublin", path="/health").body.startswith(b"virginia")
+        assert {lucky.send("dublin").body for _ in range(5)} == {b"dublin-web-1"}
+        replies = [unlucky.send("dublin") for _ in range(6)]
+    assert [reply.status for reply in replies[:3]] == [500] * 3
+    assert replies[-1].body.startswith(b"virginia")
+
+
+def test_a_region_in_which_every_client_has_a_session_is_left_too(new_cluster):
+    cluster = prepare(new_cluster)
+    for region in cluster.topology.regions:
+        cluster.file(f"{region}.yaml").update("balancer/pools/web", sticky={"by": "cookie"})
+    visit(cluster, Crowd("dublin", 30, from_s=0, networks=30, keeps_cookies=True))
+    cluster.wait(5)
+    set_servers(cluster, "dublin", status=500)
+    assert failed_share(after(cluster, 35)) < 0.06
+
+
+def test_only_the_probes_of_the_cluster_are_told_about_pools(new_cluster):
+    cluster = prepare(new_cluster)
+    visit(cluster)
+    set_servers(cluster, "dublin", status=500)
+    cluster.wait(MOVE_S)
+    assert "its pool web keeps" in str(explain(cluster, "11.0.1.7"))  # there is no Redis
+    assert NEAREST.encode() not in cluster.get("dublin", "/.well-known/gslb").body

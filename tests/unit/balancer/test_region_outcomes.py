@@ -1,0 +1,89 @@
+"""Who may go where. tests/simulation/test_pool_shares.py has this with real proxies."""
+
+import pytest
+
+from gslb.balancer.region_outcomes import ClusterEvidence, RegionOutcomes
+from gslb.config.compile.plan import compile_plan
+from gslb.health.outcomes import VOTES_S, RequestGroup, Served, VoteTally
+from gslb.health.region_reports import PoolReport
+from gslb.model import RegionStatus, ServicePool, ShareCause, State, Status
+from tests.support.config_files import loaded
+
+WWW = "www.example.com"
+KEY = ServicePool(WWW, "web")
+UP = Status(regions={"east": RegionStatus(State.UP)})
+
+
+@pytest.fixture
+def outcomes(tmp_path):
+    outcomes = RegionOutcomes()
+    plan = compile_plan(loaded(tmp_path), generation=1, region="west", geo=None)
+    outcomes.configure(plan, spill=1.0, pools={"east": ["web", "polls"]})
+    return outcomes
+
+
+def sample(group, requests, *, fails):
+    tally = VoteTally()
+    for network in range(requests):
+        if fails:
+            tally.add_bad(network, b"/", is_slow=False)
+            tally.add_failure(network)
+        else:
+            tally.add_good(network, b"/")
+    return tally.sample(group)
+
+
+def run(outcomes, cluster, seconds=10, other_requests=0):
+    """Let the pool fail every request, and the other region serve all that it gets."""
+    shares = {}
+    for second in range(1, seconds + 1):
+        samples = [
+            sample(RequestGroup(*KEY), 20, fails=True),
+            sample(RequestGroup(WWW, "api"), other_requests, fails=False),
+        ]
+        if KEY in shares and shares[KEY].destinations:
+            samples.append(sample(RequestGroup(*KEY, Served.MOVED, "east"), 10, fails=False))
+        outcomes.add(1, samples, 1.0, second)
+        shares = outcomes.update(cluster, second)
+    return shares[KEY]
+
+
+def reporting(pool, score=0.0, share=1.0):
+    report = PoolReport(WWW, pool, score, share, 1.0, ShareCause.SLOW)
+    return ClusterEvidence(UP, {"east": {WWW: [report]}}, round_trips_s={"east": 0.1})
+
+
+@pytest.mark.parametrize(("pool", "moves"), [("web", False), ("polls", True)])
+def test_a_pool_is_compared_with_the_one_of_its_name(outcomes, pool, moves):
+    assert (run(outcomes, reporting(pool, score=1.0)).share < 1.0) is moves
+
+
+def test_a_destination_gets_only_the_networks_that_it_has_room_for(outcomes):
+    assert run(outcomes, reporting("web", share=0.4)).destinations == {"east": (0.4, 0.1)}
+
+
+@pytest.mark.parametrize(
+    "status",
+    [
+        Status(regions={"east": RegionStatus(State.DRAINING)}),
+        Status(regions={"east": RegionStatus(State.UP, share=0.0)}),
+        Status(regions=UP.regions, services={f"{WWW}@east": RegionStatus(State.DOWN)}),
+        Status(regions=UP.regions, draining=True),
+    ],
+    ids=["drained", "no weight", "service down", "this region drains"],
+)
+def test_nobody_moves_without_a_region_that_takes_clients(outcomes, status):
+    share = run(outcomes, ClusterEvidence(status))
+    assert (share.score, share.share) == (1.0, 1.0)
+
+
+@pytest.mark.parametrize(("other_requests", "dns_share"), [(0, 0.25), (500, 1.0)])
+def test_dns_does_not_follow_a_minor_pool(outcomes, other_requests, dns_share):
+    assert run(outcomes, ClusterEvidence(UP), 90, other_requests).dns_share == dns_share
+
+
+def test_nothing_is_left_of_a_pool_without_requests(outcomes):
+    run(outcomes, ClusterEvidence(UP))
+    for second in range(11, int(3 * VOTES_S)):
+        shares = outcomes.update(ClusterEvidence(UP), second)
+    assert (shares, outcomes.windows, outcomes.controllers) == ({}, {}, {})

@@ -1,0 +1,29 @@
+"""A pool that sends clients away is a problem."""
+
+import pytest
+
+from gslb.control.health.problems.outcomes import moving_pools
+from gslb.control.health.responses import PoolShareRow
+from gslb.model import ShareCause
+
+
+def row(service, share, cause=ShareCause.SLOW):
+    return PoolShareRow(
+        service=service, pool="web", share=share, dns_share=1.0, cause=cause, reason="the evidence"
+    )
+
+
+def test_a_pool_is_reported_once_with_its_worst_service():
+    [problem] = moving_pools("eu", [row("www", 0.9), row("api", 0.1)])
+    assert problem.component == "eu/web"
+    assert problem.text == (
+        "eu is slow: pool web keeps 10% of the clients of api and www at {nodes}; the evidence"
+    )
+
+
+@pytest.mark.parametrize(
+    ("share", "cause", "level"),
+    [(0.8, ShareCause.SLOW, ""), (0.4, ShareCause.ERRORS, "page"), (0.4, ShareCause.CAPACITY, "")],
+)
+def test_it_pages_if_a_fault_has_driven_most_clients_away(share, cause, level):
+    assert [problem.level for problem in moving_pools("eu", [row("www", share, cause)])] == [level]

@@ -1,0 +1,39 @@
+"""What regions report about their pools."""
+
+import json
+
+import pytest
+
+from gslb.health.region_reports import (
+    POOLS,
+    POOLS_BYTES_MAX,
+    PoolReport,
+    for_probes,
+    mean_of_nodes,
+    pool_reports,
+)
+from gslb.model import PoolShare, ServicePool, ShareCause
+
+
+def test_the_worst_pools_come_first_and_fit_into_a_probe():
+    shares = {ServicePool(f"{n}.example.com", "web"): PoolShare(0.5, n / 300) for n in range(300)}
+    reports = pool_reports(shares)
+    assert POOLS.parse(json.loads(json.dumps(reports))) == tuple(reports)
+    fitting = for_probes(reports)
+    assert [report.service for report in fitting[:2]] == ["0.example.com", "1.example.com"]
+    assert 30 < len(fitting) < 300
+    assert len(json.dumps(fitting)) <= POOLS_BYTES_MAX
+
+
+def test_a_trial_and_an_unknown_service_are_not_reported_as_moves():
+    shares = {
+        ServicePool("www", "web"): PoolShare(0.5, 0.8, is_trial=True),
+        ServicePool("", "web"): PoolShare(0.5, 0.1),
+    }
+    assert [(report.service, report.share) for report in pool_reports(shares)] == [("www", 1.0)]
+
+
+def test_one_node_of_a_region_moves_only_its_part_of_the_clients():
+    sick = PoolReport("www", "web", 1.0, 0.0, 0.25, ShareCause.SLOW)
+    [mean] = mean_of_nodes([[sick, sick], [], []])["www"]
+    assert mean[2:] == (pytest.approx(1 / 3), pytest.approx(2 / 3), 0.75, ShareCause.SLOW)
