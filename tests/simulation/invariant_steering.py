@@ -44,6 +44,7 @@ SILENCE_MAX_S = 1.0  # between two answers of an edge; it gets four queries a se
 NODE_RECOVERY_S = 15.0
 # After a fault, a region needs this long to be healthy again, also if it has been flapping.
 REGION_RECOVERY_S = 120.0
+GRADUAL_RETURN_S = 60.0  # from then until it has all its clients again
 
 LINKS = frozenset({Action.PARTITION, Action.BLOCK})
 # The steps that make a host an unreliable observer.
@@ -141,16 +142,18 @@ class Faults:
 
     def _felt_until_s(self, step: Step) -> float:
         """Return until when a step may affect answers."""
-        if step.action not in OVERRIDES:
-            return step.until_s + REGION_RECOVERY_S
-        if step.host not in self.topology.regions:  # the region's share grows back in steps
-            return step.until_s + REGION_RECOVERY_S
+        if step.action not in OVERRIDES or step.host not in self.topology.regions:
+            return step.until_s + REGION_RECOVERY_S + GRADUAL_RETURN_S
         # A node that is disconnected learns only afterwards that the override was removed.
         until_s = step.until_s + self.spread_s
         for other in self.steps:
             recovered_s = other.until_s + NODE_RECOVERY_S
             if other.action in DISCONNECTING and other.at_s <= until_s < recovered_s:
                 until_s = recovered_s
+        # An override postpones the return after an outage, which any other step may have caused.
+        since_s = step.at_s - REGION_RECOVERY_S - GRADUAL_RETURN_S
+        if any(other is not step for other in self.during(WEAKENING, since_s, until_s)):
+            return until_s + GRADUAL_RETURN_S
         return until_s
 
     def has_alternative(self, region: str, answer: Answer) -> bool:

@@ -20,6 +20,7 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.region import TARGETS_MAX
 from gslb.control.cluster.members import Member, Members
 from gslb.control.health.models import SavedRegions
+from gslb.control.health.observed_shares import ObservedShares
 from gslb.control.health.probes import Probes, SendProbe
 from gslb.control.health.problems.observers import observers_differ
 from gslb.control.health.problems.regions import (
@@ -106,6 +107,7 @@ class RegionMonitor(Component):
         self.health = RegionHealth(context.node, ProbeOptions(), context.region, members.known)
         self.probes = Probes(self.record_probe, self._is_changing, probe=probe)
         self._outages = LostRegions()
+        self._shares = ObservedShares(self.health)
         self._losses = RegionLosses()
         self._unserved = UnservedServices()
         self.round_trips_s: dict[str, float] = {}
@@ -143,6 +145,7 @@ class RegionMonitor(Component):
         home = self._context.region
         unprobed = {name for name in regions if home and home not in self.observers[name]}
         self.health.configure(tuple(regions), probe, capacities, region_options, unprobed)
+        self._shares.configure(plan, external=rules.keys())
         probed_by_address = {
             name
             for name, region in regions.items()
@@ -206,6 +209,11 @@ class RegionMonitor(Component):
             _, address = key
             tracker = self.targets[name].trackers[address]
             previous_state = tracker.state
+            if previous_state is State.UP and self._shares.record_probe(
+                name, self.probes.runner.last_result(key), took_s, now
+            ):
+                ok = True
+                reason = f"{reason}; ignored, because the region seems to be overloaded"
             result = self.targets[name].record_probe(address, ok, reason, now, took_s, body)
             if (
                 State.DOWN in {previous_state, tracker.state}
@@ -317,7 +325,7 @@ class RegionMonitor(Component):
         for name in held_before.keys() - held.keys():
             state = statuses[name].state.value
             emit(log, "region", name, state, f"region {name} is no longer held: it is {state}")
-        return statuses
+        return self._shares.apply(statuses, now)
 
     def addresses(self, regions: Mapping[str, RegionStatus]) -> dict[str, RegionAddresses]:
         """Return `Status.addresses`: the usable addresses of regions that are probed by address.

@@ -228,7 +228,9 @@ class ServerMonitor(Component):
         watched = self._watched[str(key)]
         watched.at = now
         watched.has_passed |= ok
-        watched.accepts = self.probes.runner.has_connected or not watched.is_checked_directly
+        probe = self.probes.runner.last_result(key)
+        has_connected = probe is not None and probe.round_trip_s is not None
+        watched.accepts = has_connected or not watched.is_checked_directly
         is_excused = self._is_excused(str(key), ok, now, has_replied=body is not None)
         watched.was_refused = is_excused and body is not None
         if is_excused:

@@ -74,6 +74,7 @@ class Prober:
         result = NOT_EVALUATED
         reply = None
         round_trip_s = None
+        may_be_overload = False
         notes = ProbeNotes(next(iter(target.addresses), ""))
         with Contained(f"a probe of {target.url}"):
             request = target.check.request()
@@ -83,16 +84,20 @@ class Prober:
                 replace(target, notes=notes), request, timer
             )
             round_trip_s = timer.sample_s
+            may_be_overload = timer.is_response_late or (reply is not None and reply.status == 503)
             if target.inverted:
                 result = Result(not result.ok, f"inverted: {result.reason}")
         reason = result.reason
         if not result.ok and len(target.addresses) > 1:
             reason = f"{notes.address}: {reason}"
+        outcome = ProbeResult(
+            result.ok, reason, round_trip_s=round_trip_s, may_be_overload=may_be_overload
+        )
         if reply is None:
-            return ProbeResult(result.ok, reason, round_trip_s=round_trip_s)
+            return outcome
         excerpt = result.excerpt[:EXCERPT_MAX_BYTES]
-        return ProbeResult(
-            result.ok, reason, excerpt, reply.expires_in_s, reply.certificate, round_trip_s
+        return replace(
+            outcome, excerpt=excerpt, expires_in_s=reply.expires_in_s, certificate=reply.certificate
         )
 
     async def _send_and_evaluate(
@@ -104,6 +109,7 @@ class Prober:
             async with timer.start():
                 reply = await self._send(target, request, context)
         except TimeoutError:
+            timer.on_timeout()
             reason = timer.reason()
             if target.notes.has_gap:
                 reason = f"large packets are dropped (check the path MTU): {reason}"

@@ -120,6 +120,7 @@ class ProbeResult:
         expires_in_s: How long the certificate is still valid; None if there is none.
         certificate: The label of the certificate.
         round_trip_s: The duration of the TCP handshake, if it succeeded at the first attempt.
+        may_be_overload: The target accepted the connection, and then timed out or responded 503.
     """
 
     ok: bool
@@ -128,6 +129,7 @@ class ProbeResult:
     expires_in_s: float | None = None
     certificate: str = ""
     round_trip_s: float | None = None
+    may_be_overload: bool = False
 
 
 async def send_request(

@@ -58,7 +58,7 @@ class _ProbeGroup:
         certificate: The label of that certificate.
         last_duration_s: How long the last probe took, or None if it failed.
         last_outcome: The result of the last probe, which new members get at once.
-        has_connected: Whether the target accepted the connection of the last probe at once.
+        last_result: The same with all details.
         due_event: Is set when the next probe is due.
         first_address: The index of the address that the last probe tried first.
         round_trip: The distance of the target, by the TCP handshakes of the last probes.
@@ -71,7 +71,7 @@ class _ProbeGroup:
     certificate: str = ""
     last_duration_s: float | None = None
     last_outcome: _Outcome | None = None
-    has_connected: bool = False
+    last_result: ProbeResult | None = None
     due_event: asyncio.Event = field(default_factory=asyncio.Event)
     first_address: int = -1
     round_trip: RoundTrip = field(default_factory=RoundTrip)
@@ -136,11 +136,11 @@ class ProbeRunner:
         self._rng = rng
         self._is_changing = changing
         self._groups: dict[_GroupKey, _ProbeGroup] = {}
+        self._group_of: dict[Hashable, _ProbeGroup] = {}
         self._slots = asyncio.Semaphore(concurrent_max)
         self._spacing_s = 1.0 / rate_max
         self._next_turn = -math.inf
         self._is_running = False
-        self.has_connected = False  # as in _ProbeGroup, for the result that is reported now
         self._send_probe = probe or Prober().probe
 
     # What to probe
@@ -181,13 +181,13 @@ class ProbeRunner:
             if group_key not in groups and group.task is not None:
                 group.task.cancel()
         self._groups = groups
+        self._group_of = {key: group for group in groups.values() for key in group.members}
         if self._is_running:
             self._start_new_groups()
 
         # A target that has joined an existing group gets that group's last result at once.
         for group_key, group in groups.items():
             if group.last_outcome is not None:
-                self.has_connected = group.has_connected
                 for key in group.members.keys() - before[group_key]:
                     self._report(key, *group.last_outcome)
 
@@ -218,6 +218,10 @@ class ProbeRunner:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         self._groups = {}
+
+    def last_result(self, key: Hashable) -> ProbeResult | None:
+        """Return the details of the result that was last passed to `on_result` for a target."""
+        return self._group_of[key].last_result
 
     def undecided(self) -> Iterator[str]:
         """Yield the names of the targets that have no result yet, or whose state is changing."""
@@ -291,12 +295,11 @@ class ProbeRunner:
                 group.certificate_expires_at = now + result.expires_in_s
             group.certificate = result.certificate
 
+        group.last_result = result
         group.last_outcome = _Outcome(result.ok, result.reason, now - started, result.excerpt, now)
-        group.has_connected = result.round_trip_s is not None
         for key in tuple(group.members):
             # An earlier callback may have removed this target.
             if key in group.members:
-                self.has_connected = group.has_connected
                 self._report(key, *group.last_outcome)
 
     def _report(

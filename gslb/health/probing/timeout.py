@@ -33,6 +33,7 @@ class ProbeTimeout:
 
     Attributes:
         sample_s: See `ProbeResult.round_trip_s`.
+        is_response_late: Whether the limit has expired after the target accepted the connection.
     """
 
     def __init__(self, target: ProbeTarget, *, uses_tcp: bool) -> None:
@@ -43,6 +44,7 @@ class ProbeTimeout:
         self._clock = asyncio.get_running_loop().time
         self._started_at = 0.0
         self.sample_s: float | None = None
+        self.is_response_late = False
         self._limit = TimeLimit(target.timeout_s or self._default_s())
 
     def start(self) -> TimeLimit:
@@ -65,6 +67,9 @@ class ProbeTimeout:
         if self._is_connecting:
             return connect_timeout_s(self._round_trip_s)
         return RESPONSE_TIMEOUT_S + travel_allowance_s(self._round_trip_s)
+
+    def on_timeout(self) -> None:
+        self.is_response_late = not self._is_connecting
 
     def reason(self) -> str:
         """Describe the limit that has expired."""

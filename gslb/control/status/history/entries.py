@@ -36,6 +36,7 @@ SHARED_KINDS = frozenset(
         "override",
         "silence",
         "failback",
+        "traffic",
         "target",
         "alert",
         "store",

@@ -11,6 +11,7 @@ from gslb.control.health.agents import AgentMonitor
 from gslb.control.health.models import SavedServers
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.health.checks.http import HttpCheck
+from gslb.health.probing.probes import ProbeResult
 from gslb.model import HealthCheck, Server, ServerTls, State
 from gslb.runtime.component import NodeSnapshot
 from gslb.runtime.publisher import Publisher
@@ -169,7 +170,8 @@ def test_a_server_fails_open_unless_its_own_port_is_closed_or_it_is_in_maintenan
 ):
     monitor = monitor_of(health, server)
     result(monitor, True, 0.0)
-    monitor.probes.runner.has_connected = has_connected
+    failed = ProbeResult(False, "said", round_trip_s=0.001 if has_connected else None)
+    monitor.probes.runner.last_result = lambda key: failed
     for now in (1.0, 2.0):
         result(monitor, False, now)
     assert bool(monitor.fail_open()) == fails_open

@@ -1,0 +1,97 @@
+"""Keeps the ObservedShare of each region, and logs when clients begin to move and are all back."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Mapping
+
+from gslb.common.events import emit
+from gslb.health.observed_share import Cause, ObservedShare
+from gslb.health.probing.probes import ProbeResult
+from gslb.health.region_view import RegionHealth
+from gslb.model import Plan, RegionStatus, State
+
+log = logging.getLogger("gslb.control")
+
+
+class ObservedShares:
+    """The part of RegionMonitor that applies health/observed_share.py to all regions."""
+
+    def __init__(self, health: RegionHealth) -> None:
+        self._health = health
+        self._shares: dict[str, ObservedShare] = {}
+        self._external: Collection[str] = ()
+        # For each region, the others that have a service in common with it.
+        self._alternatives: dict[str, set[str]] = {}
+        self._logged: dict[str, Cause | None] = {}
+
+    def configure(self, plan: Plan, external: Collection[str]) -> None:
+        """Follow the regions of RegionHealth. Those in `external` have another balancer."""
+        names = self._health.names
+        self._external = external
+        self._shares = {name: self._shares.get(name) or ObservedShare() for name in names}
+        self._logged = {name: self._logged.get(name) for name in names}
+        groups = {
+            frozenset(region.name for region in service.regions)
+            for service in plan.services.values()
+        }
+        self._alternatives = {
+            name: {other for group in groups if name in group for other in group} - {name}
+            for name in names
+        }
+
+    def record_probe(
+        self, name: str, result: ProbeResult | None, took_s: float, now: float
+    ) -> bool:
+        """Record a probe of an address that is up. Return True for a failure that must not count."""
+        if result is None or name not in self._external or not self._health.options.spill:
+            return False
+        if result.ok:
+            self._shares[name].record_pass(took_s, result.round_trip_s, now)
+            return False
+        return self._shares[name].record_failure(now, may_be_overload=result.may_be_overload)
+
+    def apply(self, statuses: Mapping[str, RegionStatus], now: float) -> dict[str, RegionStatus]:
+        """Return the statuses from RegionHealth with the lowered shares."""
+        health = self._health
+        spill = health.options.spill
+        # An isolated observer knows nothing about other regions, whatever their last states were.
+        is_active = bool(spill) and not health.isolated
+        up = {name for name, status in statuses.items() if is_active and status.state is State.UP}
+        fine = {name for name in up if statuses[name].share >= 1.0 and self._shares[name].is_fine}
+        lowered = {}
+        for name, status in statuses.items():
+            share = self._shares[name]
+            share.was_up |= name in health.restored
+            share.update(
+                status,
+                now,
+                is_failing=self._is_failing(name, status),
+                other_is_up=not up.isdisjoint(self._alternatives[name]),
+                other_is_fine=not fine.isdisjoint(self._alternatives[name]),
+            )
+            lowered[name] = share.apply(status, spill)
+            if status.state is State.UP:
+                self._log_change(name, share.cause)
+            elif status.state is State.DOWN:
+                self._logged[name] = None  # its return is a new event
+        return lowered
+
+    def _is_failing(self, name: str, status: RegionStatus) -> bool:
+        """Return whether a region is down by health, and hasn't begun to recover."""
+        if status.state is not State.DOWN or status.forced:
+            return False
+        observation = self._health.observations.get(name)
+        return observation is None or not observation.ok or name in self._health.without_servers
+
+    def _log_change(self, name: str, cause: Cause | None) -> None:
+        if cause is self._logged[name]:
+            return
+        self._logged[name] = cause
+        if cause is None:
+            text = f"region {name} gets all its clients again"
+            emit(log, "traffic", name, "restored", text, level=logging.INFO)
+        else:
+            text = f"region {name} gets only a share of its clients"
+            level = logging.INFO if cause is Cause.RETURNING else logging.WARNING
+            emit(log, "traffic", name, cause.name.lower(), text, level=level, reason=cause.value)

@@ -1,0 +1,166 @@
+"""The share of its clients that an observer gives a region, apart from what the region reports.
+
+It is lowered for two reasons, and then rises one step at a time:
+
+- The region was down. Its caches are cold, so all its clients at once might take it down again.
+- The region has another balancer, which sends no self-report, and its probes have become slow.
+  That is the only sign of an overload. Without this rule, the probes would soon time out, and all
+  its clients would move on to overload the next region.
+
+There are few steps, because each new share clears the cache of DNS answers. Edges that see the same
+things take the same steps, and so give the same answers.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, replace
+from enum import Enum
+
+from gslb.model import RegionStatus, State
+
+SHARES = (0.1, 0.25, 0.4, 0.55, 0.7, 0.85, 1.0)
+RISE_S = 10.0  # between two steps up, so that a return takes a minute
+CUT_S = 5.0  # between two steps down
+# After a shorter outage, most clients still have the region's address, and a gradual return would
+# move more of them than the outage did.
+AWAY_MIN_S = 3.0
+# A probe is slow if it takes this much longer than usual, and the network doesn't explain it.
+SLOW_S = 0.25
+# Clients move after so many slow probes in a row, which lost packets rarely cause, and after this
+# time, in which the probes of other regions show whether those are slow, too.
+SLOW_PROBES_MIN = 3
+SLOW_MIN_S = 2.0
+# The delay that the network may explain, in round trips. A lost packet costs three, and a longer
+# path adds up to four: for TCP, TLS 1.2 and the request. Each probe's own TCP handshake is the
+# measure. The region's kernel answers that, so it grows with a longer path or a busy observer, but
+# not with load.
+NETWORK_ROUND_TRIPS = 4
+# A region can take the clients of another if its probes have less delay, whatever the reason. With
+# the allowance above, a distant region would seem fine during a slowness that all regions have.
+FINE_S = SLOW_S / 2
+# The usual duration rises by this much each second, so that a check that has become slower for
+# good is normal again after a few minutes.
+USUAL_DRIFT = 0.004
+# For this long after a slow probe has passed, timeouts and 503s count as overload, and not as
+# failures. It is the time for all steps down. With 20 s, a region that had 1.7 times the clients
+# that it could serve still went down in most runs of a model.
+OVERLOAD_S = 30.0
+
+_FULL = len(SHARES) - 1
+
+
+class Cause(Enum):
+    """Why a share is lowered. The values are for display."""
+
+    RETURNING = "its clients return gradually after an outage"
+    OVERLOADED = "its checks are slow, so it seems to have too many clients"
+
+
+@dataclass(slots=True)
+class ObservedShare:
+    """One observer's share for one region.
+
+    Call `update` and then `apply` with each new status of the region. If it has another balancer,
+    also pass in the results of its probes.
+
+    Attributes:
+        was_up: Whether the region has had clients. A new one gets them all at once.
+        cause: Why the share is lowered, or None if it isn't.
+    """
+
+    was_up: bool = False
+    cause: Cause | None = None
+    _step: int = _FULL  # an index of SHARES
+    _changed_at: float = -math.inf
+    _away_since: float | None = None
+    _usual_s: float = math.inf
+    _delay_s: float = 0.0  # how much longer than usual the last passed probe took
+    _passed_at: float = 0.0
+    _slow_probes: int = 0  # in a row
+    _slow_since: float = 0.0
+
+    @property
+    def is_fine(self) -> bool:
+        """Whether the region has all its clients, and its probes are as fast as usual."""
+        return self.cause is None and self._delay_s < FINE_S
+
+    def record_pass(self, took_s: float, handshake_s: float | None, now: float) -> None:
+        """Record a probe that has passed. Without a timed TCP handshake, it is no evidence."""
+        if handshake_s is None:
+            return
+        self._usual_s = min(took_s, self._usual_s + USUAL_DRIFT * (now - self._passed_at))
+        self._delay_s = took_s - self._usual_s
+        self._passed_at = now
+        self._record(now, is_slow=self._delay_s > SLOW_S + NETWORK_ROUND_TRIPS * handshake_s)
+
+    def record_failure(self, now: float, *, may_be_overload: bool) -> bool:
+        """Record a probe that has failed, and return whether overload explains it.
+
+        A queue grows gradually, so probes are slow before they time out. A region that hangs goes
+        from fast responses to none, and nothing excuses its failures.
+        """
+        was_slow = self._slow_probes > 0
+        is_overload = may_be_overload and was_slow and now - self._passed_at < OVERLOAD_S
+        self._record(now, is_slow=is_overload)
+        return is_overload
+
+    def _record(self, now: float, *, is_slow: bool) -> None:
+        if not self._slow_probes:
+            self._slow_since = now
+        self._slow_probes = self._slow_probes + 1 if is_slow else 0
+
+    def update(
+        self,
+        status: RegionStatus,
+        now: float,
+        *,
+        is_failing: bool,
+        other_is_up: bool,
+        other_is_fine: bool,
+    ) -> None:
+        """Take the next step, if one is due.
+
+        Args:
+            status: The region's status, by health and overrides.
+            now: The time on the monotonic clock.
+            is_failing: Whether there is current evidence against the region. Without it, the state
+                DOWN may be left over from an isolation of this observer.
+            other_is_up: Whether its clients have another region to go to.
+            other_is_fine: Whether such a region shows no sign of overload.
+        """
+        is_up = status.state is State.UP
+        self.was_up |= is_up
+        if not (self.was_up and is_failing and other_is_up):
+            self._away_since = None
+        elif self._away_since is None:
+            self._away_since = now
+
+        is_away = self._away_since is not None and now - self._away_since >= AWAY_MIN_S
+        is_overloaded = (
+            self._slow_probes >= SLOW_PROBES_MIN and now - self._slow_since >= SLOW_MIN_S
+        )
+        if not other_is_up or (is_up and status.forced):
+            self._move_to(_FULL, None, now)
+        elif is_away or (self.cause is Cause.RETURNING and not is_up):
+            # The return begins when the region is up, also if `failback` drains it until then.
+            self._move_to(0, Cause.RETURNING, now)
+        elif is_up and other_is_fine and is_overloaded:
+            if now - self._changed_at >= CUT_S:
+                self._move_to(max(0, self._step - 1), Cause.OVERLOADED, now)
+        elif self.cause is not None and now - self._changed_at >= RISE_S:
+            self._move_to(self._step + 1, self.cause, now)
+
+    def _move_to(self, step: int, cause: Cause | None, now: float) -> None:
+        self._step = step
+        self.cause = cause if step < _FULL else None
+        if self.cause is not None:
+            self._changed_at = now
+
+    def apply(self, status: RegionStatus, spill: float) -> RegionStatus:
+        """Return the status with this share, if that is lower. `spill` is `probe.spill`."""
+        share = max(SHARES[self._step], 1.0 - spill)
+        if self.cause is None or status.state is not State.UP or share >= status.share:
+            return status
+        reason = f"{status.reason}; {self.cause.value}: it gets {share:.0%} of them"
+        return replace(status, share=share, reason=reason)

@@ -1,0 +1,212 @@
+"""Clients return gradually after an outage, and leave an external region that is overloaded."""
+
+import pytest
+
+from tests.simulation.config_edits import remove_redis
+from tests.simulation.helpers import (
+    BERLIN,
+    FAILOVER_S,
+    RETURN_S,
+    SILENT_FAILOVER_S,
+    configure,
+    dns_region,
+    explain,
+    region_states,
+    start,
+    use_other_balancer,
+)
+
+pytestmark = pytest.mark.slow
+
+GERMANY = [f"141.20.{number}.0/24" for number in range(20, 40)]
+
+
+def started(cluster, *external, **probe):
+    configure(cluster)
+    cluster.file("gslb.yaml").update("probe", **probe)
+    for region in external:
+        use_other_balancer(cluster, region)
+    start(cluster)
+    cluster.wait(5)
+    return cluster
+
+
+def dublin(cluster, on="edge-1"):
+    return next(region for region in cluster.status(on).regions if region.name == "dublin")
+
+
+def shares(cluster, duration_s):
+    """Return the shares that dublin has in this time, without repetitions."""
+    seen = []
+    for _ in range(duration_s):
+        if [share := dublin(cluster).weight] != seen[-1:]:
+            seen.append(share)
+        cluster.wait(1)
+    return seen
+
+
+def events(cluster):
+    """Return the states in the events of edge-1 about shares, oldest first."""
+    found = reversed(cluster.api("/events")["events"])
+    return [one["state"] for one in found if (one["kind"], one["node"]) == ("traffic", "edge-1")]
+
+
+def wait_for(cluster, state, within_s=RETURN_S):
+    cluster.until(lambda: region_states(cluster)["dublin"] == state, within_s)
+
+
+def outage(cluster, host="dublin", then="up"):
+    cluster.kill(host)
+    cluster.wait(10)
+    cluster.start(host)
+    wait_for(cluster, then)
+
+
+# The return after an outage
+
+
+@pytest.mark.parametrize("host", ["dublin", "dublin-web-1"], ids=["own", "external"])
+def test_clients_return_over_a_minute_and_the_edges_agree(new_cluster, host):
+    cluster = started(new_cluster(edge_count=2), *["dublin"] * (host != "dublin"))
+    outage(cluster, host)
+    cluster.wait(2)
+    assert "its clients return gradually" in dublin(cluster).reason
+    assert "its clients return gradually" in str(explain(cluster, BERLIN))
+    first, second = (
+        [dns_region(cluster, subnet, edge=edge) for subnet in GERMANY]
+        for edge in cluster.topology.edges
+    )
+    assert first == second
+    assert 0 < first.count("dublin") < len(GERMANY) / 2
+    assert shares(cluster, 50) == [0.1, 0.25, 0.4, 0.55, 0.7, 0.85]
+    cluster.until(lambda: dublin(cluster).weight == 1, within_s=10, poll_s=1)
+    assert {dns_region(cluster, subnet) for subnet in GERMANY} == {"dublin"}
+    assert events(cluster) == ["returning", "restored"]
+
+
+def test_the_return_begins_when_a_delayed_failback_ends(new_cluster):
+    cluster = new_cluster()
+    cluster.file("dublin.yaml").add("failback", "after 70s")
+    outage(started(cluster), then="draining")
+    wait_for(cluster, "up", within_s=71)
+    assert shares(cluster, 25) == [0.1, 0.25, 0.4]
+
+
+def test_a_returning_region_gets_all_clients_when_no_other_is_left(new_cluster):
+    cluster = started(new_cluster())
+    outage(cluster)
+    assert dublin(cluster).weight < 1
+    cluster.kill("virginia")
+    cluster.until(lambda: dublin(cluster).weight == 1, FAILOVER_S)
+
+
+def test_with_a_spill_of_0_all_clients_return_at_once(new_cluster):
+    cluster = started(new_cluster(), spill="0%")
+    outage(cluster)
+    assert (shares(cluster, 3), events(cluster)) == ([1.0], [])
+
+
+def test_a_new_region_gets_all_clients_at_once(new_cluster):
+    cluster = new_cluster()
+    configure(cluster)
+    cluster.start(*(name for name in cluster.programs if name != "dublin-a"))
+    cluster.wait(15)
+    cluster.start("dublin")
+    wait_for(cluster, "up")
+    assert shares(cluster, 3) == [1.0]
+
+
+def test_an_edge_remembers_across_a_restart_that_a_region_is_not_new(new_cluster):
+    cluster = started(new_cluster())
+    cluster.kill("dublin")
+    cluster.wait(5)
+    cluster.stop("edge-1")
+    cluster.start("edge-1")
+    cluster.wait(10)
+    cluster.start("dublin")
+    wait_for(cluster, "up")
+    assert dublin(cluster).weight < 1
+
+
+def test_all_clients_return_at_once_after_a_drain(new_cluster):
+    cluster = started(new_cluster())
+    cluster.output("drain", "dublin")
+    cluster.wait(10)
+    cluster.output("undrain", "dublin")
+    wait_for(cluster, "up")
+    assert shares(cluster, 3) == [1.0]
+
+
+@pytest.mark.parametrize("duration_s", [3, 5, 40])
+def test_the_isolation_of_an_edge_is_no_outage(new_cluster, duration_s):
+    cluster = new_cluster()
+    remove_redis(cluster)
+    started(cluster, rise=10)
+    # Dublin is lost first, so that it counts as down while the edge is isolated.
+    with cluster.partition("edge-1", "dublin"):
+        cluster.wait(2)
+        with cluster.partition("edge-1", "virginia"):
+            cluster.wait(duration_s)
+    cluster.wait(15)
+    assert set(region_states(cluster).values()) == {"up"}
+    assert not cluster.logged("edge-1", "only a share")
+
+
+# Overload of an external region
+
+
+@pytest.fixture
+def external(new_cluster):
+    """The first server of each region plays its load balancer."""
+    return started(new_cluster(), "dublin", "virginia")
+
+
+def test_an_overloaded_region_loses_clients_in_steps_and_stays_up(external):
+    balancer = external.servers["dublin-web-1"]
+    balancer.delay_s = 0.6
+    assert shares(external, 6) == [1.0, 0.85]
+    balancer.delay_s = 5.0
+    assert shares(external, 5) == [0.85, 0.7]
+    balancer.delay_s = 0.0
+    balancer.statuses["/health"] = 503
+    assert shares(external, 5) == [0.7, 0.55]
+    assert "its checks are slow" in dublin(external).reason
+    assert "its checks are slow" in str(explain(external, BERLIN))
+    balancer.statuses["/health"] = 200
+    external.wait(2)
+    assert shares(external, 42)[-4:] == [0.55, 0.7, 0.85, 1.0]
+    assert events(external) == ["overloaded", "restored"]
+    assert not external.logged("edge-1", "is down")
+
+
+def test_slowness_that_all_regions_have_moves_nobody(external):
+    for region in external.topology.regions:
+        external.servers[f"{region}-web-1"].delay_s = 0.7
+    external.wait(30)
+    assert events(external) == []
+
+
+def test_a_region_that_hangs_is_left_at_once(external):
+    external.freeze("dublin-web-1")
+    wait_for(external, "down", SILENT_FAILOVER_S)
+
+
+def test_a_region_that_dies_while_it_is_overloaded_is_left_at_once(external):
+    external.servers["dublin-web-1"].delay_s = 0.6
+    external.until(lambda: dublin(external).weight < 1, within_s=6)
+    external.kill("dublin-web-1")
+    wait_for(external, "down", FAILOVER_S)
+
+
+def test_with_a_spill_of_0_no_timeout_is_excused(new_cluster):
+    cluster = started(new_cluster(), "dublin", "virginia", spill="0%")
+    cluster.servers["dublin-web-1"].delay_s = 0.6
+    assert shares(cluster, 6) == [1.0]
+    cluster.freeze("dublin-web-1")
+    wait_for(cluster, "down", SILENT_FAILOVER_S)
+
+
+def test_a_longer_path_with_packet_loss_moves_nobody(external):
+    external.set_links(round_trip_s=0.4, loss=0.03)
+    external.wait(120)
+    assert events(external) == []

@@ -1,0 +1,95 @@
+"""What an observer makes of the probes of a region with another balancer.
+
+tests/simulation/test_observed_shares.py has whole clusters, and the return after an outage.
+"""
+
+import random
+
+import pytest
+
+from gslb.health.observed_share import OVERLOAD_S, ObservedShare
+from gslb.model import RegionStatus, State
+
+UP = RegionStatus(State.UP, "up")
+
+
+class Observer:
+    """Probes one region over TLS each second, which takes three round trips."""
+
+    def __init__(self, round_trip_s=0.02):
+        self.share = ObservedShare()
+        self.now = 0.0
+        self.probe(5, round_trip_s=round_trip_s)
+
+    def probe(self, count, wait_s=0.0, round_trip_s=0.02, other_is_fine=True):
+        """Return the share after each of these probes, which all pass."""
+        shares = []
+        for _ in range(count):
+            self.now += 1
+            self.share.record_pass(3 * round_trip_s + wait_s, round_trip_s, self.now)
+            self.share.update(
+                UP, self.now, is_failing=False, other_is_up=True, other_is_fine=other_is_fine
+            )
+            shares.append(self.share.apply(UP, spill=1.0).share)
+        return shares
+
+    def excuses(self, *, may_be_overload=True):
+        self.now += 1
+        return self.share.record_failure(self.now, may_be_overload=may_be_overload)
+
+
+def test_slow_probes_cut_the_share_every_5_s_and_it_rises_every_10_s():
+    observer = Observer()
+    assert observer.probe(8, wait_s=0.6) == [1.0] * 2 + [0.85] * 5 + [0.7]
+    assert observer.probe(20) == [0.7] * 9 + [0.85] * 10 + [1.0]
+
+
+def test_spill_and_a_lower_share_of_the_region_take_precedence():
+    observer = Observer()
+    assert observer.probe(30, wait_s=0.8)[-1] == 0.1
+    assert observer.share.apply(UP, spill=0.25).share == 0.75
+    assert observer.share.apply(UP, spill=0.0) == UP
+    lower = RegionStatus(State.UP, "up", share=0.05)
+    assert observer.share.apply(lower, spill=1.0) == lower
+
+
+def test_nobody_moves_unless_another_region_is_fine():
+    assert set(Observer().probe(60, wait_s=0.6, other_is_fine=False)) == {1.0}
+
+
+def test_a_longer_path_moves_nobody():
+    assert set(Observer().probe(60, round_trip_s=0.4)) == {1.0}
+
+
+def test_a_check_that_has_become_slower_for_good_is_normal_after_three_minutes():
+    assert set(Observer().probe(600, wait_s=0.7)[180:]) == {1.0}
+
+
+def test_an_hour_with_3_percent_loss_at_400_ms_moves_nobody():
+    chance = random.Random(1)
+    observer = Observer(round_trip_s=0.4)
+    for _ in range(3600):
+        lost = sum(chance.random() < 0.03 for _ in range(6))
+        assert observer.probe(1, wait_s=lost * 3 * 0.4, round_trip_s=0.4) == [1.0]
+
+
+def test_timeouts_after_a_slow_probe_are_excused_for_a_limited_time():
+    observer = Observer()
+    observer.probe(1, wait_s=0.6)
+    assert all(observer.excuses() for _ in range(int(OVERLOAD_S) - 1))
+    assert not observer.excuses()
+
+
+@pytest.mark.parametrize("was_slow_earlier", [False, True])
+def test_timeouts_after_a_fast_probe_are_not_excused(was_slow_earlier):
+    observer = Observer()
+    observer.probe(10, wait_s=0.6 * was_slow_earlier)
+    observer.probe(1)
+    assert not observer.excuses()
+
+
+def test_no_failure_is_excused_from_the_first_one_that_overload_does_not_explain():
+    observer = Observer()
+    observer.probe(10, wait_s=0.6)
+    assert not observer.excuses(may_be_overload=False)
+    assert not observer.excuses()
