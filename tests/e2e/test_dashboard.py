@@ -56,7 +56,9 @@ def demo(tmp_path_factory):
         # fewer health checks
         sandbox.file(f"{region}.yaml").set("balancer/pools/web/health/interval", "3s")
     # fewer requests, as many DNS queries
-    env = os.environ | constants_environment({"tools.demo.visitors.PAUSE_S": 5.0})
+    env = os.environ | constants_environment(
+        sandbox.constants | {"tools.demo.visitors.PAUSE_S": 5.0}
+    )
     out = sandbox.folder / "out"
     with out.open("w") as log:
         process = FORK_SERVER.popen(

@@ -35,7 +35,7 @@ from gslb.config.load import load
 from gslb.tools.demo.clients import NoAnswer, get, query_dns
 from gslb.tools.demo.cluster import Cluster
 from tests.support.config_file import ConfigFile
-from tests.support.constants import constants_environment
+from tests.support.constants import NO_GRADUAL_RETURN, constants_environment
 from tests.support.fork_server import ForkedProcess, ForkServer
 from tests.support.small_geo import small_geo
 from tests.support.wrong_clock import with_clock_site
@@ -167,7 +167,7 @@ class Sandbox:
         self.config.mkdir(parents=True)
         self.ports: dict[str, int] = {}
         # times that no file can set, for nodes that start later: constants.py
-        self.constants: dict[str, float] = {}
+        self.constants: dict[str, float] = dict(NO_GRADUAL_RETURN)
         self._clusters: list[Cluster] = []
         for source in sorted(files.glob("*.yaml")):
             text = source.read_text().replace("../data/gslb-geo.mmdb", str(small_geo()))

@@ -22,7 +22,7 @@ from gslb.tools.demo.store import shared_store
 from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.environment import make_environment
 from gslb.tools.drill.hop import FaultyHop, FaultyHops, Mode
-from gslb.tools.drill.report import DrillSpec
+from gslb.tools.drill.report import FAILOVER_KINDS, DrillSpec
 from gslb.tools.drill.stand_in import RegionPorts, StandIn
 
 FLAP_S = 2.0  # shorter than `rise` successes take, so the region does not come up in between
@@ -145,7 +145,8 @@ def running(stand_in: StandIn, spec: DrillSpec, *, with_store: bool) -> Iterator
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gslb-drill-")))
         directory = folder / "config"
-        stand_in.write(directory)
+        # A gradual return would make the drill wait for another minute after the fault.
+        stand_in.write(directory, with_spill=spec.kind not in {*FAILOVER_KINDS, "flap"})
         config = load(directory, environment={})
         store = stack.enter_context(contextlib.ExitStack())
         urls = [store.enter_context(shared_store(folder)).url] if with_store else []

@@ -63,8 +63,11 @@ class StandIn:
             name: RegionPorts(self._port(), self._port(), self._port()) for name in config.regions
         }
 
-    def write(self, directory: Path) -> None:
-        """Create a configuration directory, with a new certificate and a new secret."""
+    def write(self, directory: Path, *, with_spill: bool = True) -> None:
+        """Create a configuration directory, with a new certificate and a new secret.
+
+        Without `with_spill`, it has `probe.spill: 0%`.
+        """
         directory.mkdir(mode=0o700)
         pair = new_admin_certificate(self._addresses.values())
         (directory / CERTIFICATE).write_text(pair.certificate)
@@ -74,6 +77,8 @@ class StandIn:
             if name.endswith(".yaml"):
                 real = read(name, self._texts.contents[name]).tree
                 content = self._cluster(real) if name == MAIN_FILE else self._region(real)
+                if name == MAIN_FILE and not with_spill:
+                    content["probe"]["spill"] = "0%"
                 (directory / name).write_text(json.dumps(content, indent=2))
 
     def _port(self) -> int:

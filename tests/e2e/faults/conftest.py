@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.lab.chaos.hosts import BOTH_EU, BOTH_US, NEW_YORK, Hosts
+from tests.support.config_file import ConfigFile
 from tests.support.sandbox import until
 
 REGIONS = ("eu-west", "us-east")
@@ -17,6 +18,8 @@ REGIONS = ("eu-west", "us-east")
 def hosts(tmp_path_factory) -> Iterator[Hosts]:
     # drills measure how fast clients move
     hosts = Hosts(tmp_path_factory.mktemp("chaos"), REGIONS, timeout="2s")
+    # Otherwise, clients would take a minute to return after each test.
+    ConfigFile(hosts.folder / "regions/gslb.yaml").update("probe", spill="0%")
     with hosts.network:
         hosts.start_all()
         until(lambda: hosts.answers() == BOTH_EU, 20, "the cluster is ready")

@@ -41,6 +41,7 @@ REGION_PORTS = (9471, 9472, 9473)
 EU_WEST = socket.inet_aton("192.0.2.10")
 LINES_MAX = 10
 INSTALL_MAX_S, STEP_MAX_S = 900, 60
+RETURN_S = 60  # clients return gradually after an outage
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
@@ -230,7 +231,11 @@ def check_cluster(machine: Machine, token: str) -> None:
     )
     with step("after Start again, eu-west is back"):
         api(admin_ports[0], "/demo/eu-west/start", token)
-        wait_for("Berlin gets eu-west after its start", lambda: all(berlin_gets_eu_west()))
+        wait_for(
+            "Berlin gets eu-west after its start",
+            lambda: all(berlin_gets_eu_west()),
+            STEP_MAX_S + RETURN_S,
+        )
     with step("an override that is sent to edge-1 reaches both edges"):
         gslb = machine.command(".venv/bin/gslb", "override", "force")
         only_edge_1 = ["--node", f"http://127.0.0.1:{admin_ports[0]}"]
