@@ -331,6 +331,7 @@ class ShareController:
             is_as_bad = moved.bad_networks >= TRIED_NETWORKS_MIN and moved.bad > AS_BAD * before.bad
             if _is_worse(before, moved, CUT_ERRORS if is_overdue else TRIAL_ERRORS):
                 self.phase = Phase.MOVING
+                self._others[name].trial_score = 0.0  # an earlier trial is refuted
             elif is_overdue or is_as_bad:
                 self._others[name].fail_trial(before.bad, now)
 

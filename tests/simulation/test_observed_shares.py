@@ -21,11 +21,13 @@ pytestmark = pytest.mark.slow
 GERMANY = [f"141.20.{number}.0/24" for number in range(20, 40)]
 
 
-def started(cluster, *external, **probe):
+def started(cluster, *external, failback=None, **probe):
     configure(cluster)
     cluster.file("gslb.yaml").update("probe", **probe)
     for region in external:
         use_other_balancer(cluster, region)
+    if failback:
+        cluster.file("dublin.yaml").add("failback", failback)
     start(cluster)
     cluster.wait(5)
     return cluster
@@ -198,8 +200,11 @@ def test_a_region_that_dies_while_it_is_overloaded_is_left_at_once(external):
     wait_for(external, "down", FAILOVER_S)
 
 
-def test_with_a_spill_of_0_no_timeout_is_excused(new_cluster):
-    cluster = started(new_cluster(), "dublin", "virginia", spill="0%")
+@pytest.mark.parametrize(
+    "settings", [{"spill": "0%"}, {"failback": "manual"}], ids=["spill", "failback"]
+)
+def test_no_timeout_is_excused_if_no_share_can_relieve_the_region(new_cluster, settings):
+    cluster = started(new_cluster(), "dublin", "virginia", **settings)
     cluster.servers["dublin-web-1"].delay_s = 0.6
     assert shares(cluster, 6) == [1.0]
     cluster.freeze("dublin-web-1")

@@ -293,6 +293,8 @@ def test_a_session_stays_until_its_own_requests_keep_failing(new_cluster):
 
 def test_a_region_in_which_every_client_has_a_session_is_left_too(new_cluster):
     cluster = prepare(new_cluster)
+    cluster.file("cookie.key").path.write_text("0a" * 32)
+    cluster.file("gslb.yaml").update("", secrets={"cookie": {"file": "cookie.key"}})
     for region in cluster.topology.regions:
         cluster.file(f"{region}.yaml").update("balancer/pools/web", sticky={"by": "cookie"})
     visit(cluster, Crowd("dublin", 30, from_s=0, networks=30, keeps_cookies=True))

@@ -170,13 +170,17 @@ class OutcomeMeter:
         if request.phase not in _AWAITING_HEAD or request.body_left:
             return False
 
-        waited_s = self._clock() - request.completed_at
+        now = self._clock()
         slow_s = exchange.route.deadlines.timeouts.slow_s
-        if waited_s <= slow_s:
+        if now - request.completed_at <= slow_s:
             return False
+
+        # Another region isn't blamed for its distance, or for the handshakes with which a trial begins.
         destination = self._share_of(exchange).destinations.get(exchange.forwarded_to)
-        if destination is not None and waited_s <= slow_s + destination.round_trip_s:
+        sent_at = max(request.completed_at, request.connected_at)
+        if destination is not None and now - sent_at <= slow_s + destination.round_trip_s:
             return False
+
         # Many servers send the head of an event stream together with its first event.
         return b"text/event-stream" not in (exchange.header(b"accept") or b"")
 

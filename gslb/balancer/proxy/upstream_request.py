@@ -94,6 +94,7 @@ class UpstreamRequest:
         is_check: It is a health check. These come every second, and would distort the metrics.
         started: When the request was dispatched, in monotonic seconds.
         collected_s: How long its body was buffered before that.
+        connected_at: When a request last got a connection that it had to wait for.
         deadline: When the current `phase` times out.
         deadlines: The timeouts that apply: those of the balancer, unless the route has its own.
         attempt: Changes whenever a wait ends or begins. Callbacks for another value are stale.
@@ -113,6 +114,7 @@ class UpstreamRequest:
         "attempt",
         "body_left",
         "collected_s",
+        "connected_at",
         "deadline",
         "deadlines",
         "fail",
@@ -169,6 +171,7 @@ class UpstreamRequest:
         self.phase = IDLE
         self.started = 0.0
         self.collected_s = 0.0
+        self.connected_at = 0.0
         self.deadline = 0.0
         self.deadlines: Deadlines = self.runtime
         self.attempt = 0
@@ -346,6 +349,7 @@ class UpstreamRequest:
 
     def connected(self, upstream: Upstream) -> None:
         """Send the request on a connection that has just become available."""
+        self.connected_at = self.runtime.clock()
         if self.pool and self.server:
             self.pool.state.trust(self.server.id)
         self.send(upstream)

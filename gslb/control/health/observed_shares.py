@@ -28,7 +28,13 @@ class ObservedShares:
     def configure(self, plan: Plan, external: Collection[str]) -> None:
         """Follow the regions of RegionHealth. Those in `external` have another balancer."""
         names = self._health.names
-        self._external = external
+        # A share can't relieve a region of a service that is never split, so nothing is excused there.
+        self._external = set(external) - {
+            region.name
+            for service in plan.services.values()
+            if service.is_active_passive
+            for region in service.regions
+        }
         self._shares = {name: self._shares.get(name) or ObservedShare() for name in names}
         self._logged = {name: self._logged.get(name) for name in names}
         groups = {

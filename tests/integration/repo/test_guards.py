@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-RULES = range(1, 20)  # the numbers of that list
+RULES = range(1, 22)  # the numbers of that list
 FENCE_PROPERTY = "tests/integration/steering/test_fence_property.py"
 SIMULATED_TESTS = "tests/simulation/test_rules.py"
 LAST_CAPACITY_TESTS = "tests/simulation/test_last_capacity.py"
@@ -260,6 +260,27 @@ GUARDS = [
         "available or healthy",
         "available",
         f"{LAST_CAPACITY_TESTS} -k ejected_server_returns",
+    ),
+    Guard(
+        20,
+        "gslb/health/share_controller.py",
+        "if _is_worse(before, moved, CUT_ERRORS if is_overdue else TRIAL_ERRORS):",
+        "if True:",
+        "tests/unit/health/test_share_controller.py",
+    ),
+    Guard(
+        20,
+        "gslb/steering/engine.py",
+        "if service.is_active_passive:",
+        "if False:",
+        "tests/unit/steering/test_engine.py",
+    ),
+    Guard(
+        21,
+        "gslb/control/status/impact.py",
+        "elif not has_requests:",
+        "elif False:",
+        "tests/unit/control/status/test_impact.py",
     ),
 ]
 

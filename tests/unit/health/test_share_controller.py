@@ -102,6 +102,13 @@ def test_a_failed_trial_does_not_hide_a_worse_fault():
     assert pool.run(15).share < 0.2
 
 
+def test_a_trial_that_succeeds_refutes_one_that_has_failed():
+    pool = Pool({HERE: 0.5, "b": 0.5}, reported={"b": 0.0})
+    pool.run(30)
+    pool.errors = {HERE: 1.0, "b": 0.0}
+    assert "against 0% in b" in pool.run(25).reason
+
+
 def test_a_destination_that_starts_to_fail_loses_its_clients_to_the_next():
     pool = Pool({HERE: 1.0, "b": 0.0, "c": 0.0})
     pool.run(20)
