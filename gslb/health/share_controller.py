@@ -400,7 +400,9 @@ class ShareController:
             recent.clear()
             self.dns_share = 1.0
             return
-        recent.append((now, self.share if recent else 1.0))
+        # DNS must not take the clients to a region that has no room for them.
+        room = max(self.destinations.values(), default=0.0)
+        recent.append((now, 1.0 - room * (1.0 - self.share) if recent else 1.0))
         while recent[0][0] < now - DNS_LAG_S:
             recent.popleft()
         self.dns_share = _rounded_up(max(share for _, share in recent) + DNS_RESERVE, DNS_STEP)
