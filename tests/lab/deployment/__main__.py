@@ -16,6 +16,7 @@ from rich import box
 from rich.table import Table
 
 from gslb.cli.terminal import escape, new_console
+from tests.lab.deployment.clients import Clients
 from tests.lab.deployment.control import ControlServer
 from tests.lab.deployment.deployment import Deployment, log
 from tests.lab.deployment.monitor import Monitor
@@ -26,7 +27,17 @@ from tests.lab.deployment.tutorial import Reader
 from tests.support import needs
 from tests.support.sandbox import ROOT
 
-PARTS = ("tutorial", "loss", "cut", "power-off", "kill", "sessions", "distant-redis")
+PARTS = (
+    "tutorial",
+    "loss",
+    "cut",
+    "power-off",
+    "kill",
+    "slow",
+    "neighbour",
+    "sessions",
+    "distant-redis",
+)
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
@@ -89,6 +100,10 @@ def checks(
         for site in sites:
             title = f"killed balancer in {site.city}"
             yield title, partial(scenario.check_killed_balancer, site, options.runs)
+    if "slow" in options.only:
+        yield f"slow servers in {sites[0].city}", scenario.check_slow_region
+    if "neighbour" in options.only and len(sites) > 2:
+        yield f"overloaded neighbour in {sites[1].city}", scenario.check_overloaded_neighbour
     if "sessions" in options.only:
         yield "sessions by cookie", scenario.check_sessions_by_cookie
         yield "sessions by key", scenario.check_sessions_by_key
@@ -190,7 +205,8 @@ def main() -> int:
         reader.set_up(monitor.webhook_url, deployment.sites)
         if options.up is None:
             return 0 if run_scenario(deployment, monitor, options) else 1
-        with ControlServer(deployment, monitor) as server:
+        clients = Clients(deployment, {})
+        with clients.running(), ControlServer(deployment, monitor, clients) as server:
             server.serve_for(options.up)
         return 0
 

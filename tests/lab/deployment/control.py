@@ -7,6 +7,8 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 
+from tests.lab.deployment.application import CAPACITY_PER_S
+from tests.lab.deployment.clients import Clients, summary
 from tests.lab.deployment.deployment import Deployment, log
 from tests.lab.deployment.monitor import Monitor
 
@@ -18,6 +20,10 @@ USAGE = """\
 {folder}/control round-trip MS   set the distance between all sites
 {folder}/control power-off SITE
 {folder}/control power-on SITE
+{folder}/control load SITE RATE  requests a second from 64 networks near a site; a region serves {capacity}
+{folder}/control slow SITE S     the application answers this load after S seconds; its checks pass
+{folder}/control errors SITE N   it answers N % of it with 500 instead; 0 ends either fault
+{folder}/control requests [S]    what that load has got in the last S seconds (default: 10)
 {folder}/control answers         what each edge answers now
 {folder}/control alerts          what the webhook has received
 {folder}/control down            remove the deployment
@@ -45,14 +51,16 @@ class _Handler(BaseHTTPRequestHandler):
 class ControlServer(socketserver.UnixStreamServer):
     """It has no threads, because a host dies with the thread that has powered it on."""
 
-    def __init__(self, deployment: Deployment, monitor: Monitor) -> None:
+    def __init__(self, deployment: Deployment, monitor: Monitor, clients: Clients) -> None:
         super().__init__(str(deployment.folder / "control.sock"), _Handler)
         self._deployment = deployment
         self._monitor = monitor
+        self._clients = clients
         self._sites = {site.name: site for site in deployment.sites}
         self._deadline_s = 0.0
         self._usage = USAGE.format(
             folder=deployment.folder,
+            capacity=CAPACITY_PER_S,
             sites=", ".join(self._sites),
             hosts=", ".join(deployment.network.addresses),
         )
@@ -86,6 +94,18 @@ class ControlServer(socketserver.UnixStreamServer):
                 self._deployment.power_off(self._sites[site])
             case ["power-on", site] if site in self._sites:
                 self._deployment.power_on(self._sites[site])
+            case ["load", site, rate] if site in self._sites:
+                self._deployment.replace_tutorial_servers()
+                self._clients.rates = {**self._clients.rates, self._sites[site]: float(rate)}
+            case ["slow", site, delay_s] if site in self._sites:
+                self._deployment.replace_tutorial_servers()
+                self._deployment.set_application_fault(self._sites[site], float(delay_s))
+            case ["errors", site, percent] if site in self._sites:
+                self._deployment.replace_tutorial_servers()
+                self._deployment.set_application_fault(self._sites[site], 0, float(percent))
+            case ["requests", *seconds] if len(seconds) <= 1:
+                since_s = time.monotonic() - float(seconds[0] if seconds else 10)
+                return summary(self._clients.finished_since(since_s)) or "no requests"
             case ["answers"]:
                 answers = self._monitor.answers_since(time.monotonic() - 1)
                 return "\n".join(sorted(set(map(str, answers))))

@@ -9,9 +9,10 @@ import time
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
+from tests.lab.deployment import application
 from tests.lab.deployment.sites import ROUND_TRIPS_MS, Site
 from tests.support.lossy_switch import Link
-from tests.support.network import PATH, Network, inside
+from tests.support.network import PATH, Network, inside, ip
 from tests.support.pebble import Pebble
 from tests.support.reference_dns import nsd, unbound
 from tests.support.sandbox import until
@@ -39,6 +40,10 @@ COMMAND_S = 600.0
 WAIT_S = 240.0
 # The resolvers must not remember the NXDOMAIN of that edge for longer.
 RESOLVER_OPTIONS = "  cache-max-negative-ttl: 1"
+# The resolver of a site passes on the subnet of a query that has one, as clients.py sends them.
+SUBNET_OPTIONS = """
+  module-config: "subnetcache iterator"
+  client-subnet-always-forward: yes"""
 # Pebble waits only 2 s for a lookup. To skip a silent edge in that time, its resolver has no distance, and these.
 CA_RESOLVER_OPTIONS = "\n  unknown-server-time-limit: 50\n  qname-minimisation: no"
 
@@ -129,8 +134,11 @@ class Deployment:
         self.home.mkdir()
         with self.network, contextlib.ExitStack() as stack:
             self._update_links()
-            for host in (LAPTOP, *(site.client for site in self.sites)):
-                self._start_resolver(host, RESOLVER_OPTIONS)
+            self._start_resolver(LAPTOP, RESOLVER_OPTIONS)
+            for site in self.sites:
+                self._start_resolver(site.client, RESOLVER_OPTIONS + SUBNET_OPTIONS)
+                route = ("route", "add", "local", str(site.client_networks), "dev", "lo")
+                ip("-n", self.network.namespace(site.client), *route)
             self._start_resolver(CA_RESOLVER, RESOLVER_OPTIONS + CA_RESOLVER_OPTIONS)
             with inside(self.network.namespace(PROVIDER)):
                 stack.enter_context(self.pebble)
@@ -157,16 +165,30 @@ class Deployment:
         self.wait_for(f"dig @{ADDRESSES[PROVIDER]} example.com SOA", ["hostmaster"])
 
     def start_application(self, site: Site) -> None:
-        """Starts the tutorial's web server. It has no unit, so it doesn't start at boot."""
-        server = "-m http.server 8000 -b 127.0.0.1"
-        if self.has_systemd:
-            self.run(f"setsid -f python3 {server} -d www > www.log 2>&1", host=site.name)
-            return
-        pages = self.folder / f"{site.name}-www"
-        pages.mkdir(exist_ok=True)
-        (pages / "index.html").write_text(f"{site.city}\n")
-        command = [sys.executable, *server.split()]
-        self.network.start(f"{site.name}.www", site.name, *command, folder=pages)
+        """Starts application.py in a region. It has no unit, so it doesn't start at boot."""
+        self.set_application_fault(site)
+        command = [sys.executable, application.__file__, site.city, str(self._fault_file(site))]
+        self.network.start(f"{site.name}.www", site.name, *command)
+
+    def replace_tutorial_servers(self) -> None:
+        """Starts application.py wherever the tutorial's web server still runs, which has no limit or faults."""
+        listener = f"ss -Hltnp sport = :{application.PORT} | grep -oP 'pid=\\K[0-9]+'"
+        for site in self.sites:
+            if site not in self.powered_off and f"{site.name}.www" not in self.network.running:
+                self.run(f"{listener} | xargs -r kill", host=site.name)
+                self.start_application(site)
+                self.wait_for(f"curl -s 127.0.0.1:{application.PORT}", [site.city], host=site.name)
+
+    def set_application_fault(
+        self, site: Site, delay_s: float = 0, error_percent: float = 0
+    ) -> None:
+        """Makes the application answer its clients late or with 500, but not its checks. The defaults repair it."""
+        new = self._fault_file(site).with_suffix(".new")
+        new.write_text(f"{delay_s} {error_percent}")
+        new.replace(self._fault_file(site))  # so that no request sees an empty file
+
+    def _fault_file(self, site: Site) -> Path:
+        return self.folder / f"{site.name}.fault"
 
     # Commands
 
@@ -254,8 +276,14 @@ class Deployment:
         self.powered_off.add(site)
         self._update_links()
         for host in site.hosts:
-            self.hosts.power_off(host)
-            self.network.reset_host(host)
+            self._power_off_host(host)
+
+    def _power_off_host(self, host: str) -> None:
+        self.hosts.power_off(host)
+        # The application shares only the network with a host that has systemd.
+        if f"{host}.www" in self.network.running:
+            self.network.stop(f"{host}.www")
+        self.network.reset_host(host)
 
     def power_on(self, site: Site) -> None:
         assert site in self.powered_off, f"{site.name} is already on"
@@ -270,8 +298,7 @@ class Deployment:
         """A single host is silent during the block, and boots after it."""
         self._hosts_off.add(host)
         self._update_links()
-        self.hosts.power_off(host)
-        self.network.reset_host(host)
+        self._power_off_host(host)
         yield
         self._hosts_off.remove(host)
         self._update_links()

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
 
 from gslb import __version__
-from tests.lab.deployment.clients import Clients
+from tests.lab.deployment.clients import Clients, summary
 from tests.lab.deployment.deployment import DOMAIN, WAIT_S, Deployment, log
 from tests.lab.deployment.monitor import Monitor
 from tests.lab.deployment.scenario import CURL, FAILURES, afterwards
@@ -36,6 +36,7 @@ STEPS = (
     "remove-edge",
 )
 DOWNTIME_S = 30.0  # of a host that reboots; long enough for its alerts
+REQUESTS_PER_S = 5  # from each site
 AFTERMATH_S = 12.0  # longer than the TTL, so that a step's last answers are used within the step
 QUIET_S = 120.0
 NEW_VERSION = f"{__version__}.post1"
@@ -72,7 +73,7 @@ class Routine:
     def __init__(self, deployment: Deployment, monitor: Monitor) -> None:
         self._deployment = deployment
         self._monitor = monitor
-        self._clients = Clients(deployment)
+        self._clients = Clients(deployment, dict.fromkeys(deployment.sites, REQUESTS_PER_S))
         self._frankfurt, new_york, self._sydney = deployment.sites
         self._hosts = [*self._frankfurt.hosts, *new_york.hosts]
         self._regions = {site.name: site for site in deployment.sites}
@@ -97,7 +98,8 @@ class Routine:
             failure = f"; {error}"
 
         requests = self._clients.requests[earlier_requests:]
-        failed = sum(request.has_failed for request in requests)
+        failed = sum(bool(request.failure) for request in requests)
+        log(summary(requests))
         slowest_s = max((request.duration_s for request in requests), default=0)
         alerts = self._monitor.alerts[earlier_alerts:]
         levels = [alert.level for alert in alerts if alert.status == "firing"]

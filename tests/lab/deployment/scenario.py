@@ -7,10 +7,11 @@ import statistics
 import subprocess
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from tests.lab.deployment.clients import Clients, Request, failed_share, summary
 from tests.lab.deployment.deployment import DOMAIN, WAIT_S, Deployment, log
 from tests.lab.deployment.monitor import Answer, Monitor
 from tests.lab.deployment.sites import Site
@@ -25,6 +26,13 @@ REQUEST_INTERVAL_S = 2.0
 FAULT_DELAY_MAX_S = 2.0  # a multiple of the interval of probes
 TIMED_REQUESTS = 30
 REQUESTS_DURING_CUT = 4
+SLOW_RESPONSE_S = 8.0
+LOAD_BEFORE_S = 15.0
+FAULT_UNDER_LOAD_S = 120.0  # DNS follows after a minute, so this includes what happens then
+REACTION_S = 20.0
+REPORT_INTERVAL_S = 10.0
+FAILED_SHARE_MAX = 0.1  # after REACTION_S. The aim is 3 %, but this machine may be busy
+RETURNED_SHARE_MIN = 0.99
 FAILURES = (AssertionError, ChildProcessError, subprocess.TimeoutExpired)  # of a check
 
 
@@ -191,6 +199,86 @@ class Scenario:
             f"status {status_s:.0f} s, drain {drain_s:.0f} s, apply {apply_s:.0f} s, "
             f"new certificate {certificate_s:.0f} s later"
         )
+
+    # Faults under load. The application of each region serves 50 requests a second.
+
+    def check_slow_region(self) -> str:
+        site, *others = self._sites
+        with self._load({site: 25} | dict.fromkeys(others, 5)) as clients:
+            self._deployment.set_application_fault(site, delay_s=SLOW_RESPONSE_S)
+            with afterwards(self._deployment.set_application_fault, site):
+                remark = self._measure_fault(clients, [site])
+            return f"{remark}; {self._wait_for_return(clients)}"
+
+    def check_overloaded_neighbour(self) -> str:
+        """The nearest region has room for 15 of the 35 requests a second, and the third one for the others."""
+        site, neighbour, third = self._sites
+        with self._load({site: 35, neighbour: 35, third: 10}) as clients:
+            self._deployment.run(step_with("systemctl kill").at(site).command)
+            with afterwards(self._deployment.run, step_with("systemctl start").at(site).command):
+                remark = self._measure_fault(clients, self._sites)
+            return f"{remark}; {self._wait_for_return(clients)}"
+
+    @contextlib.contextmanager
+    def _load(self, rates: Mapping[Site, float]) -> Iterator[Clients]:
+        self._deployment.replace_tutorial_servers()
+        self._wait_until_healthy()
+        self._wait_until_quiet()
+        clients = Clients(self._deployment, rates)
+        with clients.running():
+            self._watch(clients, LOAD_BEFORE_S)
+            assert failed_share(clients.requests) < FAILED_SHARE_MAX, "failures before the fault"
+            yield clients
+
+    def _measure_fault(self, clients: Clients, sites: Sequence[Site]) -> str:
+        """Watches a fault that has just begun, and judges it by the clients of `sites`."""
+        log("The fault has begun")
+        started_s = time.monotonic()
+        self._watch(clients, FAULT_UNDER_LOAD_S / 2)
+        status = self._deployment.run("gslb status", exit_codes=(0, 1, 2))
+        log(status)
+        headline = " ".join(status.partition("\n\n")[0].split())  # it may be wrapped
+        self._watch(clients, FAULT_UNDER_LOAD_S / 2)
+        # Of the latest requests, only the fast ones have finished.
+        ended_s = time.monotonic() - REPORT_INTERVAL_S
+
+        def failed(from_s: float, to_s: float) -> float:
+            requests = (one for one in clients.requests if from_s <= one.started_s < to_s)
+            return failed_share([one for one in requests if one.site in sites])
+
+        sent = sum(started_s <= request.started_s < ended_s for request in clients.requests)
+        planned = sum(clients.rates.values()) * (ended_s - started_s)
+        assert sent > 0.9 * planned, f"this machine sent only {sent} of {planned:.0f} requests"
+
+        early = failed(started_s, started_s + REACTION_S)
+        later = failed(started_s + REACTION_S, ended_s)
+        remark = (
+            f"{early:.1%} failed in the first {REACTION_S:g} s, and {later:.1%} afterwards; "
+            f'status: "{headline}"'
+        )
+        assert later < FAILED_SHARE_MAX, remark
+        return remark
+
+    def _wait_for_return(self, clients: Clients) -> str:
+        log("The fault has ended")
+        started_s = time.monotonic()
+        while (elapsed_s := time.monotonic() - started_s) < WAIT_S:
+            latest = self._watch(clients, REPORT_INTERVAL_S)
+            at_home = sum(request.served_by == request.site.city for request in latest)
+            if at_home >= RETURNED_SHARE_MIN * len(latest):
+                failed = failed_share(clients.finished_since(started_s))
+                return f"clients return within {elapsed_s:.0f} s, and {failed:.1%} fail meanwhile"
+        raise AssertionError(f"clients haven't returned after {WAIT_S:g} s")
+
+    def _watch(self, clients: Clients, duration_s: float) -> list[Request]:
+        """Prints what the clients get, and returns the requests that have finished meanwhile."""
+        started_s = time.monotonic()
+        while (left_s := started_s + duration_s - time.monotonic()) > 0:
+            since_s = time.monotonic()
+            time.sleep(min(left_s, REPORT_INTERVAL_S))
+            for line in summary(clients.finished_since(since_s)).splitlines():
+                log(f"    {line}")
+        return clients.finished_since(started_s)
 
     # Sessions
 

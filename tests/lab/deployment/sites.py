@@ -2,6 +2,7 @@
 
 from collections.abc import Collection
 from dataclasses import dataclass
+from ipaddress import IPv4Network
 
 # The name, the network of the hosts, and an address that the GeoIP database places nearby.
 _PLACES = (
@@ -35,6 +36,17 @@ class Site:
     @property
     def client(self) -> str:
         return f"{self.name}-client"
+
+    @property
+    def client_networks(self) -> IPv4Network:
+        """The client's host also has all these addresses. They are in the same /16, and so in the same city."""
+        first, second, _, _ = self.client_address.split(".")
+        return IPv4Network(f"{first}.{second}.64.0/18")
+
+    @property
+    def client_sources(self) -> list[str]:
+        """An address in each /24 of `client_networks`."""
+        return [str(network[7]) for network in self.client_networks.subnets(new_prefix=24)]
 
     @property
     def hosts(self) -> tuple[str, str]:
