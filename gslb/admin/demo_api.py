@@ -1,4 +1,4 @@
-"""The endpoints behind the buttons "Kill" and "Start again", on edges started by `gslb demo`.
+"""The endpoints behind the buttons such as "Kill" and "Slow", on edges started by `gslb demo`.
 
 The node kills nothing itself: it forwards the request to the demo (tools/demo/buttons.py). Like
 every change, a click needs an operator's token and must come from the dashboard, so no other
@@ -13,7 +13,7 @@ import json
 import os
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, Literal
 
 from gslb.admin.handlers import Operations
 from gslb.common.json_documents import from_json
@@ -31,6 +31,9 @@ class DemoRegion:
 
     name: str
     running: Annotated[bool, doc("whether its node and its servers are running")]
+    fault: Annotated[
+        Literal["slow", "errors"] | None, doc("how its servers fail while their checks pass")
+    ] = None
     waiting_s: Annotated[
         float | None, doc("the time since the kill or start, until DNS answers change")
     ] = None
@@ -59,6 +62,9 @@ def add_routes(api: Operations) -> None:
         api.get("/demo", "The regions of the demo, and the measured failover times", _get_state)
         api.change("POST", "/demo/{region}/kill", "Kill all processes of a region", _kill, _preview)
         api.change("POST", "/demo/{region}/start", "Restart a region", _start, _preview)
+        api.change("POST", "/demo/{region}/slow", "Make its servers answer late", _slow, _preview)
+        api.change("POST", "/demo/{region}/errors", "Make them answer with 500", _errors, _preview)
+        api.change("POST", "/demo/{region}/repair", "End either fault", _repair, _preview)
 
 
 async def _get_state() -> DemoState:
@@ -75,6 +81,18 @@ async def _kill(region: str) -> DemoState:
 
 async def _start(region: str) -> DemoState:
     return await _send_to_demo("start", region)
+
+
+async def _slow(region: str) -> DemoState:
+    return await _send_to_demo("slow", region)
+
+
+async def _errors(region: str) -> DemoState:
+    return await _send_to_demo("errors", region)
+
+
+async def _repair(region: str) -> DemoState:
+    return await _send_to_demo("repair", region)
 
 
 async def _send_to_demo(action: str, region: str | None) -> DemoState:

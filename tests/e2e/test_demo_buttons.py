@@ -1,4 +1,4 @@
-"""The demo's buttons Kill and Start again in a real browser. test_live_demo.py tests what is behind them."""
+"""The demo's buttons in a real browser. test_live_demo.py tests what is behind them."""
 
 import asyncio
 import json
@@ -24,8 +24,8 @@ async def wait_for_text(browser, selector, pattern):
             await asyncio.sleep(0.1)
 
 
-async def click(browser):
-    await browser.look(f"document.querySelector('{CARD} button').click()")
+async def click(browser, number=0):
+    await browser.look(f"document.querySelectorAll('{CARD} button')[{number}].click()")
 
 
 def override(sandbox, action):
@@ -53,10 +53,16 @@ async def test_a_click_on_kill_needs_the_token_and_shows_the_failover_time(small
             await browser.clear()
             await browser.open(demo.address)
             await wait_for_text(browser, "body", "Signed in as")
-            await wait_for_text(browser, CARD, r"Running\s+Kill")
-            await click(browser)
+            await wait_for_text(browser, CARD, r"Running\s+Kill\s+Slow\s+Errors")
+            await click(browser, 1)
+            await wait_for_text(browser, CARD, r"answer late\s+Kill\s+Repair\s+Errors")
+            await click(browser, 1)
+            await wait_for_text(browser, CARD, r"Running\s+Kill\s+Slow\s+Errors")
+            await click(browser, 2)
+            await wait_for_text(browser, CARD, r"answer with 500\s+Kill\s+Slow\s+Repair")
+            await click(browser)  # a kill also ends that fault
             await wait_for_text(
-                browser, CARD, r"DNS failed over in \d+\.\d\ss to us-east\s+Start again"
+                browser, CARD, r"DNS failed over in \d+\.\d\ss to us-east\s+Start again$"
             )
             assert small.region_of() == "us-east"
             await click(browser)

@@ -175,6 +175,23 @@ def test_a_region_that_is_started_before_the_failover_is_back_only_when_it_answe
     wait_until_healthy(demo)
 
 
+def test_slow_and_errors_break_the_requests_of_a_region_but_not_its_checks(demo):
+    def server(path, timeout_s=30):
+        return get(f"http://127.0.0.1:{demo.box.ports['9001']}{path}", timeout_s=timeout_s).status
+
+    assert demo.click("eu-west", "errors")[0] == 200
+    assert (demo.region("eu-west")["fault"], demo.region("us-east")["fault"]) == ("errors", None)
+    assert (server("/"), server("/health")) == (500, 200)
+
+    assert demo.click("eu-west", "slow")[0] == 200
+    with pytest.raises(NoAnswer, match="timed out"):
+        server("/", timeout_s=0.2)
+    assert server("/health") == 200
+
+    assert demo.click("eu-west", "repair")[0] == 200
+    assert (demo.region("eu-west")["fault"], server("/")) == (None, 200)
+
+
 def test_usr1_starts_what_was_killed_from_a_shell(demo):
     [visitors] = demo.processes("/visitors.log")
     os.killpg(int((demo.folder / "visitors.pid").read_text()), signal.SIGKILL)

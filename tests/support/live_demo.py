@@ -33,7 +33,7 @@ class LiveDemo:
         env = os.environ | {"TMPDIR": str(self.temporary), "PATH": str(box.folder / "no-programs")}
         env |= constants_environment(
             box.constants
-            | {"tools.demo.visitors.PAUSE_S": 10.0, "tools.demo.clients.TIMEOUT_S": 10.0}
+            | {"tools.demo.visitors.INTERVAL_S": 30.0, "tools.demo.clients.TIMEOUT_S": 10.0}
         )
         command = [sys.executable, "-m", "gslb", "demo", "--config", str(box.config)]
         launch = FORK_SERVER.popen if forked else subprocess.Popen

@@ -3,7 +3,7 @@
 Usage: `python -m gslb.tools.demo.backends eu-west 127.0.0.1:9001 …`
 
 Each address is one server. `/health` responds with "ok". Any other path returns the region, the
-server, and the request as the server received it.
+server, and the request as the server received it, unless server_faults.py interferes.
 """
 
 from __future__ import annotations
@@ -20,14 +20,15 @@ from aiohttp import web
 from gslb.common.json_documents import dumps
 from gslb.model.units import host_port, split_host_port
 from gslb.tools.demo.models import EchoResponse
-from gslb.tools.demo.scaler import LIFE
+from gslb.tools.demo.scaler import FOLDER, LIFE
+from gslb.tools.demo.server_faults import DELAY_S, current_fault
 
 BODY_MAX_BYTES = 64 << 20
 LIFE_CHECK_S = 1.0
 
 
-def make_app(region: str) -> web.Application:
-    """Create the application that all sample servers of a region run."""
+def make_app(region: str, folder: Path | None) -> web.Application:
+    """Create the application of a region's sample servers. `folder` has the cluster's faults."""
 
     async def health(_: web.Request) -> web.Response:
         return web.Response(text="ok\n")
@@ -48,7 +49,11 @@ def make_app(region: str) -> web.Application:
             request_id=request.headers.get("X-Request-Id", ""),
             body_bytes=size,
         )
-        return web.json_response(response, dumps=dumps, headers={"X-Server": server})
+        fault = current_fault(folder, region) if folder else None
+        if fault == "slow":
+            await asyncio.sleep(DELAY_S)
+        status = 500 if fault == "errors" else 200
+        return web.json_response(response, status=status, dumps=dumps, headers={"X-Server": server})
 
     app = web.Application(client_max_size=BODY_MAX_BYTES)
     app.router.add_get("/health", health)
@@ -67,13 +72,13 @@ async def _wait_for_end(pid: int, stop: asyncio.Event) -> None:
     stop.set()
 
 
-async def serve(region: str, listens: Sequence[str], owner_pid: int = 0) -> None:
+async def serve(region: str, listens: Sequence[str], folder: Path | None, owner_pid: int) -> None:
     """Serve until SIGTERM or SIGINT, or until the process `owner_pid` has exited, if given."""
     stop = asyncio.Event()
     watcher = asyncio.create_task(_wait_for_end(owner_pid, stop)) if owner_pid else None
     for signal_number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(signal_number, stop.set)
-    runner = web.AppRunner(make_app(region), access_log=None)
+    runner = web.AppRunner(make_app(region, folder), access_log=None)
     await runner.setup()
     for listen in listens:
         await web.TCPSite(runner, *split_host_port(listen), reuse_address=True).start()
@@ -85,7 +90,8 @@ async def serve(region: str, listens: Sequence[str], owner_pid: int = 0) -> None
 
 def main() -> None:
     """Run the servers. The arguments are the region and the addresses."""
-    asyncio.run(serve(sys.argv[1], sys.argv[2:], int(os.environ.get(LIFE, "0"))))
+    folder = Path(os.environ[FOLDER]) if FOLDER in os.environ else None
+    asyncio.run(serve(sys.argv[1], sys.argv[2:], folder, int(os.environ.get(LIFE, "0"))))
 
 
 if __name__ == "__main__":

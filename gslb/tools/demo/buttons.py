@@ -1,7 +1,7 @@
-"""Implements the dashboard's buttons Kill and Start again, and measures the effect on DNS clients.
+"""Implements the dashboard's buttons, and measures the effect of a kill on DNS clients.
 
 The edges forward clicks through a Unix socket in the demo's private folder (admin/demo_api.py), as
-one line of JSON in each direction. gslb isn't notified of a kill: its health checks must detect it.
+one line of JSON in each direction. gslb isn't notified of a fault: it must detect it by itself.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from gslb.runtime.sockets import split
 from gslb.tools.demo.clients import LOCATIONS, ClientLocation, NoAnswer, get, query_dns
 from gslb.tools.demo.cluster import Cluster
 from gslb.tools.demo.models import ButtonAction, ButtonError, ButtonRequest
+from gslb.tools.demo.server_faults import current_fault, set_fault
 
 POLL_S = 0.05  # the precision of the failover time
 RETURN_POLL_S = 0.25  # longer, because each poll queries for all sample clients
@@ -58,7 +59,7 @@ class _Click:
 
 
 class RegionButtons:
-    """Kills and restarts the regions of the demo, and measures how long DNS takes to follow.
+    """Breaks and repairs the regions of the demo, and measures how long DNS takes to follow.
 
     The demo calls `serve` in a loop. Each call handles at most one click.
 
@@ -104,18 +105,22 @@ class RegionButtons:
                 self._kill(region)
             elif action == "start":
                 self._start(region)
+            elif action != "show":
+                set_fault(self._cluster.folder, region, None if action == "repair" else action)
         return DemoState(self._service, [self._describe(name) for name in names])
 
     def _describe(self, region: str) -> DemoRegion:
         running = all(self._running(region))
+        fault = current_fault(self._cluster.folder, region)
         click = self._clicks.get(region)
         # The state doesn't match the click if someone has since used `kill` in a shell.
         if click is None or running != (click.action == "start"):
-            return DemoRegion(region, running)
+            return DemoRegion(region, running, fault)
         took_s = click.took_s
         return DemoRegion(
             region,
             running,
+            fault,
             waiting_s=round(time.monotonic() - click.at, 2) if click.measuring else None,
             took_s=None if took_s is None else round(took_s, 2),
             moved_to=sorted(click.moved_to),
@@ -138,6 +143,7 @@ class RegionButtons:
                 "kill", time.monotonic(), clients, measuring=bool(clients)
             )
             self._cluster.kill_region(region)
+            set_fault(self._cluster.folder, region, None)
 
     def _start(self, region: str) -> None:
         if not all(self._running(region)):

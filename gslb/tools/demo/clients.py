@@ -8,6 +8,7 @@ import json
 import socket
 import ssl
 from dataclasses import dataclass
+from ipaddress import ip_network
 from typing import TypeVar
 from urllib.parse import urlsplit
 
@@ -50,6 +51,16 @@ LOCATIONS = (
     ClientLocation("Australia", "129.94.0.0/24"),  # UNSW, Sydney
     ClientLocation("Singapore", "137.132.0.0/24"),  # NUS
 )
+
+
+def loopback_source(subnet: str) -> str:
+    """Return the address from which the simulated clients of an IPv4 /24 connect.
+
+    A region gives each client network one vote, so it would move nobody if all requests came from
+    127.0.0.1. Linux lets any program use all of 127.0.0.0/8, which has 65,536 such networks.
+    """
+    _, second, third, _ = ip_network(subnet).network_address.packed
+    return f"127.{second}.{third}.1"
 
 
 def query_dns(
@@ -131,6 +142,7 @@ def get(
     host: str | None = None,
     tls: ssl.SSLContext | None = None,
     timeout_s: float | None = None,
+    source: str = "",
 ) -> HttpReply:
     """Send a GET request, without following redirects.
 
@@ -139,6 +151,7 @@ def get(
         host: Replaces the host of the URL in the Host header and in SNI.
         tls: The TLS context, which an https URL requires.
         timeout_s: The limit for each step, such as connecting; by default TIMEOUT_S.
+        source: The address to connect from; by default, the kernel chooses it.
 
     Raises:
         NoAnswer: If there is no valid response.
@@ -146,7 +159,9 @@ def get(
     parts = urlsplit(url)
     port = parts.port or (443 if parts.scheme == "https" else 80)
     timeout_s = timeout_s or TIMEOUT_S
-    connection = http.client.HTTPConnection(parts.hostname or "", port, timeout=timeout_s)
+    connection = http.client.HTTPConnection(
+        parts.hostname or "", port, timeout_s, source_address=(source, 0) if source else None
+    )
     try:
         if tls is not None and parts.scheme == "https":
             connection.connect()

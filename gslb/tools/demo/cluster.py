@@ -116,7 +116,7 @@ class Cluster:
             region's URL.
         key: Signs the data that the nodes share.
         operator: Who may operate the nodes; see OPERATOR.
-        buttons_socket: Where the edges send clicks on Kill and Start again; "" for no buttons.
+        buttons_socket: Where the edges send clicks on the demo's buttons; "" for no buttons.
     """
 
     config: Config

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-ButtonAction = Literal["show", "kill", "start"]
+ButtonAction = Literal["show", "kill", "start", "slow", "errors", "repair"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

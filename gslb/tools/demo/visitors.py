@@ -13,8 +13,8 @@ import os
 import sys
 import threading
 import time
-from collections.abc import Mapping, Sequence
-from itertools import cycle
+from collections.abc import Mapping
+from itertools import chain, cycle, repeat
 from pathlib import Path
 
 from gslb.config.compile.plan import compile_plan, edge_settings
@@ -23,11 +23,14 @@ from gslb.control.plans.comparison.answers import even_sample
 from gslb.control.status.client_map import network_text
 from gslb.model import host_of
 from gslb.runtime.sockets import split
-from gslb.tools.demo.clients import NoAnswer, get, query_dns
+from gslb.tools.demo.clients import NoAnswer, get, loopback_source, query_dns
 
-VISITORS = 60
-PAUSE_S = 2.0  # between a visitor's requests, which makes 30 requests a second in total
-THREADS = 6
+# A slow or failing region moves its clients only on the evidence of many networks. These numbers
+# give each sample region at least 30 networks and 10 requests a second for the first service.
+VISITORS = 210
+FIRST_SERVICE_VISITORS = 150
+INTERVAL_S = 3.0  # from one request of a visitor to the next
+PATIENCE_S = 5.0  # a request that is abandoned early doesn't count as slow
 
 
 class Visitor:
@@ -59,7 +62,16 @@ class Visitor:
                 self._url = self._urls.get(addresses[0], "") if addresses else ""
                 self._expires_at = time.monotonic() + ttl_s
             if self._url:
-                get(f"{self._url}/", host=self._service)
+                source = loopback_source(self._subnet)
+                get(f"{self._url}/", host=self._service, timeout_s=PATIENCE_S, source=source)
+
+    def keep_visiting(self, first_after_s: float) -> None:
+        """Send a request every INTERVAL_S, however long the responses take within that time."""
+        time.sleep(first_after_s)
+        while True:
+            next_at = time.monotonic() + INTERVAL_S
+            self.visit()
+            time.sleep(max(0.0, next_at - time.monotonic()))
 
 
 def main() -> None:
@@ -70,19 +82,14 @@ def main() -> None:
     ]
     plan = compile_plan(config, generation=1, region=None, geo=None)
     urls = {address: plan.regions[name].url for address, name in plan.regions_by_address.items()}
-    assignments = zip(
-        even_sample(VISITORS), cycle(map(host_of, config.services)), cycle(edges), strict=False
-    )
-    visitors = [Visitor(unit, service, edge, urls) for unit, service, edge in assignments]
+    first, *others = map(host_of, config.services)
+    services = chain(repeat(first, FIRST_SERVICE_VISITORS), cycle(others or [first]))
+    assignments = zip(even_sample(VISITORS), services, cycle(edges), strict=False)
 
-    def run(group: Sequence[Visitor]) -> None:
-        while True:
-            for visitor in group:
-                visitor.visit()
-                time.sleep(PAUSE_S / len(group))
-
-    for first in range(THREADS):
-        threading.Thread(target=run, args=(visitors[first::THREADS],), daemon=True).start()
+    # Each visitor has a thread, so that those of a slow region don't hold up the others.
+    for number, (unit, service, edge) in enumerate(assignments):
+        visit = Visitor(unit, service, edge, urls).keep_visiting
+        threading.Thread(target=visit, args=(INTERVAL_S * number / VISITORS,), daemon=True).start()
     threading.Event().wait()  # until the demo ends this process
 
 

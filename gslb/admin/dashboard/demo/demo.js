@@ -1,4 +1,4 @@
-// The demo's buttons Kill and Start again, above every view.
+// The demo's buttons Kill, Slow and Errors, above every view.
 // Only the edges of `gslb demo` serve this file.
 import { h } from "/page/draw.js";
 import { get, isUnauthorized, post, state } from "/page/api.js";
@@ -7,6 +7,10 @@ import { actionLabel, link, overrideUrl } from "/page/components.js";
 const MEASURING_INTERVAL_MS = 200;
 const IDLE_INTERVAL_MS = 2000;
 const FAILOVER_MAX_S = 10; // a normal failover takes less
+const FAULTS = {
+  slow: { label: "Slow", status: "Its checks pass, but its servers answer late" },
+  errors: { label: "Errors", status: "Its checks pass, but its servers answer with 500" },
+};
 
 const panel = h("section.demo-panel", { "aria-label": "Demo" });
 const errorMessage = h("p.demo-problem", { role: "alert" });
@@ -34,7 +38,8 @@ function excludingOverride(region, service) {
   });
 }
 
-function runningStatus({ name, waiting_s, took_s }, service) {
+function runningStatus({ name, fault, waiting_s, took_s }, service) {
+  if (fault) return FAULTS[fault].status;
   const override = excludingOverride(name, service);
   if (override) {
     return [
@@ -64,12 +69,17 @@ function addCard(name) {
   const card = {
     status: h("p"),
     button: h("button.button", { onclick: () => send(name, card.running ? "kill" : "start") }),
+    faultButtons: new Map(),
   };
+  for (const fault of Object.keys(FAULTS)) {
+    const onclick = () => send(name, card.fault === fault ? "repair" : fault);
+    card.faultButtons.set(fault, h("button.button", { onclick }));
+  }
   card.element = h(
     "li",
     { "data-region": name },
     h("div", {}, h("b", {}, name), card.status),
-    card.button,
+    h("div.demo-buttons", {}, card.button, ...card.faultButtons.values()),
   );
   panel.querySelector("ul").append(card.element);
   cards.set(name, card);
@@ -81,23 +91,33 @@ function attachPanel(service) {
     "p",
     {},
     h("b", {}, "Demo. "),
-    "Kill ends all processes of a region. ",
-    `The time is measured with DNS queries for ${service} to every edge.`,
+    `Kill ends all processes of a region, and times the failover of ${service}. `,
+    "Slow and Errors are faults that health checks miss.",
   );
   panel.append(introduction, h("ul"), errorMessage);
   document.querySelector("main").before(panel);
+}
+
+function setLabel(button, label, region) {
+  button.textContent = label;
+  button.setAttribute("aria-label", `${label}: ${region}`);
+}
+
+function updateButtons(card, { name, running, fault }) {
+  Object.assign(card, { running, fault });
+  setLabel(card.button, running ? "Kill" : "Start again", name);
+  for (const [own, button] of card.faultButtons) {
+    setLabel(button, own === fault ? "Repair" : FAULTS[own].label, name);
+    button.hidden = !running;
+  }
+  card.element.classList.toggle("demo-broken", !running || Boolean(fault));
 }
 
 function render({ service, regions }) {
   if (!panel.isConnected) attachPanel(service);
   for (const region of regions) {
     const card = cards.get(region.name) || addCard(region.name);
-    if (card.running !== region.running) {
-      card.running = region.running;
-      card.button.textContent = region.running ? "Kill" : "Start again";
-      card.button.setAttribute("aria-label", `${card.button.textContent}: ${region.name}`);
-      card.element.classList.toggle("demo-killed", !region.running);
-    }
+    if (card.running !== region.running || card.fault !== region.fault) updateButtons(card, region);
     const status = h(
       "p",
       {},

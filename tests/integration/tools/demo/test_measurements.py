@@ -18,6 +18,7 @@ class Demo:
 
     def __init__(self, folder, monkeypatch):
         self.config = load(Sandbox(folder).config, environment={})
+        self.folder = folder
         self.edges = ["edge-1"]
         names = [name for region in self.config.regions for name in (region, f"{region}-backends")]
         self.members = {name: SimpleNamespace(running=True) for name in (*names, *self.edges)}

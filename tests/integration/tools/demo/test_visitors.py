@@ -24,7 +24,7 @@ URLS = {"192.0.2.10": "http://127.0.0.1:8101"}
 )
 def test_a_visitor_sends_a_request_only_to_a_region_of_the_demo(monkeypatch, records, expected):
     requested = []
-    monkeypatch.setattr(visitors, "get", lambda url, host: requested.append(url))
+    monkeypatch.setattr(visitors, "get", lambda url, **_: requested.append(url))
     monkeypatch.setattr(clients, "TIMEOUT_S", 30.0)  # the machine may be busy
     with socket.socket(type=socket.SOCK_DGRAM) as server, ThreadPoolExecutor(1) as pool:
         server.bind(("127.0.0.1", 0))
