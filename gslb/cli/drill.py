@@ -36,6 +36,7 @@ from gslb.tools.drill.report import (
     LAST_WRONG_MAX_S,
     LIVE_KINDS,
     LOCAL_KINDS,
+    SERVER_FAULT_MIN_S,
     Drill,
     DrillReport,
     DrillSeries,
@@ -69,7 +70,7 @@ HISTORY_ROWS = 20  # how many results --history shows
     show_default=True,
     callback=duration,
     metavar="TIME",
-    help="How long the fault lasts.",
+    help=f"How long the fault lasts; at least {SERVER_FAULT_MIN_S:g}s for slow and errors.",
 )
 @click.option(
     "--service",
@@ -121,8 +122,8 @@ def drill(
     """Simulate the loss of REGION and measure what clients see.
 
     By default, this is a rehearsal: it starts a stand-in for the cluster on this host, kills its
-    processes or drops its packets, and contacts nothing else. With --live, it forces a region of
-    the running cluster down or drains it, using an override that expires.
+    processes, breaks its servers or drops its packets, and contacts nothing else. With --live, it
+    forces a region of the running cluster down or drains it, using an override that expires.
 
     Exits with 0 if all limits were met.
     """

@@ -101,6 +101,7 @@ def test_a_region_with_another_balancer_is_drilled_without_touching_it(box):
         "url: https://eu.example.com\ncheck: {type: http, path: /ready, host: www.example.com}\n"
     )
     assert "--kind kill" in drill(box, "--kind", "servers").stderr
+    assert "--kind kill" in drill(box, "--kind", "slow").stderr
     done = drill(box, "--kind", "kill", "--for", "6s", "--json")
     assert done.stdout, done.stderr
     report = json.loads(done.stdout)
@@ -141,6 +142,23 @@ def test_a_region_that_loses_its_servers_is_drilled_and_leaves_nothing_behind(bo
     assert ours(tmp_path) == []
     assert "eu-west" in box.gslb_here("drill", "--history").stdout
     assert json.loads(box.gslb_here("drill", "--history", "--json").stdout)[-1]["kind"] == "servers"
+
+
+def test_a_slow_region_forwards_its_clients_although_its_checks_pass(box, monkeypatch):
+    # The machine may be busy, and all clients would take two minutes to return.
+    monkeypatch.setattr(run, "SERVER_FAULT_MIN_S", 40.0)
+    monkeypatch.setattr("gslb.tools.drill.report.REACTION_S", 30.0)
+    monkeypatch.setattr("gslb.tools.drill.report.MOST_CLIENTS", 0.2)
+    done = drill(box, "--kind", "slow", "--json")
+    assert done.stdout, done.stderr
+    report = json.loads(done.stdout)
+    assert done.exit_code == 0, report
+    measurements = report["measurements"]
+    assert measurements["detect_s"] is None
+    assert measurements["failed_early"] > 0
+    assert "no response within 2 s" in measurements["failures"][0]
+    assert measurements["served_by"]["us-east"] >= 0.9
+    assert measurements["recovered_s"] > 0
 
 
 @pytest.mark.needs("redis-server")

@@ -61,7 +61,7 @@ clients: .venv  ## measure when clients of a failed region are served again, wit
 	-command -v coredns .cache/coredns/bin/coredns || micromamba create -qy -p .cache/coredns -c conda-forge coredns
 	PATH="$$PATH:$(ROOT)/.cache/coredns/bin" $(BIN)/python -m tests.lab.bench.clients $(CLIENTS)
 
-drill-report: .venv  ## run each drill RUNS times and print percentiles; KINDS="kill slow" runs some
+drill-report: .venv  ## run each drill RUNS times and print percentiles; KINDS="kill delay" runs some
 	.ci/apt redis-server:redis-server
 	$(BIN)/gslb drill eu-west --runs $(or $(RUNS),50) $(addprefix --kind=,$(KINDS)) --for 10s
 

@@ -6,10 +6,15 @@ caches an answer, and "front door" clients follow the front door's redirects.
 Each client runs in a thread. It resolves the name, caches the answer as its resolver would, and
 sends requests with one retry, as browsers do. Two watchers query continuously without a cache, so
 they see every change of the answers.
+
+A fault of the servers that their checks don't see needs other DNS clients: each stands for a whole
+network, sends a request every ROUND_S, and notes which region's server has responded.
 """
 
 from __future__ import annotations
 
+import contextlib
+import itertools
 import threading
 import time
 from collections.abc import Callable
@@ -17,13 +22,15 @@ from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
 from gslb.health.check import ProbeReply
-from gslb.tools.demo.clients import ClientLocation, HttpReply, NoAnswer
+from gslb.tools.demo.clients import ClientLocation, HttpReply, NoAnswer, get, loopback_source
+from gslb.tools.demo.models import EchoResponse
 from gslb.tools.drill.environment import ClientEnvironment
-from gslb.tools.drill.report import CLIENTS, DrillAnswer, DrillRequest, failures
+from gslb.tools.drill.report import CLIENTS, ROUND_S, SLOW_S, DrillAnswer, DrillRequest, failures
 
 PAUSE_S = 0.1  # time between two requests of a client
 WATCH_S = 0.05  # time between two queries of a watcher
-IGNORED_TTL_S = 300.0  # how long a resolver that ignores TTLs caches an answer
+# How long the resolver of each kind of DNS client caches an answer; None for its TTL.
+CACHE_S = {"TTL-respecting": None, "TTL-ignoring": 300.0}
 SAMPLES_MAX = 1_000_000
 
 
@@ -36,6 +43,7 @@ class ClientSimulator:
 
     Attributes:
         environment: Where the clients send their queries and requests.
+        is_server_fault: Whether the kind of the drill is one of SERVER_FAULTS.
         clock: Returns the time for the records.
         answers: The answers that the watchers have received.
         requests: The requests that the clients have sent.
@@ -43,6 +51,7 @@ class ClientSimulator:
     """
 
     environment: ClientEnvironment
+    is_server_fault: bool = False
     clock: Callable[[], float] = time.monotonic
     answers: list[DrillAnswer] = field(default_factory=list)
     requests: list[DrillRequest] = field(default_factory=list)
@@ -60,11 +69,13 @@ class ClientSimulator:
         if self.environment.front_door_url:
             loops.append(self._answer_watcher("front door", self._front_door_region))
             loops += [self._visit_front_door] * 2
-        for location in self.environment.locations:
-            loops += [
-                self._dns_client("TTL-respecting", location, None),
-                self._dns_client("TTL-ignoring", location, IGNORED_TTL_S),
-            ]
+        if self.is_server_fault:
+            everyone = (*self.environment.locations, *self.environment.other_locations)
+            for number, (location, client) in enumerate(zip(everyone, itertools.cycle(CACHE_S))):
+                loops.append(self._network_client(client, location, number / len(everyone)))
+        else:
+            for location, client in itertools.product(self.environment.locations, CACHE_S):
+                loops.append(self._dns_client(client, location))
         for loop in loops:
             thread = threading.Thread(target=self._repeat_until_stopped, args=(loop,), daemon=True)
             thread.start()
@@ -139,24 +150,72 @@ class ClientSimulator:
 
     # Clients
 
-    def _dns_client(
-        self, client: str, location: ClientLocation, cache_s: float | None
-    ) -> Callable[[], None]:
-        """Create a client whose resolver caches answers for `cache_s`, or their TTL if None."""
+    def _resolver(self, client: str, location: ClientLocation) -> Callable[[], str]:
+        """Create the caching resolver of a client, which returns a region."""
+        cache_s = CACHE_S[client]
         region: str | None = None
         expires_at = 0.0
 
-        def visit() -> tuple[str, HttpReply]:
+        def resolve() -> str:
             nonlocal region, expires_at
             now = self.clock()
             if region is None or expires_at <= now:
                 region, ttl_s = self.environment.region_for(location)
                 expires_at = now + (ttl_s if cache_s is None else cache_s)
+            return region
+
+        return resolve
+
+    def _dns_client(self, client: str, location: ClientLocation) -> Callable[[], None]:
+        resolve = self._resolver(client, location)
+
+        def visit() -> tuple[str, HttpReply]:
+            region = resolve()
             return region, self.environment.get(
                 self.environment.region_urls[region], self.environment.host
             )
 
         return lambda: self._visit(client, visit)
+
+    def _network_client(
+        self, client: str, location: ClientLocation, phase: float
+    ) -> Callable[[], None]:
+        """Create a client that sends one request in each round, after the share `phase` of it.
+
+        It waits until the end of the round at most. If it kept waiting, a slow region would get
+        fewer requests than a healthy one, and the share of failures would look smaller than it is.
+        Like a browser, it doesn't repeat a request that is slow or gets an error.
+        """
+        environment = self.environment
+        resolve = self._resolver(client, location)
+        source = loopback_source(location.subnet)
+        next_at = self.clock() + phase * ROUND_S
+
+        def step() -> None:
+            nonlocal next_at
+            if self._stop.wait(next_at - self.clock()):
+                return
+            at = self.clock()
+            next_at = at + ROUND_S
+            region = ""
+            try:
+                url = environment.region_urls[resolve()]
+                reply = get(url, environment.host, environment.tls, ROUND_S, source)
+                result = environment.check.evaluate(ProbeReply(reply.status))
+                failure = "" if result.ok else result.reason
+                with contextlib.suppress(NoAnswer):  # the balancer's own errors name no region
+                    region = reply.parse(EchoResponse).region
+            except NoAnswer as error:
+                failure = str(error)
+            latency_s = self.clock() - at
+            if latency_s > SLOW_S:
+                failure = f"no response within {SLOW_S:g} s"
+            if location in environment.locations:
+                self.requests.append(
+                    DrillRequest(at, client, not failure, failure, region, latency_s)
+                )
+
+        return step
 
     def _visit_front_door(self) -> None:
         """Send one request as a client that follows the front door's redirect."""

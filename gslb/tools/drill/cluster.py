@@ -18,6 +18,7 @@ from gslb.config.compile.plan import compile_plan, edge_settings
 from gslb.config.load import load
 from gslb.errors import NodeError
 from gslb.tools.demo.cluster import Cluster
+from gslb.tools.demo.server_faults import DELAY_S, SERVER_FAULTS, set_fault
 from gslb.tools.demo.store import shared_store
 from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.environment import make_environment
@@ -57,10 +58,8 @@ class LocalTarget:
         kill_store: Callable[[], None],
     ) -> None:
         config = cluster.config
-        if (
-            spec.kind == "servers"
-            and spec.region in config.regions.keys() - config.balancers.keys()
-        ):
+        is_external = spec.region in config.regions.keys() - config.balancers.keys()
+        if is_external and spec.kind in {"servers", *SERVER_FAULTS}:
             raise NodeError(
                 f"{spec.region} has no servers that gslb balances: drill it with --kind kill"
             )
@@ -104,6 +103,12 @@ class LocalTarget:
             self._hops.set("discard", *region_hops)
             return "the network accepts the region's connections, but loses all data"
         if kind == "slow":
+            set_fault(cluster.folder, region, "slow")
+            return f"the region's servers pass their checks, but answer after {DELAY_S:g} s"
+        if kind == "errors":
+            set_fault(cluster.folder, region, "errors")
+            return "the region's servers pass their checks, but answer with 500"
+        if kind == "delay":
             self._hops.set("delay", *region_hops)
             return "the network delays all data to and from the region by 3 s"
         if kind == "partition":
@@ -126,8 +131,9 @@ class LocalTarget:
                 self._hops.set(mode, *region_hops)
 
     def heal(self) -> None:
-        """End the fault: restore the network, and restart the region's processes."""
+        """End the fault: restore the network and the servers, and restart what was killed."""
         region = self._spec.region
+        set_fault(self.cluster.folder, region, None)
         self._hops.set("pass", *self._region_hops[region])
         self.cluster.start(region, f"{region}-backends")
 

@@ -17,6 +17,8 @@ from gslb.config.compile.region_names import direct_addresses
 from gslb.config.files.zone_names import zone_of
 from gslb.config.schema.config import Config
 from gslb.config.schema.services import ServiceSection
+from gslb.control.plans.comparison.answers import even_sample
+from gslb.control.status.client_map import network_text
 from gslb.errors import NodeError, UnknownName
 from gslb.health.checks.http import HttpCheck
 from gslb.model import UNIX, Plan, Region, Service, host_of
@@ -28,6 +30,12 @@ from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.report import DrillSpec
 
 NEAR_MAX = 3  # sample clients that get the failing region; one more gets another region
+# For a fault that only requests show: the networks that get the failing region, those that get
+# others, and the size of the sample in which they are sought.
+NETWORKS = 100
+NETWORKS_MIN = 30
+OTHER_NETWORKS = 40
+SAMPLE_MAX = 5_000
 DNS_TRIES = 4  # a lost datagram is no failure of the cluster
 HERE = ClientLocation("this host", "")  # a resolver that sends no client subnet
 
@@ -47,6 +55,7 @@ class ClientEnvironment:
         tls: The context for HTTPS requests.
         timeout_s: The limit for each step of a request; None for a cluster on this host.
         locations: The locations of the clients. The first one gets the failing region.
+        other_locations: Those of more clients, which give the other regions some traffic.
         notes: Describes the clients that don't fail over, by design.
         has_fence: Whether the service has a fence.
         is_host_fenced_in: Whether the fence keeps this host's requests in the failing region.
@@ -62,6 +71,7 @@ class ClientEnvironment:
     tls: ssl.SSLContext | None = None
     timeout_s: float | None = None
     locations: tuple[ClientLocation, ...] = ()
+    other_locations: tuple[ClientLocation, ...] = ()
     notes: tuple[str, ...] = ()
     has_fence: bool = False
     is_host_fenced_in: bool = False
@@ -132,6 +142,30 @@ class ClientEnvironment:
                 f"and {region} forwards none of the drill's requests"
             )
             self.notes += (f"this host is in that fence: {effect}",)
+
+    def locate_networks(self, region: str) -> None:
+        """Choose many client networks that get `region`, and some that get other regions.
+
+        The front door isn't used, because all its clients would come from this host's network.
+
+        Raises:
+            NoAnswer: If DNS doesn't answer, or too few networks get the region.
+        """
+        affected: list[ClientLocation] = []
+        others: list[ClientLocation] = []
+        for unit in even_sample(SAMPLE_MAX):
+            location = ClientLocation("", network_text(unit))
+            (affected if self.region_for(location)[0] == region else others).append(location)
+            if len(affected) == NETWORKS:
+                break
+        if len(affected) < NETWORKS_MIN:
+            raise NoAnswer(
+                f"only {len(affected)} of {SAMPLE_MAX} sample networks are steered to {region}, "
+                f"and this kind of drill needs {NETWORKS_MIN}"
+            )
+        self.locations = tuple(affected)
+        self.other_locations = tuple(others[:OTHER_NETWORKS])
+        self.front_door_url = ""
 
     def _is_fenced_in(self, location: ClientLocation, region: str, edge: DrilledEdge) -> bool:
         """Return whether a fence leaves a client no other region, as the edge explains it."""

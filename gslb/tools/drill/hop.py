@@ -73,7 +73,11 @@ class FaultyHop:
                 while await reader.read(_CHUNK_BYTES):
                     pass
                 return
-            upstream_reader, upstream_writer = await asyncio.open_connection(*self.target)
+            # Keep the client's address, by which the region tells networks apart.
+            source = (writer.get_extra_info("peername")[0], 0)
+            upstream_reader, upstream_writer = await asyncio.open_connection(
+                *self.target, local_addr=source
+            )
             self.writers.add(upstream_writer)
             try:
                 await asyncio.gather(

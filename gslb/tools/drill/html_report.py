@@ -20,6 +20,7 @@ from math import ceil, floor
 from gslb.common.json_documents import dumps
 from gslb.control.status.history.models import EventResponse, TimelineResponse
 from gslb.control.status.history.timeline import POINTS_MAX, Moment, time_series
+from gslb.tools.demo.server_faults import SERVER_FAULTS
 from gslb.tools.drill.report import (
     FAILOVER_KINDS,
     Drill,
@@ -174,7 +175,8 @@ def _drill_events(report: DrillReport, drill: Drill) -> Iterator[_DrillEvent]:
     yield event(end_s, "ended", "the fault ends")
     recovered_s = report.measurements.recovered_s
     if recovered_s is not None:
-        yield event(end_s + recovered_s, "up", f"answers include {report.region} again")
+        subject = "most clients use" if report.kind in SERVER_FAULTS else "answers include"
+        yield event(end_s + recovered_s, "up", f"{subject} {report.region} again")
 
 
 def _last_wrong_answer_s(report: DrillReport, drill: Drill) -> float | None:

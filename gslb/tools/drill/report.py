@@ -7,14 +7,25 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
 from gslb.control.status.history.models import EventResponse
+from gslb.model.balancing import Timeouts
+from gslb.tools.demo.server_faults import SERVER_FAULTS
 
-LOCAL_KINDS = ("kill", "servers", "blackhole", "slow", "flap", "partition", "redis-loss")
+LOCAL_KINDS = (
+    "kill",
+    "servers",
+    *SERVER_FAULTS,
+    "blackhole",
+    "delay",
+    "flap",
+    "partition",
+    "redis-loss",
+)
 LIVE_KINDS = ("down", "drain")
 CLIENTS = ("TTL-respecting", "TTL-ignoring", "front door")
 LAST_WRONG_MAX_S = 8.0
@@ -26,7 +37,17 @@ FLAPS_MAX = 2  # changes of the answer while a region flaps
 # With these kinds, the region's balancer keeps running, so all clients must be served.
 BALANCER_RUNNING_KINDS = frozenset({"servers", "partition", "redis-loss", "down", "drain"})
 # With these kinds, the answers must change to another region.
-FAILOVER_KINDS = frozenset({"kill", "servers", "blackhole", "slow", "partition", "down", "drain"})
+FAILOVER_KINDS = frozenset({"kill", "servers", "blackhole", "delay", "partition", "down", "drain"})
+
+# With SERVER_FAULTS, the checks pass, so the answers change only late and in part. These drills are
+# judged by the requests of the region's clients, each of which sends one in a round.
+SLOW_S = Timeouts().slow_s  # a later response counts as a failure; a stand-in has this default
+ROUND_S = 2.5
+REACTION_S = 20.0  # the time that a region has to notice the fault, and to forward its clients
+SERVER_FAULT_MIN_S = 60.0
+# Not 0, because some requests stay in the region to show whether the fault has ended.
+FAILED_LATER_MAX = 0.1
+MOST_CLIENTS = 0.9  # when this share has moved or returned, the clients are said to have done so
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,13 +143,18 @@ class DrillMeasurements:
         last_wrong_dns_s: When DNS last answered with the failed region. It is 0 if that never
             happened, and None if DNS hadn't failed over by the end of the fault.
         last_wrong_front_door_s: The same for the front door.
-        recovered_s: The time from the end of the fault until answers had the region again.
+        recovered_s: The time from the end of the fault until answers had the region again. With
+            SERVER_FAULTS, until it served most of its clients again.
         changes: How often the DNS answer changed to another region during the fault.
         failed_answers: The number of queries that failed during the fault.
         success: The share of successful requests during the fault, by kind of client.
         requests: The number of requests during the fault.
         success_before: The share of successful requests before the fault.
         failures: Why requests failed during the fault, the most frequent reason first.
+        moved_s: With SERVER_FAULTS, when other regions served most of the region's clients.
+        failed_early: With these, the share of failed requests in the first REACTION_S.
+        failed_later: The same for the rest of the fault.
+        served_by: The share of those later requests that each region served.
     """
 
     detect_s: float | None = None
@@ -142,6 +168,10 @@ class DrillMeasurements:
     requests: int = 0
     success_before: float | None = None
     failures: list[str] = field(default_factory=list)
+    moved_s: float | None = None
+    failed_early: float | None = None
+    failed_later: float | None = None
+    served_by: dict[str, float] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -206,7 +236,10 @@ def measure(drill: Drill) -> DrillMeasurements:
     """Compute the measurements of a drill."""
     measurements = DrillMeasurements()
     _measure_failover(drill, measurements)
-    _measure_recovery(drill, measurements)
+    if drill.kind in SERVER_FAULTS:
+        _measure_forwarding(drill, measurements)
+    else:
+        _measure_recovery(drill, measurements)
     _measure_requests(drill, measurements)
     return measurements
 
@@ -255,6 +288,46 @@ def _measure_recovery(drill: Drill, measurements: DrillMeasurements) -> None:
     recovered_at = _earliest(answer.at for answer in answers_after_fault if answer.at > last_miss)
     if recovered_at is not None:
         measurements.recovered_s = recovered_at - drill.duration_s
+
+
+def _measure_forwarding(drill: Drill, measurements: DrillMeasurements) -> None:
+    """Measure what the region's clients got while its servers failed, and when they returned."""
+    during = [request for request in drill.requests if 0 <= request.at < drill.duration_s]
+    later = [request for request in during if request.at >= REACTION_S]
+    measurements.failed_early = _failed_share([one for one in during if one.at < REACTION_S])
+    measurements.failed_later = _failed_share(later)
+    served = Counter(request.region for request in later if request.ok)
+    measurements.served_by = {name: count / len(later) for name, count in served.most_common()}
+
+    others = {request.region for request in during} - {drill.region}
+    measurements.moved_s = _time_until_served(others, during, 0.0)
+    measurements.recovered_s = return_time_s(drill.region, drill.requests, drill.duration_s)
+
+
+def _failed_share(requests: Sequence[DrillRequest]) -> float | None:
+    return sum(not request.ok for request in requests) / len(requests) if requests else None
+
+
+def return_time_s(region: str, requests: Iterable[DrillRequest], ended_at: float) -> float | None:
+    """Return how long after the end of a fault the region served most of its clients again."""
+    return _time_until_served({region}, requests, ended_at)
+
+
+def _time_until_served(
+    regions: Collection[str], requests: Iterable[DrillRequest], since: float
+) -> float | None:
+    """Return the time from `since` to the end of the first round that `regions` mostly served."""
+    rounds = defaultdict[int, list[bool]](list)
+    for request in requests:
+        if request.at >= since:
+            is_served = request.ok and request.region in regions
+            rounds[int((request.at - since) / ROUND_S)].append(is_served)
+
+    # The last two rounds may lack requests that haven't finished, and those are the bad ones.
+    for number in sorted(rounds)[:-2]:
+        if sum(rounds[number]) >= MOST_CLIENTS * len(rounds[number]):
+            return (number + 1) * ROUND_S
+    return None
 
 
 def _measure_requests(drill: Drill, measurements: DrillMeasurements) -> None:
@@ -328,6 +401,19 @@ def _failover_violations(drill: Drill, measurements: DrillMeasurements) -> list[
     return violations
 
 
+def _forwarding_violations(drill: Drill, measurements: DrillMeasurements) -> Iterator[str]:
+    """Generate a message if too many clients kept failing, and one if they didn't return."""
+    if measurements.failed_later is None:
+        yield f"there were no requests after the first {REACTION_S:g} s"
+    elif measurements.failed_later > FAILED_LATER_MAX and not drill.is_host_fenced_in:
+        yield (
+            f"{measurements.failed_later:.1%} of the requests failed after the first "
+            f"{REACTION_S:g} s, the limit is {FAILED_LATER_MAX:.0%}"
+        )
+    if measurements.recovered_s is None:
+        yield f"the clients didn't return to {drill.region}"
+
+
 def evaluate(drill: Drill) -> DrillReport:
     """Evaluate a drill: compare its measurements with the requirements."""
     measurements = measure(drill)
@@ -335,6 +421,8 @@ def evaluate(drill: Drill) -> DrillReport:
     violations = []
     if drill.kind in FAILOVER_KINDS:
         violations += _failover_violations(drill, measurements)
+    if drill.kind in SERVER_FAULTS:
+        violations += _forwarding_violations(drill, measurements)
     if drill.kind == "flap" and measurements.changes > FLAPS_MAX:
         violations.append(
             f"the answer changed {measurements.changes} times, the limit is {FLAPS_MAX}"
@@ -362,7 +450,7 @@ def evaluate(drill: Drill) -> DrillReport:
         kind=drill.kind,
         description=drill.description,
         duration_s=drill.duration_s,
-        is_balancer_running=drill.kind in BALANCER_RUNNING_KINDS,
+        is_balancer_running=drill.kind in {*BALANCER_RUNNING_KINDS, *SERVER_FAULTS},
         measurements=measurements,
         ok=not violations and not drill.aborted,
         violations=violations,
@@ -413,6 +501,18 @@ def measurement_rows(report: DrillReport) -> list[tuple[str, str]]:
         if "front door" in measurements.success:
             last_wrong = seconds(measurements.last_wrong_front_door_s)
             rows.append(("last wrong redirect of the front door", last_wrong))
+
+    if report.kind in SERVER_FAULTS:
+        failed = {
+            f"failed in the first {REACTION_S:g} s": measurements.failed_early,
+            "failed afterwards": measurements.failed_later,
+        }
+        rows.append((f"{MOST_CLIENTS:.0%} served by other regions", seconds(measurements.moved_s)))
+        rows += [(label, f"{share:.2%}") for label, share in failed.items() if share is not None]
+        rows += [
+            (f"served by {name} afterwards", f"{share:.2%}")
+            for name, share in measurements.served_by.items()
+        ]
 
     balancer_state = "is running" if report.is_balancer_running else "is down"
     rows += [

@@ -19,18 +19,22 @@ from gslb.control.status.history.models import EventResponse
 from gslb.errors import GslbError, NodeError
 from gslb.model import UNIX
 from gslb.tools.demo.clients import NoAnswer
+from gslb.tools.demo.server_faults import SERVER_FAULTS
 from gslb.tools.demo.store import is_store_installed
 from gslb.tools.drill.admin import DrilledEdge, DrilledEdgeStatus
 from gslb.tools.drill.clients import ClientSimulator
 from gslb.tools.drill.cluster import LocalTarget, running
 from gslb.tools.drill.environment import make_environment
 from gslb.tools.drill.report import (
+    ROUND_S,
+    SERVER_FAULT_MIN_S,
     Drill,
     DrillReport,
     DrillSpec,
     dashboard_url,
     evaluate,
     failures,
+    return_time_s,
     sources_returning,
 )
 from gslb.tools.drill.stand_in import StandIn
@@ -45,6 +49,8 @@ BEFORE_MAX_S = 5.0
 
 # The region must recover within this time after the fault.
 RECOVER_MAX_S = 45.0
+# Clients that it has forwarded return gradually, which takes longer if DNS has moved them, too.
+RETURN_MAX_S = 300.0
 
 # The region has recovered when it is in all of the latest answers. Up to the maximum are examined,
 # and the minimum keeps a few lucky answers from ending the drill.
@@ -240,6 +246,8 @@ def _wait_until_ready(target: DrillTarget, spec: DrillSpec) -> None:
         if not reasons:
             try:
                 target.environment.locate(spec.region, target.edge)
+                if spec.kind in SERVER_FAULTS:
+                    target.environment.locate_networks(spec.region)
             except (NoAnswer, client.NodeUnreachable, client.NodeRefused) as error:
                 # The first answers of a cluster that has just started may lack the region.
                 reasons = [str(error)]
@@ -294,7 +302,7 @@ def run_drill(
     """
     progress("checking that the cluster is ready")
     _wait_until_ready(target, spec)
-    clients = ClientSimulator(target.environment)
+    clients = ClientSimulator(target.environment, spec.kind in SERVER_FAULTS)
 
     def state() -> str:
         try:
@@ -334,8 +342,12 @@ def run_drill(
             ended = time.monotonic()
             target.heal()
 
-        progress("the fault has ended; waiting until answers include the region again")
-        _wait_for_recovery(clients, spec.region, started, ended)
+        if clients.is_server_fault:
+            progress("the fault has ended; waiting until the clients return, which takes minutes")
+            _wait_for_return(clients, spec.region, ended)
+        else:
+            progress("the fault has ended; waiting until answers include the region again")
+            _wait_for_recovery(clients, spec.region, started, ended)
         clients.stop()
 
         # Convert the start of the fault to the edge's clock, which its events and dashboard use.
@@ -400,6 +412,13 @@ def _wait_for_recovery(clients: ClientSimulator, region: str, started: float, en
         time.sleep(POLL_INTERVAL_S)
 
 
+def _wait_for_return(clients: ClientSimulator, region: str, ended: float) -> None:
+    """Wait until the region serves most of its clients again, for at most RETURN_MAX_S."""
+    deadline = ended + RETURN_MAX_S
+    while time.monotonic() < deadline and return_time_s(region, clients.requests, ended) is None:
+        time.sleep(ROUND_S)
+
+
 def _collect_records(
     clients: ClientSimulator,
     spec: DrillSpec,
@@ -428,7 +447,9 @@ def _collect_records(
 def local_drills(
     stand_in: StandIn, spec: DrillSpec, progress: Progress, runs: int = 1
 ) -> Iterator[tuple[DrillReport, Drill]]:
-    """Run a drill `runs` times on this host. The runs share one cluster, unless they kill Redis.
+    """Run a drill `runs` times on this host.
+
+    The runs share one cluster, unless they kill Redis, or end before all clients have returned.
 
     Raises:
         NodeError: If the cluster can't be started.
@@ -437,9 +458,12 @@ def local_drills(
     needs_store = spec.kind in {"redis-loss", "partition"}
     with_store = needs_store or (stand_in.has_store and is_store_installed())
 
+    if spec.kind in SERVER_FAULTS:
+        spec = replace(spec, duration_s=max(spec.duration_s, SERVER_FAULT_MIN_S))
+
     remaining = runs
     while remaining:
-        runs_per_cluster = 1 if spec.kind == "redis-loss" else remaining
+        runs_per_cluster = 1 if spec.kind in {"redis-loss", *SERVER_FAULTS} else remaining
         progress("starting a stand-in cluster on this host")
         with running(stand_in, spec, with_store=with_store) as target:
             if stand_in.has_store and not with_store:

@@ -215,3 +215,51 @@ def test_a_request_in_flight_at_the_start_counts_as_one_during_the_fault():
     hit = DrillRequest(-0.1, "front door", False, latency_s=0.2)
     measurements = measure(replace(drill(), requests=[served, hit]))
     assert (measurements.success_before, measurements.success) == (1.0, {"front door": 0.0})
+
+
+def slow_drill(forwarded, returned=lambda since_s: 2 * since_s):
+    """100 clients of eu, which is slow for 40 s. The functions say how many are forwarded, and how many are back."""
+    requests = []
+    for step in range(-100, 4800):
+        at, client = step / 40, step % 100
+        is_away = client < forwarded(at) if at < 40 else client >= returned(at - 40)
+        if at >= 0 and is_away:
+            requests.append(DrillRequest(at, "TTL-respecting", True, region="us"))
+        elif 0 <= at < 40:
+            requests.append(DrillRequest(at, "TTL-respecting", False, "too slow"))
+        else:
+            requests.append(DrillRequest(at, "TTL-respecting", True, region="eu"))
+    return drill("slow", 40.0, moves_s=None, states=(), requests=requests)
+
+
+def test_a_slow_region_that_forwards_its_clients_passes_although_dns_keeps_it():
+    report = evaluate(slow_drill(lambda at: 98 if at >= 10 else 0))
+    assert report.violations == []
+    assert {
+        ("90% served by other regions", "12.50 s"),
+        ("failed in the first 20 s", "51.00%"),
+        ("failed afterwards", "2.00%"),
+        ("served by us afterwards", "98.00%"),
+        ("recovered after the end of the fault", "45.00 s"),
+    } <= set(measurement_rows(report))
+
+
+def test_a_slow_region_that_keeps_too_many_clients_fails_the_drill():
+    seen = slow_drill(lambda _: 80)
+    report = evaluate(seen)
+    assert report.violations == [
+        "20.0% of the requests failed after the first 20 s, the limit is 10%"
+    ]
+    assert report.measurements.moved_s is None
+    assert evaluate(replace(seen, is_host_fenced_in=True)).ok
+
+
+def test_clients_that_stay_away_after_the_fault_fail_the_drill():
+    report = evaluate(slow_drill(lambda _: 98, returned=lambda _: 50))
+    assert report.violations == ["the clients didn't return to eu"]
+
+
+def test_the_first_responses_of_a_round_are_no_return():
+    seen = slow_drill(lambda _: 98, returned=lambda _: 2)
+    unfinished = [request for request in seen.requests if request.at < 50.04]
+    assert measure(replace(seen, requests=unfinished)).recovered_s is None
