@@ -57,13 +57,15 @@ class _Scope(NamedTuple):
     Attributes:
         services: The services that they may be for.
         regions: The other regions to which they may be moved.
-        dns_ttl_s: See PoolEvidence.
+        can_forward: Whether `region_failover` allows that.
+        ttl_s: How long DNS takes to move their clients.
         is_tcp: The pool has a TCP listener, and its share is that of all these services.
     """
 
     services: Collection[str]
     regions: Collection[str] = ()
-    dns_ttl_s: float = 0.0
+    can_forward: bool = False
+    ttl_s: float = 0.0
     is_tcp: bool = False
 
 
@@ -167,9 +169,8 @@ class RegionOutcomes:
                 continue
             scope = self._scope_of(key)
             others = self._reported_scores(key, scope, cluster)
-            evidence = PoolEvidence(
-                here, moved[key], others, load, scope.dns_ttl_s, self._share_min
-            )
+            dns_ttl_s = 0.0 if _forwards(scope, controller) else scope.ttl_s
+            evidence = PoolEvidence(here, moved[key], others, load, dns_ttl_s, self._share_min)
             controller.update(evidence, now)
 
             share = self._share_of(key, scope, cluster, now)
@@ -213,14 +214,14 @@ class RegionOutcomes:
         controller = self.controllers[key]
         destinations = {}
         dns_share = controller.dns_share
-        if not scope.dns_ttl_s:
+        if _forwards(scope, controller):
             for region, share in controller.destinations.items():
                 room = self._room_in(region, key.pool, scope, cluster)
                 round_trip_s = cluster.round_trips_s.get(region, ROUND_TRIP_S)
                 destinations[region] = Destination(round(share * room, 2), round_trip_s)
-            # A minor pool must not move its whole service. Forwarding is enough for it.
-            if dns_share < 1.0 and not self._is_major(key, now):
-                dns_share = 1.0
+        # A minor pool must not move its whole service, unless the region never forwards.
+        if scope.can_forward and dns_share < 1.0 and not self._is_major(key, now):
+            dns_share = 1.0
         return PoolShare(
             score=round(round(controller.reported_score / SCORE_STEP) * SCORE_STEP, 2),
             share=round(controller.share, 2),
@@ -280,5 +281,9 @@ class RegionOutcomes:
 
         regions = set.intersection(*({one.name for one in each.regions} for each in services))
         regions.discard(self._balancer.region)
-        ttl_s = 0.0 if can_forward else max(1.0, *(service.ttl_max_s for service in services))
-        return _Scope(names, sorted(regions), ttl_s, is_tcp)
+        ttl_s = max(1.0, *(self._plan.services[name].ttl_max_s for name in names))
+        return _Scope(names, sorted(regions), can_forward, ttl_s, is_tcp)
+
+
+def _forwards(scope: _Scope, controller: ShareController) -> bool:
+    return scope.can_forward and not controller.cannot_forward

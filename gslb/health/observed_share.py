@@ -42,10 +42,12 @@ FINE_S = SLOW_S / 2
 # The usual duration rises by this much each second, so that a check that has become slower for
 # good is normal again after a few minutes.
 USUAL_DRIFT = 0.004
-# For this long after a slow probe has passed, timeouts and 503s count as overload, and not as
+# For this long after a slow probe has passed, timeouts count as overload, and not as
 # failures. It is the time for all steps down. With 20 s, a region that had 1.7 times the clients
 # that it could serve still went down in most runs of a model.
 OVERLOAD_S = 30.0
+# The same for 503s. A full queue still lets some probes in, but a balancer without servers doesn't.
+REFUSAL_S = 5.0
 
 _FULL = len(SHARES) - 1
 
@@ -94,14 +96,15 @@ class ObservedShare:
         self._passed_at = now
         self._record(now, is_slow=self._delay_s > SLOW_S + NETWORK_ROUND_TRIPS * handshake_s)
 
-    def record_failure(self, now: float, *, may_be_overload: bool) -> bool:
+    def record_failure(self, now: float, *, may_be_overload: bool, has_replied: bool) -> bool:
         """Record a probe that has failed, and return whether overload explains it.
 
         A queue grows gradually, so probes are slow before they time out. A region that hangs goes
         from fast responses to none, and nothing excuses its failures.
         """
         was_slow = self._slow_probes > 0
-        is_overload = may_be_overload and was_slow and now - self._passed_at < OVERLOAD_S
+        limit_s = REFUSAL_S if has_replied else OVERLOAD_S
+        is_overload = may_be_overload and was_slow and now - self._passed_at < limit_s
         self._record(now, is_slow=is_overload)
         return is_overload
 

@@ -163,6 +163,12 @@ class VoteTally:
         tally.bad_target = target
         tally.slow += is_slow
 
+    def turn_bad(self, network: int, target: bytes) -> None:
+        """Note that a request was bad after all. `add_good` has counted it, maybe in an earlier tally."""
+        tally = self._networks[network]
+        tally.bad += 1
+        tally.bad_target = target
+
     def add_passed_on(self, network: int, target: bytes) -> None:
         """Let a request vote that couldn't be served here, but is served and counted elsewhere."""
         self.add_bad(network, target, is_slow=False)
@@ -247,7 +253,12 @@ def _by_network(votes: Iterable[Vote]) -> list[Vote]:
                 old.good_path or vote.good_path,
                 old.bad_path or vote.bad_path,
             )
-    return [vote for vote in merged.values() if vote.requests]
+    # A request that has turned bad may have been counted in a sample that isn't among these.
+    return [
+        vote._replace(requests=vote.bad) if vote.bad > vote.requests else vote
+        for vote in merged.values()
+        if vote.requests or vote.bad
+    ]
 
 
 def _is_one_url(votes: Collection[Vote]) -> bool:

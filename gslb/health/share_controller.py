@@ -57,6 +57,7 @@ CUT_GROWTH = 1.3
 CUTS_MAX = 6  # they stop growing after so many, at about a half
 CUT_MAX = 0.75
 RISE_PER_S = 0.01
+RECOVERED_VOTES = 10  # so many good ones in a row end a fault: few requests stay during it
 FAST_RISE_PER_S = 0.05  # while the pool does well, and all other regions badly
 RELAXED_LOAD = 0.95  # of the capacity; the share rises only below this
 
@@ -148,6 +149,8 @@ class ShareController:
         dns_share: The share that DNS should send here.
         cause: Why the share was last cut.
         reason: The evidence for the last cut, or why all clients are kept again.
+        cannot_forward: No request of the last trial has reached another region, for example because
+            its route needs the client's certificate. Only DNS is left, until all is well again.
     """
 
     def __init__(self) -> None:
@@ -158,6 +161,7 @@ class ShareController:
         self.dns_share = 1.0
         self.cause = ShareCause.ERRORS
         self.reason = ""
+        self.cannot_forward = False
         self._others: dict[str, _OtherRegion] = {}
         self._updated_at = math.inf
         self._worse_since = math.inf
@@ -181,6 +185,7 @@ class ShareController:
             return False
         self._worse_since = math.inf
         self._has_room_at = now
+        self.cannot_forward = False
         return True
 
     def update(self, evidence: PoolEvidence, now: float) -> None:
@@ -210,11 +215,12 @@ class ShareController:
         elif self.phase is Phase.TRYING:
             self._judge_trial(evidence, now)
 
+        previous_share = self.share
         if self.phase is Phase.MOVING:
             self._adjust_destinations(evidence, elapsed_s, now)
             self._adjust_share(evidence, elapsed_s, now)
         self.share = max(self.share, evidence.share_min)
-        self._update_dns_share(evidence, now)
+        self._update_dns_share(evidence, now, is_rising=self.share > previous_share)
 
     def _begin(self, phase: Phase, destinations: Collection[str], now: float) -> None:
         self.phase = phase
@@ -324,6 +330,14 @@ class ShareController:
         before = self._before
         is_overdue = _has_passed(TRIAL_S, self._began_at, now)
 
+        reached = {
+            name for name, one in evidence.moved.items() if one.counts(self._began_at).requests
+        }
+        if is_overdue and not reached and self.score.failed >= FAILED_MIN_FOR_DNS:
+            self.cannot_forward = True
+            self._keep_all("no request could be forwarded")
+            return
+
         for name in self.destinations.keys() & evidence.moved.keys():
             moved = evidence.moved[name].score(now, self._began_at, PRECISE_VOTES)
             if moved.networks < TRIED_NETWORKS_MIN:
@@ -332,7 +346,7 @@ class ShareController:
             if _is_worse(before, moved, CUT_ERRORS if is_overdue else TRIAL_ERRORS):
                 self.phase = Phase.MOVING
                 self._others[name].trial_score = 0.0  # an earlier trial is refuted
-            elif is_overdue or is_as_bad:
+            elif is_overdue or (is_as_bad and name in reached):
                 self._others[name].fail_trial(before.bad, now)
 
         # In a quiet pool, a trial waits for requests for as long as the fault lasts.
@@ -362,12 +376,16 @@ class ShareController:
             for_slowness = min(worse.bad - best, CUT_MIN * CUT_GROWTH**self._cuts)
             self._cut(max(CUT_MIN, for_slowness, worse.failed - best), now)
             self._cuts = min(CUTS_MAX, self._cuts + 1)
-        elif evidence.load < RELAXED_LOAD and not self._find_worse(evidence, HOLD_ERRORS, now):
+        elif evidence.load < RELAXED_LOAD and not self._is_still_worse(evidence, now):
             self._cuts = 0
             is_only_good = self.score.bad < MARGIN and best >= MUCH_WORSE
             self.share += (FAST_RISE_PER_S if is_only_good else RISE_PER_S) * elapsed_s
             if self.share >= 1.0:
                 self._keep_all(_RECOVERED)
+
+    def _is_still_worse(self, evidence: PoolEvidence, now: float) -> bool:
+        has_bad = evidence.here.score(now, enough=RECOVERED_VOTES).bad > 0
+        return has_bad and self._find_worse(evidence, HOLD_ERRORS, now) is not None
 
     def _cut(self, cut: float, now: float) -> None:
         self.share *= 1.0 - min(CUT_MAX, cut)
@@ -389,7 +407,7 @@ class ShareController:
 
     # DNS
 
-    def _update_dns_share(self, evidence: PoolEvidence, now: float) -> None:
+    def _update_dns_share(self, evidence: PoolEvidence, now: float, *, is_rising: bool) -> None:
         if evidence.dns_ttl_s:
             self.share = max(self.share, DNS_ONLY_STEP)
             self.dns_share = _rounded_up(self.share, DNS_ONLY_STEP)
@@ -405,7 +423,9 @@ class ShareController:
         recent.append((now, 1.0 - room * (1.0 - self.share) if recent else 1.0))
         while recent[0][0] < now - DNS_LAG_S:
             recent.popleft()
-        self.dns_share = _rounded_up(max(share for _, share in recent) + DNS_RESERVE, DNS_STEP)
+        lagging = _rounded_up(max(share for _, share in recent) + DNS_RESERVE, DNS_STEP)
+        # DNS takes no more clients away while they are returning.
+        self.dns_share = max(self.dns_share, lagging) if is_rising else lagging
 
 
 def _is_worse(score: Score, other: Score, errors: float) -> bool:

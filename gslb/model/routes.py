@@ -69,8 +69,8 @@ BodySize = Annotated[
 
 
 SLOW_DOC = (
-    "a request without a first byte after this time counts as slow, but continues: see "
-    "docs/concepts/outcomes.md"
+    "in a region, a request without a first byte after this time counts as slow, but continues: "
+    "see docs/concepts/outcomes.md"
 )
 
 

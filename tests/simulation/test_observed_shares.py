@@ -169,9 +169,11 @@ def test_an_overloaded_region_loses_clients_in_steps_and_stays_up(external):
     assert shares(external, 6) == [1.0, 0.85]
     balancer.delay_s = 5.0
     assert shares(external, 5) == [0.85, 0.7]
-    balancer.delay_s = 0.0
+    balancer.delay_s = 0.6
+    external.wait(2)
     balancer.statuses["/health"] = 503
-    assert shares(external, 5) == [0.7, 0.55]
+    assert shares(external, 3)[-1] == 0.55
+    balancer.delay_s = 0.0
     assert "its checks are slow" in dublin(external).reason
     assert "its checks are slow" in str(explain(external, BERLIN))
     balancer.statuses["/health"] = 200
@@ -191,6 +193,15 @@ def test_slowness_that_all_regions_have_moves_nobody(external):
 def test_a_region_that_hangs_is_left_at_once(external):
     external.freeze("dublin-web-1")
     wait_for(external, "down", SILENT_FAILOVER_S)
+
+
+def test_a_balancer_that_has_lost_its_servers_is_left_soon_after_a_slow_check(external):
+    balancer = external.servers["dublin-web-1"]
+    balancer.delay_s = 0.6
+    external.wait(2)
+    balancer.delay_s = 0.0
+    balancer.statuses["/health"] = 503
+    wait_for(external, "down", 5 + FAILOVER_S)
 
 
 def test_a_region_that_dies_while_it_is_overloaded_is_left_at_once(external):

@@ -190,6 +190,15 @@ def test_an_idle_region_that_is_no_better_gets_only_a_trial(new_cluster, status)
     assert served_by(requests) == {"mumbai"}
 
 
+def test_the_usual_4xx_responses_do_not_fail_a_trial(new_cluster):
+    cluster = prepare(new_cluster)
+    for name in cluster.topology.servers:
+        cluster.servers[name].statuses["/gone"] = 404
+    visit(cluster, Crowd("dublin", 30, from_s=0, paths=("/a", "/b", "/gone", "/gone", "/gone")))
+    set_servers(cluster, "dublin", status=500)
+    assert moved_share(after(cluster, 25)) > 0.8
+
+
 def test_a_request_is_served_here_if_the_other_region_cannot_take_it(new_cluster):
     cluster = prepare(new_cluster)
     visit(cluster, Crowd("dublin", 15, from_s=0, method="POST"))
@@ -210,6 +219,26 @@ def test_a_region_that_cannot_forward_moves_its_clients_by_dns(new_cluster):
     requests = after(cluster, 50)
     assert failed_share(requests) < 0.25
     assert all(each.served_by == each.by_dns for each in cluster.trace.requests)
+
+
+def test_a_region_that_cannot_reach_the_others_moves_its_clients_by_dns(new_cluster):
+    cluster = prepare(new_cluster, redis=True, edge_count=2)
+    visit(cluster)
+    with cluster.partition("dublin", "virginia"):
+        cluster.wait(10)
+        set_servers(cluster, "dublin", status=500)
+        assert failed_share(after(cluster, 90)) < 0.25
+    assert cluster.logged("dublin", "no request could be forwarded")
+
+
+def test_the_clients_of_a_route_that_is_never_forwarded_move_by_dns(new_cluster):
+    cluster = prepare(new_cluster)
+    listen = [{"address": "0.0.0.0:80", "name": "public"}]
+    routes = [{"match": {"listener": "public"}, "pool": "web"}]
+    cluster.file("dublin.yaml").update("balancer", listen=listen, routes=routes)
+    visit(cluster)
+    set_servers(cluster, "dublin", status=500)
+    assert failed_share(after(cluster, 90)) < 0.25
 
 
 def test_a_tcp_pool_whose_connections_fail_moves_its_clients_by_dns(new_cluster):

@@ -6,12 +6,12 @@ A request has one outcome, at the first of these events:
 - It has waited for that head for `timeouts.slow`. The proxy's sweep notices this, so a region that
   hangs is found after seconds, and not when its requests finally time out.
 
-A slow request may fail later, which is then added to the counts.
+A slow request may fail later, and a gRPC call at its end. That is then added to the counts.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping
 from functools import lru_cache
 
@@ -30,10 +30,12 @@ from gslb.steering.hashing import client_unit
 SESSION_FAILURES = 3
 SESSIONS_MAX = 10_000
 
-# One network adds at most this share of the region's `capacity` to a worker's load, or else it
-# alone could send all others away.
+REFUSALS_MAX = 8  # see `_count_refusal`
+
+# One network adds at most this share of the region's `capacity` to a node's load, or else it alone
+# could send all others away. Its connections may reach all workers, so each allows a part.
 NETWORK_LOAD_SHARE = 0.05
-NETWORK_LOAD_MIN = 10.0  # requests a second
+NETWORK_LOAD_MIN = 5.0  # requests a second, at each worker
 
 _AWAITING_HEAD = frozenset({QUEUED, CONNECTING, WAITING})
 _CLIENT_ERROR = ord("4")
@@ -53,14 +55,16 @@ class OutcomeMeter:
     Args:
         clock: Returns monotonic seconds.
         session_of: Returns the id of a request's sticky session in this region, or b"".
+        workers: How many the node has.
 
     Attributes:
         shares: `Status.pool_shares`. The proxy keeps it up to date.
     """
 
     def __init__(
-        self, clock: Callable[[], float], session_of: Callable[[HttpExchange], bytes]
+        self, clock: Callable[[], float], session_of: Callable[[HttpExchange], bytes], workers: int
     ) -> None:
+        self._workers = workers
         self._clock = clock
         self._session_of = session_of
         self.shares: Mapping[ServicePool, PoolShare] = {}
@@ -69,13 +73,16 @@ class OutcomeMeter:
         self._keys: dict[tuple[ProxyPool, str], ServicePool] = {}
         self._tallies_here: dict[tuple[ProxyPool, str], VoteTally] = {}
         self._session_failures: dict[bytes, int] = {}
+        self._refusals = Counter[tuple[ServicePool, str]]()  # by pool and region
 
     def configure(self, plan: Plan) -> None:
         assert plan.balancer is not None
         self._services = PoolServices(plan)
         region = plan.regions.get(plan.balancer.region)
         capacity = region.capacity if region is not None else 0.0
-        self._network_load_max = max(NETWORK_LOAD_MIN, NETWORK_LOAD_SHARE * capacity)
+        self._network_load_max = max(
+            NETWORK_LOAD_MIN, NETWORK_LOAD_SHARE * capacity / self._workers
+        )
 
     def take(self) -> tuple[OutcomeSample, ...]:
         """Return the outcomes since the last call."""
@@ -87,6 +94,7 @@ class OutcomeMeter:
         self._tallies_here.clear()
         if not any(share.destinations for share in self.shares.values()):
             self._session_failures.clear()
+            self._refusals.clear()
         return samples
 
     # Events
@@ -118,12 +126,25 @@ class OutcomeMeter:
 
         tally = self._tally_of(exchange)
         network = network_of(exchange.address)
-        # A region that refuses the requests quickly must not win a trial. It may ask for a login.
-        is_refusal = head[9] == _CLIENT_ERROR and head[9:12] != _UNAUTHORIZED
-        if is_refusal and exchange.is_moved and self._share_of(exchange).is_trial:
-            tally.add_bad(network, exchange.target, is_slow=False)
-        else:
+        refusals = self._count_refusal(exchange, head) if exchange.is_moved else 0
+        if not refusals:
             tally.add_good(network, exchange.target)
+        elif refusals > REFUSALS_MAX:
+            tally.add_bad(network, exchange.target, is_slow=False)
+
+    def _count_refusal(self, exchange: HttpExchange, head: bytes) -> int:
+        """Return how many 4xx responses in a row a region has given in a trial, up to this one.
+
+        One that doesn't know the service must not win the trial by refusing requests quickly. But
+        most services have some 4xx responses everywhere, so the first ones are no evidence.
+        """
+        destination = self.key_of(exchange), exchange.forwarded_to
+        is_refusal = head[9] == _CLIENT_ERROR and head[9:12] != _UNAUTHORIZED  # it asks for a login
+        if is_refusal and self._share_of(exchange).is_trial:
+            self._refusals[destination] += 1
+        else:
+            del self._refusals[destination]
+        return self._refusals[destination]
 
     def failed(self, exchange: HttpExchange) -> None:
         """Count a request that gets a 5xx status, or whose client has given up."""
@@ -136,6 +157,16 @@ class OutcomeMeter:
         tally.add_failure(network)
         if self._share_of(exchange).destinations and not exchange.forwarded_to:
             self._count_session_failure(self._session_of(exchange))
+
+    def failed_after_head(self, exchange: HttpExchange) -> None:
+        """Count the failure of a request that `responded` has already counted."""
+        if not _is_counted(exchange):
+            return
+        tally = self._tally_of(exchange)
+        network = network_of(exchange.address)
+        if not exchange.is_slow:
+            tally.turn_bad(network, exchange.target)
+        tally.add_failure(network)
 
     def passed_on(self, exchange: HttpExchange) -> None:
         """Count a request against the region that couldn't serve it, although another one does."""
@@ -177,7 +208,9 @@ class OutcomeMeter:
 
         # Another region isn't blamed for its distance, or for the handshakes with which a trial begins.
         destination = self._share_of(exchange).destinations.get(exchange.forwarded_to)
-        sent_at = max(request.completed_at, request.connected_at)
+        # If the connection fails, the request is served here, and `passed_on` counts that.
+        is_unsent = exchange.is_moved and request.phase == CONNECTING
+        sent_at = now if is_unsent else max(request.completed_at, request.connected_at)
         if destination is not None and now - sent_at <= slow_s + destination.round_trip_s:
             return False
 

@@ -12,7 +12,7 @@ from gslb.steering.hashing import unit_share
 
 # One in so many requests stays although its network has left. They show when the pool has
 # recovered. If some networks stayed instead, all their requests would fail, and they might be too
-# few to vote.
+# few to vote. Once DNS has taken clients away, more of the remaining requests stay.
 EVIDENCE_EVERY = 50
 
 
@@ -35,7 +35,7 @@ class PoolShares:
         self._sticky = sticky
         self._failover = failover
         self.is_moving = False
-        self._leaving: dict[ServicePool, int] = {}  # requests so far
+        self._leaving: dict[ServicePool, int] = {}  # requests since the last one has stayed
 
     def update(self) -> None:
         """Apply a change of `OutcomeMeter.shares`."""
@@ -68,7 +68,8 @@ class PoolShares:
             return None
 
         self._leaving[key] += 1
-        if self._leaving[key] % EVIDENCE_EVERY == 0:
+        if self._leaving[key] >= EVIDENCE_EVERY * share.dns_share:
+            self._leaving[key] = 0
             return None
         keeps_session = bool(session) and share.is_trial
         forward = self._failover.move(

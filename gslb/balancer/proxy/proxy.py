@@ -159,7 +159,7 @@ class Proxy:
         self._mirrors = Mirrors(runtime.loop, self.connector.context)
         self.used_sessions = UsedSessionSender(control.send_used_sessions)
         self.sticky = StickySessions(runtime, self.sessions, self.lookups, self.used_sessions)
-        self.meter = OutcomeMeter(clock, self.sticky.session_of)
+        self.meter = OutcomeMeter(clock, self.sticky.session_of, len(others) + 1)
         self._send_client_outcomes = control.send_client_outcomes
         self._metered_at = clock()
         self.shares = PoolShares(runtime, self.meter, self.sticky, self.failover)

@@ -210,6 +210,10 @@ class Stream:
         self.exchange = NO_EXCHANGE
         self._connection.response_done()
 
+    def call_failed(self) -> None:
+        """Count a gRPC call that has failed after its head."""
+        self._meter.failed_after_head(self.exchange)
+
     # Requests that are not plain
 
     @property

@@ -142,6 +142,9 @@ class ResponseReceiver(Protocol):
     def response_truncated(self, fault: str) -> None:
         """Called when the body is invalid or incomplete. `fault` describes why, for the log."""
 
+    def call_failed(self) -> None:
+        """Called before the end of a gRPC call whose status is a failure of its server."""
+
     def count_failure(self, kind: str) -> None:
         """Record a failure for the statistics. See `FailedRequest.kind`."""
 

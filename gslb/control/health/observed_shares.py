@@ -55,7 +55,9 @@ class ObservedShares:
         if result.ok:
             self._shares[name].record_pass(took_s, result.round_trip_s, now)
             return False
-        return self._shares[name].record_failure(now, may_be_overload=result.may_be_overload)
+        return self._shares[name].record_failure(
+            now, may_be_overload=result.may_be_overload, has_replied=result.excerpt is not None
+        )
 
     def apply(self, statuses: Mapping[str, RegionStatus], now: float) -> dict[str, RegionStatus]:
         """Return the statuses from RegionHealth with the lowered shares."""

@@ -40,16 +40,16 @@ from gslb.control.problems.traffic.models import (
     CountryShare,
     FailingService,
     MovedService,
+    ServiceRate,
     TrafficReport,
     TrafficSummary,
 )
 from gslb.control.problems.traffic.summary import (
     PoolSample,
     TrafficSample,
-    busiest_services,
     response_times,
 )
-from gslb.health.outcomes import OutcomeCounts, Served
+from gslb.health.outcomes import OutcomeCounts, RequestGroup, Served
 from gslb.http.client_address import parse_address
 from gslb.http.request import host_name
 from gslb.model import BreakerPhase, Plan, ServicePool, State
@@ -237,37 +237,53 @@ class TrafficMonitor(Component):
             requests_per_s=round(total.requests / COMPARE_S, 3),
             failed_share=round(total.failed_share, 5) if total.requests else None,
             times=list(response_times(last, new)),
-            services=tuple(busiest_services(last, new, SERVICES_MAX)),
+            services=self._busiest_services(recent),
             failing=self._error_rows("failed", failing, window_s),
             client_errors=self._error_rows("4xx", rejecting, window_s),
             slow=self._error_rows("slow", slow, COMPARE_S),
             moved=self._moved_services(now),
         )
 
+    def _busiest_services(
+        self, recent: Mapping[ServicePool, OutcomeCounts]
+    ) -> tuple[ServiceRate, ...]:
+        by_service: dict[str, list[OutcomeCounts]] = {}
+        for key, counts in recent.items():
+            by_service.setdefault(self._label(key), []).append(counts)
+        rows = [
+            ServiceRate(name, round(total.requests / COMPARE_S, 2), round(total.failed_share, 4))
+            for name, counts in by_service.items()
+            if (total := OutcomeCounts.sum(counts)).requests
+        ]
+        return tuple(sorted(rows, key=lambda row: -row.requests_per_s)[:SERVICES_MAX])
+
     def _moved_services(self, now: float) -> tuple[MovedService, ...]:
         """Return what the clients get that pools send away, the busiest services first."""
         shares = self._publisher.status.pool_shares
         moving = [key for key in self._outcomes.moving() if key in shares]
-        if not moving:
+        # If several pools of a service move clients, the one that keeps the fewest speaks for it.
+        moving.sort(key=lambda key: -shares[key].share)
+        by_service = {self._label(key): shares[key] for key in moving}
+        if not by_service:
             return ()
 
-        groups = self._outcomes.counts(now - MOVED_S)
+        # The other pools of the service count, too, so that the move doesn't hide their failures.
+        own: dict[str, dict[RequestGroup, OutcomeCounts]] = {name: {} for name in by_service}
+        for group, counts in self._outcomes.counts(now - MOVED_S).items():
+            if group.served is not Served.AS_GUEST and self._label(group.key) in own:
+                own[self._label(group.key)][group] = counts
+
         rows = []
-        for key in moving:
-            own = {
-                group: counts
-                for group, counts in groups.items()
-                if group.key == key and group.served is not Served.AS_GUEST
-            }
+        for service, share in by_service.items():
             forwarded = Counter[str]()
-            for group, counts in own.items():
+            for group, counts in own[service].items():
                 if group.region and counts.requests:
                     forwarded[group.region] += counts.requests
-            total = OutcomeCounts.sum(own.values())
+            total = OutcomeCounts.sum(own[service].values())
             row = MovedService(
-                self._label(key),
-                shares[key].cause,
-                shares[key].dns_share,
+                service,
+                share.cause,
+                share.dns_share,
                 total.requests / MOVED_S,
                 total.failed / MOVED_S,
                 {region: count / MOVED_S for region, count in forwarded.most_common(ROWS_MAX)},

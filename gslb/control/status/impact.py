@@ -61,8 +61,9 @@ def evident_impact(facts: ClusterFacts) -> ClientImpact | None:
     )
     if failing and not (moves and moves[0].failed_per_s >= worst_per_s):
         return _of_errors("page", failing, "fail")
-    if moves:
-        return _of_moves(facts, moves, others=len(failing))
+    of_moves = _of_moves(facts, moves, others=len(failing)) if moves else None
+    if of_moves is not None and (failing or of_moves.level == "page"):
+        return of_moves
     # These have the level "unknown": clients may reach a region that is cut off from the cluster.
     states = {region.state for region in facts.regions.values()}
     if states == {State.DOWN} and not facts.counted_regions():
@@ -74,6 +75,8 @@ def evident_impact(facts: ClusterFacts) -> ClientImpact | None:
     if facts.edges and set(facts.edges) == set(_silent_edges(facts)):
         text = "No edge is reporting, so DNS queries may get no answer"
         return ClientImpact(level="unknown", text=text)
+    if of_moves is not None:
+        return of_moves
     # A 4xx status may be the fault of a deployment, or of the clients themselves.
     if rejecting := _summed_errors(facts, lambda traffic: traffic.client_errors):
         return _of_errors("unknown", rejecting, "get a 4xx status")

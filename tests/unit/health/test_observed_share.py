@@ -33,9 +33,11 @@ class Observer:
             shares.append(self.share.apply(UP, spill=1.0).share)
         return shares
 
-    def excuses(self, *, may_be_overload=True):
+    def excuses(self, *, may_be_overload=True, has_replied=False):
         self.now += 1
-        return self.share.record_failure(self.now, may_be_overload=may_be_overload)
+        return self.share.record_failure(
+            self.now, may_be_overload=may_be_overload, has_replied=has_replied
+        )
 
 
 def test_slow_probes_cut_the_share_every_5_s_and_it_rises_every_10_s():

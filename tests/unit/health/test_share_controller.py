@@ -81,6 +81,14 @@ def test_dns_follows_after_a_minute_and_keeps_a_quarter():
     assert pool.run(20).dns_share == 0.25
 
 
+def test_dns_does_not_follow_a_fault_that_has_ended():
+    pool = Pool({HERE: 1.0, "b": 0.0})
+    pool.run(35)
+    pool.errors[HERE] = 0.0
+    assert {pool.run(1).dns_share for _ in range(130)} == {1.0}
+    assert pool.controller.phase is Phase.KEEPING
+
+
 @pytest.mark.parametrize("errors", [0.05, 0.3, 1.0])
 def test_errors_that_another_region_reports_too_start_nothing(errors):
     pool = Pool({HERE: errors, "b": errors}, reported={"b": errors})

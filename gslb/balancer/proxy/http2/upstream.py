@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from gslb.balancer.proxy.http2.connection import ResponseStream, StreamReset
+from gslb.balancer.proxy.reports.outcome_reporter import failure_kind_of
 from gslb.balancer.proxy.upstream import CLOSED, WAITING, ReportingUpstream, ResponseReceiver
 from gslb.http.http2.frames import INTERNAL_ERROR, REFUSED_STREAM
 from gslb.http.response_head import ResponseHead
@@ -31,7 +32,10 @@ class Http2Upstream(ReportingUpstream):
 
     def _finish_response(self, request: ResponseReceiver, extra: bool) -> None:
         if outcome := self.transport.outcome:
-            self.status_line = b"HTTP/1.1 %d" % outcome
+            status_line = b"HTTP/1.1 %d" % outcome
+            if failure_kind_of(status_line) and not failure_kind_of(self.status_line):
+                request.call_failed()
+            self.status_line = status_line
             if outcome >= 500:
                 request.count_failure(str(outcome))
         super()._finish_response(request, extra)

@@ -30,7 +30,6 @@ from gslb.control.problems.traffic.models import TrafficSummary
 from gslb.control.problems.traffic.summary import (
     WINDOW_S,
     PoolSample,
-    ServiceSample,
     TrafficSample,
     summary,
 )
@@ -81,7 +80,6 @@ class Traffic:
         self._plan: Plan | None = None  # the Plan to which the following cells belong
         self._pool_cells: dict[str, PoolCells] = {}
         self._removed_pool_cells: list[int] = []
-        self._service_cells: dict[str, dict[str, int]] = {}  # by service and result
 
     def of(self, key: ServerKey) -> ServerStats:
         """Return the counters of one server since the node started."""
@@ -179,12 +177,7 @@ class Traffic:
                     array("q", map(sum, zip(*times, strict=True))),
                     total(cells.client_errors),
                 )
-        services = {}
-        for name, results in self._service_cells.items():
-            if requests := total(results.values()):
-                failed = total(cell for result, cell in results.items() if result == "failed")
-                services[name] = ServiceSample(requests, failed)
-        return TrafficSample(now, pools, total(self._removed_pool_cells), services)
+        return TrafficSample(now, pools, total(self._removed_pool_cells))
 
     def _find_cells(self) -> None:
         """Find the cells of the Plan's pools, and of pools that have been removed."""
@@ -208,9 +201,6 @@ class Traffic:
             for (pool,), cell in series.series(metric):
                 if pool in self._pool_cells:
                     self._pool_cells[pool].times.append(cell)
-        self._service_cells = {}
-        for (service, result), cell in series.series("gslb_service_requests_total"):
-            self._service_cells.setdefault(service, {})[result] = cell
 
     # History
 

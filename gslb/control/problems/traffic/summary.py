@@ -6,14 +6,13 @@ Control samples the workers' counters once a second. A summary is the difference
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from itertools import accumulate
-from typing import NamedTuple
 
 from gslb.common.json_documents import json_fields
 from gslb.common.metrics import TIMES
 from gslb.control.problems.traffic.latency import BUCKETS, Histogram, from_counts, percentile
-from gslb.control.problems.traffic.models import RequestStatistics, ServiceRate, TrafficSummary
+from gslb.control.problems.traffic.models import RequestStatistics, TrafficSummary
 
 WINDOW_S = 60.0
 PERCENTILES = (("p50", 0.50), ("p95", 0.95), ("p99", 0.99))
@@ -40,16 +39,9 @@ class PoolSample:
     client_errors: int = 0
 
 
-class ServiceSample(NamedTuple):
-    """The finished HTTP requests of one service, and those of them with a 5xx status."""
-
-    requests: int = 0
-    failed: int = 0
-
-
 @dataclass(frozen=True, slots=True)
 class TrafficSample:
-    """The counters of all pools and services at one time.
+    """The counters of all pools at one time.
 
     Attributes:
         at: The time of the sample, in seconds on the monotonic clock.
@@ -60,7 +52,6 @@ class TrafficSample:
     at: float
     pools: Mapping[str, PoolSample]
     removed: int = 0
-    services: Mapping[str, ServiceSample] = field(default_factory=dict)
 
 
 def summary(old: TrafficSample, new: TrafficSample, active: Mapping[str, int]) -> TrafficSummary:
@@ -119,20 +110,6 @@ def _statistics(
         p99=p99,
         active_servers=active_servers,
     )
-
-
-def busiest_services(old: TrafficSample, new: TrafficSample, limit: int) -> list[ServiceRate]:
-    """Return the services with the most requests between two samples, busiest first."""
-    window_s = new.at - old.at
-    rows = []
-    for name, counts in new.services.items():
-        before = old.services.get(name, ServiceSample())
-        requests = counts.requests - before.requests
-        if requests > 0 and window_s > 0:
-            requests_per_s = round(requests / window_s, 2)
-            failed_share = round((counts.failed - before.failed) / requests, 4)
-            rows.append(ServiceRate(name, requests_per_s, failed_share))
-    return sorted(rows, key=lambda row: -row.requests_per_s)[:limit]
 
 
 def response_times(old: TrafficSample, new: TrafficSample) -> Histogram:

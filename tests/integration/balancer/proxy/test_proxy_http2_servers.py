@@ -11,6 +11,7 @@ from h2.errors import ErrorCodes
 
 from gslb.balancer.proxy.http2 import connection
 from gslb.balancer.proxy.http2.connection import RESETS_MAX, ServerConnection
+from gslb.health.outcomes import Score
 from gslb.http.http2 import codec, multiplexer
 from gslb.model import BreakerRule, Connections, Retries
 from tests.support import sandbox
@@ -499,12 +500,17 @@ async def test_the_status_of_a_call_is_its_outcome(
 ):
     server = await backend(failing(status, with_message=with_message))
     running = await http2(pool(server, breaker=BreakerRule(max_open=1.0, failures=2)))
+    samples = []
+    running.proxy._send_client_outcomes = lambda taken, _: samples.extend(taken)
     async with Http2Client(running.port) as client:
         for _ in range(2):
             reply = await unary(client)
             assert (reply.status, (reply.trailers or reply.fields)["grpc-status"]) == (200, status)
     assert running.count("gslb_http_requests_total", pool="web", code=code) == 2
     assert running.proxy.pools["web"].state.usable == (0 if opens else 1)
+    samples += running.proxy.meter.take()
+    score = Score.of(vote for sample in samples for vote in sample.votes)
+    assert (score.networks, score.bad, score.failed) == (1, opens, opens)
 
 
 @pytest.mark.parametrize(("statuses", "seen"), [((), {"0", "14"}), ((503,), {"0"})])

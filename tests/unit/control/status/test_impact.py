@@ -250,6 +250,12 @@ def test_a_move_does_not_hide_a_service_that_fails_more():
     )
 
 
+def test_a_move_without_failures_does_not_hide_that_no_edge_is_reporting():
+    moved = [["service-0", "capacity", 1.0, 100.0, 0.0, {"us-east": 10.0}]]
+    given = with_traffic(moved=moved) | {"edges": ["edge-9"]}
+    assert impact(**given)[0][0].startswith("No edge is reporting")
+
+
 def test_the_headline_names_the_regions_that_have_taken_the_clients_of_a_failed_one():
     names = "eu-west", "us-east", "ap-south"
     [service] = services(1)

@@ -9,12 +9,9 @@ from hypothesis import strategies as st
 from gslb.common.metrics import SECONDS, TIMES
 from gslb.common.telemetry import Counters
 from gslb.control.problems.traffic.latency import percentile
-from gslb.control.problems.traffic.models import ServiceRate
 from gslb.control.problems.traffic.summary import (
     PoolSample,
-    ServiceSample,
     TrafficSample,
-    busiest_services,
     summary,
 )
 
@@ -37,27 +34,6 @@ def test_the_figures_are_those_of_the_window():
     assert found.p50 == found.p95 == found.p99 == pytest.approx(0.02, rel=0.05)
     assert (found.active_servers, found.pools["web"].active_servers) == (4, 3)
     assert found.pools["web"].total_requests == 30
-
-
-def test_the_busiest_services_are_those_of_the_window():
-    before = {
-        "www": ServiceSample(1000, 500),
-        "api": ServiceSample(10, 0),
-        "idle": ServiceSample(9000, 0),
-    }
-    after = before | {
-        "www": ServiceSample(1020, 505),
-        "api": ServiceSample(110, 0),
-        "new": ServiceSample(5, 5),
-    }
-    old, new = TrafficSample(10.0, {}, services=before), TrafficSample(20.0, {}, services=after)
-    assert busiest_services(old, new, 9) == [
-        ServiceRate("api", 10.0, 0.0),
-        ServiceRate("www", 2.0, 0.25),
-        ServiceRate("new", 0.5, 1.0),
-    ]
-    assert busiest_services(old, new, 1) == [ServiceRate("api", 10.0, 0.0)]
-    assert busiest_services(new, new, 9) == []
 
 
 def test_without_answers_there_is_no_rate_of_success():
