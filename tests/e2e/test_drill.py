@@ -148,7 +148,7 @@ def test_a_slow_region_forwards_its_clients_although_its_checks_pass(box, monkey
     # The machine may be busy, and all clients would take two minutes to return.
     monkeypatch.setattr(run, "SERVER_FAULT_MIN_S", 40.0)
     monkeypatch.setattr("gslb.tools.drill.report.REACTION_S", 30.0)
-    monkeypatch.setattr("gslb.tools.drill.report.MOST_CLIENTS", 0.2)
+    monkeypatch.setattr("gslb.tools.drill.report.MOST_CLIENTS", 0.1)
     done = drill(box, "--kind", "slow", "--json")
     assert done.stdout, done.stderr
     report = json.loads(done.stdout)

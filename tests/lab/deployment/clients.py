@@ -109,9 +109,9 @@ class Clients:
         try:
             address = resolver.resolve(DOMAIN, "A")[0].address
             served_by, waited_s = self._get(source, address)
-        except http.client.HTTPException as error:
-            failure = f"{error} at {address}"
-        except (OSError, dns.exception.DNSException) as error:
+        except (OSError, http.client.HTTPException) as error:
+            failure = f"{error!r} at {address}"  # the text of a timeout tells its step
+        except dns.exception.DNSException as error:
             failure = f"{type(error).__name__} at {address}"
         duration_s = time.monotonic() - started_s
         self.requests.append(
