@@ -108,7 +108,7 @@ class OutcomeSample(NamedTuple):
     """The requests of one group at one worker, in about a second.
 
     Attributes:
-        load: Like `counts.requests`, but with a limit for each network.
+        load: Like `counts.requests`, but with a limit for each network; 0 without a `capacity`.
         votes: Those of all networks, or of an even selection of them.
     """
 
@@ -178,21 +178,32 @@ class VoteTally:
         """Note that a request has failed. `add_bad` has counted it, maybe in an earlier tally."""
         self._networks[network].failed += 1
 
-    def sample(self, group: RequestGroup, network_load_max: float = math.inf) -> OutcomeSample:
-        """Summarize the tally. One network adds at most `network_load_max` to the load."""
+    def sample(
+        self, group: RequestGroup, allowances: dict[int, float] | None = None
+    ) -> OutcomeSample:
+        """Summarize the tally.
+
+        Args:
+            group: Whose tally it is.
+            allowances: What each network may still add to the load. It is reduced accordingly.
+                Without it, no load is measured.
+        """
         tallies = self._networks.values()
         requests = sum(tally.requests for tally in tallies) - self._passed_on
         slow = sum(tally.slow for tally in tallies)
         counts = OutcomeCounts(requests, slow, sum(tally.failed for tally in tallies))
-        load = requests
-        if load > network_load_max:
-            load = round(sum(min(tally.requests, network_load_max) for tally in tallies))
+        load = 0.0
+        if allowances is not None:
+            for network, tally in self._networks.items():
+                allowed = min(tally.requests, allowances[network])
+                allowances[network] -= allowed
+                load += allowed
 
         # Take networks from the whole second, because slow requests are found in bursts.
         step = max(1, math.ceil(len(tallies) / SAMPLED_MAX))
         sampled = islice(self._networks.items(), 0, None, step)
         votes = tuple(tally.vote(network) for network, tally in sampled)
-        return OutcomeSample(group, counts, load, votes)
+        return OutcomeSample(group, counts, round(load), votes)
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,7 @@ from dataclasses import replace
 from itertools import chain
 
 from gslb.health.region_reports import RegionReports
+from gslb.health.share_controller import DNS_ONLY_STEP
 from gslb.model import Plan, State, Status, service_key
 
 
@@ -26,7 +27,9 @@ def with_pool_shares(
     services = dict(status.services)
     for region, by_service in reports.items():
         for report in chain.from_iterable(by_service.values()):
-            if report.share >= 1.0 or report.service not in plan.services:
+            # A self-report isn't signed, so no row may do what its region never would.
+            service = plan.services.get(report.service)
+            if report.share >= 1.0 or service is None or service.is_active_passive:
                 continue
             key = service_key(report.service, region)
             health = services.get(key) or status.regions.get(region)
@@ -36,6 +39,6 @@ def with_pool_shares(
                 f"{health.reason}; it {report.cause.predicate}, and its pool {report.pool} "
                 f"keeps {report.share:.0%} of these clients"
             )
-            share = min(health.share, max(1.0 - spill, report.dns_share))
+            share = min(health.share, max(1.0 - spill, report.dns_share, DNS_ONLY_STEP))
             services[key] = replace(health, share=share, reason=reason)
     return replace(status, services=services)

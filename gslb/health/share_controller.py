@@ -253,7 +253,7 @@ class ShareController:
             elif name in evidence.moved:
                 since = max(self._began_at, now - DESTINATION_S)
                 moved = evidence.moved[name].score(now, since, votes)
-                if moved.bad_networks >= TRIED_NETWORKS_MIN:
+                if moved.bad_networks >= NETWORKS_MIN:
                     scores.append(moved.bad)
             if now < other.paused_until:
                 scores.append(other.trial_score)
@@ -342,7 +342,14 @@ class ShareController:
             moved = evidence.moved[name].score(now, self._began_at, PRECISE_VOTES)
             if moved.networks < TRIED_NETWORKS_MIN:
                 continue
-            is_as_bad = moved.bad_networks >= TRIED_NETWORKS_MIN and moved.bad > AS_BAD * before.bad
+
+            # A few networks can ask for a broken URL. They may delay a move, but not prevent it.
+            is_widespread = moved.bad_networks >= NETWORKS_MIN
+            good_networks = moved.networks - moved.bad_networks
+            if is_overdue and not is_widespread and good_networks >= NETWORKS_MIN:
+                moved = Score(networks=good_networks)
+
+            is_as_bad = is_widespread and moved.bad > AS_BAD * before.bad
             if _is_worse(before, moved, CUT_ERRORS if is_overdue else TRIAL_ERRORS):
                 self.phase = Phase.MOVING
                 self._others[name].trial_score = 0.0  # an earlier trial is refuted

@@ -19,7 +19,7 @@ The front door of an edge signs the requests that it forwards with `from=_edge`.
 as a hop: the request may still go to the region of its session, or leave a draining region.
 
 `X-Gslb-Hop: check` marks the request of a health check. It is not forwarded, and not counted as a
-client's request. Forging it has no other effect.
+client's request. A forged one only keeps its request in the region, and costs it its vote.
 """
 
 from __future__ import annotations

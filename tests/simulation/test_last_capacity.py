@@ -362,9 +362,10 @@ async def send_requests(per_s):
         await asyncio.sleep(chance.expovariate(per_s))
 
 
-def overloaded(new_cluster, pool=None):
+def overloaded(new_cluster, pool=None, **region):
     """Return a cluster whose three servers get more requests than they can queue, and those."""
     cluster = prepare(new_cluster, pool, region_count=1, servers_per_region=3)
+    cluster.file("dublin.yaml").update("", **region)
     sites = replace_servers(cluster, Site)
     run(cluster)
     for site in sites.values():
@@ -382,8 +383,9 @@ def test_busy_servers_stay_up(new_cluster):
 
 
 @pytest.mark.slow
-def test_with_panic_fail_the_checks_of_busy_servers_count(new_cluster):
-    cluster, _ = overloaded(new_cluster, {"panic": "fail"})
+@pytest.mark.parametrize("settings", [{"pool": {"panic": "fail"}}, {"failback": "manual"}])
+def test_with_these_settings_the_checks_of_busy_servers_count(new_cluster, settings):
+    cluster, _ = overloaded(new_cluster, **settings)
     cluster.until(lambda: servers_down(cluster), within_s=20)
 
 

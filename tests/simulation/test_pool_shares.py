@@ -10,7 +10,7 @@ import pytest
 from tests.simulation.applications import Shop, VirtualHosts
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
-from tests.simulation.helpers import explain, node_report, start
+from tests.simulation.helpers import explain, node_report, share_cookie_key, start
 from tests.simulation.http_clients import Browser, client_at, request
 from tests.simulation.outcomes import between, failed_share, moved_share
 from tests.simulation.processes import clock
@@ -257,8 +257,13 @@ def test_a_tcp_pool_whose_connections_fail_moves_its_clients_by_dns(new_cluster)
 def test_a_capacity_is_an_upper_limit_that_one_network_cannot_exceed(new_cluster):
     cluster = prepare(new_cluster)
     cluster.file("dublin.yaml").update("", capacity=30)
-    one_network = Crowd("dublin", 60, from_s=0, until_s=25, networks=1)
-    visit(cluster, Crowd("dublin", 8, from_s=0), one_network, Crowd("dublin", 50, from_s=30))
+    services = [f"{name}.example.com" for name in "abcde"]
+    for name in services:
+        cluster.file("gslb.yaml").add(f"services/{name}", {"regions": cluster.topology.regions})
+    one_network = [
+        Crowd("dublin", 8, from_s=0, until_s=25, networks=1, service=name) for name in services
+    ]
+    visit(cluster, Crowd("dublin", 12, from_s=0), *one_network, Crowd("dublin", 46, from_s=30))
     requests = after(cluster, 45, for_s=20)
     assert moved_share(between(cluster.trace.requests, 0, 30)) == 0
     assert 18 < sum(each.served_by == "dublin" for each in requests) / 20 <= 32
@@ -322,14 +327,24 @@ def test_a_session_stays_until_its_own_requests_keep_failing(new_cluster):
 
 def test_a_region_in_which_every_client_has_a_session_is_left_too(new_cluster):
     cluster = prepare(new_cluster)
-    cluster.file("cookie.key").path.write_text("0a" * 32)
-    cluster.file("gslb.yaml").update("", secrets={"cookie": {"file": "cookie.key"}})
+    share_cookie_key(cluster)
     for region in cluster.topology.regions:
         cluster.file(f"{region}.yaml").update("balancer/pools/web", sticky={"by": "cookie"})
     visit(cluster, Crowd("dublin", 30, from_s=0, networks=30, keeps_cookies=True))
     cluster.wait(5)
     set_servers(cluster, "dublin", status=500)
     assert failed_share(after(cluster, 35)) < 0.06
+
+
+def test_a_request_with_a_forged_hop_field_has_no_vote(new_cluster):
+    cluster = prepare(new_cluster)
+    start(cluster)
+    set_servers(cluster, "dublin", status=500)
+    for network in [*range(20)] * 4:
+        with client_at(f"11.0.{network}.7"):
+            assert request(cluster, "dublin", **{"X-Gslb-Hop": "check"}).status == 500
+        cluster.wait(0.1)
+    assert not cluster.logged("dublin", "tries whether")
 
 
 def test_only_the_probes_of_the_cluster_are_told_about_pools(new_cluster):

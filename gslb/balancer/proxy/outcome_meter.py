@@ -79,16 +79,13 @@ class OutcomeMeter:
         assert plan.balancer is not None
         self._services = PoolServices(plan)
         region = plan.regions.get(plan.balancer.region)
-        capacity = region.capacity if region is not None else 0.0
-        self._network_load_max = max(
-            NETWORK_LOAD_MIN, NETWORK_LOAD_SHARE * capacity / self._workers
-        )
+        self._capacity = region.capacity if region is not None else 0.0
 
     def take(self) -> tuple[OutcomeSample, ...]:
         """Return the outcomes since the last call."""
-        samples = tuple(
-            tally.sample(group, self._network_load_max) for group, tally in self._tallies.items()
-        )
+        allowance = max(NETWORK_LOAD_MIN, NETWORK_LOAD_SHARE * self._capacity / self._workers)
+        allowances = defaultdict[int, float](lambda: allowance) if self._capacity else None
+        samples = tuple(tally.sample(group, allowances) for group, tally in self._tallies.items())
         self._tallies.clear()
         self._keys.clear()
         self._tallies_here.clear()
@@ -242,8 +239,9 @@ class OutcomeMeter:
             served = Served.MOVED if exchange.is_moved else Served.ELSEWHERE
             return self._tallies[RequestGroup(*key, served, region)]
 
+        # This includes a forged field. It keeps a request here, which must then have no vote.
         hop = exchange.hop
-        if hop is not None and not (hop.from_edge or exchange.has_invalid_signature):
+        if hop is not None and not hop.from_edge:
             return self._tallies[RequestGroup(*key, Served.AS_GUEST)]
 
         tally = self._tallies[RequestGroup(*key)]

@@ -209,14 +209,17 @@ class ServerMonitor(Component):
                     has_passed=has_passed,
                     accepts=has_passed,
                 )
-        self._configure_busy_pools(plan.balancer.pools.values())
+        self._configure_busy_pools(plan, plan.balancer.pools.values())
         self.probes.runner.set_targets(server_targets(plan.balancer.pools.values()))
 
-    def _configure_busy_pools(self, pools: Iterable[Pool]) -> None:
+    def _configure_busy_pools(self, plan: Plan, pools: Iterable[Pool]) -> None:
+        # One client can make a pool seem busy. Shares then move the others, but not these.
+        unsplit = {name for name, service in plan.services.items() if service.is_active_passive}
+        services = PoolServices(plan).by_pool if unsplit else {}
         previous = self._busy_pools
         self._busy_pools = {}
         for pool in pools:
-            if pool.panic != "fail":
+            if pool.panic != "fail" and unsplit.isdisjoint(services.get(pool.name, ())):
                 busy = self._busy_pools[pool.name] = previous.get(pool.name) or BusyPool()
                 busy.keep_only({server.id for server in pool.servers})
 

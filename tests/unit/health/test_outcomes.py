@@ -1,5 +1,7 @@
 """Each client network has one vote, and the work for them is bounded."""
 
+from collections import defaultdict
+
 import pytest
 
 from gslb.health.outcomes import (
@@ -60,8 +62,9 @@ def test_a_sample_of_many_networks_is_small_and_representative():
 
 
 def test_one_network_adds_only_so_much_to_the_load():
-    assert sample(good=[0] * 1000 + [1, 2], network_load_max=10).load == 12
-    assert sample(good=range(1000), network_load_max=10).load == 1000
+    allowances = defaultdict(lambda: 10)
+    assert sample(good=[0] * 1000 + [1, 2], allowances=allowances).load == 12
+    assert sample(good=range(1000), allowances=allowances).load == 999  # another service
 
 
 @pytest.mark.parametrize(

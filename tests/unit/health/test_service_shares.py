@@ -7,10 +7,11 @@ from gslb.health.service_shares import with_pool_shares
 from gslb.model import Plan, RegionStatus, Service, ShareCause, State, Status
 
 PLAN = Plan("test", 1, {}, {name: Service(name, (), ()) for name in ("www", "api")}, {})
+PLAN.services["primary"] = Service("primary", (), (), is_active_passive=True)
 
 
-def applied(health, spill=1.0, service="www"):
-    reports = {"eu": {service: [PoolReport(service, "web", 1.0, 0.02, 0.25, ShareCause.SLOW)]}}
+def applied(health, spill=1.0, service="www", dns_share=0.25):
+    reports = {"eu": {service: [PoolReport(service, "web", 1.0, 0.02, dns_share, ShareCause.SLOW)]}}
     return with_pool_shares(Status(regions={"eu": health}), PLAN, reports, spill)
 
 
@@ -29,6 +30,11 @@ def test_only_the_reported_service_gets_the_share_and_its_reason():
 )
 def test_a_lower_share_and_the_operators_limit_hold(before, spill, share):
     assert applied(RegionStatus(State.UP, share=before), spill).of("www", "eu").share == share
+
+
+def test_a_forged_report_neither_empties_a_region_nor_moves_an_active_passive_service():
+    assert applied(RegionStatus(State.UP), dns_share=0.0).of("www", "eu").share == 0.1
+    assert not applied(RegionStatus(State.UP), service="primary", dns_share=0.0).services
 
 
 def test_an_override_a_failed_region_and_an_unknown_service_get_no_share():

@@ -31,6 +31,7 @@ class Pool:
         self.chance = random.Random(1)
         self.now = 0
         self.phases = []
+        self.attackers = ()  # their requests fail everywhere
 
     def run(self, seconds):
         controller = self.controller
@@ -39,7 +40,7 @@ class Pool:
             tallies = defaultdict(VoteTally)
             for network in self.chance.sample(range(NETWORKS), NETWORKS // 2):
                 region = self._region_of(network)
-                if self.chance.random() < self.errors[region]:
+                if self.chance.random() < self.errors[region] or network in self.attackers:
                     tallies[region].add_bad(network, b"/", is_slow=False)
                     tallies[region].add_failure(network)
                 else:
@@ -108,6 +109,12 @@ def test_a_failed_trial_does_not_hide_a_worse_fault():
     assert pool.run(40).reason == "they fare no better elsewhere"
     pool.errors[HERE] = 1.0
     assert pool.run(15).share < 0.2
+
+
+def test_four_networks_that_fail_everywhere_do_not_prevent_a_move():
+    pool = Pool({HERE: 0.3, "b": 0.0})
+    pool.attackers = range(NETWORKS - 4, NETWORKS)
+    assert pool.run(60).share < 0.5
 
 
 def test_a_trial_that_succeeds_refutes_one_that_has_failed():
