@@ -42,11 +42,12 @@ FINE_S = SLOW_S / 2
 # The usual duration rises by this much each second, so that a check that has become slower for
 # good is normal again after a few minutes.
 USUAL_DRIFT = 0.004
-# For this long after a slow probe has passed, timeouts count as overload, and not as
+# For this long after a slow probe has passed, timeouts and 503s count as overload, and not as
 # failures. It is the time for all steps down. With 20 s, a region that had 1.7 times the clients
 # that it could serve still went down in most runs of a model.
 OVERLOAD_S = 30.0
-# The same for 503s. A full queue still lets some probes in, but a balancer without servers doesn't.
+# Nothing but 503s for this long is no overload. A full queue still lets some probes in to wait, but a
+# balancer without servers doesn't.
 REFUSAL_S = 5.0
 
 _FULL = len(SHARES) - 1
@@ -79,6 +80,7 @@ class ObservedShare:
     _usual_s: float = math.inf
     _delay_s: float = 0.0  # how much longer than usual the last passed probe took
     _passed_at: float = 0.0
+    _timed_out_at: float = 0.0
     _slow_probes: int = 0  # in a row
     _slow_since: float = 0.0
 
@@ -103,8 +105,12 @@ class ObservedShare:
         from fast responses to none, and nothing excuses its failures.
         """
         was_slow = self._slow_probes > 0
-        limit_s = REFUSAL_S if has_replied else OVERLOAD_S
-        is_overload = may_be_overload and was_slow and now - self._passed_at < limit_s
+        if not has_replied:
+            self._timed_out_at = now
+        has_waited = now - max(self._passed_at, self._timed_out_at) < REFUSAL_S
+        is_overload = (
+            may_be_overload and was_slow and has_waited and now - self._passed_at < OVERLOAD_S
+        )
         self._record(now, is_slow=is_overload)
         return is_overload
 

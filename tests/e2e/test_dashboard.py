@@ -57,7 +57,7 @@ def demo(tmp_path_factory):
         sandbox.file(f"{region}.yaml").set("balancer/pools/web/health/interval", "3s")
     # fewer requests, as many DNS queries
     env = os.environ | constants_environment(
-        sandbox.constants | {"tools.demo.visitors.PAUSE_S": 5.0}
+        sandbox.constants | {"tools.demo.visitors.INTERVAL_S": 15.0}
     )
     out = sandbox.folder / "out"
     with out.open("w") as log:

@@ -23,6 +23,7 @@ WINDOW_S = 10.0
 # Clients return by a point a second until the region is full again, and then some leave. A swing
 # of more than two windows of this is an oscillation.
 SWING_MAX = 0.2
+EXTERNAL_SWING_MAX = 0.3  # two of the steps by which DNS alone finds an external region's capacity
 SIGMAS = 3  # chance exceeds this many standard deviations in about one of a thousand comparisons
 
 
@@ -66,6 +67,7 @@ def _may_move(scenario: LoadScenario, phase: Phase) -> bool:
 def shares_settle(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
     """Late in a phase, clients don't go back and forth. They may still move in one direction."""
     regions = scenario.topology.regions
+    swing_max = EXTERNAL_SWING_MAX if scenario.is_external else SWING_MAX
     for phase, home in itertools.product(scenario.phases, regions):
         requests = [request for request in trace.requests if request.home == home]
         first_s = phase.from_s + SETTLING_S
@@ -79,7 +81,7 @@ def shares_settle(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
             swing = min(max(changes, default=0.0), -min(changes, default=0.0))
             # The difference of two samples varies as much as one of half the size.
             chance = _chance(sum(shares) / len(shares), min(map(len, windows)) / 2)
-            if swing > SWING_MAX + chance:
+            if swing > swing_max + chance:
                 series = ", ".join(f"{share:.0%}" for share in shares)
                 yield f"{phase.name}: from {first_s:g} s, {region} got {series} of {home}'s clients"
 

@@ -125,7 +125,7 @@ def test_a_deeply_nested_response_is_a_failed_probe_and_the_next_probes_count(ne
 
     def respond_with(body):
         response = f"HTTP/1.1 200 OK\r\nContent-Length: {len(body)}\r\n\r\n{body}"
-        region.respond = lambda _: response.encode()
+        region.receive = lambda _, transport: transport.write(response.encode())
 
     respond_with(valid_body)
     cluster.start("virginia-web-1", "edge-1")

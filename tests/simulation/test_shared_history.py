@@ -93,8 +93,7 @@ def test_failed_requests_stay_in_the_history_after_a_restart_of_the_edge(new_clu
     cluster = new_cluster(servers_per_region=1)
     cluster.start()
     cluster.wait_ready()
-    server = cluster.servers["dublin-web-1"]
-    server.respond = lambda _: b"HTTP/1.1 500 Error\r\nContent-Length: 0\r\n\r\n"
+    cluster.servers["dublin-web-1"].status = 500
     for _ in range(20):
         cluster.get("dublin")
     cluster.until(lambda: "requests failed" in cluster.output("history"), within_s=20, poll_s=2)

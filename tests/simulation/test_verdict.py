@@ -53,10 +53,7 @@ def test_only_the_clients_without_a_region_are_named(new_cluster):
     cluster = started(new_cluster(region_count=3))
     cluster.kill("mumbai")  # it has no clients
     cluster.wait(5)
-    assert headline(cluster) == (
-        "unknown",
-        "mumbai is down. Its clients now go to dublin and virginia",
-    )
+    assert headline(cluster) == ("unknown", "mumbai is down. Its clients now go to other regions")
 
     cluster.kill("virginia")
     fenced = f"No healthy region is left for {FENCED} in country DE"
@@ -102,7 +99,7 @@ def test_a_node_that_counts_only_its_own_requests_does_not_speak_for_all(new_clu
         cluster.servers[server].status = 500
     assert {cluster.get("dublin").status for _ in range(6)} == {500}
     cluster.until(lambda: cluster.status("dublin").failing, within_s=20, poll_s=2)
-    assert headline(cluster, on="dublin") == ("page", "pool web in dublin: all requests fail")
+    assert headline(cluster, on="dublin") == ("page", f"{NEAREST} in dublin: all requests fail")
 
 
 @pytest.mark.parametrize(

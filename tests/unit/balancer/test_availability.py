@@ -102,7 +102,7 @@ def test_without_panic_exactly_those_in_use_are_eligible(states, phases, thresho
     in_use = passed or in_use
     assert eligibility.available == len(in_use)
     assert eligibility.panic == (len(in_use) < threshold * (4 - len(new)))
-    if not eligibility.panic:
+    if in_use and not eligibility.panic:  # without any, open breakers don't count
         assert list(eligibility.servers) == in_use
 
 
