@@ -58,6 +58,7 @@ CUTS_MAX = 6  # they stop growing after so many, at about a half
 CUT_MAX = 0.75
 RISE_PER_S = 0.01
 RECOVERED_VOTES = 10  # so many good ones in a row end a fault: few requests stay during it
+RETURN_S = 15.0  # a share that has risen for this long is shown as returning
 FAST_RISE_PER_S = 0.05  # while the pool does well, and all other regions badly
 RELAXED_LOAD = 0.95  # of the capacity; the share rises only below this
 
@@ -147,7 +148,7 @@ class ShareController:
         reported_score: What other regions are told about it.
         share: The share of the client networks that are served here.
         dns_share: The share that DNS should send here.
-        cause: Why the share was last cut.
+        cause: Why the share is below 1.
         reason: The evidence for the last cut, or why all clients are kept again.
         cannot_forward: No request of the last trial has reached another region, for example because
             its route needs the client's certificate. Only DNS is left, until all is well again.
@@ -170,6 +171,7 @@ class ShareController:
         self._before = Score()  # what a trial is compared with
         self._cuts = 0  # in a row
         self._cut_at = -math.inf
+        self._held_at = -math.inf  # when the share last couldn't rise
         self._recent_shares: deque[tuple[float, float]] = deque()
 
     @property
@@ -225,6 +227,7 @@ class ShareController:
     def _begin(self, phase: Phase, destinations: Collection[str], now: float) -> None:
         self.phase = phase
         self._began_at = now
+        self._held_at = now
         for name, other in self._others.items():
             other.share = float(name in destinations)
 
@@ -270,7 +273,8 @@ class ShareController:
         recent = evidence.here.score(now, since)
         if recent.bad < MARGIN or (evidence.dns_ttl_s and recent.failed < FAILED_MIN_FOR_DNS):
             return None
-        best = min(self._expected(evidence, now, PRECISE_VOTES).values())
+        expected = self._expected(evidence, now, PRECISE_VOTES)
+        best = min(max(bad, self._others[name].average) for name, bad in expected.items())
         if recent.bad - best < MARGIN:
             return None
 
@@ -278,7 +282,7 @@ class ShareController:
             # Another region's score is as uncertain as ours, unless it has no bad outcomes.
             other = Score(best, networks=score.networks if best else PRECISE_VOTES)
             if score.bad_networks >= NETWORKS_MIN and _is_worse(score, other, errors):
-                return score
+                return None if score.is_one_url else score
         return None
 
     def _explain(self, score: Score, expected: Mapping[str, float]) -> None:
@@ -343,10 +347,12 @@ class ShareController:
             if moved.networks < TRIED_NETWORKS_MIN:
                 continue
 
-            # A few networks can ask for a broken URL. They may delay a move, but not prevent it.
+            # A few networks can ask for a broken URL. They may delay the move that a fault of most
+            # networks needs, but not prevent it.
             is_widespread = moved.bad_networks >= NETWORKS_MIN
             good_networks = moved.networks - moved.bad_networks
-            if is_overdue and not is_widespread and good_networks >= NETWORKS_MIN:
+            hits_most = 2 * before.bad_networks > before.networks
+            if is_overdue and hits_most and not is_widespread and good_networks >= NETWORKS_MIN:
                 moved = Score(networks=good_networks)
 
             is_as_bad = is_widespread and moved.bad > AS_BAD * before.bad
@@ -389,6 +395,13 @@ class ShareController:
             self.share += (FAST_RISE_PER_S if is_only_good else RISE_PER_S) * elapsed_s
             if self.share >= 1.0:
                 self._keep_all(_RECOVERED)
+            elif self.cause is not ShareCause.CAPACITY and _has_passed(
+                RETURN_S, self._held_at, now
+            ):
+                self.cause = ShareCause.RETURNING
+                self.reason = _RECOVERED
+            return
+        self._held_at = now
 
     def _is_still_worse(self, evidence: PoolEvidence, now: float) -> bool:
         has_bad = evidence.here.score(now, enough=RECOVERED_VOTES).bad > 0

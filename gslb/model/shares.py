@@ -14,6 +14,7 @@ class ShareCause(StrEnum):
     ERRORS = "errors"
     SLOW = "slow"
     CAPACITY = "capacity"
+    RETURNING = "returning"
 
     @property
     def predicate(self) -> str:
@@ -25,6 +26,7 @@ _PREDICATES = {
     ShareCause.ERRORS: "fails requests",
     ShareCause.SLOW: "is slow",
     ShareCause.CAPACITY: "is at its capacity",
+    ShareCause.RETURNING: "is taking its clients back",
 }
 
 

@@ -3,6 +3,7 @@
 test_outcomes.py has the figures under load.
 """
 
+import re
 from functools import partial
 
 import pytest
@@ -78,14 +79,19 @@ def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
     assert cluster.logged("dublin", f"dublin is slow: clients of {NEAREST} move to other regions")
     assert "were slow, against 0% in virginia" in node_report(cluster, "dublin")
     assert cluster.metric('gslb_pool_kept_ratio{pool="web"}', on="dublin") < 0.1
-    [dublin] = [row for row in explain(cluster, "11.0.1.7")["regions"] if row["name"] == "dublin"]
-    assert "it is slow, and its pool web keeps" in dublin["reason"]
+    explained = cluster.output("explain", NEAREST, "--client", "11.0.1.7")
+    assert "it is slow, and its pool web keeps" in " ".join(explained.split())
 
     requests = after(cluster, 60)
     assert 0.1 < sum(each.by_dns == "dublin" for each in requests) / len(requests) < 0.45
     assert cluster.notified("region_degraded") == [("firing", "dublin/web")]
 
+    history = re.match(r".* in dublin: (\d+) % of the requests failed", cluster.output("history"))
+    assert int(history[1]) < 25  # of what clients got, and not of what dublin's servers delivered
+
     set_servers(cluster, "dublin", delay_s=0)
+    cluster.wait(70)
+    assert cluster.status().impact.text.startswith("dublin is taking its clients back. ")
     cluster.until(lambda: cluster.logged("dublin", "dublin keeps all clients"), 240, poll_s=5)
     assert moved_share(after(cluster, 12)) == 0
     assert cluster.status().impact.text == "No client impact"

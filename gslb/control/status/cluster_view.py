@@ -26,7 +26,7 @@ from gslb.control.status.cluster_responses import (
 )
 from gslb.control.status.history.entries import newest_changes
 from gslb.control.status.history.timeline import FAILURES_MAX, FailureRate, Moment
-from gslb.control.status.impact import client_impact, failing_services
+from gslb.control.status.impact import client_impact, failing_clients, failing_services
 from gslb.model import RegionStatus
 
 EVENTS_MAX = 10
@@ -162,7 +162,7 @@ def moment_of(facts: ClusterFacts) -> Moment:
         queries_per_s=_queries_per_s(facts),
         failures=tuple(
             FailureRate(row.service, row.where, row.requests_per_s, row.failed_share)
-            for row in failing_services(facts)[:FAILURES_MAX]
+            for row in failing_clients(facts)[:FAILURES_MAX]
         ),
     )
 

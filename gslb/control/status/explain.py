@@ -346,6 +346,10 @@ def _regions(
             for note in decision.trace
             if note.region == region.name
         ]
+        # A pool forwards clients long before DNS moves any, so the trace alone would show nothing.
+        _, _, of_pools = service_status.reason.partition(f"{region_status.reason}; ")
+        if of_pools and service_status.state is State.UP:
+            notes.append(SteeringNote("region", True, of_pools))
         rows.append(
             ExplainedRegion(
                 name=region.name,

@@ -96,7 +96,8 @@ def _without_evidence(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpa
     )
     if headline := _describe_worst_problem(facts):
         text = headline
-        if has_requests:
+        # A move can begin before the next report of traffic shows its errors.
+        if has_requests and all(problem.rule != "region_degraded" for problem in facts.problems):
             unknown = [f"{_NO_ERRORS}, but excludes failed connections", *unknown]
     elif not counted:
         text = ""
@@ -127,6 +128,19 @@ def _describe_worst_problem(facts: ClusterFacts) -> str:
 def failing_services(facts: ClusterFacts) -> list[ClusterServiceErrors]:
     """Return the services whose requests fail, worst first."""
     return _summed_errors(facts, lambda traffic: traffic.failing)
+
+
+def failing_clients(facts: ClusterFacts) -> list[ClusterServiceErrors]:
+    """Like `failing_services`, but with what clients get after they have been forwarded."""
+
+    def rows_of(traffic: TrafficReport) -> list[FailingService]:
+        rows = {row.service: row for row in traffic.failing}
+        for move in traffic.moved:
+            share = move.failed_per_s / max(move.failed_per_s, move.requests_per_s, 1e-9)
+            rows[move.service] = FailingService(move.service, move.requests_per_s, share, 0, ())
+        return list(rows.values())
+
+    return _summed_errors(facts, rows_of)
 
 
 def _summed_errors(

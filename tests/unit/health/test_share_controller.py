@@ -117,6 +117,13 @@ def test_four_networks_that_fail_everywhere_do_not_prevent_a_move():
     assert pool.run(60).share < 0.5
 
 
+def test_a_third_of_the_networks_that_fail_everywhere_move_nobody():
+    pool = Pool({HERE: 0.0, "b": 0.0})
+    pool.attackers = range(0, NETWORKS, 3)
+    pool.run(200)
+    assert Phase.MOVING not in pool.phases
+
+
 def test_a_trial_that_succeeds_refutes_one_that_has_failed():
     pool = Pool({HERE: 0.5, "b": 0.5}, reported={"b": 0.0})
     pool.run(30)

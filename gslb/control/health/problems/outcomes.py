@@ -27,5 +27,5 @@ def moving_pools(region: str, rows: Iterable[PoolShareRow]) -> Iterator[Problem]
             f"{region} {worst.cause.predicate}: pool {pool} keeps {worst.share:.0%} of {clients} "
             f"at {{nodes}}; {worst.reason}"
         )
-        pages = worst.share < PAGES_BELOW and worst.cause is not ShareCause.CAPACITY
+        pages = worst.share < PAGES_BELOW and worst.cause in {ShareCause.ERRORS, ShareCause.SLOW}
         yield Problem("region_degraded", f"{region}/{pool}", text, "page" if pages else "")

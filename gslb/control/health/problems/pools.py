@@ -57,6 +57,8 @@ def failing_pools(
             text += f", nearly all of them {source}"
         if fault := common_fault(pool):
             text += f"; {fault}"
+        elif counts.slow >= NEARLY_ALL * counts.failed:
+            text += "; requests wait longer than timeouts.slow"
         recent = recent or count(RECENT_S)
         is_current = recent[pool].failed_share > rule.above
         yield _problem("error_rate", f"{region}/{pool}", text, is_current=is_current)
