@@ -55,6 +55,7 @@ NOT_DRIVEN = {
     "gslb.health.outcomes.VoteTally.add_bad": "it keeps what it is given",
     "gslb.health.outcomes.VoteTally.add_good": "it keeps what it is given",
     "gslb.health.outcomes.VoteTally.add_passed_on": "it keeps what it is given",
+    "gslb.health.outcomes.VoteTally.turn_bad": "it keeps what it is given",
     "gslb.model.public_keys.PublicKey.of": "it encodes a key in Base64",
     "gslb.model.public_keys.key_tag": "it adds up the bytes of a key",
     "gslb.balancer.sessions.stickiness.StickTable.learn": "it hashes a value that isn't long",

@@ -561,6 +561,8 @@ def test_slow_heads_get_408_and_idle_connections_end(monkeypatch):
 
     def after_a_long_time(data: bytes) -> bytes:
         """Our side stays open: the front door doesn't wait for it for ever."""
+        # With the time of its last sweep, the connection could expire before we have seen it.
+        front_door.call(front_door.door.tick)
         with front_door.connect() as sock:
             sock.sendall(data)
             while not front_door.call(lambda: front_door.door.active):
