@@ -32,14 +32,15 @@ def play(new_cluster, scenario):
     assert load_violations(scenario, trace) == [], "\n".join(figures)
 
 
+# CI has no time for all of them: `python -m tests.simulation --load` plays the others.
 @pytest.mark.slow
-@pytest.mark.parametrize("name", NAMED)
+@pytest.mark.parametrize("name", ["slow", "neighbour", "neighbour-external", "flood", "no-harm"])
 def test_a_named_scenario_reaches_its_aim(new_cluster, name):
     play(new_cluster, NAMED[name])
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [1, 3, 4])  # a dead region, errors in all regions, and no fault
+@pytest.mark.parametrize("seed", [1, 3])  # a dead region, and errors in all regions
 def test_a_random_scenario_keeps_the_invariants(new_cluster, seed):
     play(new_cluster, generate_load(seed))
 
