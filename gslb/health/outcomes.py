@@ -81,10 +81,6 @@ class OutcomeCounts(NamedTuple):
         # A slow request is counted before it fails, so a period may have only its failure.
         return self.failed / max(self.failed, self.requests, 1)
 
-    @property
-    def slow_share(self) -> float:
-        return self.slow / max(self.requests, 1)
-
 
 class Vote(NamedTuple):
     """The requests of one client network in one sample.
