@@ -200,10 +200,7 @@ class TrafficMonitor(Component):
             yield from slow_pools(region, self._summarize, rules)
 
     def _delivered_by_pool(self, now: float, within_s: float) -> dict[str, OutcomeCounts]:
-        by_pool: dict[str, list[OutcomeCounts]] = {}
-        for key, counts in self._outcomes.delivered(now - within_s).items():
-            by_pool.setdefault(key.pool, []).append(counts)
-        return {pool: OutcomeCounts.sum(counts) for pool, counts in by_pool.items()}
+        return _summed_by(lambda key: key.pool, self._outcomes.delivered(now - within_s))
 
     # Services
 
@@ -247,13 +244,10 @@ class TrafficMonitor(Component):
     def _busiest_services(
         self, recent: Mapping[ServicePool, OutcomeCounts]
     ) -> tuple[ServiceRate, ...]:
-        by_service: dict[str, list[OutcomeCounts]] = {}
-        for key, counts in recent.items():
-            by_service.setdefault(self._label(key), []).append(counts)
         rows = [
             ServiceRate(name, round(total.requests / COMPARE_S, 2), round(total.failed_share, 4))
-            for name, counts in by_service.items()
-            if (total := OutcomeCounts.sum(counts)).requests
+            for name, total in _summed_by(self._label, recent).items()
+            if total.requests
         ]
         return tuple(sorted(rows, key=lambda row: -row.requests_per_s)[:SERVICES_MAX])
 
@@ -392,3 +386,13 @@ class TrafficMonitor(Component):
             CountryShare(country, round(count / total, 2))
             for country, count in countries.most_common(COUNTRIES_MAX)
         )
+
+
+def _summed_by(
+    name_of: Callable[[ServicePool], str], counts: Mapping[ServicePool, OutcomeCounts]
+) -> dict[str, OutcomeCounts]:
+    """Add up the counts whose keys have the same name."""
+    by_name: dict[str, list[OutcomeCounts]] = {}
+    for key, own in counts.items():
+        by_name.setdefault(name_of(key), []).append(own)
+    return {name: OutcomeCounts.sum(parts) for name, parts in by_name.items()}
