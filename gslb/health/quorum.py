@@ -7,7 +7,7 @@ are down, the steering engine follows the service's `when_all_down`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from enum import StrEnum
 
 from gslb.common.text import some_names
@@ -37,6 +37,7 @@ def decide_status(
     before: State | None = None,
     recovering: bool = False,
     sees_up: bool = False,
+    on_its_host: Collection[str] = (),
 ) -> RegionStatus:
     """Return the status of one region. Its `reason` names the evidence that decided.
 
@@ -52,6 +53,8 @@ def decide_status(
         recovering: This observer's tracker has the region down, but the last probe succeeded. This
             alone doesn't take down a region that was up by other evidence.
         sees_up: This observer's tracker has the region up. One other observer can't keep it down.
+        on_its_host: The observers on the region's own host. If only they and the region itself see
+            it up, the others decide. Pass them only if clients have another region to go to.
     """
     if override is not None:
         return RegionStatus(override[0], f"an override forces it: {override[1]}", forced=True)
@@ -60,11 +63,23 @@ def decide_status(
         votes[THE_REGION] = State.UP
     state, reason = (
         _by_self_report(self_report)
+        or _by_other_hosts(views, on_its_host)
         or _by_quorum(votes, None if sees_up and len(votes) == 2 else before)
         or _by_one_view(votes, before, isolated=isolated, recovering=recovering)
         or _by_last_good(last_good, isolated=isolated)
     )
     return RegionStatus(state, reason, changes_in_s=changes_in_s)
+
+
+def is_up_only_on_its_host(views: Mapping[str, State], on_its_host: Collection[str]) -> bool:
+    """Return whether a region is seen up from its own host, and only down from elsewhere.
+
+    Probes within a host pass no firewall and no provider's network, so they don't show that clients
+    reach it. A host that is silent has no views, and the majority decides about it as usual.
+    """
+    inside = {state for observer, state in views.items() if observer in on_its_host}
+    outside = {state for observer, state in views.items() if observer not in on_its_host}
+    return State.UP in inside and State.DOWN in outside and State.UP not in outside
 
 
 def _by_self_report(report: SelfReportState | None) -> _Verdict | None:
@@ -73,6 +88,14 @@ def _by_self_report(report: SelfReportState | None) -> _Verdict | None:
     if report is SelfReportState.DRAINING:
         return State.DRAINING, "self-report: draining"
     return None
+
+
+def _by_other_hosts(views: Mapping[str, State], on_its_host: Collection[str]) -> _Verdict | None:
+    if not is_up_only_on_its_host(views, on_its_host):
+        return None
+    down = [observer for observer, state in views.items() if state is State.DOWN]
+    verb = "sees" if len(down) == 1 else "see"
+    return State.DOWN, f"only its own host sees it up; {some_names(down)} {verb} it down"
 
 
 def _by_quorum(views: Mapping[str, State], before: State | None) -> _Verdict | None:

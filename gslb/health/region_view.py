@@ -21,7 +21,7 @@ from gslb.health.evidence import OWN_PROBE, Evidence
 from gslb.health.mass_failure import LastProbes, MassFailureGuard
 from gslb.health.observers import FULL_MESH_MAX
 from gslb.health.probe_options import RESPONSE_TIMEOUT_S, ProbeOptions
-from gslb.health.quorum import SelfReportState, decide_status
+from gslb.health.quorum import SelfReportState, decide_status, is_up_only_on_its_host
 from gslb.health.region_reports import (
     FAILURES,
     FRESH_S,
@@ -130,6 +130,7 @@ class RegionHealth:
         last_good: The last known state of each region, which counts while there is no evidence.
         restored: The regions whose states were known before this node started.
         capacities: The capacity of each region, in requests per second.
+        shared_hosts: The other vantages on the hosts of each region, if there are any.
         agreed: The regions that two or more vantages see down.
         without_servers: The regions that report that they have no servers.
         evaluated: The state of each region before the mass failure guard held any.
@@ -137,6 +138,8 @@ class RegionHealth:
             up. The node's other checks then say nothing about their targets.
         isolated: The same, unless all regions report that they drain.
         split: For each region that some vantages see up and others down, what each of them sees.
+        unconfirmed: The regions that only their own host sees up, and that stay up because no other
+            region is confirmed from outside its host.
         unforced: The status that each region with an override would have without it.
         suspects: The vantages that see no region up while others do. Their views don't count.
         stale: Whether the last known good state of some region was used.
@@ -150,6 +153,7 @@ class RegionHealth:
     observations: dict[str, RegionObservation] = field(default_factory=dict)
     last_good: dict[str, State] = field(default_factory=dict)
     restored: frozenset[str] = frozenset()
+    shared_hosts: Mapping[str, Collection[str]] = field(default_factory=dict)
     agreed: set[str] = field(default_factory=set)
     without_servers: set[str] = field(default_factory=set)
     evaluated: dict[str, State] = field(default_factory=dict)
@@ -157,7 +161,10 @@ class RegionHealth:
     sees_nothing: bool = False
     isolated: bool = False
     split: dict[str, dict[str, State]] = field(default_factory=dict)
+    unconfirmed: list[str] = field(default_factory=list)
     unforced: dict[str, RegionStatus] = field(default_factory=dict)
+    # Since when only its own host sees a region up, while another region is confirmed.
+    _blocked_since: dict[str, float] = field(default_factory=dict)
     _isolated_at: float = 0.0
     _reconnected_at: float = -math.inf  # when a region last responded after none did
     suspects: tuple[str, ...] = ()
@@ -374,11 +381,14 @@ class RegionHealth:
         statuses: dict[str, RegionStatus] = {}
         up: dict[str, bool] = {}
 
+        # Failures count as simultaneous if they occur within the longest round of probes.
+        rounds_s = [observation.round_s for observation in self.observations.values()]
+        self.mass_failure.together_s = max(rounds_s, default=0.0)
+        blocked = self._update_blocked(vantages, now)
+
         for name in self.names:
             observation = self.observations.get(name)
-            views = {
-                vantage: states[name] for vantage, states in vantages.items() if name in states
-            }
+            views = _views_of(name, vantages)
             if {State.UP, State.DOWN} <= {*views.values()}:
                 self.split[name] = views
 
@@ -389,7 +399,7 @@ class RegionHealth:
                 self.stale = True
 
             # For a region with an override, also compute the status that it would have without it.
-            decide = partial(self._decide, name, report, views)
+            decide = partial(self._decide, name, report, views, blocked)
             status = decide(override=(overrides or {}).get(name))
             if status.forced:
                 self.unforced[name] = _with_probe_result(
@@ -414,10 +424,14 @@ class RegionHealth:
         forced_out = [name for name, status in statuses.items() if status.forced and not up[name]]
         self.uptimes.observe(up, forced_out, now)
         self.agreed = _agreed_down(vantages, statuses)
-
-        # Failures count as simultaneous if they occur within the longest round of probes.
-        rounds_s = [observation.round_s for observation in self.observations.values()]
-        self.mass_failure.together_s = max(rounds_s, default=0.0)
+        self.unconfirmed = [
+            name
+            for name, status in statuses.items()
+            if name in blocked
+            and name not in self._blocked_since
+            and status.state is State.UP
+            and not status.forced
+        ]
 
         # Let the guard hold regions in service if too many of them have failed at once.
         self.without_servers = {
@@ -438,19 +452,58 @@ class RegionHealth:
                 self.last_good[name] = status.state
         return statuses
 
+    def _update_blocked(
+        self, vantages: Mapping[str, Mapping[str, State]], now: float
+    ) -> dict[str, bool]:
+        """Return the regions that only their own host sees up, and whether clients should leave.
+
+        They should if another region is up, and is confirmed from outside its host. When the link
+        between two hosts fails or returns, one of them notices first, and for a moment this looks
+        like a firewall in front of one region. So the evidence must last for a round of probes,
+        unless the region is already down.
+        """
+        blocked = [
+            name
+            for name, on_its_host in self.shared_hosts.items()
+            if is_up_only_on_its_host(_views_of(name, vantages), on_its_host)
+        ]
+        has_alternative = bool(blocked) and any(
+            state is State.UP
+            and vantage not in self.shared_hosts.get(name, ())
+            and self.evaluated.get(name, State.UP) is State.UP
+            for vantage, states in vantages.items()
+            for name, state in states.items()
+        )
+        since = self._blocked_since
+        self._blocked_since = {name: since.get(name, now) for name in blocked if has_alternative}
+        return {
+            name: has_alternative
+            and (
+                now - self._blocked_since[name] >= self.mass_failure.together_s
+                or self.evaluated.get(name) is State.DOWN
+            )
+            for name in blocked
+        }
+
     def _decide(
         self,
         name: str,
         report: SelfReportState | None,
         views: Mapping[str, State],
+        blocked: Mapping[str, bool],
         override: tuple[State, str] | None,
     ) -> RegionStatus:
+        # Hosts that see only each other's region down may have lost the link between them. Each has
+        # the other's region down if it didn't hear that host for a while, so the tie can't keep the
+        # previous state: they would never agree.
+        is_mutual = name in blocked and len(blocked) > 1
         decide = partial(
             decide_status,
             override=override,
             self_report=report,
             views=views,
-            before=self.evaluated.get(name),
+            before=None if is_mutual else self.evaluated.get(name),
+            on_its_host=self.shared_hosts[name] if blocked.get(name) else (),
         )
         observation = self.observations.get(name)
         if observation is None:
@@ -582,6 +635,11 @@ def _view_of(peer: Voter) -> dict[str, State]:
     view = dict(peer.get(VIEW))
     view.pop(peer.region, None)
     return view
+
+
+def _views_of(name: str, views: Mapping[str, Mapping[str, State]]) -> dict[str, State]:
+    """Return the state in which each vantage sees one region."""
+    return {vantage: states[name] for vantage, states in views.items() if name in states}
 
 
 def _seen_up(views: Mapping[str, Mapping[str, State]]) -> set[str]:

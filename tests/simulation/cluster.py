@@ -274,6 +274,19 @@ class Cluster:
         self.log(f"reconnect {name}")
         network.blocked.subtract(links)
 
+    @contextlib.contextmanager
+    def firewall(self, region: str) -> Iterator[None]:
+        """Drop the packets for the HTTP port of a region's nodes, except those within a machine."""
+        first, *others = self.topology.nodes_of(region)
+        rules = {(name, HTTP_PORT): [] for name in others}
+        rules[first, HTTP_PORT] = self.topology.sharing_with(region)
+        self.log(f"close the port of {region}")
+        network.firewalls |= rules
+        yield
+        self.log(f"open the port of {region}")
+        for key in rules:
+            del network.firewalls[key]
+
     # Operators
 
     @contextlib.contextmanager

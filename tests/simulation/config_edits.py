@@ -26,8 +26,14 @@ def remove_redis(cluster: Cluster) -> None:
 
 
 def use_node_keys(cluster: Cluster) -> dict[str, str]:
-    """Give each edge and region a key before the nodes start, and return the private keys."""
+    """Give each edge and region a key before the nodes start, and return the private keys.
+
+    An edge on the machine of a region has the same key.
+    """
     pairs = {node.node_id.name: generate_key_pair() for node in cluster.nodes.values()}
+    for region in cluster.topology.regions:
+        for edge in pairs.keys() & cluster.topology.sharing_with(region):
+            pairs[edge] = pairs[region]
     file = cluster.file("gslb.yaml")
     secrets = file.get().get("secrets", {})
     secrets |= {"cluster": {"env": "CLUSTER_KEY"}, "node": {"env": "NODE_KEY"}}

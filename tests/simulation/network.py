@@ -49,6 +49,7 @@ class Network:
         round_trips_s: The mean round trip for each pair of different sites.
         loss: The share of the packets between sites that is lost, in each direction.
         blocked: By sender and receiver, how many faults block that direction of a link.
+        firewalls: By host and TCP port, the only other hosts whose packets reach that port.
         readable: The descriptors for which a read wouldn't block.
     """
 
@@ -58,6 +59,7 @@ class Network:
         self.round_trips_s: dict[tuple[str, str], float] = {}
         self.loss = 0.0
         self.blocked = Counter[tuple[str, str]]()
+        self.firewalls: dict[tuple[str, int], list[str]] = {}
         self.sockets: dict[int, SimulatedSocket] = {}
         self.readable: set[int] = set()
         self.bound: dict[tuple[Host, int, Address], SimulatedSocket] = {}
@@ -88,10 +90,13 @@ class Network:
         """Return whether two hosts are at different sites."""
         return (source.site, destination.site) in self.round_trips_s
 
-    def passes(self, source: Host, destination: Host) -> bool:
-        """Decide whether one packet arrives."""
+    def passes(self, source: Host, destination: Host, port: int = 0) -> bool:
+        """Decide whether one packet arrives. `port` is its TCP port at the destination."""
         if source is destination:
             return True
+        allowed = self.firewalls.get((destination.name, port))
+        if allowed is not None and source.name not in allowed:
+            return False
         if source.is_off or destination.is_off or self.blocked[source.name, destination.name]:
             return False
         if self.are_distant(source, destination) and self.chance.random() < self.loss:
@@ -290,7 +295,8 @@ class SimulatedSocket:
         send_again = partial(self._send_syn, destination, address, min(2 * rto_s, RTO_MAX_S))
 
         def arrive() -> None:
-            if network.passes(self._host, destination) and network.passes(destination, self._host):
+            has_arrived = network.passes(self._host, destination, address[1])
+            if has_arrived and network.passes(destination, self._host):
                 listener = network.bound_to(destination, self.type, address)
                 establish = partial(self._establish, listener, address)
                 _after(network.latency_s(destination, self._host), establish)
@@ -404,7 +410,7 @@ class SimulatedSocket:
     def _flush(self, retransmissions: int) -> None:
         """Send the segments of the outbox until one is lost."""
         destination = self._peer._host
-        while self._outbox and network.passes(self._host, destination):
+        while self._outbox and network.passes(self._host, destination, self._peer_address[1]):
             retransmissions = 0
             latency_s = network.latency_s(self._host, destination)
             self._in_flight.append(self._outbox.popleft())

@@ -295,7 +295,7 @@ def configure(cluster: Cluster, features: Collection[Feature]) -> None:
     if Feature.LOST_NOTIFICATIONS in features:
         for name in cluster.topology.stores:
             cluster.programs[name].notification_loss = 0.75
-    if Feature.NODE_KEYS in features:
+    if Feature.NODE_KEYS in features or cluster.topology.shares_hosts:
         use_node_keys(cluster)
     if Feature.STICKY in features:
         for region in regions:

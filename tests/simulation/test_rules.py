@@ -21,6 +21,7 @@ from tests.simulation.trace import FENCED, LEADER, NEAREST
 
 DUBLIN_SERVERS = ("dublin-web-1", "dublin-web-2")
 VIRGINIA_SERVERS = ("virginia-web-1", "virginia-web-2")
+TWO_HOSTS = {"edge_count": 2, "store_count": 2, "shares_hosts": True}
 
 
 def started(cluster, *features, **probe):
@@ -194,6 +195,24 @@ def test_5_the_nodes_of_a_region_have_one_vote_which_is_their_best_view(new_clus
     cluster = started(new_cluster(nodes_per_region=2))
     with cluster.partition("dublin", "edge-1", "redis", "virginia-b"):
         assert answered(cluster, 6) == {"dublin"}
+
+
+def test_5_clients_leave_a_region_that_only_its_own_host_reaches(new_cluster):
+    cluster = started(new_cluster(**TWO_HOSTS))
+    with cluster.firewall("dublin"):
+        until_answered(cluster, "virginia", within_s=8)
+        assert cluster.resolve(edge="edge-2") == ["virginia"]
+        assert cluster.logged("edge-1", "only its own host sees it up; edge-2 and virginia see it")
+
+
+def test_5_hosts_that_see_only_each_other_down_keep_their_clients_and_page(new_cluster):
+    cluster = started(new_cluster(**TWO_HOSTS))
+    with cluster.firewall("dublin"), cluster.firewall("virginia"):
+        assert answered(cluster, 15, edge="edge-2") == {"dublin"}
+        assert cluster.resolve(city="new-york") == ["virginia"]
+        [page] = cluster.trace.firing
+        assert (page.rule, page.level) == ("mass_failure", "page")
+        assert "no other host can reach dublin and virginia" in page.text
 
 
 def test_6_clients_get_answers_when_all_regions_are_down(new_cluster):

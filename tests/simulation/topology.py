@@ -35,6 +35,9 @@ class Topology:
         store_sites: The same for the Redis servers; by default, those of the edges.
         round_trip_s: Between any two sites; by default, it depends on their distance.
         loss: The share of the packets between sites that is lost, in each direction.
+        shares_hosts: Whether the first edge and the first Redis at a region's site are on one
+            machine with its first node, as after `gslb init`. They keep their own addresses, so
+            only their key tells gslb about it, as behind NAT.
     """
 
     edge_count: int = 1
@@ -47,6 +50,7 @@ class Topology:
     round_trip_s: float | None = None
     loss: float = 0.0
     region_sites: tuple[str, ...] = ()
+    shares_hosts: bool = False
 
     @property
     def edges(self) -> list[str]:
@@ -91,6 +95,14 @@ class Topology:
             sites = self.store_sites or self.edge_sites or self.regions
             return sites[self.stores.index(name) % len(sites)]
         return self.region_of(name)
+
+    def sharing_with(self, region: str) -> list[str]:
+        """Return the edge and the Redis that are on the machine of a region's first node."""
+        if not self.shares_hosts:
+            return []
+        edges = [name for name in self.edges if self.site_of(name) == region]
+        stores = [name for name in self.stores if self.site_of(name) == region]
+        return edges[:1] + stores[:1]
 
     def expand(self, *names: str) -> list[str]:
         """Return the hosts with these names. The name of a region stands for its nodes."""

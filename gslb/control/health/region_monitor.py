@@ -16,6 +16,7 @@ from dataclasses import replace
 from gslb.common.events import emit
 from gslb.config.compile.certificate_names import automatic_regions
 from gslb.config.compile.region_names import direct_addresses
+from gslb.config.compile.shared_hosts import shared_hosts
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import TARGETS_MAX
 from gslb.control.cluster.members import Member, Members
@@ -29,6 +30,7 @@ from gslb.control.health.problems.regions import (
     cluster_capacity_short,
     held_regions,
     missing_evidence,
+    unconfirmed_regions,
 )
 from gslb.control.health.problems.restrictions import fences_down
 from gslb.control.health.problems.services import UnservedServices
@@ -145,6 +147,7 @@ class RegionMonitor(Component):
         home = self._context.region
         unprobed = {name for name in regions if home and home not in self.observers[name]}
         self.health.configure(tuple(regions), probe, capacities, region_options, unprobed)
+        self.health.shared_hosts = shared_hosts(self._plans.config)
         self._shares.configure(plan, external=rules.keys())
         probed_by_address = {
             name
@@ -442,6 +445,7 @@ class RegionMonitor(Component):
             status, self.health.restored, snapshot.now, is_starting=snapshot.is_starting
         )
         yield from held_regions(self.health.mass_failure.held)
+        yield from unconfirmed_regions(self.health.unconfirmed)
         for name, views in self.health.split.items():
             yield observers_differ(name, views, self.health.reasons(name))
         threshold = snapshot.rules.capacity_short.below

@@ -94,6 +94,22 @@ GUARDS = [
     Guard(
         5,
         "gslb/health/quorum.py",
+        "        or _by_other_hosts(views, on_its_host)\n",
+        "",
+        "tests/unit/health/test_quorum.py",
+        simulated="test_5_clients_leave_a_region_that_only",
+    ),
+    Guard(
+        5,
+        "gslb/health/region_view.py",
+        "            and vantage not in self.shared_hosts.get(name, ())\n",
+        "",
+        "tests/unit/health/test_region_view.py",
+        simulated="test_5_hosts_that_see_only",
+    ),
+    Guard(
+        5,
+        "gslb/health/quorum.py",
         'return State.DOWN, "self-report: no servers left"',
         "return None",
         "tests/unit/health/test_quorum.py",

@@ -156,3 +156,27 @@ def test_the_soonest_change_is_reported_unless_forced():
     }
     assert decide_status(override=None, **plain).changes_in_s == 0.6
     assert decide_status(override=(UP, "x"), **plain).changes_in_s is None
+
+
+@pytest.mark.parametrize(
+    ("views", "state"),
+    [
+        ({"edge-1": UP, "edge-2": DOWN, "us": DOWN}, DOWN),
+        ({"edge-1": UP, "us": DOWN}, DOWN),
+        ({"edge-1": UP, "edge-2": DOWN, "us": UP}, UP),
+        ({"edge-1": UP, "edge-2": UNKNOWN}, UP),
+        ({"edge-1": DOWN, "edge-2": UP, "us": UP}, UP),  # NAT keeps it from its own address
+        ({"edge-2": DOWN}, UP),
+    ],
+)
+def test_other_hosts_decide_about_a_region_that_only_its_own_host_sees_up(views, state):
+    status = decide_status(
+        override=None,
+        self_report=SelfReportState.UP,
+        views=views,
+        isolated=False,
+        last_good=UP,
+        on_its_host={"edge-1"},
+    )
+    assert status.state is state
+    assert status.reason.startswith("only its own host sees it up; ") == (state is DOWN)

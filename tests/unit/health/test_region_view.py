@@ -565,3 +565,61 @@ def test_regions_that_all_drain_end_the_isolation_but_not_the_distrust_of_other_
     assert set(states(regions, 3.0).values()) == {"draining"}
     assert not regions.isolated
     assert regions.sees_nothing
+
+
+class TwoHosts:
+    """The view of edge-1, which is on the host of eu. edge-2 is on that of us."""
+
+    def __init__(self):
+        self.health = RegionHealth("edge-1", ProbeOptions())
+        self.health.configure(("eu", "us"), ProbeOptions(rise=1, fall=1))
+        self.health.shared_hosts = {"eu": {"edge-1"}, "us": {"edge-2"}}
+        self.now = 0.0
+        assert self.run(3) == set()
+
+    def run(self, for_s, blocked=(), is_silent=False, overrides=None):
+        """Return the regions that were down at any time. No other host reaches those `blocked`."""
+        down = set()
+        eu, us = ("down" if name in blocked else "up" for name in ("eu", "us"))
+        reports = {"eu/a": {"region": "eu", "state": "up", "regions": {"us": us}}}
+        if not is_silent:
+            reports["us/a"] = {"region": "us", "state": "up", "regions": {"eu": eu}}
+            reports["edge-2"] = {"regions": {"eu": eu, "us": "up"}}
+        for _ in range(int(2 * for_s)):
+            self.now += 0.5
+            probe(self.health, self.now, eu=True, us=us == "up")
+            for node, report in reports.items():
+                hear_votes(self.health, node, report, self.now)
+            statuses = self.health.evaluate(self.now, overrides)
+            down |= {name for name, status in statuses.items() if status.state is State.DOWN}
+        return down
+
+
+@pytest.mark.parametrize("region", ["eu", "us"])
+def test_a_region_that_only_its_own_host_reaches_is_down(region):
+    hosts = TwoHosts()
+    assert hosts.run(4, blocked={region}) == {region}
+    assert hosts.health.unconfirmed == []
+    assert hosts.run(1) == set()
+
+
+def test_nobody_moves_while_the_link_between_two_hosts_fails_and_returns():
+    hosts = TwoHosts()
+    assert hosts.run(1.5, blocked={"us"}) == set()
+    assert hosts.health.unconfirmed == []
+    assert hosts.run(60, blocked={"eu", "us"}) == set()
+    assert hosts.health.unconfirmed == ["eu", "us"]
+    assert hosts.run(1.5, blocked={"eu"}) == set()
+    assert hosts.run(5) == set()
+
+
+def test_a_silent_host_loses_its_clients_until_it_is_heard_again():
+    hosts = TwoHosts()
+    assert hosts.run(4, blocked={"us"}, is_silent=True) == {"us"}
+    assert hosts.run(1, blocked={"eu", "us"}) == set()
+
+
+def test_clients_do_not_leave_for_a_region_that_is_drained():
+    hosts = TwoHosts()
+    assert hosts.run(10, blocked={"eu"}, overrides={"us": (State.DRAINING, "deploy")}) == set()
+    assert hosts.health.unconfirmed == ["eu"]

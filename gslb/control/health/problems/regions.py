@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
+from gslb.common.text import some_names
 from gslb.health.region_view import RegionHealth
 from gslb.health.targets import Targets
 from gslb.model import Region, State, Status
@@ -62,6 +63,16 @@ def held_regions(reasons: Mapping[str, str]) -> Iterator[Problem]:
             name,
             f"region {name} fails its checks, but keeps its state: {reason}",
         )
+
+
+def unconfirmed_regions(names: Collection[str]) -> Iterator[Problem]:
+    """Report regions that only their own host reaches, while no other region is any better."""
+    if names:
+        text = (
+            f"no other host can reach {some_names(names)}: clients stay there, because no region "
+            "is confirmed from outside its host. Check the firewalls and the link between the hosts"
+        )
+        yield Problem("mass_failure", "hosts", text)
 
 
 def cluster_capacity_short(

@@ -1,0 +1,54 @@
+"""Works out which edges and regions run on the same host, for the vote in health/quorum.py.
+
+No setting says so, and a host behind NAT doesn't know its public address. But two nodes are on one
+host if the configuration gives them the same key in `node_keys`, or the same address. An edge has
+the addresses on which it listens, and those of the name server that is named after it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+from ipaddress import ip_address
+
+from gslb.config.schema.config import Config
+from gslb.model.units import split_host_port
+
+_NUMBERED_NAME_SERVER = re.compile(r"^ns(\d+)$")  # for `gslb init`, ns1 is edge-1
+
+
+def shared_hosts(config: Config) -> dict[str, frozenset[str]]:
+    """Return the edges and other regions on the hosts of each region, if there are any."""
+    owners: dict[object, set[str]] = defaultdict(set)  # by key or address
+    for name, keys in config.node_keys.items():
+        for key in keys:
+            owners[key].add(name)
+    for name, text in _addresses(config):
+        address = ip_address(text)
+        if not (address.is_unspecified or address.is_loopback):  # every host has these
+            owners[address].add(name)
+
+    shared: dict[str, frozenset[str]] = {}
+    regions = config.balancers.keys()
+    for names in owners.values():
+        for region in regions & names:
+            if others := names - {region}:
+                shared[region] = shared.get(region, frozenset()) | others
+    return shared
+
+
+def _addresses(config: Config) -> Iterator[tuple[str, str]]:
+    """Yield the name of an edge or a region with each of its addresses."""
+    for name, region in config.regions.items():
+        for address in region.addresses:
+            yield name, address
+    for name, edge in config.edges.items():
+        for listen in edge.dns.listen:
+            yield name, split_host_port(listen)[0]
+    for zone in config.zones.values():
+        for name_server, addresses in zone.nameservers.items():
+            label = name_server.partition(".")[0]
+            name = label if label in config.edges else _NUMBERED_NAME_SERVER.sub(r"edge-\1", label)
+            for address in addresses:
+                yield name, address
