@@ -23,6 +23,9 @@ FRAME_MAX_BYTES = 10 + 14 + 65_536
 QUEUE_MAX = 10_000  # delayed frames; more are dropped, as in a real switch
 RECEIVE_BUFFER_BYTES = 4 << 20  # so that a burst is not lost while the switch waits for a CPU
 ETHERTYPE_ARP = b"\x08\x06"
+ETHERTYPE_IPV6 = b"\x86\xdd"
+ICMPV6 = 58
+NEIGHBOR_DISCOVERY = (135, 136)  # the types of solicitations and advertisements
 ETH_P_ALL = 3
 SO_RCVBUFFORCE = 33
 SOL_PACKET = 263
@@ -49,6 +52,13 @@ def _open(interface: str) -> socket.socket:
     opened.bind((interface, ETH_P_ALL))
     opened.setblocking(False)
     return opened
+
+
+def _resolves_address(frame: bytes) -> bool:
+    """Whether a frame is ARP, or its counterpart in IPv6."""
+    if frame[22:24] == ETHERTYPE_IPV6:
+        return frame[30] == ICMPV6 and frame[64] in NEIGHBOR_DISCOVERY
+    return frame[22:24] == ETHERTYPE_ARP
 
 
 class LossySwitch:
@@ -86,7 +96,7 @@ class LossySwitch:
     def _forward(self, frame: bytes, source: str, target: str, now: float) -> None:
         due = now
         # ARP doesn't cross the Internet. Losing it would turn silence into "No route to host".
-        if frame[22:24] != ETHERTYPE_ARP:
+        if not _resolves_address(frame):
             link = self._links[source, target]
             if self._random.random() < link.loss and len(frame) > link.larger_than_bytes:
                 return

@@ -11,6 +11,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Collection, Iterator, Mapping
+from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 from typing import Self
 
@@ -26,6 +27,7 @@ PATH = f"{Path(sys.executable).parent}:{FULL_PATH}"
 # Each host behind NAT has a router of its own, so all can have the same private addresses.
 _PRIVATE_ADDRESS = "10.77.0.5"
 _GATEWAY = "10.77.0.1"
+_IPV6_GATEWAY = "fe80::1"
 # As at a cloud provider, a host also reaches itself at its public address. The router never responds itself.
 _NAT_RULES = """
 table ip nat {{
@@ -34,6 +36,11 @@ table ip nat {{
     chain input {{ type filter hook input priority 0; policy drop; }}
 }}
 """
+
+
+def ipv6_of(ipv4: str) -> str:
+    """The second address of a host in a dual-stack network."""
+    return str(IPv6Address("2001:db8::") + int(IPv4Address(ipv4)))
 
 
 def ip(*args: str) -> None:
@@ -84,11 +91,12 @@ class Network:
         *,
         lossy: bool = False,
         behind_nat: Collection[str] = (),
+        dual_stack: bool = False,
     ) -> None:
         """`resolvers`: by host the address that its /etc/resolv.conf has.
 
         A `lossy` network has a slower switch, which supports `set_links`. The hosts `behind_nat` have only a private
-        address, which a router translates 1:1.
+        address, which a router translates 1:1. With `dual_stack`, each host also has a public IPv6 address.
         """
         self.folder = folder
         self.addresses = addresses
@@ -96,6 +104,7 @@ class Network:
         self._tag = f"gn{os.getpid()}"
         self._lossy = lossy
         self._behind_nat = behind_nat
+        self._dual_stack = dual_stack
         self._switch: subprocess.Popen[bytes] | None = None
         self._namespaces: set[str] = set()
         self.running: dict[str, subprocess.Popen[bytes] | ForkedProcess] = {}
@@ -119,6 +128,7 @@ class Network:
                 self._add_private_host(host)
             else:
                 self._add_public_host(host, self.addresses[host], port)
+                self._add_ipv6(host)
             files = Path(
                 "/etc/netns", self.namespace(host)
             )  # `ip netns exec` mounts these over /etc
@@ -164,12 +174,29 @@ class Network:
             Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
             # Otherwise, late retransmissions are not translated.
             Path("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal").write_text("1")
+            if self._dual_stack:  # IPv6 is routed, and not translated
+                Path("/proc/sys/net/ipv6/conf/all/forwarding").write_text("1")
+                Path("/proc/sys/net/ipv6/conf/all/proxy_ndp").write_text("1")
+                Path("/proc/sys/net/ipv6/conf/eth0/proxy_ndp").write_text("1")
+                Path("/proc/sys/net/ipv6/neigh/eth0/proxy_delay").write_text("0")
+                ip("-6", "neigh", "add", "proxy", ipv6_of(self.addresses[host]), "dev", "eth0")
+                ip("-6", "route", "add", "default", "dev", "eth0")
 
     def _add_private_host(self, host: str) -> None:
         router = self.namespace(f"{host}-router")
         self._add_host(host, f"{_PRIVATE_ADDRESS}/24", router, "lan")
         ip("-n", router, "addr", "add", f"{_GATEWAY}/24", "dev", "lan")
         ip("-n", self.namespace(host), "route", "add", "default", "via", _GATEWAY)
+        if self._dual_stack:
+            ip("-n", router, "addr", "add", f"{_IPV6_GATEWAY}/64", "dev", "lan", "nodad")
+            ip("-n", router, "route", "add", ipv6_of(self.addresses[host]), "dev", "lan")
+        self._add_ipv6(host, "via", _IPV6_GATEWAY)
+
+    def _add_ipv6(self, host: str, *gateway: str) -> None:
+        if self._dual_stack:
+            space = self.namespace(host)
+            ip("-n", space, "addr", "add", ipv6_of(self.addresses[host]), "dev", "eth0", "nodad")
+            ip("-n", space, "-6", "route", "add", "default", *gateway, "dev", "eth0")
 
     def _start_lossy_switch(self, ports: Mapping[str, str]) -> None:
         arguments = [f"{host}={port}" for host, port in ports.items()]
@@ -199,6 +226,17 @@ class Network:
         self._switch.stdin.write(json.dumps(rows).encode() + b"\n")
         self._switch.stdin.flush()
         assert self._switch.stdout.readline() == b"\n"
+
+    def set_firewall(self, host: str, dropped: Collection[str]) -> None:
+        """Makes the router of a host behind NAT drop the packets that match any of these nftables expressions."""
+        chain = "inet firewall forward"
+        commands = [
+            "add table inet firewall",
+            f"add chain {chain} {{ type filter hook forward priority 0; }}",
+            f"flush chain {chain}",
+            *(f"add rule {chain} {expression} drop" for expression in dropped),
+        ]
+        self.run(f"{host}-router", "nft", "; ".join(commands)).check_returncode()
 
     def reset_host(self, host: str) -> None:
         """Gives a host behind NAT a new network stack, which knows no connections, as after a reboot."""

@@ -38,6 +38,7 @@ PARTS = (
     "sessions",
     "distant-redis",
 )
+TWO_HOSTS_PARTS = ("tutorial", "firewall", "ipv6", "power-off")
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
@@ -45,12 +46,18 @@ def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
     add("--sites", nargs="+", choices=NAMES, default=NAMES, help="at least two (default: all)")
+    add("--two-hosts", action="store_true", help="dual-stack, and each an edge and a region")
     add("--round-trip-ms", type=int, help="between all sites (default: 100, 200 and 300)")
     add("--runs", type=int, default=3, help="of each power-off and kill (default: 3)")
     add("--loss-minutes", type=float, default=30, help="a third is at 3 %% loss (default: 30)")
     add("--cut-seconds", type=float, default=60, help="of each cut (default: 60)")
     add = parser.add_mutually_exclusive_group().add_argument
-    add("--only", nargs="+", choices=PARTS, default=PARTS, help="the tutorial always runs")
+    add(
+        "--only",
+        nargs="+",
+        choices=dict.fromkeys(PARTS + TWO_HOSTS_PARTS),
+        help="the tutorial always runs",
+    )
     add("--routine", nargs="*", choices=STEPS, help="the tasks of an operator (default: all)")
     add("--short", action="store_true", help="for CI: plain processes, and one power-off")
     add(
@@ -66,6 +73,12 @@ def parse_options() -> argparse.Namespace:
         parser.error("--sites needs at least two sites")
     if options.routine is not None and set(options.sites) != set(NAMES):
         parser.error("--routine needs all sites")
+    parts = TWO_HOSTS_PARTS if options.two_hosts else PARTS
+    options.only = options.only or parts
+    if not set(options.only) <= set(parts):
+        parser.error(f"the parts of this layout are {', '.join(parts)}: see --two-hosts")
+    if options.two_hosts and (options.short or options.routine is not None):
+        parser.error("--two-hosts can't be combined with --short or --routine")
     if options.runs < 1:
         parser.error("--runs must be at least 1")
     need = "namespaces" if options.short else "containers"
@@ -93,6 +106,7 @@ def checks(
         for one, other in itertools.combinations(sites, 2):
             title = f"cut between {one.city} and {other.city}"
             yield title, partial(scenario.check_cut, one, other, options.cut_seconds)
+    yield from two_host_checks(scenario, sites, options.only)
     if "power-off" in options.only:
         for site in sites:
             yield f"power-off in {site.city}", partial(scenario.check_power_off, site, options.runs)
@@ -109,6 +123,17 @@ def checks(
         yield "sessions by key", scenario.check_sessions_by_key
     if "distant-redis" in options.only:
         yield "distant Redis", scenario.check_distant_redis
+
+
+def two_host_checks(
+    scenario: Scenario, sites: Sequence[Site], parts: Sequence[str]
+) -> Iterator[tuple[str, Callable[[], str]]]:
+    if "firewall" in parts:
+        for site in sites:
+            yield f"port 443 blocked in {site.city}", partial(scenario.check_firewall, site)
+        yield "port 443 blocked on both hosts", scenario.check_all_firewalls
+    if "ipv6" in parts:
+        yield f"broken IPv6 in {sites[0].city}", partial(scenario.check_broken_ipv6, sites[0])
 
 
 def run_checks(deployment: Deployment, selected: Iterable[tuple[str, Callable[[], str]]]) -> bool:
@@ -183,11 +208,13 @@ def main() -> int:
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="deployment-")))
         stack.callback(keep_logs, folder)
+        sites = sites_named(options.sites, shared_hosts=options.two_hosts)
         deployment = Deployment(
             folder,
-            sites_named(options.sites),
+            sites[:2] if options.two_hosts else sites,
             round_trip_ms=options.round_trip_ms,
             has_systemd=not options.short,
+            dual_stack=options.two_hosts,
         )
         log(f"Starting the hosts in {folder}")
         stack.enter_context(deployment.running())

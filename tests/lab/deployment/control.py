@@ -9,14 +9,16 @@ from pathlib import Path
 
 from tests.lab.deployment.application import CAPACITY_PER_S
 from tests.lab.deployment.clients import Clients, summary
-from tests.lab.deployment.deployment import Deployment, log
+from tests.lab.deployment.deployment import FIREWALL_RULES, Deployment, log
 from tests.lab.deployment.monitor import Monitor
+from tests.lab.deployment.sites import Site
 
 USAGE = """\
 {folder}/on/HOST [COMMAND]       a shell or a command, as with ssh: on/laptop gslb status
 {folder}/control loss PERCENT    lose packets between the sites, in each direction
 {folder}/control cut SITE SITE   lose all packets between two sites
-{folder}/control heal            end the cuts and the loss
+{folder}/control block SITE WHAT drop `https` to a region's host, or all of its `ipv6`
+{folder}/control heal            end the cuts, the blocks and the loss
 {folder}/control round-trip MS   set the distance between all sites
 {folder}/control power-off SITE
 {folder}/control power-on SITE
@@ -86,6 +88,8 @@ class ControlServer(socketserver.UnixStreamServer):
                 self._deployment.set_loss(float(percent))
             case ["cut", one, other] if one in self._sites and other in self._sites:
                 self._deployment.cut(self._sites[one], self._sites[other])
+            case ["block", site, traffic] if site in self._sites and traffic in FIREWALL_RULES:
+                self._deployment.block(self._sites[site], traffic)
             case ["heal"]:
                 self._deployment.heal()
             case ["round-trip", round_trip_ms]:
@@ -94,15 +98,8 @@ class ControlServer(socketserver.UnixStreamServer):
                 self._deployment.power_off(self._sites[site])
             case ["power-on", site] if site in self._sites:
                 self._deployment.power_on(self._sites[site])
-            case ["load", site, rate] if site in self._sites:
-                self._deployment.replace_tutorial_servers()
-                self._clients.rates = {**self._clients.rates, self._sites[site]: float(rate)}
-            case ["slow", site, delay_s] if site in self._sites:
-                self._deployment.replace_tutorial_servers()
-                self._deployment.set_application_fault(self._sites[site], float(delay_s))
-            case ["errors", site, percent] if site in self._sites:
-                self._deployment.replace_tutorial_servers()
-                self._deployment.set_application_fault(self._sites[site], 0, float(percent))
+            case ["load" | "slow" | "errors" as name, site, amount] if site in self._sites:
+                self._change_load(name, self._sites[site], float(amount))
             case ["requests", *seconds] if len(seconds) <= 1:
                 since_s = time.monotonic() - float(seconds[0] if seconds else 10)
                 return summary(self._clients.finished_since(since_s)) or "no requests"
@@ -116,6 +113,15 @@ class ControlServer(socketserver.UnixStreamServer):
             case _:
                 raise ValueError(self._usage)
         return "done"
+
+    def _change_load(self, name: str, site: Site, amount: float) -> None:
+        self._deployment.replace_tutorial_servers()
+        if name == "load":
+            self._clients.rates = {**self._clients.rates, site: amount}
+        elif name == "slow":
+            self._deployment.set_application_fault(site, delay_s=amount)
+        else:
+            self._deployment.set_application_fault(site, error_percent=amount)
 
 
 def _write_script(path: Path, command: str) -> None:

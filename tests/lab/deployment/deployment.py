@@ -34,6 +34,8 @@ PARENT_ZONE = f"""$ORIGIN example.com.
 @ 3600 IN NS ns
 ns 3600 IN A {ADDRESSES[PROVIDER]}
 """
+# The faults of a router, as expressions of nftables. A host still reaches its own addresses.
+FIREWALL_RULES = {"https": "iifname eth0 tcp dport 443", "ipv6": "meta nfproto ipv6"}
 JITTER = 0.05  # of the delay
 COMMAND_S = 600.0
 # An order fails if the CA asks an edge while that is starting. The next one follows after a minute.
@@ -92,11 +94,13 @@ class Deployment:
         *,
         round_trip_ms: int | None = None,
         has_systemd: bool = True,
+        dual_stack: bool = False,
     ) -> None:
         """`round_trip_ms` replaces the real distances between all sites."""
         self.folder = folder
         self.sites = sites
         self.has_systemd = has_systemd
+        self.dual_stack = dual_stack
         self.home = folder / "home"
         self.cluster = self.home / "my-cluster"
         self.working_directory = self.home
@@ -114,12 +118,14 @@ class Deployment:
         self._site_of = {LAPTOP: sites[0], PROVIDER: sites[-1]}
         for site in sites:
             addresses[site.edge] = site.edge_address
-            addresses[site.name] = site.region_address
+            addresses[site.region_host] = site.region_address
             addresses[site.client] = site.client_address
             for host in (*site.hosts, site.client):
                 resolvers[host] = site.client_address
                 self._site_of[host] = site
-        self.network = Network(folder, addresses, resolvers, lossy=True, behind_nat=self.nodes)
+        self.network = Network(
+            folder, addresses, resolvers, lossy=True, behind_nat=self.nodes, dual_stack=dual_stack
+        )
 
         self.hosts: SystemdHosts | PlainHosts
         if has_systemd:
@@ -168,16 +174,17 @@ class Deployment:
         """Starts application.py in a region. It has no unit, so it doesn't start at boot."""
         self.set_application_fault(site)
         command = [sys.executable, application.__file__, site.city, str(self._fault_file(site))]
-        self.network.start(f"{site.name}.www", site.name, *command)
+        self.network.start(f"{site.region_host}.www", site.region_host, *command)
 
     def replace_tutorial_servers(self) -> None:
         """Starts application.py wherever the tutorial's web server still runs, which has no limit or faults."""
         listener = f"ss -Hltnp sport = :{application.PORT} | grep -oP 'pid=\\K[0-9]+'"
         for site in self.sites:
-            if site not in self.powered_off and f"{site.name}.www" not in self.network.running:
-                self.run(f"{listener} | xargs -r kill", host=site.name)
+            host = site.region_host
+            if site not in self.powered_off and f"{host}.www" not in self.network.running:
+                self.run(f"{listener} | xargs -r kill", host=host)
                 self.start_application(site)
-                self.wait_for(f"curl -s 127.0.0.1:{application.PORT}", [site.city], host=site.name)
+                self.wait_for(f"curl -s 127.0.0.1:{application.PORT}", [site.city], host=host)
 
     def set_application_fault(
         self, site: Site, delay_s: float = 0, error_percent: float = 0
@@ -266,8 +273,14 @@ class Deployment:
         self._cuts.append({one, other})
         self._update_links()
 
+    def block(self, site: Site, traffic: str) -> None:
+        """Drops one kind of FIREWALL_RULES in front of a region's host, in place of any other."""
+        self.network.set_firewall(site.region_host, [FIREWALL_RULES[traffic]])
+
     def heal(self) -> None:
-        """Ends all cuts and the loss."""
+        """Ends all cuts, blocks and the loss."""
+        for site in self.sites:
+            self.network.set_firewall(site.region_host, [])
         self._cuts.clear()
         self.set_loss(0)
 

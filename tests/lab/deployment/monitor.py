@@ -14,7 +14,7 @@ import dns.message
 
 from tests.lab.deployment.deployment import ADDRESSES, DOMAIN, MONITOR, Deployment, log
 from tests.lab.deployment.sites import Site
-from tests.support.network import inside
+from tests.support.network import inside, ipv6_of
 from tests.support.webhook import Hook
 
 INTERVAL_S = 0.1  # the resolution of failover times
@@ -25,6 +25,7 @@ class Answer:
     time_s: float
     edge: Site
     client: Site
+    record_type: str
     regions: frozenset[str]
 
     @property
@@ -33,7 +34,8 @@ class Answer:
 
     def __str__(self) -> str:
         regions = ", ".join(sorted(self.regions)) or "no region"
-        return f"the edge in {self.edge.city} sends clients near {self.client.city} to {regions}"
+        clients = "IPv6 clients" if self.record_type == "AAAA" else "clients"
+        return f"the edge in {self.edge.city} sends {clients} near {self.client.city} to {regions}"
 
 
 @dataclass(frozen=True)
@@ -54,10 +56,12 @@ class Monitor:
     def __init__(self, deployment: Deployment) -> None:
         self.alerts: list[Alert] = []
         self._answers: list[Answer] = []
-        self._latest: dict[tuple[Site, Site], Answer] = {}
+        self._latest: dict[tuple[Site, Site, str], Answer] = {}
         self._region_at = {site.region_address: site.name for site in deployment.sites}
-        # The edge and the client of each query. The index is the ID of the query.
-        self._pairs = list(itertools.product(deployment.sites, repeat=2))
+        self._region_at |= {ipv6_of(site.region_address): site.name for site in deployment.sites}
+        # The edge, the client and the type of each query. The index is the ID of the query.
+        types = ("A", "AAAA") if deployment.dual_stack else ("A",)
+        self._questions = list(itertools.product(deployment.sites, deployment.sites, types))
         self._stopped = threading.Event()
         with inside(deployment.network.namespace(MONITOR)):
             self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -88,9 +92,9 @@ class Monitor:
 
     def _watch(self) -> None:
         queries = []
-        for number, (edge, client) in enumerate(self._pairs):
+        for number, (edge, client, record_type) in enumerate(self._questions):
             subnet = dns.edns.ECSOption(client.client_address, 24)
-            query = dns.message.make_query(DOMAIN, "A", options=[subnet], id=number)
+            query = dns.message.make_query(DOMAIN, record_type, options=[subnet], id=number)
             queries.append((query.to_wire(), (edge.edge_address, 53)))
         while not self._stopped.is_set():
             for query, address in queries:
@@ -104,14 +108,14 @@ class Monitor:
 
     def _receive_answer(self) -> None:
         reply = dns.message.from_wire(self._socket.recv(4096))
-        edge, client = self._pairs[reply.id]
+        question = self._questions[reply.id]
         records = itertools.chain.from_iterable(reply.answer)
         regions = frozenset(self._region_at[record.address] for record in records)
-        answer = Answer(time.monotonic(), edge, client, regions)
-        previous = self._latest.get((edge, client), answer)
+        answer = Answer(time.monotonic(), *question, regions)
+        previous = self._latest.get(question, answer)
         if previous.regions != regions:
             log(f"    {answer}")
-        self._latest[edge, client] = answer
+        self._latest[question] = answer
         self._answers.append(answer)
 
     def _receive_alerts(self) -> None:

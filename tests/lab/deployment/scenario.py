@@ -17,6 +17,7 @@ from tests.lab.deployment.monitor import Answer, Monitor
 from tests.lab.deployment.sites import Site
 from tests.lab.deployment.tutorial import step_with
 from tests.support.config_file import ConfigFile
+from tests.support.network import ipv6_of
 from tests.support.sandbox import until
 
 CURL = "curl -sSf -m 30"
@@ -123,6 +124,52 @@ class Scenario:
             silence_s = max(end - start for start, end in gaps)
             assert silence_s < SILENCE_MAX_S, f"{site.edge} was silent for {silence_s:.0f} s"
         return len(answers)
+
+    # Two hosts. Each still reaches its own region, whatever its router drops.
+
+    def check_firewall(self, site: Site) -> str:
+        self._prepare_failover(site)
+        with afterwards(self._deployment.heal):
+            self._fail_over("firewall", site, lambda: self._deployment.block(site, "https"))
+        self._wait_until_healthy()
+        return "its clients move and return"
+
+    def check_all_firewalls(self) -> str:
+        self._wait_until_quiet()
+        started_s = time.monotonic()
+        earlier = len(self._monitor.alerts)
+        for site in self._sites:
+            self._deployment.block(site, "https")
+        with afterwards(self._deployment.heal):
+            until(lambda: ("mass_failure", "hosts") in self._monitor.firing(), WAIT_S, "a page")
+            page_s = time.monotonic() - started_s
+        self._wait_until_quiet()
+        answers = self._check_answers_since(started_s)
+        pages = {alert.rule for alert in self._monitor.alerts[earlier:] if alert.level == "page"}
+        assert pages == {"mass_failure"}, f"the pages are {pages}"
+        return f"{answers} answers unchanged, and a page after {page_s:.0f} s"
+
+    def check_broken_ipv6(self, site: Site) -> str:
+        [other] = (one for one in self._sites if one != site)
+        address = ipv6_of(site.region_address)
+        self._wait_until_quiet()
+        started_s = time.monotonic()
+        self._deployment.block(site, "ipv6")
+        with afterwards(self._deployment.heal):
+            self._wait_for_answers(
+                lambda answer: answer.record_type == "A" or answer.regions == {other.name},
+                f"send IPv6 clients to {other.name}",
+            )
+            self._deployment.wait_for(
+                f"{CURL} -6 https://{DOMAIN}", [other.city], host=other.client
+            )
+            self._request(site, served_by=site, options="-4")
+            self._deployment.wait_for("gslb status", [f"{address} of region {site.name} is down"])
+        self._wait_until_healthy()
+        answers = self._monitor.answers_since(started_s)
+        moved = [one for one in answers if one.record_type == "A" and not one.is_nearest]
+        assert not moved, f"{len(moved)} A answers changed, first: {moved[0]}"
+        return f"only AAAA answers move, and the status names {address}"
 
     # Failures of a site
 
@@ -400,7 +447,7 @@ class Scenario:
         self._wait_for_answers(lambda answer: answer.is_nearest, "answer with the nearest region")
         for site in self._sites:
             self._wait_for_service(DOMAIN, site)
-        nodes = len(self._deployment.nodes)
+        nodes = 2 * len(self._sites)
         self._deployment.wait_for("gslb status", [f"{nodes} of {nodes} nodes reporting"])
 
     def _wait_until_quiet(self) -> None:

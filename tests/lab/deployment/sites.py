@@ -20,9 +20,12 @@ ROUND_TRIPS_MS = {
 
 @dataclass(frozen=True)
 class Site:
-    """A data center with two hosts, an edge and a region; and a client nearby, which also runs the resolver."""
+    """A data center with an edge and a region; and a client nearby, which also runs the resolver.
 
-    name: str  # also that of the region and of its host
+    If the edge and the region have the same address, they share a host, which is named after the edge.
+    """
+
+    name: str  # also that of the region
     edge: str
     edge_address: str
     region_address: str
@@ -49,18 +52,22 @@ class Site:
         return [str(network[7]) for network in self.client_networks.subnets(new_prefix=24)]
 
     @property
-    def hosts(self) -> tuple[str, str]:
-        return self.edge, self.name
+    def region_host(self) -> str:
+        return self.edge if self.edge_address == self.region_address else self.name
+
+    @property
+    def hosts(self) -> tuple[str, ...]:
+        return tuple(dict.fromkeys((self.edge, self.region_host)))
 
 
-def sites_named(names: Collection[str]) -> list[Site]:
+def sites_named(names: Collection[str], *, shared_hosts: bool = False) -> list[Site]:
     sites: list[Site] = []
     for name, network, client_address in _PLACES:
         if name in names:
             site = Site(
                 name=name,
                 edge=f"edge-{len(sites) + 1}",  # as `gslb init` numbers them
-                edge_address=f"{network}.53",
+                edge_address=f"{network}.{80 if shared_hosts else 53}",
                 region_address=f"{network}.80",
                 client_address=client_address,
             )

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from tests.lab.deployment.deployment import Deployment, log
 from tests.lab.deployment.sites import Site
 from tests.support.config_file import ConfigFile
+from tests.support.network import ipv6_of
 from tests.support.sandbox import ROOT
 
 PAGE = ROOT / "docs/tutorials/tutorial.md"
@@ -68,8 +69,11 @@ class Reader:
         deployment = self._deployment
         options = []
         for site in sites:
-            options.append(f"--edge {site.edge_address}")
-            options.append(f'--region "{site.city}" {site.region_address} 127.0.0.1:8000')
+            edge, region = (
+                f"{address},{ipv6_of(address)}" if deployment.dual_stack else address
+                for address in (site.edge_address, site.region_address)
+            )
+            options.append(f'--edge {edge} --region "{site.city}" {region} 127.0.0.1:8000')
         init = HOST_OPTIONS.sub(" ".join(options), step_with("gslb init").command)
         init = ALERTS.sub(f"--alerts {webhook_url}", init)
         self.follow([Step(init), step_with("cd ")])
