@@ -138,8 +138,8 @@ class RegionHealth:
             up. The node's other checks then say nothing about their targets.
         isolated: The same, unless all regions report that they drain.
         split: For each region that some vantages see up and others down, what each of them sees.
-        unconfirmed: The regions that only their own host sees up, and that stay up because no other
-            region is confirmed from outside its host.
+        blocked: The regions that only their own host sees up.
+        unconfirmed: Those of them that stay up because no other region is confirmed from outside.
         unforced: The status that each region with an override would have without it.
         suspects: The vantages that see no region up while others do. Their views don't count.
         stale: Whether the last known good state of some region was used.
@@ -161,9 +161,10 @@ class RegionHealth:
     sees_nothing: bool = False
     isolated: bool = False
     split: dict[str, dict[str, State]] = field(default_factory=dict)
+    blocked: set[str] = field(default_factory=set)
     unconfirmed: list[str] = field(default_factory=list)
     unforced: dict[str, RegionStatus] = field(default_factory=dict)
-    # Since when only its own host sees a region up, while another region is confirmed.
+    # Since when each region is blocked, while another one is confirmed.
     _blocked_since: dict[str, float] = field(default_factory=dict)
     _isolated_at: float = 0.0
     _reconnected_at: float = -math.inf  # when a region last responded after none did
@@ -384,7 +385,7 @@ class RegionHealth:
         # Failures count as simultaneous if they occur within the longest round of probes.
         rounds_s = [observation.round_s for observation in self.observations.values()]
         self.mass_failure.together_s = max(rounds_s, default=0.0)
-        blocked = self._update_blocked(vantages, now)
+        self._update_blocked(vantages, now)
 
         for name in self.names:
             observation = self.observations.get(name)
@@ -399,7 +400,7 @@ class RegionHealth:
                 self.stale = True
 
             # For a region with an override, also compute the status that it would have without it.
-            decide = partial(self._decide, name, report, views, blocked)
+            decide = partial(self._decide, name, report, views, now)
             status = decide(override=(overrides or {}).get(name))
             if status.forced:
                 self.unforced[name] = _with_probe_result(
@@ -427,7 +428,7 @@ class RegionHealth:
         self.unconfirmed = [
             name
             for name, status in statuses.items()
-            if name in blocked
+            if name in self.blocked
             and name not in self._blocked_since
             and status.state is State.UP
             and not status.forced
@@ -452,58 +453,60 @@ class RegionHealth:
                 self.last_good[name] = status.state
         return statuses
 
-    def _update_blocked(
-        self, vantages: Mapping[str, Mapping[str, State]], now: float
-    ) -> dict[str, bool]:
-        """Return the regions that only their own host sees up, and whether clients should leave.
-
-        They should if another region is up, and is confirmed from outside its host. When the link
-        between two hosts fails or returns, one of them notices first, and for a moment this looks
-        like a firewall in front of one region. So the evidence must last for a round of probes,
-        unless the region is already down.
-        """
-        blocked = [
+    def _update_blocked(self, vantages: Mapping[str, Mapping[str, State]], now: float) -> None:
+        """Find the regions that only their own host sees up, and whether another one is better."""
+        self.blocked = {
             name
             for name, on_its_host in self.shared_hosts.items()
             if is_up_only_on_its_host(_views_of(name, vantages), on_its_host)
-        ]
-        has_alternative = bool(blocked) and any(
-            state is State.UP
-            and vantage not in self.shared_hosts.get(name, ())
-            and self.evaluated.get(name, State.UP) is State.UP
+        }
+        confirmed = (
+            name
             for vantage, states in vantages.items()
             for name, state in states.items()
+            if state is State.UP and vantage not in self.shared_hosts.get(name, ())
         )
-        since = self._blocked_since
-        self._blocked_since = {name: since.get(name, now) for name in blocked if has_alternative}
-        return {
-            name: has_alternative
-            and (
-                now - self._blocked_since[name] >= self.mass_failure.together_s
-                or self.evaluated.get(name) is State.DOWN
-            )
-            for name in blocked
-        }
+        # A region that drains or has no servers also passes its probes.
+        if self.blocked and any(
+            self.evaluated.get(name, State.UP) is State.UP for name in confirmed
+        ):
+            self._blocked_since = {
+                name: self._blocked_since.get(name, now) for name in self.blocked
+            }
+        else:
+            self._blocked_since = {}
+
+    def _may_leave(self, name: str, now: float) -> bool:
+        """Whether the other hosts decide about a blocked region.
+
+        When the link between two hosts fails or returns, one of them notices first, and for a
+        moment this looks like a firewall in front of one region. So another region must have been
+        confirmed for a round of probes, unless the clients have already left.
+        """
+        if name not in self._blocked_since:
+            return False
+        has_lasted = now - self._blocked_since[name] >= self.mass_failure.together_s
+        return has_lasted or self.evaluated.get(name) is State.DOWN
 
     def _decide(
         self,
         name: str,
         report: SelfReportState | None,
         views: Mapping[str, State],
-        blocked: Mapping[str, bool],
+        now: float,
         override: tuple[State, str] | None,
     ) -> RegionStatus:
         # Hosts that see only each other's region down may have lost the link between them. Each has
         # the other's region down if it didn't hear that host for a while, so the tie can't keep the
         # previous state: they would never agree.
-        is_mutual = name in blocked and len(blocked) > 1
+        is_mutual = name in self.blocked and len(self.blocked) > 1
         decide = partial(
             decide_status,
             override=override,
             self_report=report,
             views=views,
             before=None if is_mutual else self.evaluated.get(name),
-            on_its_host=self.shared_hosts[name] if blocked.get(name) else (),
+            on_its_host=self.shared_hosts[name] if self._may_leave(name, now) else (),
         )
         observation = self.observations.get(name)
         if observation is None:

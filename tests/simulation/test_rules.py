@@ -215,6 +215,16 @@ def test_5_hosts_that_see_only_each_other_down_keep_their_clients_and_page(new_c
         assert "no other host can reach dublin and virginia" in page.text
 
 
+def test_5_a_service_with_a_check_follows_regions_that_only_their_hosts_reach(new_cluster):
+    cluster = new_cluster(**TWO_HOSTS)
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", check={"type": "http", "path": "/"})
+    started(cluster)
+    with cluster.firewall("dublin"), cluster.firewall("virginia"):
+        cluster.wait(5)
+        assert cluster.resolve(edge="edge-2") == ["dublin"]
+        assert cluster.resolve(city="new-york") == ["virginia"]
+
+
 def test_6_clients_get_answers_when_all_regions_are_down(new_cluster):
     cluster = started(new_cluster())
     cluster.kill(*DUBLIN_SERVERS, *VIRGINIA_SERVERS)

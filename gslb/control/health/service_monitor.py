@@ -164,8 +164,10 @@ class ServiceMonitor(Component):
             self._usable_addresses = usable
             self._set_targets()
         region_health = self._regions.health
+        # Other hosts can't check the services of a blocked region, so these follow the region.
+        checkable = {name: regions[name] for name in regions.keys() - region_health.blocked}
         results = self.health.evaluate(
-            regions, region_health.suspects, isolated=region_health.sees_nothing
+            checkable, region_health.suspects, isolated=region_health.sees_nothing
         )
         statuses = self.health.statuses(self._regions.failover_services.values(), regions, results)
         self._log_changes(statuses, regions)
