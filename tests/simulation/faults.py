@@ -27,6 +27,14 @@ def injected(cluster: Cluster, step: Step) -> Iterator[None]:
             cluster.kill(step.host)
             yield
             cluster.start(step.host)
+        case Action.POWER_OFF:
+            for _ in _changed(hosts, "is_off", True):
+                cluster.kill(step.host)
+                yield
+            cluster.start(step.host)
+        case Action.FIREWALL:
+            with cluster.firewall(step.host):
+                yield
         case Action.FREEZE:
             cluster.freeze(step.host)
             yield

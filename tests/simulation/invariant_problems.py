@@ -138,7 +138,7 @@ def _detection_s(topology: Topology, fault: Step) -> float | None:
             is_detectable = is_node  # gslb doesn't use the clocks of servers
         case Action.SLOW:
             is_detectable = fault.amount >= OVERLOAD_S
-        case Action.FILL_DISK:
+        case Action.FILL_DISK | Action.FIREWALL:
             is_detectable = True
         case Action.SPLIT_BRAIN:
             is_detectable = fault.host != FIRST_LEADER

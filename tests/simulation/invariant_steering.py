@@ -50,8 +50,8 @@ LINKS = frozenset({Action.PARTITION, Action.BLOCK})
 # The steps that make a host an unreliable observer.
 DEGRADING = frozenset({Action.LOSE, Action.DELAY, Action.SLOW})
 RESTARTS = frozenset({Action.RESTART, Action.DEPLOY_NODES})
-# The steps that keep a host from sending or receiving reports.
-DISCONNECTING = FATAL | LINKS | DEGRADING | RESTARTS
+# The steps that keep a host from sending or receiving reports, or from answering probes.
+DISCONNECTING = FATAL | LINKS | DEGRADING | RESTARTS | {Action.FIREWALL}
 # The steps after which a region may rightly get fewer clients.
 WEAKENING = (DISCONNECTING | OVERRIDES | {Action.BAD_DEPLOY, Action.DEPLOY_SERVERS}) - {
     Action.FORCE_UP
@@ -124,8 +124,20 @@ class Faults:
                 blind |= vantages
         if not doubters:
             return True
+        if not self._is_seen_from_outside(region, doubters, at_s):
+            return False
         # One observer is outvoted by the region's self-report, which needs the store (rule 5).
         return len(doubters | blind) == 1 and self._shares_store({edge, region}, at_s)
+
+    def _is_seen_from_outside(self, region: str, doubters: set[str], at_s: float) -> bool:
+        """Return whether a region that shares its host has a reliable observer on another one."""
+        topology = self.topology
+        on_its_host = {region, *topology.sharing_with(region)}
+        if on_its_host.isdisjoint(topology.edges):
+            return True
+        others = {*topology.edges, *topology.regions} - on_its_host - doubters
+        since_s = at_s - GRADUAL_RETURN_S - REGION_RECOVERY_S
+        return any(self.is_connected(other, since_s, at_s + ANSWER_MAX_S) for other in others)
 
     def _shares_store(self, names: set[str], at_s: float) -> bool:
         stores = set(self.topology.stores)
@@ -337,7 +349,7 @@ def _active_time(step: Step, trace: Trace) -> tuple[float, float]:
 def _has_override(faults: Faults, step: Step, edge: str, set_s: float, at_s: float) -> bool:
     """Return whether an edge must have an override that was set at `set_s`."""
     own = {other.action for other in faults.steps if other.host == edge}
-    if Action.FILL_DISK in own and own & {Action.KILL, Action.RESTART}:
+    if Action.FILL_DISK in own and own & {Action.KILL, Action.POWER_OFF, Action.RESTART}:
         return False  # it may not have been saved
     if edge == step.on:
         return True

@@ -10,6 +10,7 @@ from tests.simulation import (
     invariant_alerts,
     invariant_bundles,
     invariant_claims,
+    invariant_hosts,
     invariant_problems,
 )
 from tests.simulation.invariant_limits import limits_spare_legitimate_clients
@@ -65,6 +66,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     *invariant_problems.INVARIANTS,
     *invariant_bundles.INVARIANTS,
     *invariant_claims.INVARIANTS,
+    *invariant_hosts.INVARIANTS,
     planned_work_is_unnoticed,
 )
 

@@ -14,6 +14,7 @@ WARM_UP_S = 20.0  # no random step begins earlier, so that all nodes have seen e
 LARGE = Topology(edge_count=6, region_count=12)
 LARGE_EVERY = 50  # seeds that are multiples of this get LARGE, and take about a quarter of the time
 LOSSY_EVERY = 3  # seeds that are multiples of this lose notifications
+SHARED_HOSTS_SHARE = 0.25  # of random scenarios, and half of them have only two hosts
 FEATURE_SHARE = 0.3  # of random scenarios have each feature
 OPERATION_SHARE = 0.4  # of random steps are operations
 BUNDLE_SHARE = 0.3  # of random scenarios use `gslb apply` instead of `gslb reload`
@@ -32,6 +33,8 @@ class Action(StrEnum):
     # Faults. A region stands for all its nodes.
     KILL = "kill"  # SIGKILL; the process is started again afterwards
     FREEZE = "freeze"  # SIGSTOP; the kernel still accepts connections
+    POWER_OFF = "power_off"  # the same as KILL, but no peer is told, and the host is silent
+    FIREWALL = "firewall"  # only its own machine reaches the HTTP port of the region
     ISOLATE = "isolate"  # no packet reaches or leaves the host
     PARTITION = "partition"  # no packet passes between the host and its peer
     BLOCK = "block"  # the same, but only from the host to its peer
@@ -77,7 +80,8 @@ FAULTS = frozenset(Action) - OPERATIONS
 # After a rollback, `config_refused` reminds the operator that the files are not the ones in use.
 # A node that announces a false bundle hides the real one, which can make a canary fail.
 PLANNED = OPERATIONS - {Action.BAD_RELOAD, Action.ROLLBACK, Action.FORGE}
-FATAL = frozenset({Action.KILL, Action.FREEZE, Action.ISOLATE})
+FATAL = frozenset({Action.KILL, Action.FREEZE, Action.ISOLATE, Action.POWER_OFF})
+OF_MACHINE = frozenset({Action.POWER_OFF, Action.FIREWALL})
 OF_DATABASE = frozenset({Action.SWITCHOVER, Action.SPLIT_BRAIN})
 
 
@@ -197,6 +201,8 @@ class Scenario:
         for better in (replace(self.topology, loss=0.0), replace(self.topology, round_trip_s=None)):
             if better != self.topology:
                 candidates.append(replace(self, topology=better))
+        if self.topology.shares_hosts:
+            candidates.append(replace(self, topology=replace(self.topology, shares_hosts=False)))
         return (
             candidate for candidate in candidates if all(map(candidate.allows, candidate.steps))
         )
@@ -224,6 +230,13 @@ def generate(seed: int) -> Scenario:
     """Return the random scenario of a seed."""
     chance = random.Random(seed)
     topology = LARGE if seed % LARGE_EVERY == 0 else _random_topology(chance)
+    # A generator of its own, so that the other scenarios don't depend on it.
+    of_machines = random.Random(f"machines {seed}")
+    if topology != LARGE and of_machines.random() < SHARED_HOSTS_SHARE:
+        two_hosts = replace(
+            topology, edge_count=2, region_count=2, nodes_per_region=1, store_count=2
+        )
+        topology = replace(of_machines.choice((topology, two_hosts)), shares_hosts=True)
     drawn = _without(tuple(Feature), Feature.LOST_NOTIFICATIONS)
     features = tuple(feature for feature in drawn if chance.random() < FEATURE_SHARE)
     if seed % LOSSY_EVERY == 0:
@@ -242,6 +255,8 @@ def generate(seed: int) -> Scenario:
         steps = [step for step in steps if step.action not in RELOADS]
         for _ in range(chance.randint(1, 3)):
             steps += _random_bundle_steps(chance, topology)
+    if topology.shares_hosts:
+        steps += _random_machine_steps(of_machines, topology)
     return replace(scenario, steps=tuple(sorted(steps, key=lambda step: step.at_s)))
 
 
@@ -279,8 +294,25 @@ def _random_bundle_steps(chance: random.Random, topology: Topology) -> list[Step
             return [replace(apply(), action=Action.FORGE, for_s=for_s, peer=peer, variant=variant)]
 
 
+def _random_machine_steps(chance: random.Random, topology: Topology) -> list[Step]:
+    """Return a firewall in front of one region or two, or the power-off of a shared machine."""
+    at_s = round(
+        WARM_UP_S + chance.uniform(0, 20), 1
+    )  # often the first step: see invariant_hosts.py
+    for_s = round(chance.uniform(5, 45), 1)
+    region = chance.choice(topology.regions[:2])  # these have clients
+    action, hosts = chance.choice(
+        (
+            (Action.FIREWALL, [region]),
+            (Action.FIREWALL, topology.regions[:2]),
+            (Action.POWER_OFF, [topology.nodes_of(region)[0], *topology.sharing_with(region)]),
+        )
+    )
+    return [Step(action, host, at_s, for_s) for host in hosts]
+
+
 def _random_fault(chance: random.Random, topology: Topology, at_s: float, for_s: float) -> Step:
-    action = chance.choice([*sorted(FAULTS), *sorted(FATAL), Action.KILL])
+    action = chance.choice([*sorted(FAULTS - OF_MACHINE), *sorted(FATAL - OF_MACHINE), Action.KILL])
     region = chance.choice(topology.regions)
     node = chance.choice(topology.nodes)
     edge = chance.choice(topology.edges)

@@ -180,7 +180,7 @@ class Simulation:
         if step.action in OVERRIDES:
             return {("weight" if step.action is Action.WEIGHT else "state", step.host)}
         match step.action:
-            case Action.KILL | Action.FREEZE:
+            case Action.KILL | Action.FREEZE | Action.POWER_OFF:
                 return processes
             case Action.RESTART:  # one edge, and one node of each region, at a time
                 return {*processes, ("restart", topology.region_of(step.host))}

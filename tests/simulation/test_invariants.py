@@ -60,7 +60,13 @@ APPLY = Step(Action.APPLY, "", at_s=20, for_s=30)
 APPLY_COMMAND = Command(20.0, 50.0, "edge-1", ("apply",), 0, output='{\n"version": "2"}')
 USED = UsedBundle(21.0, "edge-1", "2")
 
+FIREWALL = Step(Action.FIREWALL, "dublin", at_s=20, for_s=30)
+BOTH_FIREWALLS = (FIREWALL, replace(FIREWALL, host="virginia"))
+TWO_HOSTS = {"edge_count": 2, "store_count": 2, "shares_hosts": True}
+
 WRONG = {
+    "answers_leave_blocked_regions": (FIREWALL, Trace(answers=[replace(USUAL, at_s=35.0)])),
+    "two_blocked_hosts_page_and_move_nobody": (*BOTH_FIREWALLS, Trace()),
     "only_claiming_regions_are_answered": (
         KILL_STORE,
         Trace(claimed_answers=[replace(LATE, service=IN_VIRGINIA)]),
@@ -134,8 +140,18 @@ def violated(trace, *steps, **topology):
 
 @pytest.mark.parametrize("name", [invariant.__name__ for invariant in INVARIANTS])
 def test_an_invariant_can_fail(name):
-    step, trace = WRONG[name]
-    assert violated(trace, step) == [name]
+    *steps, trace = WRONG[name]
+    topology = TWO_HOSTS if FIREWALL in steps else {}
+    assert violated(trace, *steps, **topology) == [name]
+
+
+def test_a_page_does_not_excuse_a_move_between_two_blocked_hosts():
+    paged = Trace(notifications=[replace(FIRING, rule="mass_failure")])
+    assert violated(paged, *BOTH_FIREWALLS, **TWO_HOSTS) == []
+    moved = replace(paged, answers=[MOVED])
+    assert violated(moved, *BOTH_FIREWALLS, **TWO_HOSTS) == [
+        "two_blocked_hosts_page_and_move_nobody"
+    ]
 
 
 def test_a_correct_failover_violates_nothing():

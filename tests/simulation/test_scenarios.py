@@ -60,6 +60,19 @@ def test_a_silent_region_is_left_while_the_store_is_down(new_cluster, action):
 
 
 @pytest.mark.slow
+def test_one_of_two_hosts_loses_power_and_its_clients_leave(new_cluster):
+    steps = (Step(Action.POWER_OFF, host, 20, 15) for host in ("virginia", "edge-2", "redis-2"))
+    trace = play(new_cluster, *steps, edge_count=2, store_count=2, shares_hosts=True)
+    assert regions_of_berlin(trace) == ["dublin"]
+    during = {
+        answer.regions
+        for answer in trace.answers
+        if answer.client == "new-york" and 26 < answer.at_s < 35
+    }
+    assert during == {("dublin",)}
+
+
+@pytest.mark.slow
 def test_planned_work_of_all_kinds_is_accepted_and_sends_no_alert(new_cluster):
     trace = play(
         new_cluster,
