@@ -10,6 +10,7 @@ import shutil
 
 import pytest
 
+from gslb.health.observed_share import AWAY_MIN_S
 from gslb.tools.demo.clients import NoAnswer, query_dns
 from tests.simulation.cluster import address
 from tests.simulation.faults import set_primary
@@ -203,6 +204,9 @@ def test_5_clients_leave_a_region_that_only_its_own_host_reaches(new_cluster):
         until_answered(cluster, "virginia", within_s=8)
         assert cluster.resolve(edge="edge-2") == ["virginia"]
         assert cluster.logged("edge-1", "only its own host sees it up; edge-2 and virginia see it")
+        cluster.wait(AWAY_MIN_S + 1)
+    # The edge on its host never saw it fail, but must also return the clients gradually.
+    cluster.until(lambda: cluster.logged("edge-1", "its clients return gradually"), within_s=10)
 
 
 def test_5_hosts_that_see_only_each_other_down_keep_their_clients_and_page(new_cluster):

@@ -89,8 +89,10 @@ class ObservedShares:
         """Return whether a region is down by health, and hasn't begun to recover."""
         if status.state is not State.DOWN or status.forced:
             return False
+        if name in self._health.without_servers or name in self._health.blocked:
+            return True  # although this node's probes may pass
         observation = self._health.observations.get(name)
-        return observation is None or not observation.ok or name in self._health.without_servers
+        return observation is None or not observation.ok
 
     def _log_change(self, name: str, cause: Cause | None) -> None:
         if cause is self._logged[name]:
