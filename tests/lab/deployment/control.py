@@ -17,7 +17,7 @@ USAGE = """\
 {folder}/on/HOST [COMMAND]       a shell or a command, as with ssh: on/laptop gslb status
 {folder}/control loss PERCENT    lose packets between the sites, in each direction
 {folder}/control cut SITE SITE   lose all packets between two sites
-{folder}/control block SITE WHAT drop `https` to a region's host, or all of its `ipv6`
+{folder}/control block SITE WHAT drop `https` or `ipv6` to a region's host, or `all-ipv6` in both directions
 {folder}/control heal            end the cuts, the blocks and the loss
 {folder}/control round-trip MS   set the distance between all sites
 {folder}/control power-off SITE

@@ -35,7 +35,12 @@ PARENT_ZONE = f"""$ORIGIN example.com.
 ns 3600 IN A {ADDRESSES[PROVIDER]}
 """
 # The faults of a router, as expressions of nftables. A host still reaches its own addresses.
-FIREWALL_RULES = {"https": "iifname eth0 tcp dport 443", "ipv6": "meta nfproto ipv6"}
+FIREWALL_RULES = {
+    "https": "iifname eth0 tcp dport 443",
+    "ipv6": "iifname eth0 meta nfproto ipv6 meta l4proto { tcp, udp } th dport < 1024",
+    # The host's own probes fail, too. With two hosts, nobody can tell which one is at fault.
+    "all-ipv6": "meta nfproto ipv6",
+}
 JITTER = 0.05  # of the delay
 COMMAND_S = 600.0
 # An order fails if the CA asks an edge while that is starting. The next one follows after a minute.
