@@ -102,7 +102,7 @@ GUARDS = [
     Guard(
         5,
         "gslb/health/region_view.py",
-        "            and vantage not in self.shared_hosts.get(name, ())\n",
+        " and vantage not in self.shared_hosts.get(name, ())",
         "",
         "tests/unit/health/test_region_view.py",
         simulated="test_5_hosts_that_see_only",

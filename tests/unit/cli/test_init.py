@@ -15,6 +15,7 @@ from jsonschema import Draft7Validator
 from gslb.admin.access_file import Access
 from gslb.admin.operators import fingerprint
 from gslb.cli.main import cli
+from gslb.config.compile.shared_hosts import shared_hosts
 from gslb.config.files.deploy_keys import DeployKey, read_public_keys
 from gslb.config.load import load
 from gslb.errors import GslbError
@@ -183,6 +184,7 @@ def test_ipv6_coordinates_and_a_host_with_two_nodes(here):
         "0.0.0.0:9470",
         "[::]:9470",
     )
+    assert shared_hosts(config) == {"null": {"edge-1"}}
     assert [one.address for one in config.balancers["oslo"].listen] == ["[::]:443", "[::]:80"]
     assert [service.unit for service in installation.services_of(exported(here, "null"))] == [
         "gslb-redis.service",
