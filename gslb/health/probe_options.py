@@ -20,7 +20,7 @@ FAST_INTERVAL_S = 0.3
 
 @dataclass(frozen=True, slots=True)
 class ProbeOptions:
-    """How edges probe each region's URL."""
+    """How edges probe each region."""
 
     interval_s: Annotated[ShortTime, doc("time between probes of a region")] = 1.0
     timeout_s: Annotated[
@@ -54,14 +54,6 @@ class ProbeOptions:
         NullIs(""),
         doc("PEM file of the CAs that verify the https URLs of regions; default: the system's"),
     ] = ""
-    addresses: Annotated[
-        bool,
-        doc(
-            "whether each of a region's `addresses` is probed, if it has 2 to 16, with the port "
-            "and the host name of its `url`; an address that is down or draining is left out of "
-            "answers. `targets` are always probed"
-        ),
-    ] = False
     resolvers: Annotated[
         tuple[Resolver, ...],
         Strict(False),

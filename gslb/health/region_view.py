@@ -71,6 +71,7 @@ class RegionObservation:
         reason: The result of the last probe, in words.
         answered: Whether the last probe got any response. Even a wrong one shows that this node's
             network works.
+        abstains: Whether this node can't check the region, such as for lack of IPv6.
         last: When the region last passed a probe, and since when it has been failing.
         durations: How long the last successful probes took.
         self_report: The last one that came in the response to a probe.
@@ -83,6 +84,7 @@ class RegionObservation:
     at: float = 0.0
     reason: str = "not probed yet"
     answered: bool = False
+    abstains: bool = False
     last: LastProbes = field(default_factory=LastProbes)
     durations: RoundTrip = field(default_factory=RoundTrip)
     self_report: SelfReport | None = None
@@ -282,7 +284,7 @@ class RegionHealth:
         return {
             name: observation.tracker.state
             for name, observation in self.observations.items()
-            if observation.ok is not None
+            if observation.ok is not None and not observation.abstains
         }
 
     def own_failures(self) -> dict[str, str]:
@@ -396,7 +398,7 @@ class RegionHealth:
             # Without any fresh evidence, the status rests on the last known good state.
             report = reported[name]
             silent = report is None and all(state is State.UNKNOWN for state in views.values())
-            if silent and observation is not None and name in self.last_good:
+            if silent and observation and not observation.abstains and name in self.last_good:
                 self.stale = True
 
             # For a region with an override, also compute the status that it would have without it.
@@ -509,7 +511,7 @@ class RegionHealth:
             on_its_host=self.shared_hosts[name] if self._may_leave(name, now) else (),
         )
         observation = self.observations.get(name)
-        if observation is None:
+        if observation is None or observation.abstains:
             # No probe would ever correct its last known state, so it is unknown without votes.
             return decide(isolated=False, last_good=None)
 
@@ -670,7 +672,7 @@ def _with_probe_result(
     status: RegionStatus, observation: RegionObservation | None, node: str
 ) -> RegionStatus:
     """Add the result of the last probe, if the status or this observer sees the region down."""
-    if observation is None or observation.ok is None:
+    if observation is None or observation.ok is None or observation.abstains:
         return status
     if State.DOWN not in (status.state, observation.tracker.state):
         return status

@@ -1,31 +1,31 @@
-"""Tracks the addresses of a region that are probed one by one.
+"""Tracks the addresses of a region, or of a service in a region, by one observer's probes.
 
-This applies to a region behind a third-party load balancer, and with `probe.addresses`.
+The probes give two results. One is this observer's vote on each address, which address_view.py
+combines with those of others. The other is a result for the whole: it answers if any of its
+addresses does. So a round, in which each address is probed once, gives one result. Addresses that
+are down are not part of a round while another one is up, so that it doesn't wait for their timeout.
 
-The region answers if any of its addresses does. So a round, in which each address is probed once,
-gives one result for the region. Addresses that are down are not part of a round while another one
-is up, so that the round doesn't wait for their timeout. If all addresses that are up are of one
-family, the region is down for the other family.
+An address may also fail because of the observer. A host may lack IPv6, or be outside a private
+network, and then it doesn't vote. Or it may just have lost one address family, so a failure without
+a response is unconfirmed until another address of that family responds (rule 2).
 """
 
 from __future__ import annotations
 
-import errno
-import os
-from collections.abc import Sequence
+import math
+from collections.abc import Collection
 from dataclasses import dataclass, field, replace
+from enum import StrEnum
 from typing import NamedTuple
 
 from gslb.health.check import CheckRule
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.quorum import SelfReportState
-from gslb.health.region_view import describe_result, parse_self_report
+from gslb.health.region_view import parse_self_report
 from gslb.health.tracker import Tracker
 from gslb.model import RegionAddresses, State
+from gslb.model.regions import family_of, is_private
 
-UP = SelfReportState.UP
-# This host may lack IPv6, which doesn't mean that the region is down.
-_NO_ROUTE = os.strerror(errno.ENETUNREACH)
 _SELF_REPORT_REASONS = {
     SelfReportState.DRAINING: "its node is draining",
     SelfReportState.NO_SERVERS: "its node has no servers left",
@@ -42,8 +42,86 @@ def options_of(rule: CheckRule, options: ProbeOptions) -> ProbeOptions:
 
 
 @dataclass(frozen=True, slots=True)
-class RegionResult:
-    """The result of one round of probes, for RegionHealth.
+class AddressSet:
+    """The addresses by which clients reach a region, or a service in a region.
+
+    Attributes:
+        region: The name of the region.
+        published: The addresses for all clients.
+        internal: Those for internal clients. They don't affect the state of the region.
+        is_active_passive: Whether a service that is never split uses them.
+    """
+
+    region: str
+    published: RegionAddresses
+    internal: tuple[str, ...] = ()
+    is_active_passive: bool = False
+
+    @property
+    def all(self) -> tuple[str, ...]:
+        return tuple(dict.fromkeys((*self.published.ipv4, *self.published.ipv6, *self.internal)))
+
+    @property
+    def deciding(self) -> tuple[str, ...]:
+        """The addresses of which one must answer for the whole to be up.
+
+        The clients of an active-passive service can't move by family, so they all follow IPv4.
+        """
+        if self.is_active_passive and self.published.ipv4:
+            return self.published.ipv4
+        return (*self.published.ipv4, *self.published.ipv6)
+
+
+class AddressState(StrEnum):
+    """How one observer sees an address, best first."""
+
+    UP = "up"
+    DRAINING = "draining"  # it answers, but its node wants no clients
+    UNCONFIRMED = "unconfirmed"  # it is down, unless the observer has lost that address family
+    DOWN = "down"
+
+
+class AddressVote(NamedTuple):
+    """One observer's view of an address, with the reason unless it is up."""
+
+    state: AddressState
+    reason: str = ""
+
+
+class Network(NamedTuple):
+    """A kind of addresses, which a host may be able to reach or not."""
+
+    family: int
+    is_private: bool
+
+
+@dataclass(slots=True)
+class Reach:
+    """Which networks an observer reaches. All its Targets share this.
+
+    Attributes:
+        answered_at: When an address on another host, which was up, last passed a probe.
+        private_regions: The regions and families of which a private address has passed a probe.
+            Any number of unconnected networks may use the same range, so only this shows that the
+            observer is in the right one.
+    """
+
+    answered_at: dict[Network, float] = field(default_factory=dict)
+    private_regions: set[tuple[str, int]] = field(default_factory=set)
+
+    def keep(self, regions: Collection[str]) -> None:
+        """Forget all other regions."""
+        self.private_regions = {key for key in self.private_regions if key[0] in regions}
+
+    def has_answered_after(self, network: Network, time: float) -> bool:
+        """Return whether this network, or the public one of its family, has answered since then."""
+        public = network._replace(is_private=False)
+        return any(self.answered_at.get(one, -math.inf) > time for one in (network, public))
+
+
+@dataclass(frozen=True, slots=True)
+class RoundResult:
+    """The result of one round of probes.
 
     `body` is the best self-report. Without one, it is empty, or None if no address has responded.
     """
@@ -71,99 +149,137 @@ class _AddressReport(NamedTuple):
 
 
 @dataclass(slots=True)
-class Targets:
-    """Tracks the state of each address of one region, by one observer's probes.
+class _Target:
+    """What is known about one address.
 
-    Pass the result of each probe to `record_probe`. When all addresses of a round have been probed,
-    it returns one result for the whole region. `usable` returns the addresses that DNS answers may
-    contain.
+    Attributes:
+        failure: The reason of the last probe that failed.
+        failing_since: When the first of the current series of failures ended.
+        is_confirmed: Whether the failures are known not to be the observer's own fault.
+        lacks_route: Whether the last probe couldn't leave this host.
+        report: The last self-report, if the address is one of our nodes.
     """
 
-    addresses: RegionAddresses = field(default_factory=RegionAddresses)
-    trackers: dict[str, Tracker] = field(default_factory=dict)
-    # The results of the current round so far, by address.
-    _round: dict[str, _AddressResult] = field(default_factory=dict)
-    # The last result of each address, for display.
-    _last_results: dict[str, str] = field(default_factory=dict)
-    # The last self-report from each address that is one of our nodes.
-    _self_reports: dict[str, _AddressReport] = field(default_factory=dict)
+    network: Network
+    tracker: Tracker
+    failure: str = ""
+    failing_since: float | None = None
+    is_confirmed: bool = False
+    lacks_route: bool = False
+    report: _AddressReport | None = None
+
+    @property
+    def is_down(self) -> bool:
+        return self.tracker.state is State.DOWN
+
+
+class Targets:
+    """Tracks the state of each address of one AddressSet.
+
+    Call `configure`, and pass the result of each probe to `record_probe`. When all addresses of a
+    round have been probed, it returns one result for the whole. `votes` has those for each address.
+    """
+
+    def __init__(self, reach: Reach) -> None:
+        self._reach = reach
+        self._addresses = AddressSet("", RegionAddresses())
+        self._limits = ProbeOptions().limits
+        self._is_on_this_host = False
+        self._targets: dict[str, _Target] = {}
+        self._round: dict[str, _AddressResult] = {}  # the results so far
+
+    def configure(
+        self, addresses: AddressSet, options: ProbeOptions, *, is_on_this_host: bool = False
+    ) -> None:
+        """Track exactly these addresses. Existing ones keep their state unless the limits change."""
+        known = self._targets if options.limits == self._limits else {}
+        self._addresses = addresses
+        self._limits = options.limits
+        self._is_on_this_host = is_on_this_host
+        self._targets = {
+            address: known.get(address)
+            or _Target(Network(family_of(address), is_private(address)), options.tracker())
+            for address in addresses.all
+        }
+        self._round = {address: one for address, one in self._round.items() if address in known}
 
     @property
     def states(self) -> dict[str, State]:
-        """The state of each address, for display."""
-        return {address: tracker.state for address, tracker in self.trackers.items()}
+        """The state of each address by the probes alone."""
+        return {address: target.tracker.state for address, target in self._targets.items()}
 
-    def configure(self, addresses: RegionAddresses, options: ProbeOptions) -> None:
-        """Track exactly these addresses. Existing ones keep their state."""
-        self.addresses = addresses
-        self.trackers = {
-            address: self.trackers.get(address) or options.tracker()
-            for address in (*addresses.ipv4, *addresses.ipv6)
-        }
-        for by_address in (self._round, self._last_results, self._self_reports):
-            for address in by_address.keys() - self.trackers.keys():
-                del by_address[address]
+    def is_changing(self, address: str) -> bool:
+        """Return whether an address is probed at the fast interval."""
+        return self._targets[address].tracker.changing
 
-    def usable(self) -> RegionAddresses:
-        """Return the addresses for answers: those that are neither down nor draining.
+    def reachable(self) -> tuple[str, ...]:
+        """Return the addresses to which the checks of services go, which use one after the other.
 
-        If all addresses of a family that aren't down are draining, these are used. If all are down,
-        all are used: health never empties an answer.
+        They are of one family, so that the failure of the other doesn't count against the services.
         """
-        addresses = self.addresses
-        return replace(
-            addresses,
-            ipv4=self._usable_of(addresses.ipv4),
-            ipv6=self._usable_of(addresses.ipv6),
-            lost=self._family_down(),
+        published = self._addresses.published
+        for addresses in (published.ipv4, published.ipv6):
+            alive = [address for address in addresses if not self._targets[address].is_down]
+            serving = [address for address in alive if not self._self_reported(address)]
+            if alive:
+                return tuple(serving or alive)
+        return published.ipv4 or published.ipv6
+
+    def _self_reported(self, address: str) -> str:
+        """Return why the node at an address wants no clients; "" if it does."""
+        report = self._targets[address].report
+        return _SELF_REPORT_REASONS.get(report.state, "") if report else ""
+
+    # Votes
+
+    @property
+    def is_out_of_reach(self) -> bool:
+        """Whether this observer reaches other networks, but none of those that decide the whole."""
+        reached = self._reach.answered_at
+        targets = [self._targets[address] for address in self._addresses.deciding]
+        return bool(reached and targets) and all(
+            target.network not in reached
+            and target.failing_since is not None
+            and not target.is_confirmed
+            and (target.network.is_private or target.lacks_route)
+            and not self._has_passed_privately(target)
+            for target in targets
         )
 
-    def _family_down(self) -> int:
-        """Return the family whose addresses are all down while the other family's aren't, or 0."""
-        if not (self.addresses.ipv4 and self.addresses.ipv6):
-            return 0
-        down = [family for family in (4, 6) if all(map(self._is_down, self.of(family)))]
-        if len(down) != 1:
-            return 0
-        if any(_NO_ROUTE in self._last_results[address] for address in self.of(down[0])):
-            return 0
-        return down[0]
+    def _has_passed_privately(self, target: _Target) -> bool:
+        key = self._addresses.region, target.network.family
+        return target.network.is_private and key in self._reach.private_regions
 
-    def of(self, family: int) -> tuple[str, ...]:
-        """Return the region's addresses of a family, 4 or 6."""
-        return self.addresses.ipv4 if family == 4 else self.addresses.ipv6
+    def votes(self) -> dict[str, AddressVote]:
+        """Return this observer's view of the addresses that it can judge."""
+        votes = {address: self._vote(address) for address in self._targets}
+        return {address: vote for address, vote in votes.items() if vote is not None}
 
-    def _is_down(self, address: str) -> bool:
-        return address in self.trackers and self.trackers[address].state is State.DOWN
+    def _vote(self, address: str) -> AddressVote | None:
+        target = self._targets[address]
+        if target.tracker.state is State.UP:
+            reason = self._self_reported(address)
+            return AddressVote(AddressState.DRAINING if reason else AddressState.UP, reason)
+        if not (target.is_down and self._can_check(target)):
+            return None
+        if self._is_confirmed(target):
+            return AddressVote(AddressState.DOWN, target.failure)
+        if target.tracker.recovering:
+            return None
+        return AddressVote(AddressState.UNCONFIRMED, target.failure)
 
-    def _usable_of(self, addresses: Sequence[str]) -> tuple[str, ...]:
-        alive = [address for address in addresses if not self._is_down(address)]
-        left = alive or addresses
-        serving = [
-            address
-            for address in left
-            if address not in self._self_reports or self._self_reports[address].state is UP
-        ]
-        return tuple(serving or left)
+    def _can_check(self, target: _Target) -> bool:
+        if target.network.is_private:
+            return self._has_passed_privately(target)
+        return not target.lacks_route or target.network in self._reach.answered_at
 
-    def excluded(self) -> dict[str, str]:
-        """Return the reason, for display, for each address that clients don't get.
+    def _is_confirmed(self, target: _Target) -> bool:
+        since = target.failing_since
+        return target.is_confirmed or (
+            since is not None and self._reach.has_answered_after(target.network, since)
+        )
 
-        These are the addresses that `usable` leaves out, and those of a family that is down.
-        """
-        usable = self.usable()
-        in_use = {*usable.ipv4, *usable.ipv6}
-        if usable.lost:
-            in_use -= set(self.of(usable.lost))
-        reasons = {}
-        for address in self.trackers:
-            if address in in_use:
-                continue
-            if self._is_down(address):
-                reasons[address] = self._last_results[address]
-            else:
-                reasons[address] = _SELF_REPORT_REASONS[self._self_reports[address].state]
-        return reasons
+    # Probes
 
     def record_probe(
         self,
@@ -173,7 +289,9 @@ class Targets:
         now: float,
         took_s: float,
         body: bytes | None = None,
-    ) -> RegionResult | None:
+        *,
+        lacks_route: bool = False,
+    ) -> RoundResult | None:
         """Record the result of a probe.
 
         Args:
@@ -183,34 +301,67 @@ class Targets:
             now: The time at which the probe ended.
             took_s: The duration of the probe.
             body: The self-report, if the address is one of our nodes. None without a response.
+            lacks_route: Whether the probe couldn't leave this host.
 
         Returns:
-            The result for the region if this probe completes a round, otherwise None.
+            The result for the whole if this probe completes a round, otherwise None.
         """
-        if address not in self.trackers:
+        target = self._targets.get(address)
+        if target is None:
             return None
-        needed = [other for other in self.trackers if not self._is_down(other)] or [*self.trackers]
-        self.trackers[address].observe(ok, now)
+        deciding = self._addresses.deciding
+        needed = [other for other in deciding if not self._targets[other].is_down] or [*deciding]
+
+        target.lacks_route = lacks_route
+        if ok:
+            self._record_success(target, body, now)
+        else:
+            self._record_failure(target, reason, now, has_responded=body is not None)
+
         self._round[address] = _AddressResult(ok, reason, now - took_s, responded=body is not None)
-        self._last_results[address] = describe_result(reason, self.trackers[address], ok=ok)
-        report = parse_self_report(body) if ok and body else None
-        if report is not None and body is not None:
-            self._self_reports[address] = _AddressReport(report.state, body)
-        if not all(other in self._round for other in needed):
+        if address not in needed or not all(other in self._round for other in needed):
             return None
         results = {other: self._round[other] for other in needed}
         self._round = {}
+        return self._round_result(results, now)
 
-        answering = [other for other in needed if results[other].ok]
-        decisive = answering[0] if answering else needed[0]
+    def _record_success(self, target: _Target, body: bytes | None, now: float) -> None:
+        is_confirmed = self._is_confirmed(target)
+        target.tracker.observe(True, now)
+        target.is_confirmed = is_confirmed and target.is_down
+        target.failing_since = None
+        if body and (report := parse_self_report(body)) is not None:
+            target.report = _AddressReport(report.state, body)
+
+        if target.network.is_private:
+            self._reach.private_regions.add((self._addresses.region, target.network.family))
+        # When the observer's own network returns, one address is the first to respond. By the time
+        # that it is up again, the others have been probed, too, so it confirms no outdated failure.
+        if target.tracker.state is State.UP and not self._is_on_this_host:
+            self._reach.answered_at[target.network] = now
+
+    def _record_failure(
+        self, target: _Target, reason: str, now: float, *, has_responded: bool
+    ) -> None:
+        target.tracker.observe(False, now)
+        target.failure = reason
+        target.is_confirmed |= has_responded
+        if target.failing_since is None:
+            target.failing_since = now
+
+    def _round_result(self, results: dict[str, _AddressResult], now: float) -> RoundResult:
+        answering = [address for address, result in results.items() if result.ok]
+        routed = [address for address in results if not self._targets[address].lacks_route]
+        decisive = next(iter(answering or routed or results))
         reason = results[decisive].reason
-        if len(self.trackers) > 1:
+        if len(self._targets) > 1:
             reason = f"{decisive}: {reason}"
-        reports = [self._self_reports[other] for other in answering if other in self._self_reports]
+
+        reports = [report for address in answering if (report := self._targets[address].report)]
         best = None
         if reports:
             best = min(reports, key=lambda report: tuple(SelfReportState).index(report.state)).body
         elif any(result.responded for result in results.values()):
             best = b""  # even an error proves that this node's network works
         started = min(result.sent_at for result in results.values())
-        return RegionResult(bool(answering), reason, now - started, best)
+        return RoundResult(bool(answering), reason, now - started, best)

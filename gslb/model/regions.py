@@ -3,18 +3,38 @@
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Collection
 from dataclasses import dataclass, replace
 from typing import Annotated
 from urllib.parse import urlsplit
 
 from annotated_types import Ge, Le
 
+from gslb.model.identifiers import service_key
 from gslb.model.keys import Internal, NullIs, doc
 from gslb.model.types import Country
 
 TTL_MAX_S = 2**31 - 1  # RFC 2181 §8
 REGIONS_MAX = 1000
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
+# RFC 1918, 6598 and 4193. Python's `is_private` also has the addresses for documentation.
+_PRIVATE_NETWORKS = tuple(
+    map(
+        ipaddress.ip_network,
+        ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7"),
+    )
+)
+
+
+def family_of(address: str) -> int:
+    """Return the family of an IP address: 4 or 6."""
+    return 6 if ":" in address else 4
+
+
+def is_private(address: str) -> bool:
+    """Return whether only hosts in the same network can reach an IP address."""
+    parsed = ipaddress.ip_address(address)
+    return any(parsed in network for network in _PRIVATE_NETWORKS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +59,16 @@ class InternalAddresses:
     ipv4: tuple[str, ...] = ()
     ipv6: tuple[str, ...] = ()
 
+    def of(self, family: int) -> tuple[str, ...]:
+        """Return the addresses of a family, 4 or 6."""
+        return self.ipv4 if family == 4 else self.ipv6
+
+    def without(self, omitted: Collection[str]) -> InternalAddresses:
+        """Leave out these addresses, unless none of their family would be left."""
+        ipv4 = tuple(address for address in self.ipv4 if address not in omitted)
+        ipv6 = tuple(address for address in self.ipv6 if address not in omitted)
+        return replace(self, ipv4=ipv4 or self.ipv4, ipv6=ipv6 or self.ipv6)
+
 
 @dataclass(frozen=True, slots=True)
 class Region:
@@ -52,8 +82,7 @@ class Region:
         names: The host names among its targets. Their addresses are in the Status.
         alias: The host name to answer as a CNAME where a name has no other records, or "" to answer
             with addresses.
-        of_service: Whether the addresses are a service's own. `Status.addresses` doesn't apply to
-            those.
+        of_service: The service whose own addresses these are; "" if they are the region's.
     """
 
     name: str
@@ -66,7 +95,12 @@ class Region:
     failback_s: float = 0.0
     names: tuple[str, ...] = ()
     alias: str = ""
-    of_service: bool = False
+    of_service: str = ""
+
+    @property
+    def owner(self) -> str:
+        """Whose addresses these are, as a key of `Status.addresses`."""
+        return service_key(self.of_service, self.name) if self.of_service else self.name
 
     def addresses(self, family: int) -> tuple[str, ...]:
         """Return the published addresses of ``family``, which is 4 or 6."""
@@ -94,17 +128,22 @@ class RegionAddresses:
     Attributes:
         ttl_s: How long they may be cached at most.
         lost: 4 or 6 if the region is down for only this family, otherwise 0.
+        internal_omitted: The region's internal addresses that clients shouldn't get.
     """
 
     ipv4: tuple[str, ...] = ()
     ipv6: tuple[str, ...] = ()
     ttl_s: int = TTL_MAX_S
     lost: int = 0
+    internal_omitted: tuple[str, ...] = ()
+
+    def of(self, family: int) -> tuple[str, ...]:
+        """Return the addresses of a family, 4 or 6."""
+        return self.ipv4 if family == 4 else self.ipv6
 
     def packed(self, family: int) -> tuple[bytes, ...]:
         """Return the addresses of one family in the binary form of DNS records."""
-        addresses = self.ipv4 if family == 4 else self.ipv6
-        return tuple(ipaddress.ip_address(address).packed for address in addresses)
+        return tuple(ipaddress.ip_address(address).packed for address in self.of(family))
 
 
 def authority(url: str) -> str:

@@ -207,7 +207,7 @@ class Status:
         share: The share of its clients for which this node's region has healthy servers
             (health/capacity_share.py).
         updates: The records set by dynamic updates, by zone.
-        addresses: The addresses of each region for which they differ from the Plan's.
+        addresses: The addresses that differ from the Plan's, by `Region.owner`.
         session_share: The share of its sessions that this node's region serves while it drains.
         aliases: The addresses of ALIAS targets outside our zones, by name. One that was never
             resolved is missing.
@@ -250,17 +250,25 @@ class Status:
         for_service = self.services.get(f"{service}@{region}") if self.services else None
         return for_service or self.regions.get(region)
 
-    def is_family_down(self, region: str, family: int) -> bool:
-        """Return whether the region is down for only this address family."""
-        current = self.addresses.get(region)
-        return current is not None and current.lost == family != 0
+    def is_family_down(self, region: Region, family: int, *, is_internal: bool = False) -> bool:
+        """Return whether the addresses of a family that a client would get there are all down.
+
+        A service's own addresses also follow the region's, as they do if the whole region is down.
+        """
+        current = self.addresses.get(region.name)
+        internal = region.internal.of(family) if is_internal and region.internal else ()
+        if internal:
+            return current is not None and set(internal).issubset(current.internal_omitted)
+        own = self.addresses.get(region.owner)
+        return any(one is not None and one.lost == family != 0 for one in (current, own))
 
     def with_addresses(self, region: Region) -> Region:
         """Return the region with its current addresses."""
-        current = self.addresses.get(region.name)
-        if current is None or region.of_service:
+        current = self.addresses.get(region.owner)
+        if current is None:
             return region
-        return replace(region, ipv4=current.ipv4, ipv6=current.ipv6)
+        internal = region.internal and region.internal.without(current.internal_omitted)
+        return replace(region, ipv4=current.ipv4, ipv6=current.ipv6, internal=internal)
 
 
 @dataclass(frozen=True, slots=True)

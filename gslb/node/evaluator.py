@@ -151,7 +151,8 @@ class StatusEvaluator:
             stale=components.regions.health.stale,
             draining=bool(drain_reason),
             breakers=components.breakers.states(),
-            addresses=components.regions.addresses(regions),
+            addresses=components.regions.usable_addresses(regions)
+            | components.services.usable_addresses(),
             session_share=session_share,
             aliases=components.regions.names.aliases(),
             claims=overrides.claims(components.claims.names),

@@ -21,7 +21,7 @@ from __future__ import annotations
 import ipaddress
 import itertools
 import math
-from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import lru_cache
 from typing import cast
@@ -152,7 +152,7 @@ def decide(
         status = _with_leader_checks(service.name, status)
 
     # Start with the regions that the client can reach, and is allowed to use.
-    candidates, views = _reachable_candidates(
+    candidates, lost, views = _reachable_candidates(
         service, views[len(fences(service.chain)) :], client, family, status, notes
     )
     if not candidates or (service.claims and not is_claimed_by_any(service, candidates)):
@@ -177,6 +177,7 @@ def decide(
     if service.claims and is_claimed_by_any(service, candidates):
         candidates = claimants(service, candidates, notes)
         status = status_for_claims(service, status)
+    candidates = _with_lost_family(service, candidates, lost)
 
     ttl_s, valid_until = _ttl_and_expiry(service, candidates, status, now)
     # Use the shortest TTL if the set of permitted regions may change.
@@ -186,7 +187,14 @@ def decide(
     # Keep the healthiest of them. If all are down, the fallback addresses may answer instead.
     outcome, pool = _select_pool(service, candidates, status, last_resort)
     _add_health_notes(
-        notes, candidates, pool, outcome, service, status, next_best=bool(last_resort)
+        notes,
+        candidates,
+        pool,
+        outcome,
+        service,
+        status,
+        family=family or client.family,
+        next_best=bool(last_resort),
     )
     # A restricted client never gets the fallback, which may be outside its permitted regions.
     if (
@@ -241,9 +249,9 @@ def decide(
     rankings = [ranking[:address_limit] for ranking in rankings]
 
     # The answer must not be cached for longer than the addresses that it contains.
-    for name in _regions_with_dynamic_addresses(rankings):
-        if name in status.addresses:
-            ttl_s = min(ttl_s, status.addresses[name].ttl_s)
+    for owner in {candidate.region.owner for ranking in rankings for candidate in ranking}:
+        if owner in status.addresses:
+            ttl_s = min(ttl_s, status.addresses[owner].ttl_s)
 
     alternatives: tuple[tuple[Region, ...], ...] = ()
     if len(rankings) > 1:
@@ -279,11 +287,12 @@ def _reachable_candidates(
     family: int | None,
     status: Status,
     notes: list[Note],
-) -> tuple[list[Candidate], tuple[Hashable, ...]]:
+) -> tuple[list[Candidate], set[str], tuple[Hashable, ...]]:
     """Find the regions that have an address of the family or, at the front door, a URL.
 
     Returns:
-        These regions as candidates, and `views` without the view for internal addresses.
+        These regions as candidates, the names of those that are down for the client's address
+        family, and `views` without the view for internal addresses.
     """
     # The service's `families` setting may rule out IPv6 for all of its regions.
     if family == 6 and service.ipv4_only:
@@ -295,7 +304,7 @@ def _reachable_candidates(
         notes.extend(
             Note("address", region.name, kept=False, reason=reason) for region in service.regions
         )
-        return [], views
+        return [], set(), views
 
     regions = [status.with_addresses(region) for region in service.regions]
     home = next((region for region in regions if region.name == service.home), None)
@@ -323,20 +332,23 @@ def _reachable_candidates(
             for region in regions
         ]
 
+    if family is not None and status.addresses:
+        notes.extend(_omitted_addresses(service, regions, family, internal_regions))
+
     candidates = []
+    lost = set()
     for region in regions:
         reachable = region.url if family is None else region.addresses(family)
         if reachable:
             health = status.of(service.name, region.name) or _NO_EVIDENCE
+            candidates.append(Candidate(region, health.state))
 
-            # A region can be down for one address family only. That doesn't apply to its internal
-            # addresses, and an operator's override takes precedence.
-            family_down = (
-                region.name not in internal_regions
-                and not health.forced
-                and status.is_family_down(region.name, family or client.family)
-            )
-            candidates.append(Candidate(region, State.DOWN if family_down else health.state))
+            # A region can be down for one address family only. An override takes precedence.
+            is_internal = family is not None and region.name in internal_regions
+            if not health.forced and status.is_family_down(
+                region, family or client.family, is_internal=is_internal
+            ):
+                lost.add(region.name)
             if region.alias and family is not None:
                 reason = (
                     f"a CNAME to {region.alias} answers for it, unless the name has other records"
@@ -347,7 +359,40 @@ def _reachable_candidates(
             if region.names and not (region.ipv4 or region.ipv6):
                 missing = f"no address of {', '.join(region.names)} is known"
             notes.append(Note("address", region.name, kept=False, reason=missing))
-    return candidates, views
+    return candidates, lost, views
+
+
+def _omitted_addresses(
+    service: Service, regions: Sequence[Region], family: int, internal_regions: Collection[str]
+) -> Iterator[Note]:
+    """Yield a note for each of `regions` that lacks some of its configured addresses."""
+    for configured, current in zip(service.regions, regions, strict=True):
+        if configured.name in internal_regions:
+            configured = configured.for_internal_clients()  # noqa: PLW2901
+        usable = current.addresses(family)
+        omitted = [address for address in configured.addresses(family) if address not in usable]
+        if usable and omitted:
+            reason = f"without {', '.join(omitted)}: down or draining"
+            yield Note("address", current.name, kept=True, reason=reason)
+
+
+def _with_lost_family(
+    service: Service, candidates: list[Candidate], lost: Collection[str]
+) -> list[Candidate]:
+    """Mark the regions as down that have lost the client's address family, if that helps.
+
+    It doesn't if no other region is usable: the client may then still get through by the other
+    family. An active-passive service is never split, so its clients don't move by family.
+    """
+    if not lost or service.is_active_passive:
+        return candidates
+    others = {candidate.state for candidate in candidates if candidate.region.name not in lost}
+    if others.isdisjoint((State.UP, State.UNKNOWN)):
+        return candidates
+    return [
+        Candidate(candidate.region, State.DOWN) if candidate.region.name in lost else candidate
+        for candidate in candidates
+    ]
 
 
 def _permitted(
@@ -380,16 +425,6 @@ def shared_addresses(regions: Iterable[Region], family: int, limit: int) -> tupl
         return tuple(ranks)
     kept = set(sorted(ranks, key=ranks.__getitem__)[:limit])
     return tuple(address for address in ranks if address in kept)
-
-
-def _regions_with_dynamic_addresses(rankings: Iterable[Ranking]) -> set[str]:
-    """Return the names of the ranked regions whose addresses the Status may change."""
-    return {
-        candidate.region.name
-        for ranking in rankings
-        for candidate in ranking
-        if not candidate.region.of_service
-    }
 
 
 def steering_key(status: Status) -> tuple[Hashable | Mapping[str, object], ...]:
@@ -629,6 +664,7 @@ def _add_health_notes(
     service: Service,
     status: Status,
     *,
+    family: int,
     next_best: bool,
 ) -> None:
     """Add a note about the health of each candidate, and whether it is in `pool`."""
@@ -654,7 +690,7 @@ def _add_health_notes(
         reason = f"{health.state.value}: {health.reason}" if health.reason else health.state.value
         # The states differ only if the region is down for the client's address family.
         if candidate.state is not health.state:
-            reason = f"down for IPv{status.addresses[name].lost}: none of its addresses answers"
+            reason = f"down for IPv{family}: none of its addresses answers"
         notes.append(Note("health", name, kept, reason + (if_kept if kept else if_removed)))
 
 

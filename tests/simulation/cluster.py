@@ -103,6 +103,8 @@ class Cluster:
         for name in (*topology.hosts, RECEIVER, CLIENTS):
             network.add_host(name, site=topology.site_of(name))
         hosts = network.hosts
+        for name in topology.nodes if topology.is_dual_stack else ():
+            network.add_ipv6(hosts[name])
         self.servers = {name: Server(hosts[name]) for name in topology.servers}
         self.nodes: dict[str, Node] = {}
         for region in topology.regions:
@@ -287,6 +289,21 @@ class Cluster:
         for key in rules:
             del network.firewalls[key]
 
+    @contextlib.contextmanager
+    def broken_ipv6(self, name: str, *, inbound_only: bool = False) -> Iterator[None]:
+        """Drop the IPv6 packets between a machine or a region and all others."""
+        hosts = self.topology.expand(name)
+        for region in self.topology.regions:
+            machine = [self.topology.nodes_of(region)[0], *self.topology.sharing_with(region)]
+            if set(machine) & set(hosts):
+                hosts += machine
+        faults = network.ipv6_firewalls if inbound_only else network.ipv6_cuts
+        self.log(f"break IPv6 of {name}")
+        faults.append(hosts)
+        yield
+        self.log(f"repair IPv6 of {name}")
+        faults.remove(hosts)
+
     # Operators
 
     @contextlib.contextmanager
@@ -355,15 +372,16 @@ class Cluster:
     # Clients
 
     def resolve(
-        self, service: str = NEAREST, *, city: str = "berlin", edge: str = "edge-1"
+        self, service: str = NEAREST, *, city: str = "berlin", edge: str = "edge-1", kind: str = "A"
     ) -> list[str]:
         """Return the regions whose addresses a client gets from DNS."""
-        addresses, _, _ = query_dns((address(edge), DNS_PORT), service, "A", CLIENT_SUBNETS[city])
+        addresses, _, _ = query_dns((address(edge), DNS_PORT), service, kind, CLIENT_SUBNETS[city])
         return sorted({self.region_at(answered) for answered in addresses})
 
     def region_at(self, host_address: str) -> str:
         """Return the region of the node or the server that has an address."""
-        name = next(name for name, host in network.hosts.items() if host.address == host_address)
+        hosts = network.hosts.values()
+        name = next(one.name for one in hosts if host_address in {one.address, one.ipv6_address})
         return self.topology.region_of(name)
 
     def get(self, name: str, path: str = "/", **options: Any) -> HttpReply:
@@ -397,6 +415,10 @@ def address(host: str) -> str:
     return network.hosts[host].address
 
 
+def ipv6_address(host: str) -> str:
+    return network.hosts[host].ipv6_address
+
+
 def admin_url(node: Node) -> str:
     return f"http://127.0.0.1:{ADMIN_PORTS[node.role]}"
 
@@ -415,7 +437,7 @@ def _cluster_settings(topology: Topology) -> dict[str, Any]:
         "edges": {
             edge: {"dns": {"listen": [f"{address(edge)}:{DNS_PORT}"]}} for edge in topology.edges
         },
-        "probe": {"addresses": topology.nodes_per_region > 1},
+        "probe": {},
         "alerts": {"receivers": {"hook": {"webhook": f"http://{address(RECEIVER)}/"}}},
         "zones": {"example.com": {"nameservers": name_servers}},
         "services": {
@@ -428,6 +450,10 @@ def _cluster_settings(topology: Topology) -> dict[str, Any]:
 def _region_settings(topology: Topology, region: str) -> dict[str, Any]:
     latitude, longitude, country = LOCATIONS[region]
     addresses = [address(node) for node in topology.nodes_of(region)]
+    listen = [f"0.0.0.0:{HTTP_PORT}"]
+    if topology.is_dual_stack:
+        addresses += map(ipv6_address, topology.nodes_of(region))
+        listen.append(f"[::]:{HTTP_PORT}")
     servers = [
         {"id": name, "host": address(name), "port": HTTP_PORT}
         for name in topology.servers_of(region)
@@ -439,7 +465,7 @@ def _region_settings(topology: Topology, region: str) -> dict[str, Any]:
         "url": f"http://{addresses[0]}",
         "balancer": {
             "workers": 0,
-            "listen": [f"0.0.0.0:{HTTP_PORT}"],
+            "listen": listen,
             "admin": f"127.0.0.1:{ADMIN_PORTS['region']}",
             "routes": [{"match": {}, "pool": "web"}],
             "pools": {"web": {"servers": servers, "health": {"type": "http", "path": "/health"}}},

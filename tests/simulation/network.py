@@ -18,7 +18,7 @@ import random
 import select
 import socket
 from collections import Counter, deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from typing import Any, Self
 
@@ -36,6 +36,7 @@ TLS_HANDSHAKE = b"\x16\x03"  # the first bytes of a ClientHello
 DNS_PORT = 53
 BLOCK_MAX_S = 600.0  # for a socket without a timeout
 ANY_ADDRESS = "0.0.0.0"
+ANY_IPV6_ADDRESS = "::"
 
 Address = tuple[str, int]
 Segment = Callable[[], None]  # it is called when it arrives
@@ -50,6 +51,8 @@ class Network:
         loss: The share of the packets between sites that is lost, in each direction.
         blocked: By sender and receiver, how many faults block that direction of a link.
         firewalls: By host and TCP port, the only other hosts whose packets reach that port.
+        ipv6_cuts: Machines, as the names of their hosts, that exchange no IPv6 packets with others.
+        ipv6_firewalls: The same, but these only accept no IPv6 connections.
         readable: The descriptors for which a read wouldn't block.
     """
 
@@ -60,6 +63,8 @@ class Network:
         self.loss = 0.0
         self.blocked = Counter[tuple[str, str]]()
         self.firewalls: dict[tuple[str, int], list[str]] = {}
+        self.ipv6_cuts: list[Collection[str]] = []
+        self.ipv6_firewalls: list[Collection[str]] = []
         self.sockets: dict[int, SimulatedSocket] = {}
         self.readable: set[int] = set()
         self.bound: dict[tuple[Host, int, Address], SimulatedSocket] = {}
@@ -73,17 +78,21 @@ class Network:
         self._by_address[host.address] = host
         return host
 
+    def add_ipv6(self, host: Host) -> None:
+        host.ipv6_address = f"2001:db8::{list(self.hosts).index(host.name) + 1:x}"
+        self._by_address[host.ipv6_address] = host
+
     def route(self, source: Host, address: str) -> Host:
         """Return the host that has an address. Raises OSError if there is none."""
         if address.startswith("127."):
             return source
-        if address not in self._by_address:
+        if address not in self._by_address or (":" in address and not source.ipv6_address):
             raise _error(errno.ENETUNREACH)
         return self._by_address[address]
 
     def bound_to(self, host: Host, kind: int, address: Address) -> SimulatedSocket | None:
         """Return the socket that receives the packets for an address, if there is one."""
-        wildcard = (ANY_ADDRESS, address[1])
+        wildcard = (ANY_IPV6_ADDRESS if ":" in address[0] else ANY_ADDRESS, address[1])
         return self.bound.get((host, kind, address)) or self.bound.get((host, kind, wildcard))
 
     def are_distant(self, source: Host, destination: Host) -> bool:
@@ -102,6 +111,13 @@ class Network:
         if self.are_distant(source, destination) and self.chance.random() < self.loss:
             return False
         return all(self.chance.random() >= host.loss for host in (source, destination))
+
+    def passes_ipv6(self, source: Host, destination: Host, *, is_syn: bool) -> bool:
+        """Return whether no fault of IPv6 alone drops a packet."""
+        names = source.name, destination.name
+        is_cut = any((names[0] in cut) != (names[1] in cut) for cut in self.ipv6_cuts)
+        is_filtered = any(names[0] not in one and names[1] in one for one in self.ipv6_firewalls)
+        return not (is_cut or (is_syn and is_filtered))
 
     def latency_s(self, source: Host, destination: Host) -> float:
         """Decide how long one packet takes."""
@@ -249,8 +265,9 @@ class SimulatedSocket:
     # Opening and closing
 
     def bind(self, address: Address) -> None:
-        is_own = address[0] in {ANY_ADDRESS, self._host.address} or address[0].startswith("127.")
-        if not is_own:
+        address = address[:2]
+        own = {ANY_ADDRESS, ANY_IPV6_ADDRESS, self._host.address, self._host.ipv6_address}
+        if address[0] not in own and not address[0].startswith("127."):
             raise _error(errno.EADDRNOTAVAIL)
         if address[1]:
             self._address = address
@@ -272,7 +289,10 @@ class SimulatedSocket:
         return accepted, accepted.getpeername()
 
     def connect(self, address: Address) -> None:
+        address = address[:2]
         destination = network.route(self._host, address[0])
+        if ":" in address[0]:
+            self._address = (self._host.ipv6_address, self._address[1])
         if address[0].startswith("127."):
             self._address = ("127.0.0.1", self._address[1])
         if self.type == socket.SOCK_DGRAM:
@@ -295,7 +315,7 @@ class SimulatedSocket:
         send_again = partial(self._send_syn, destination, address, min(2 * rto_s, RTO_MAX_S))
 
         def arrive() -> None:
-            has_arrived = network.passes(self._host, destination, address[1])
+            has_arrived = self._passes(destination, address[1], is_syn=True)
             if has_arrived and network.passes(destination, self._host):
                 listener = network.bound_to(destination, self.type, address)
                 establish = partial(self._establish, listener, address)
@@ -304,6 +324,13 @@ class SimulatedSocket:
                 _after(rto_s - latency_s, send_again)
 
         _after(latency_s, arrive)
+
+    def _passes(self, destination: Host, port: int, *, is_syn: bool = False) -> bool:
+        """Decide whether one TCP segment arrives."""
+        is_ipv6 = ":" in self._address[0]
+        if is_ipv6 and not network.passes_ipv6(self._host, destination, is_syn=is_syn):
+            return False
+        return network.passes(self._host, destination, port)
 
     def _establish(self, listener: SimulatedSocket | None, address: Address) -> None:
         self.is_connecting = False
@@ -410,7 +437,7 @@ class SimulatedSocket:
     def _flush(self, retransmissions: int) -> None:
         """Send the segments of the outbox until one is lost."""
         destination = self._peer._host
-        while self._outbox and network.passes(self._host, destination, self._peer_address[1]):
+        while self._outbox and self._passes(destination, self._peer_address[1]):
             retransmissions = 0
             latency_s = network.latency_s(self._host, destination)
             self._in_flight.append(self._outbox.popleft())

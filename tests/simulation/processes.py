@@ -20,11 +20,12 @@ PAUSE_MAX_S = 0.1
 
 @dataclass(eq=False, slots=True)
 class Host:
-    """A machine with one address, and its own loopback.
+    """A machine with one IPv4 address, and its own loopback.
 
     Attributes:
         site: Where it is. A host without a site is near all others, so that a test can observe
             the cluster without delay or loss.
+        ipv6_address: Its other address; "" if it has no IPv6.
         clock_error_s: How far its time of day is ahead.
         loss: The share of its packets that is lost, in each direction.
         delay_s: How much longer its packets take, in each direction.
@@ -37,6 +38,7 @@ class Host:
     name: str
     address: str
     site: str = ""
+    ipv6_address: str = ""
     clock_error_s: float = 0.0
     loss: float = 0.0
     delay_s: float = 0.0

@@ -100,7 +100,6 @@ def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
 def test_two_nodes_move_their_clients_to_another_continent(new_cluster):
     """The responses take 1.8 s everywhere, and so over 2 s if they are forwarded."""
     cluster = prepare(new_cluster, nodes_per_region=2, round_trip_s=0.4)
-    cluster.file("gslb.yaml").update("probe", addresses=False)
     for region in cluster.topology.regions:
         set_servers(cluster, region, delay_s=1.8 - COST_S)
     visit(cluster, Crowd("dublin", 20, from_s=0))

@@ -1,4 +1,4 @@
-"""Regions that another load balancer serves, and the health of single addresses of a region."""
+"""Regions that another load balancer serves."""
 
 import dns.message
 import dns.rdatatype
@@ -176,17 +176,3 @@ def test_a_region_whose_target_leads_nowhere_is_down_with_the_reason(new_cluster
         "sydney": f"circle.example.net: it points back to the service {NEAREST}",
     }.items():
         assert reason in region_status(cluster, region)["reason"]
-
-
-def test_a_dead_address_of_a_region_leaves_the_answers(new_cluster):
-    cluster = new_cluster(region_count=1, nodes_per_region=2, servers_per_region=1)
-    configure(cluster)
-    remove_redis(cluster)
-    start(cluster)
-    addresses = [address("dublin-a"), address("dublin-b")]
-    assert sorted(query()[0]) == addresses
-    assert region_status(cluster, "dublin")["targets"] == dict.fromkeys(addresses, "up")
-    cluster.kill("dublin-b")
-    cluster.wait(FAILOVER_S)
-    assert query()[0] == addresses[:1]
-    assert region_status(cluster, "dublin")["state"] == "up"

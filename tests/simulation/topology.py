@@ -38,6 +38,7 @@ class Topology:
         shares_hosts: Whether the first edge and the first Redis at a region's site are on one
             machine with its first node, as after `gslb init`. They keep their own addresses, so
             only their key tells gslb about it, as behind NAT.
+        is_dual_stack: Whether the edges and the regions' nodes have IPv6 addresses, too.
     """
 
     edge_count: int = 1
@@ -51,6 +52,7 @@ class Topology:
     loss: float = 0.0
     region_sites: tuple[str, ...] = ()
     shares_hosts: bool = False
+    is_dual_stack: bool = False
 
     @property
     def edges(self) -> list[str]:

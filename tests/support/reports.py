@@ -159,6 +159,8 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             }
         ],
         "earlier_events": [],
+        "region_addresses": [[regions[0], "192.0.2.1", "down", "Connection refused"]],
+        "service_addresses": [[f"{service}@{regions[0]}", "192.0.2.1", "unconfirmed", "timeout"]],
         "queries_per_s": 12.5,
         "round_trips_s": {"eu-west": 0.3},
         "clients": [[0x510245, 40]],

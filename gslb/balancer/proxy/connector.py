@@ -15,6 +15,8 @@ import ssl
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 
+from aiohappyeyeballs import start_connection
+
 from gslb.balancer.own_address import HostPort, is_admin_socket, is_reached
 from gslb.balancer.proxy.dead_peers import DeadPeerDetector
 from gslb.balancer.proxy.pool import FAULTS_APART_S, ProxyPool
@@ -49,6 +51,9 @@ POLL_S = 0.005
 
 # This is the time between two attempts to open spare connections to a server.
 WARM_PAUSE_S = 1.0
+
+# A connect tries the next of a server's addresses after this time (RFC 8305 §5).
+NEXT_ADDRESS_S = 0.25
 
 # These errors mean that this host lacks descriptors, ports or memory. The server isn't to blame.
 _LOCAL_ERRNOS = frozenset(
@@ -329,24 +334,20 @@ class Connector:
             raise error
 
     async def _connect_to_any_address(self, connections: ServerConnections) -> socket.socket:
-        """Connect to the server's addresses in turn, from a random one. Raises OSError."""
+        """Connect to the first of the server's addresses that accepts. Raises OSError.
+
+        It starts with a random one, and doesn't wait for one that drops packets (RFC 8305).
+        """
         first = int(self._runtime.random() * len(connections.addresses))
-        last_error = OSError()
-        for address in (*connections.addresses[first:], *connections.addresses[:first]):
-            family = socket.AF_INET6 if ":" in address else socket.AF_INET
-            sock = socket.socket(family, socket.SOCK_STREAM)
-            sock.setblocking(False)
-            try:
-                await self._runtime.loop.sock_connect(sock, (address, connections.port))
-            except OSError as error:
-                sock.close()
-                last_error = error
-            except BaseException:
-                sock.close()
-                raise
-            else:
-                return sock
-        raise last_error
+        candidates = [
+            (socket.AF_INET6, socket.SOCK_STREAM, 0, "", (address, connections.port, 0, 0))
+            if ":" in address
+            else (socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, connections.port))
+            for address in (*connections.addresses[first:], *connections.addresses[:first])
+        ]
+        return await start_connection(
+            candidates, happy_eyeballs_delay=NEXT_ADDRESS_S, loop=self._runtime.loop
+        )
 
     def keep_warm(self, pools: Iterable[ProxyPool], now: float) -> None:
         """Open missing spare connections (`connections.warm`) to usable servers."""

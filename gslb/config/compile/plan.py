@@ -321,7 +321,7 @@ def compile_service(name: str, service: ServiceSection, regions: Mapping[str, Re
     compiled = Service(
         name=name,
         regions=tuple(
-            _with_addresses(regions[region], service.addresses.get(region, ()))
+            _with_addresses(regions[region], name, service.addresses.get(region, ()))
             for region in service.regions
         ),
         chain=service.steering,
@@ -345,12 +345,14 @@ def compile_service(name: str, service: ServiceSection, regions: Mapping[str, Re
     return compiled
 
 
-def _with_addresses(region: Region, addresses: Iterable[str]) -> Region:
+def _with_addresses(region: Region, service: str, addresses: Iterable[str]) -> Region:
     """Apply a service's own addresses to a region. They replace all others, even internal ones."""
     if not addresses:
         return region
     ipv4, ipv6 = by_family(addresses)
-    return replace(region, ipv4=ipv4, ipv6=ipv6, names=(), alias="", internal=None, of_service=True)
+    return replace(
+        region, ipv4=ipv4, ipv6=ipv6, names=(), alias="", internal=None, of_service=service
+    )
 
 
 # Zones

@@ -5,10 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from typing import Annotated, Any, Literal
+from urllib.parse import urlsplit
 
 from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import AfterValidator, Field, PlainValidator, ValidationInfo, model_validator
 
+from gslb.balancer.own_address import is_loopback
 from gslb.config.schema import plugins
 from gslb.config.schema.error_pages import ErrorPages
 from gslb.config.schema.limits import LIMITS_MAX, LimitSection
@@ -17,6 +19,7 @@ from gslb.config.schema.plugins import refusal_at
 from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.routes import ResponseHeaders, RouteSection
 from gslb.health.check import CHECKS, CheckRule
+from gslb.http.client_address import parse_address
 from gslb.model import Buffers, InternalAddresses, Listener, Location, Shedding, Timeouts
 from gslb.model.keys import Hint, Section, WrittenAs, refusal
 from gslb.model.routes import BodySize
@@ -275,7 +278,8 @@ class RegionFile(Section):
     region: Name = Field(description="the region's name")
     location: Location = Field(description="the region's geographic location")
     addresses: Annotated[tuple[Address, ...], MinLen(1), MaxLen(ADDRESSES_MAX)] = Field(
-        (), description="the IPv4 and IPv6 addresses in DNS answers"
+        (),
+        description="the IPv4 and IPv6 addresses in DNS answers; each is probed, and omitted if it fails",
     )
     targets: Annotated[tuple[Target, ...], MinLen(1), MaxLen(TARGETS_MAX)] = Field(
         (),
@@ -336,6 +340,15 @@ class RegionFile(Section):
             message = "a CNAME points to one host name, but `targets` has others"
             raise refusal_at(("answer",), message, "write one name there, or answer: addresses")
         return self
+
+    @property
+    def is_probed_by_address(self) -> bool:
+        """Whether probes go to each address. They don't if `url` says that nodes use another one."""
+        host = urlsplit(self.url).hostname or ""
+        address = parse_address(host)
+        if self.targets or (address is None and not is_loopback(host)):
+            return True
+        return str(address) in self.addresses
 
     @property
     def named_targets(self) -> tuple[str, ...]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 import itertools
 from collections.abc import Iterator
 from urllib.parse import urlsplit
@@ -12,11 +11,12 @@ from gslb.config.compile.forwarding import all_timeouts
 from gslb.config.files.zone_names import inside
 from gslb.config.schema.config import Config
 from gslb.config.schema.pool import PoolSection
-from gslb.config.schema.region import BalancerSection, RegionFile
+from gslb.config.schema.region import BalancerSection
 from gslb.config.schema.routes import RouteSection
 from gslb.config.validate.hosts import routes_serving, serves
 from gslb.config.validate.urls import takes_all
 from gslb.health.probe_options import RESPONSE_TIMEOUT_S
+from gslb.model.regions import is_private
 from gslb.model.server_address import server_address
 
 DETECTION_MAX_S = 120.0  # a check that detects failures later is probably a mistake
@@ -24,9 +24,6 @@ CACHED_MAX_S = 600.0
 FAR_S = 0.2  # a connection and a response from another continent take at least this long
 TIMEOUT_MIN_S = 1.0  # a shorter request timeout was probably meant in another unit
 SESSION_MIN_S = 300.0
-PRIVATE = tuple(
-    map(ipaddress.ip_network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7"))
-)
 
 
 def region_notes(config: Config) -> Iterator[str]:
@@ -55,7 +52,7 @@ def _note_addresses(config: Config) -> Iterator[str]:
         for address in (*region.addresses, *region.literal_targets):
             regions_at.setdefault(address, []).append(name)
         host = urlsplit(region.url).hostname or ""
-        if region.addresses and not is_loopback(host) and _is_unlisted_address(host, region):
+        if not (region.is_probed_by_address or is_loopback(host)):
             yield (
                 f"{name}: clients get {', '.join(region.addresses)}, but edges check only {host}, "
                 "the host of its `url`: they wouldn't notice a mistake in the addresses"
@@ -69,11 +66,7 @@ def _note_addresses(config: Config) -> Iterator[str]:
                 f"{name}: nothing checks its own addresses in {', '.join(service.addresses)}. "
                 "Give it a `check`"
             )
-    private = [
-        address
-        for address in regions_at
-        if any(ipaddress.ip_address(address) in network for network in PRIVATE)
-    ]
+    private = list(filter(is_private, regions_at))
     if len(private) < len(regions_at):
         for address in private:
             yield (
@@ -86,24 +79,6 @@ def _note_addresses(config: Config) -> Iterator[str]:
                 f"{' and '.join(names)} have the address {address}: their clients all reach "
                 "the same host"
             )
-
-
-def _is_unlisted_address(host: str, region: RegionFile) -> bool:
-    """Return whether ``host`` is an address of the same kind as the region's, but not among them.
-
-    A private address next to public ones doesn't count, since it may be behind a NAT.
-    """
-    try:
-        checked = ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    addresses = map(ipaddress.ip_address, region.addresses)
-    same_family = [address for address in addresses if address.version == checked.version]
-    return (
-        bool(same_family)
-        and checked not in same_family
-        and all(address.is_private == checked.is_private for address in same_family)
-    )
 
 
 def _note_timings(config: Config) -> Iterator[str]:

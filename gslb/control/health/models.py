@@ -11,6 +11,7 @@ from typing import Annotated, NamedTuple
 
 from gslb.common.report_fields import Displayed, Entries, Name, ReportField, Row, declare_field
 from gslb.control.health.problems.name_servers import TRANSPORTS
+from gslb.health.address_view import OwnedAddress
 from gslb.health.haproxy_agent import AgentReply
 from gslb.health.services.probes import Pair
 from gslb.health.uptimes import SavedUptimes
@@ -45,6 +46,7 @@ class SavedRegions:
 
     regions: Mapping[str, State] = field(default_factory=dict)
     uptimes: SavedUptimes | None = None
+    region_addresses: Sequence[OwnedAddress] = ()  # those that are down
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +63,7 @@ class SavedServices:
     """The services' part of the state file `last-good`: the checks that are down."""
 
     services: Sequence[Pair] = ()
+    service_addresses: Sequence[OwnedAddress] = ()
 
 
 @dataclass(frozen=True, slots=True)

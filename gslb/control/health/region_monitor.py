@@ -18,15 +18,15 @@ from gslb.config.compile.certificate_names import automatic_regions
 from gslb.config.compile.region_names import direct_addresses
 from gslb.config.compile.shared_hosts import shared_hosts
 from gslb.config.schema.config import Config
-from gslb.config.schema.region import TARGETS_MAX
 from gslb.control.cluster.members import Member, Members
+from gslb.control.health.address_monitor import AddressMonitor
 from gslb.control.health.models import SavedRegions
 from gslb.control.health.observed_shares import ObservedShares
 from gslb.control.health.probes import Probes, SendProbe
+from gslb.control.health.problems.addresses import address_problems
 from gslb.control.health.problems.observers import observers_differ
 from gslb.control.health.problems.regions import (
     RegionLosses,
-    addresses_down,
     cluster_capacity_short,
     held_regions,
     missing_evidence,
@@ -38,6 +38,7 @@ from gslb.control.health.problems.state_changes import StateChanges, flapping_re
 from gslb.control.health.responses import MonitoredRegion, RegionHealthSection
 from gslb.control.health.target_names import TargetNames
 from gslb.control.plans.component import Plans
+from gslb.health.address_view import REGION_ADDRESSES
 from gslb.health.check import CheckRule
 from gslb.health.evidence import OWN_PROBE, Evidence
 from gslb.health.last_resort import Fences, last_resort
@@ -48,9 +49,18 @@ from gslb.health.quorum import SelfReportState
 from gslb.health.region_check import RegionCheck
 from gslb.health.region_reports import FAILURES, REGION_STATE, ROUND_TRIPS, VIEW
 from gslb.health.region_view import RegionHealth
-from gslb.health.targets import Targets, options_of
+from gslb.health.targets import AddressSet, Reach, RoundResult, options_of
 from gslb.health.uptimes import LostRegions
-from gslb.model import Plan, RegionAddresses, RegionStatus, ServerTls, Service, State, Status
+from gslb.model import (
+    Plan,
+    Region,
+    RegionAddresses,
+    RegionStatus,
+    ServerTls,
+    Service,
+    State,
+    Status,
+)
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -72,7 +82,7 @@ class RegionMonitor(Component):
     """Probes the regions, and combines the results with the reports of other nodes.
 
     The evaluator calls `evaluate` to get the state of every region for the next Status. It then
-    passes these states to `addresses`, `recovered` and `last_resort`, which derive the rest.
+    passes these states to `usable_addresses`, `recovered` and `last_resort`, which derive the rest.
 
     Args:
         context: The identity of the node.
@@ -118,8 +128,10 @@ class RegionMonitor(Component):
         self._state_changes = StateChanges()
         self.failover_services: Mapping[str, Service] = {}
         self._fences: Fences = {}
-        # The addresses of each region whose addresses are probed one by one.
-        self.targets: dict[str, Targets] = {}
+        self._active_passive: set[str] = set()  # the regions of services that are never split
+        self.addresses = AddressMonitor(
+            self.health, members, REGION_ADDRESSES, Reach(), view_changed
+        )
         self.names = TargetNames(context, plans, self._on_lookup)
 
     def configure(self, plan: Plan) -> None:
@@ -149,55 +161,70 @@ class RegionMonitor(Component):
         self.health.configure(tuple(regions), probe, capacities, region_options, unprobed)
         self.health.shared_hosts = shared_hosts(self._plans.config)
         self._shares.configure(plan, external=rules.keys())
-        probed_by_address = {
-            name
-            for name, region in regions.items()
-            if name in rules
-            or (probe.addresses and 1 < len(region.ipv4 + region.ipv6) <= TARGETS_MAX)
-        }
-        self.targets = {
-            name: self.targets.get(name) or Targets()
-            for name in self.health.observations
-            if name in probed_by_address
+        self.addresses.reach.keep(regions)
+        self._active_passive = {
+            region.name
+            for service in plan.services.values()
+            for region in service.regions
+            if service.is_active_passive and not region.of_service
         }
         self._set_targets(plan)
 
     def _set_targets(self, plan: Plan) -> None:
         """Tell the probe runner which regions and which single addresses to probe."""
-        for name, targets in self.targets.items():
-            targets.configure(
-                self.names.addresses(plan.regions[name]), self.health.observations[name].options
-            )
+        config = self._plans.config
+        observations = self.health.observations
+        sets = {
+            name: self._address_set(plan.regions[name])
+            for name in self.health.names
+            if config.regions[name].is_probed_by_address
+        }
+        probed = {name: one.options for name, one in observations.items() if name in sets}
+        self.addresses.configure(sets, probed)
+
         probe_targets: dict[Hashable, ProbeTarget] = {}
-        for name, observation in self.health.observations.items():
-            target = region_target(self._plans.config, plan, name, observation.options)
-            if name in self.targets:
-                rule = self._plans.config.regions[name].check
-                for address in self.targets[name].trackers:
-                    probed_address = rule.address if rule is not None and rule.address else address
-                    probe_targets[name, address] = replace(target, addresses=(probed_address,))
-            else:
+        for name, observation in observations.items():
+            target = region_target(config, plan, name, observation.options)
+            if name not in sets:
                 probe_targets[name] = target
+                continue
+            rule = config.regions[name].check
+            for address in sets[name].all:
+                probed_address = rule.address if rule is not None and rule.address else address
+                key = name if len(sets[name].all) == 1 and rule is None else (name, address)
+                probe_targets[key] = replace(target, addresses=(probed_address,))
         self.probes.runner.set_targets(probe_targets)
+
+    def _address_set(self, region: Region) -> AddressSet:
+        internal = (*region.internal.ipv4, *region.internal.ipv6) if region.internal else ()
+        is_active_passive = region.name in self._active_passive
+        return AddressSet(region.name, self.names.addresses(region), internal, is_active_passive)
+
+    def _address_of(self, key: Hashable) -> str:
+        """Return the address that a probe's key stands for; "" if the region's URL is probed."""
+        if isinstance(key, tuple):
+            return str(key[1])
+        addresses = self.addresses.health.sets.get(str(key))
+        return addresses.all[0] if addresses else ""
 
     def _on_lookup(self, host: str) -> None:
         """Probe the current addresses of a host name. A region without any address is down."""
         plan = self._plans.plan
         now = time.monotonic()
-        affected = {
-            name: plan.regions[name] for name in self.targets if host in plan.regions[name].names
-        }
-        old_addresses = {name: [*self.targets[name].trackers] for name in affected}
+        affected = [name for name in self.addresses.targets if host in plan.regions[name].names]
+        old_sets = self.addresses.health.sets
         self._set_targets(plan)
-        for name, region in affected.items():
-            if not self.targets[name].trackers:
+        for name in affected:
+            region = plan.regions[name]
+            addresses = self.addresses.health.sets[name]
+            if not addresses.deciding:
                 reason = (
                     self.names.problem(region)
                     or f"{', '.join(region.names)} has no address that clients can use"
                 )
                 for _ in range(self.health.observations[name].options.fall):
-                    self._record_result(name, False, reason, None, now, 0.0)
-            elif old_addresses[name] != [*self.targets[name].trackers]:
+                    self._record_result(name, RoundResult(False, reason, 0.0), now)
+            elif addresses.all != old_sets[name].all:
                 self._view_changed()
 
     # Evidence
@@ -208,46 +235,33 @@ class RegionMonitor(Component):
         """Record the result of a probe of a region, or of one of its addresses."""
         name = _region_of(key)
         took_s = self.probes.took_s
-        if isinstance(key, tuple):
-            _, address = key
-            tracker = self.targets[name].trackers[address]
-            previous_state = tracker.state
-            if previous_state is State.UP and self._shares.record_probe(
-                name, self.probes.runner.last_result(key), took_s, now
-            ):
-                ok = True
-                reason = f"{reason}; ignored, because the region seems to be overloaded"
-            result = self.targets[name].record_probe(address, ok, reason, now, took_s, body)
-            if (
-                State.DOWN in {previous_state, tracker.state}
-                and tracker.state is not previous_state
-            ):
-                level = logging.WARNING if tracker.state is State.DOWN else logging.INFO
-                text = f"target {address} of region {name} is {tracker.state.value}"
-                emit(
-                    log,
-                    "target",
-                    f"{name} {address}",
-                    tracker.state.value,
-                    text,
-                    level=level,
-                    reason=reason,
-                )
-            if result is None:
-                return
-            ok = result.ok
-            reason = result.reason
-            body = result.body
-            took_s = result.took_s
-        self._record_result(name, ok, reason, body, now, took_s)
+        address = self._address_of(key)
+        if not address:
+            self._record_result(name, RoundResult(ok, reason, took_s, body), now)
+            return
 
-    def _record_result(
-        self, name: str, ok: bool, reason: str, body: bytes | None, now: float, took_s: float
-    ) -> None:
+        targets = self.addresses.targets[name]
+        details = self.probes.runner.last_result(key)
+        if (
+            targets.states[address] is State.UP
+            and address in self.addresses.health.sets[name].deciding
+            and self._shares.record_probe(name, details, took_s, now)
+        ):
+            ok = True
+            reason = f"{reason}; ignored, because the region seems to be overloaded"
+        lacks_route = details is not None and details.lacks_route
+        result = targets.record_probe(
+            address, ok, reason, now, took_s, body, lacks_route=lacks_route
+        )
+        if result is not None:
+            self.health.observations[name].abstains = targets.is_out_of_reach
+            self._record_result(name, result, now)
+
+    def _record_result(self, name: str, result: RoundResult, now: float) -> None:
         """Record a result for a whole region, and announce it if this node's view has changed."""
         observation = self.health.observations[name]
         before = observation.ok is None, observation.tracker.state
-        self.health.record_probe(name, ok, reason, body, now, took_s)
+        self.health.record_probe(name, result.ok, result.reason, result.body, now, result.took_s)
         if (observation.ok is None, observation.tracker.state) != before:
             self._view_changed()
             self._members.own_changed.send()
@@ -259,12 +273,14 @@ class RegionMonitor(Component):
         """
         if member.get(REGION_STATE) is not SelfReportState.UP:
             name = member.region
-            addresses = self.targets[name].trackers if name in self.targets else ()
+            sets = self.addresses.health.sets
+            addresses = sets[name].all if name in sets else ()
             self.probes.runner.hurry([name, *((name, address) for address in addresses)])
 
     def _is_changing(self, key: Hashable) -> bool:
         name = _region_of(key)
-        address_changing = isinstance(key, tuple) and self.targets[name].trackers[key[1]].changing
+        address = self._address_of(key)
+        address_changing = bool(address) and self.addresses.targets[name].is_changing(address)
         return address_changing or self.health.observations[name].tracker.changing
 
     def complete(self) -> bool:
@@ -277,6 +293,7 @@ class RegionMonitor(Component):
         payload: dict[str, object] = {
             VIEW.name: {name: state.value for name, state in self.health.own_view().items()},
             ROUND_TRIPS.name: self.round_trips_s,
+            **self.addresses.report(),
         }
         if failures := self.health.own_failures():
             payload[FAILURES.name] = failures
@@ -314,6 +331,7 @@ class RegionMonitor(Component):
         """
         held_before = self.health.mass_failure.held
         statuses = self.health.evaluate(now, overrides)
+        self.addresses.evaluate(now)
         self.new = {
             name: since
             for name, since in self.new.items()
@@ -330,36 +348,24 @@ class RegionMonitor(Component):
             emit(log, "region", name, state, f"region {name} is no longer held: it is {state}")
         return self._shares.apply(statuses, now)
 
-    def addresses(self, regions: Mapping[str, RegionStatus]) -> dict[str, RegionAddresses]:
-        """Return `Status.addresses`: the usable addresses of regions that are probed by address.
+    def usable_addresses(self, regions: Mapping[str, RegionStatus]) -> dict[str, RegionAddresses]:
+        """Return the part of `Status.addresses` for regions.
 
         If a name can't be resolved, its last addresses are used only while the region is up, since
-        they may belong to somebody else by now. If this affects all regions, or all have lost the
-        same address family, the fault is probably at this node, and is ignored.
+        they may belong to somebody else by now. If this affects all regions, the fault is probably
+        at this node, and is ignored.
         """
         plan = self._plans.plan
-        usable = {
-            name: self.names.addresses(plan.regions[name])
-            for name in self.health.names
-            if plan.regions[name].names and name not in self.health.observations
+        named = [plan.regions[name] for name in self.health.names if plan.regions[name].names]
+        usable = {region.name: self.names.addresses(region) for region in named}
+        usable |= self.addresses.changed()
+        static_only = {
+            region.name: RegionAddresses(region.ipv4, region.ipv6)
+            for region in named
+            if region.name in self.health.observations
+            and regions[region.name].state is State.DOWN
+            and self.names.problem(region)
         }
-        static_only = {}
-        for name, targets in self.targets.items():
-            region = plan.regions[name]
-            current = targets.usable()
-            if (
-                region.names
-                or current.lost
-                or (current.ipv4, current.ipv6) != (region.ipv4, region.ipv6)
-            ):
-                usable[name] = current
-            if regions[name].state is State.DOWN and self.names.problem(region):
-                static_only[name] = RegionAddresses(region.ipv4, region.ipv6)
-        for family in (4, 6):
-            lost = [name for name, addresses in usable.items() if addresses.lost == family]
-            with_family = [targets for targets in self.targets.values() if targets.of(family)]
-            if len(lost) > 1 and len(lost) == len(with_family):
-                usable |= {name: replace(usable[name], lost=0) for name in lost}
         return usable if len(static_only) == len(plan.regions) else usable | static_only
 
     def recovered(self, regions: Mapping[str, RegionStatus]) -> list[str]:
@@ -409,6 +415,7 @@ class RegionMonitor(Component):
         """Restore what `saved_state` returned in this node's last run."""
         last_good = saved.regions
         self.health.restore(last_good)
+        self.addresses.restore(saved.region_addresses)
         self.new = {name: since for name, since in self.new.items() if name not in last_good}
         self._outages.names = {name for name, state in last_good.items() if state is State.DOWN}
         if saved.uptimes is not None:
@@ -420,7 +427,7 @@ class RegionMonitor(Component):
             name: state for name, state in self.health.last_good.items() if name not in self.new
         }
         uptimes = self.health.uptimes.saved_state(time.monotonic(), time.time())
-        return SavedRegions(known, uptimes)
+        return SavedRegions(known, uptimes, self.addresses.saved_state())
 
     # Problems
 
@@ -453,24 +460,19 @@ class RegionMonitor(Component):
             name: region for name, region in snapshot.plan.regions.items() if name not in self.new
         }
         yield from cluster_capacity_short(installed, status, threshold)
-        yield from addresses_down(self.targets)
+        yield from address_problems(self.addresses.health, ignored=self.new)
         yield from self._unserved.update(services, status, self.new, snapshot.now)
         if not snapshot.is_starting:
             yield from fences_down(services, status, self.new)
 
     # Status and metrics
 
-    def _excluded_addresses_text(self, name: str) -> str:
-        """Return a suffix for a region's reason that lists the addresses omitted from answers."""
-        excluded = self.targets[name].excluded() if name in self.targets else {}
-        return "".join(f"; {address} is excluded: {reason}" for address, reason in excluded.items())
-
     def evidence(self) -> dict[str, dict[str, Evidence]]:
         """Return the evidence for each region's status, and the addresses omitted from answers."""
         evidence = self.health.evidence(time.monotonic())
-        for name in self.targets:
+        for name in self.addresses.targets:
             probe = evidence[name][OWN_PROBE]
-            message = probe.message + self._excluded_addresses_text(name)
+            message = probe.message + self.addresses.omitted_text(name)
             evidence[name][OWN_PROBE] = replace(probe, message=message)
         return evidence
 
@@ -479,9 +481,9 @@ class RegionMonitor(Component):
         regions = {
             name: MonitoredRegion(
                 state=status.state,
-                reason=status.reason + self._excluded_addresses_text(name),
+                reason=status.reason + self.addresses.omitted_text(name),
                 evidence=evidence.get(name, {}),
-                targets=self.targets[name].states if name in self.targets else {},
+                targets=self.addresses.states(name),
             )
             for name, status in self._publisher.status.regions.items()
         }

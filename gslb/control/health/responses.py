@@ -21,7 +21,7 @@ class MonitoredRegion:
     reason: str
     evidence: RegionEvidence
     targets: Annotated[
-        Mapping[str, State], doc("the state of each address, if they are probed separately")
+        Mapping[str, State], doc("the state of each address; unknown if no observer can check it")
     ]
 
 

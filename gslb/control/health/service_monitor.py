@@ -12,24 +12,27 @@ import time
 from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import replace
 from typing import cast
+from urllib.parse import urlsplit
 
 from gslb.common.events import emit
-from gslb.common.json_documents import JsonObject
 from gslb.common.text import some_names
 from gslb.config.compile.region_names import direct_addresses
 from gslb.control.cluster.members import Members
+from gslb.control.health.address_monitor import AddressMonitor
 from gslb.control.health.models import SavedServices
 from gslb.control.health.probes import Probes, SendProbe
+from gslb.control.health.problems.addresses import address_problems
 from gslb.control.health.problems.services import services_down
 from gslb.control.health.region_monitor import RegionMonitor, token_for
 from gslb.control.health.responses import ServiceChecksSection, ServiceCheckSummary
 from gslb.control.plans.component import Plans
+from gslb.health.address_view import SERVICE_ADDRESSES
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.services.probes import Pair, ServiceProbe, service_probe, shared
 from gslb.health.services.reports import SERVICE_CHECKS
 from gslb.health.services.service_view import ServiceHealth
 from gslb.health.uptimes import LostRegions
-from gslb.model import Plan, RegionStatus, ServerTls, State
+from gslb.model import Plan, Region, RegionAddresses, RegionStatus, ServerTls, State
 from gslb.model.identifiers import OverrideTarget, service_key
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
@@ -65,7 +68,11 @@ class ServiceMonitor(Component):
         self.health = ServiceHealth(context.node, regions.health.vantage)
         self.probes = Probes(self._record_result, self._is_changing, RATE_MAX, probe)
         self._configured_probes: dict[Pair, ServiceProbe] = {}
-        self._usable_addresses: dict[str, tuple[str, ...]] = {}  # by region
+        self._reachable: dict[str, tuple[str, ...]] = {}  # by region
+        self._interval_min_s = 0.0
+        self.addresses = AddressMonitor(
+            regions.health, members, SERVICE_ADDRESSES, regions.addresses.reach, lambda: None
+        )
         # Whether this node's own results have changed since the last evaluation.
         self._has_new_results = False
         self._down_services: set[OverrideTarget] = set()  # at the last evaluation
@@ -91,62 +98,109 @@ class ServiceMonitor(Component):
             {pair: probe.options for pair, probe in self._configured_probes.items()},
             self._regions.observers,
         )
-        self._usable_addresses = self._find_usable_addresses()
+        self._reachable = self._find_reachable_addresses()
         self._set_targets()
 
-    def _find_usable_addresses(self) -> dict[str, tuple[str, ...]]:
-        """Return the addresses that aren't down, for each region that is probed by address."""
-        usable = {name: targets.usable() for name, targets in self._regions.targets.items()}
-        return {name: (*addresses.ipv4, *addresses.ipv6) for name, addresses in usable.items()}
+    def _find_reachable_addresses(self) -> dict[str, tuple[str, ...]]:
+        """Return where services are checked in each region that is probed by address."""
+        return {name: one.reachable() for name, one in self._regions.addresses.targets.items()}
 
     def _set_targets(self) -> None:
-        """Tell the probe runner which checks this node runs, at intervals that stay within RATE."""
+        """Tell the probe runner which checks this node runs, at intervals that stay within RATE.
+
+        The key of a check is its pair. If the service has its own addresses, one of them follows.
+        """
         plan = self._plans.plan
-        probes = {pair: self._configured_probes[pair] for pair in self.health.observations}
-        regions = {
-            pair: replace(plan.regions[pair[1]], url=probe.url) for pair, probe in probes.items()
-        }
-        interval_min_s = len(probes) / RATE
-        targets: dict[Hashable, ProbeTarget] = {
-            pair: ProbeTarget(
+        checked = {pair: self._configured_probes[pair] for pair in self.health.options}
+        probes = {pair: checked[pair] for pair in self.health.observations}
+        self.addresses.configure(
+            {service_key(*pair): one.addresses for pair, one in checked.items() if one.addresses},
+            {service_key(*pair): one.options for pair, one in probes.items() if one.addresses},
+        )
+
+        count = sum(len(one.addresses.all) if one.addresses else 1 for one in probes.values())
+        self._interval_min_s = count / RATE
+        targets: dict[Hashable, ProbeTarget] = {}
+        for pair, probe in probes.items():
+            _, region = pair
+            target = ProbeTarget(
                 probe.check,
                 probe.url,
-                max(probe.options.interval_s, interval_min_s),
+                max(probe.options.interval_s, self._interval_min_s),
                 probe.options.fast_interval_s,
                 probe.options.timeout_s,
                 tls=ServerTls(verify=probe.verify, ca=probe.ca),
                 server_name=probe.server_name,
                 overlapping=True,
                 inverted=probe.inverted,
-                addresses=probe.addresses
-                or self._usable_addresses.get(pair[1])
-                or direct_addresses(regions[pair], plan.services),
-                token=token_for(self._plans.config, plan, pair[1]),
+                addresses=self._destinations(replace(plan.regions[region], url=probe.url)),
+                token=token_for(self._plans.config, plan, region),
                 signature=probe.signature(plan.session_secret),
             )
-            for pair, probe in probes.items()
-        }
+            if probe.addresses is None:
+                targets[pair] = target
+            else:
+                for address in probe.addresses.all:
+                    targets[*pair, address] = replace(target, addresses=(address,))
         self.probes.runner.set_targets(targets)
+
+    def _destinations(self, region: Region) -> tuple[str, ...]:
+        """Return where a check connects. `region` has the URL of the check."""
+        plan = self._plans.plan
+        section = self._plans.config.regions[region.name]
+        is_same_host = urlsplit(region.url).hostname == urlsplit(section.url).hostname
+        direct = direct_addresses(region, plan.services)
+        if section.targets or is_same_host or direct:
+            return self._reachable.get(region.name) or direct
+        return ()
 
     # Evidence
 
     def _record_result(
         self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
     ) -> None:
+        pair, address = _split(key)
+        _, region = pair
         responded = ok or body is not None
-        if self.health.record_probe(cast("Pair", key), ok, reason, now, responded=responded):
+        if address:
+            targets = self.addresses.targets[service_key(*pair)]
+            details = self.probes.runner.last_result(key)
+            lacks_route = details is not None and details.lacks_route
+            result = targets.record_probe(
+                address, ok, reason, now, self.probes.took_s, body, lacks_route=lacks_route
+            )
+            if result is None or targets.is_out_of_reach:
+                return
+            ok = result.ok
+            reason = result.reason
+            responded = ok or result.body is not None
+        elif self._regions.health.observations[region].abstains:
+            return
+        if self.health.record_probe(pair, ok, reason, now, responded=responded):
             self._has_new_results = True
 
     def _is_changing(self, key: Hashable) -> bool:
-        return self.health.observations[cast("Pair", key)].tracker.changing
+        pair, address = _split(key)
+        if address and self.addresses.targets[service_key(*pair)].is_changing(address):
+            return True
+        observation = self.health.observations[pair]
+        return observation.ok is not None and observation.tracker.changing
 
     def _read_votes(self, now: float) -> None:
         """Read the results of other nodes, and run at once the checks that they put in doubt."""
         if suspect := self.health.read_votes(self._members.known.values(), now):
-            self.probes.runner.hurry(suspect)
+            by_address = [
+                (*pair, address)
+                for pair in suspect
+                if (addresses := self._configured_probes[pair].addresses)
+                for address in addresses.all
+            ]
+            self.probes.runner.hurry({*suspect, *by_address})
 
-    def report(self) -> Mapping[str, JsonObject]:
-        return {SERVICE_CHECKS.name: self.health.report()} if self.health.options else {}
+    def report(self) -> Mapping[str, object]:
+        if not self.health.options:
+            return {}
+        return {SERVICE_CHECKS.name: self.health.report(), **self.addresses.report()}
 
     # Evaluation
 
@@ -159,10 +213,11 @@ class ServiceMonitor(Component):
             self._members.own_changed.send()
         self._read_votes(now)
         observers_changed = self.health.choose()
-        usable = self._find_usable_addresses()
-        if observers_changed or usable != self._usable_addresses:
-            self._usable_addresses = usable
+        reachable = self._find_reachable_addresses()
+        if observers_changed or reachable != self._reachable:
+            self._reachable = reachable
             self._set_targets()
+        self.addresses.evaluate(now)
         region_health = self._regions.health
         # Other hosts can't check the services of a blocked region, so these follow the region.
         checkable = {name: regions[name] for name in regions.keys() - region_health.blocked}
@@ -172,6 +227,17 @@ class ServiceMonitor(Component):
         statuses = self.health.statuses(self._regions.failover_services.values(), regions, results)
         self._log_changes(statuses, regions)
         return statuses
+
+    def usable_addresses(self) -> dict[str, RegionAddresses]:
+        """Return the part of `Status.addresses` for the services' own addresses."""
+        changed = self.addresses.changed()
+        if not changed:
+            return {}
+        return {
+            service_key(*pair): changed[service_key(*checked)]
+            for pair, checked in self.health.shared.items()
+            if service_key(*checked) in changed
+        }
 
     def result(self, service: str, region: str, before: RegionStatus | None) -> RegionStatus:
         """Return the result of a service's check alone: see `ServiceHealth.result`."""
@@ -240,13 +306,14 @@ class ServiceMonitor(Component):
         """Restore what `saved_state` returned in this node's last run."""
         down = frozenset(saved.services).intersection(self.health.options)
         self.health.down = down
+        self.addresses.restore(saved.service_addresses)
         self._outages.names = {
             service_key(*pair) for pair, checked in self.health.shared.items() if checked in down
         }
 
     def saved_state(self) -> SavedServices:
         """Return the state that must survive a restart."""
-        return SavedServices(sorted(self.health.down))
+        return SavedServices(sorted(self.health.down), self.addresses.saved_state())
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if not self._is_edge:
@@ -259,6 +326,15 @@ class ServiceMonitor(Component):
         self._region_down_at = down_at
         yield from services_down(snapshot.plan.services.values(), snapshot.status, down_at)
 
+        # The check of a `leader` service is meant to fail at all addresses but one.
+        ignored = {
+            owner
+            for owner, addresses in self.addresses.health.sets.items()
+            if addresses.region in down_at
+            or OverrideTarget.parse(owner).service not in self._regions.failover_services
+        }
+        yield from address_problems(self.addresses.health, ignored)
+
     def describe(self) -> ServiceChecksSection:
         if not self.health.options:
             return ServiceChecksSection()
@@ -269,6 +345,15 @@ class ServiceMonitor(Component):
             if service in self._regions.failover_services
         )
         summary = ServiceCheckSummary(
-            total=len(self.health.options), local=local, interval_min_s=local / RATE, down=down
+            total=len(self.health.options),
+            local=local,
+            interval_min_s=self._interval_min_s,
+            down=down,
         )
         return ServiceChecksSection(summary)
+
+
+def _split(key: Hashable) -> tuple[Pair, str]:
+    """Return the pair in the key of a check, and its address or ""."""
+    service, region, *address = cast("tuple[str, ...]", key)
+    return (service, region), "".join(address)

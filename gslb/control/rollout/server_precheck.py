@@ -163,8 +163,9 @@ class ServerPreCheck:
         for index, name in enumerate(changed):
             rule = config.regions[name].check
             region = plan.regions[name]
-            if rule is not None:  # its addresses are probed, not its name
-                addresses = (rule.address,) if rule.address else (*region.ipv4, *region.ipv6)
+            if config.regions[name].is_probed_by_address:
+                own = (*region.ipv4, *region.ipv6)
+                addresses = (rule.address,) if rule is not None and rule.address else own
                 targets[index] = replace(targets[index], addresses=addresses)
         self._load_keys([target.tls for target in targets if target.tls is not None])
         results = await asyncio.gather(*map(self._probe_twice, targets))

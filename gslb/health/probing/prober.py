@@ -38,6 +38,8 @@ from gslb.model import ServerTls
 CONTEXTS_MAX = 1000
 EXCERPT_MAX_BYTES = 4096
 NOT_EVALUATED = Result(False, "its reply can't be evaluated: see this node's log")
+# The errors of a host without a route, with IPv6 switched off, and with a kernel that lacks it.
+_NO_ROUTE = (errno.ENETUNREACH, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 
 log = logging.getLogger("gslb.control")
 
@@ -91,7 +93,11 @@ class Prober:
         if not result.ok and len(target.addresses) > 1:
             reason = f"{notes.address}: {reason}"
         outcome = ProbeResult(
-            result.ok, reason, round_trip_s=round_trip_s, may_be_overload=may_be_overload
+            result.ok,
+            reason,
+            round_trip_s=round_trip_s,
+            may_be_overload=may_be_overload,
+            lacks_route=notes.lacks_route,
         )
         if reply is None:
             return outcome
@@ -121,6 +127,7 @@ class Prober:
         except HttpError as error:
             return Result(False, f"a malformed reply: {error}"), None
         except OSError as error:
+            target.notes.lacks_route = error.errno in _NO_ROUTE
             reason = _describe_os_error(error)
             if isinstance(request, Command):
                 reason = f"can't be run: {reason}"

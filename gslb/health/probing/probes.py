@@ -56,11 +56,13 @@ class ProbeNotes:
     Attributes:
         address: The last address that was tried.
         has_gap: Later packets of the reply have arrived, but the first one hasn't.
+        lacks_route: See ProbeResult.
         on_connect: Called as soon as the TCP connection is established.
     """
 
     address: str = ""
     has_gap: bool = False
+    lacks_route: bool = False
     on_connect: Callable[[], None] | None = None
 
 
@@ -121,6 +123,7 @@ class ProbeResult:
         certificate: The label of the certificate.
         round_trip_s: The duration of the TCP handshake, if it succeeded at the first attempt.
         may_be_overload: The target accepted the connection, and then timed out or responded 503.
+        lacks_route: This host has no route or no source address for the target, as without IPv6.
     """
 
     ok: bool
@@ -130,6 +133,7 @@ class ProbeResult:
     certificate: str = ""
     round_trip_s: float | None = None
     may_be_overload: bool = False
+    lacks_route: bool = False
 
 
 async def send_request(

@@ -19,10 +19,10 @@ from urllib.parse import urlsplit
 from gslb.health.check import CheckRule, Command, ProbeReply, ProbeRequest, Result
 from gslb.health.checks.http import HttpCheck
 from gslb.health.probe_options import ProbeOptions
-from gslb.health.targets import options_of
+from gslb.health.targets import AddressSet, options_of
 from gslb.http import region_hop
 from gslb.http.probe_token import check_signature
-from gslb.model import Region, Service, host_of
+from gslb.model import Region, RegionAddresses, Service, host_of
 from gslb.model.units import host_port
 
 Pair = tuple[str, str]  # a service and a region
@@ -55,8 +55,8 @@ class ServiceProbe:
     server_name: str  # the name for TLS; "" without TLS
     ca: str
     options: ProbeOptions
-    # Where to connect, if the service has its own addresses in the region.
-    addresses: tuple[str, ...] = ()
+    # Each of them is checked, if the service has its own addresses in the region.
+    addresses: AddressSet | None = None
     verify: bool = True
     inverted: bool = False
 
@@ -99,13 +99,18 @@ def service_probe(
             check = replace(check, **{option: host_port(name, url.port) if url.port else name})
     port = url.port or {"http": 80, "https": 443}[url.scheme]
     sends_sni = url.scheme == "https" and request is not None and not isinstance(request, Command)
+    own_addresses = AddressSet(
+        region.name,
+        RegionAddresses(region.ipv4, region.ipv6),
+        is_active_passive=service.is_active_passive,
+    )
     return ServiceProbe(
         check,
         f"{url.scheme}://{host_port(destination.hostname or '', port)}",
         name if sends_sni else "",
         rule.ca or ca,
         options_of(rule, options),
-        (*region.ipv4, *region.ipv6) if region.of_service else (),
+        own_addresses if region.of_service else None,
         verify=rule.verify,
         inverted=rule.invert,
     )

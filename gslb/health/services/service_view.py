@@ -51,7 +51,7 @@ class ServiceObservation:
     options: ProbeOptions
     ok: bool | None = None
     reason: str = ""
-    # The last error. If one of several addresses fails, the checks in between succeed.
+    # The last error. If one of a region's addresses fails, the checks in between succeed.
     failure: str = ""
     responded: bool = True  # whether the last check got a response, even if a wrong one
     responses_missing: int = 0  # of RESPONSES_AFTER_SILENCE

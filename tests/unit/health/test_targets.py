@@ -1,20 +1,29 @@
 """A region with several addresses answers if one of them does, and fails as fast as a region with one."""
 
-import pytest
-
+from gslb.config.schema.region import by_family
 from gslb.health.check import CheckRule
 from gslb.health.probe_options import ProbeOptions
-from gslb.health.targets import Targets, options_of
+from gslb.health.targets import AddressSet, Reach, Targets, options_of
 from gslb.model import RegionAddresses, State
 
 A = "192.0.2.1"
 B = "192.0.2.2"
 
 
-def targets(*addresses, fall=3):
-    checked = Targets()
-    checked.configure(RegionAddresses(addresses), ProbeOptions(rise=2, fall=fall))
+SIX = "2001:db8::1"
+PRIVATE = "10.20.0.1"
+OPTIONS = ProbeOptions(rise=2, fall=1)
+
+
+def targets(*addresses, fall=3, reach=None, region="eu", **options):
+    checked = Targets(reach or Reach())
+    published = RegionAddresses(*by_family(addresses))
+    checked.configure(AddressSet(region, published, **options), ProbeOptions(rise=2, fall=fall))
     return checked
+
+
+def states(checked):
+    return {address: vote.state for address, vote in checked.votes().items()}
 
 
 def test_probe_of_a_single_address_is_the_region_result():
@@ -41,7 +50,7 @@ def test_down_address_is_ignored_in_the_round_result():
     for step in range(3):
         both.record_probe(A, False, "refused", step, 0.1)
         both.record_probe(B, True, "status 200", step, 0.1)
-    assert both.trackers[A].state is State.DOWN
+    assert both.states[A] is State.DOWN
     # without waiting for the other
     assert both.record_probe(B, False, "refused", 4.0, 0.1).ok is False
     # one success doesn't hide the failures of B
@@ -52,8 +61,8 @@ def test_down_address_is_ignored_in_the_round_result():
 def test_addresses_that_stay_are_still_known():
     both = targets(A, B, fall=1)
     both.record_probe(A, False, "refused", 1.0, 0.1)
-    both.configure(RegionAddresses((A,)), ProbeOptions(rise=2, fall=1))
-    assert both.trackers[A].state is State.DOWN
+    both.configure(AddressSet("eu", RegionAddresses((A,))), OPTIONS)
+    assert both.states == {A: State.DOWN}
     assert both.record_probe(B, True, "status 200", 2.0, 0.1) is None
 
 
@@ -64,54 +73,91 @@ def test_what_a_check_does_not_say_is_as_for_all_regions():
     assert (options.rise, options.spill, options.timeout_s) == (10, 0.5, defaults.timeout_s)
 
 
-def test_a_dead_address_is_left_out_while_another_one_lives():
-    both = targets(A, B, fall=1)
-    both.record_probe(A, False, "refused", 1.0, 0.1)
-    assert both.usable().ipv4 == (B,)
-    assert both.excluded() == {A: "refused"}
-    both.record_probe(A, True, "status 200", 1.0, 0.1)
-    assert both.excluded() == {A: "status 200; recovering: 1 of 2 checks passed"}
-    both.record_probe(B, False, "refused", 1.0, 0.1)
-    assert both.usable().ipv4 == (A, B)
-    assert both.excluded() == {}
+def test_a_failure_without_a_response_is_confirmed_by_a_later_response_in_its_family():
+    checked = targets(A, B, SIX, fall=1)
+    checked.record_probe(B, True, "status 200", 1.0, 0.1)
+    checked.record_probe(A, False, "timeout", 2.0, 0.1)
+    checked.record_probe(SIX, True, "status 200", 3.0, 0.1)
+    assert states(checked)[A] == "unconfirmed"
+    checked.record_probe(B, True, "status 200", 4.0, 0.1)
+    assert checked.votes()[A] == ("down", "timeout")
+    checked.record_probe(A, True, "status 200", 5.0, 0.1)
+    assert states(checked)[A] == "down", "until it has passed `rise` probes"
 
 
-SIX = "2001:db8::1"
+def test_a_wrong_response_needs_no_confirmation():
+    checked = targets(A, SIX, fall=1)
+    checked.record_probe(SIX, False, "status 503", 1.0, 0.1, b"")
+    assert states(checked) == {SIX: "down"}
 
 
-@pytest.mark.parametrize("dead", [A, SIX])
-def test_a_region_is_lost_for_the_family_of_which_no_address_answers(dead):
-    both = Targets()
-    alive = SIX if dead == A else A
-    both.configure(RegionAddresses((A,), (SIX,)), ProbeOptions(rise=2, fall=1))
-    assert both.usable() == RegionAddresses((A,), (SIX,))
-    both.record_probe(alive, True, "status 200", 1.0, 0.1)
-    both.record_probe(dead, False, "refused", 1.0, 0.1)
-    assert both.usable() == RegionAddresses((A,), (SIX,), lost=4 if dead == A else 6), (
-        "no answer gets empty"
-    )
-    assert both.excluded() == {dead: "refused"}
-    both.record_probe(alive, False, "refused", 2.0, 0.1)
-    assert both.usable().lost == 0, "the whole region is down"
+def test_the_first_response_after_an_outage_of_the_observer_confirms_nothing():
+    checked = targets(A, B, fall=1)
+    for address in (A, B):
+        checked.record_probe(address, False, "timeout", 1.0, 0.1)
+    checked.record_probe(A, True, "status 200", 2.0, 0.1)
+    assert states(checked) == {B: "unconfirmed"}
 
 
-def test_a_host_without_ipv6_knows_nothing_about_it():
-    both = Targets()
-    both.configure(RegionAddresses((A,), (SIX,)), ProbeOptions(rise=2, fall=1))
-    both.record_probe(A, True, "status 200", 1.0, 0.1)
-    both.record_probe(SIX, False, "Network is unreachable", 1.0, 0.1)
-    assert both.usable().lost == 0
+def test_a_response_from_the_same_host_or_a_private_network_confirms_no_public_failure():
+    reach = Reach()
+    checked = targets(A, fall=1, reach=reach)
+    checked.record_probe(A, False, "timeout", 1.0, 0.1)
+    own = Targets(reach)
+    own.configure(AddressSet("us", RegionAddresses((B,))), OPTIONS, is_on_this_host=True)
+    own.record_probe(B, True, "status 200", 2.0, 0.1)
+    targets(PRIVATE, reach=reach).record_probe(PRIVATE, True, "status 200", 2.0, 0.1)
+    assert states(checked) == {A: "unconfirmed"}
 
 
-def test_a_node_that_drains_leaves_the_answers_while_another_one_serves():
+def test_a_host_that_never_had_ipv6_does_not_vote_on_it():
+    reach = Reach()
+    checked = targets(A, SIX, fall=1, reach=reach)
+    only_ipv6 = targets(SIX, fall=1, reach=reach)
+    checked.record_probe(A, True, "status 200", 1.0, 0.1)
+    for one in (checked, only_ipv6):
+        one.record_probe(SIX, False, "Network is unreachable", 1.0, 0.1, lacks_route=True)
+    assert states(checked) == {A: "up"}
+    assert (checked.is_out_of_reach, only_ipv6.is_out_of_reach) == (False, True)
+
+    # If it reaches other IPv6 addresses, the error came from a router near the target.
+    targets("2001:db8::2", reach=reach).record_probe("2001:db8::2", True, "status 200", 2.0, 0.1)
+    assert (states(checked)[SIX], only_ipv6.is_out_of_reach) == ("down", False)
+
+
+def test_only_a_host_that_has_reached_a_private_network_of_the_region_votes_on_it():
+    reach = Reach()
+    checked = targets(A, fall=1, reach=reach, internal=(PRIVATE, "10.20.0.2"))
+    other = targets("10.30.0.1", reach=reach, region="us")
+    checked.record_probe(PRIVATE, False, "status 404", 1.0, 0.1, b"")  # some host in another cloud
+    other.record_probe("10.30.0.1", True, "status 200", 2.0, 0.1)
+    assert states(checked) == {}
+    checked.record_probe("10.20.0.2", True, "status 200", 2.0, 0.1)
+    assert states(checked)[PRIVATE] == "down"
+
+
+def test_internal_addresses_and_ipv6_of_an_active_passive_service_keep_no_region_up():
+    checked = targets(A, SIX, internal=(PRIVATE,), is_active_passive=True)
+    assert checked.record_probe(PRIVATE, True, "status 200", 1.0, 0.1) is None
+    assert checked.record_probe(SIX, True, "status 200", 1.0, 0.1) is None
+    assert checked.record_probe(A, False, "timeout", 1.0, 0.1).ok is False
+
+
+def test_services_are_checked_in_one_family():
+    checked = targets(A, B, SIX, fall=1)
+    assert checked.reachable() == (A, B)
+    checked.record_probe(A, False, "timeout", 1.0, 0.1)
+    assert checked.reachable() == (B,)
+    checked.record_probe(B, False, "timeout", 1.0, 0.1)
+    assert checked.reachable() == (SIX,)
+
+
+def test_the_best_self_report_counts_for_the_region_and_each_one_for_its_address():
     both = targets(A, B)
     leaving = b'{"state": "draining"}'
     serving = b'{"state": "up"}'
     both.record_probe(A, True, "status 200", 1.0, 0.1, leaving)
-    # the region's best counts
     assert both.record_probe(B, True, "status 200", 1.0, 0.1, serving).body == serving
-    assert both.usable().ipv4 == (B,)
-    assert both.excluded() == {A: "its node is draining"}
+    assert both.votes() == {A: ("draining", "its node is draining"), B: ("up", "")}
     both.record_probe(B, True, "status 200", 2.0, 0.1, leaving)
     assert both.record_probe(A, True, "status 200", 2.0, 0.1, leaving).body == leaving
-    assert both.usable().ipv4 == (A, B)

@@ -763,7 +763,7 @@ def test_the_own_name_of_a_region_has_only_its_families() -> None:
 
 def test_service_addresses_override_region_addresses_but_not_a_lost_family():
     """The region has lost IPv6, and one of its addresses is left out: the service has others there."""
-    own_region = replace(EU, ipv4=("192.0.2.9",), ipv6=("2001:db8::9",), of_service=True)
+    own_region = replace(EU, ipv4=("192.0.2.9",), ipv6=("2001:db8::9",), of_service=SERVICE.name)
     service = replace(SERVICE, regions=(own_region, US), chain=(Failover(),))
     cluster_status = replace(
         UP, addresses={"eu": RegionAddresses(("192.0.2.1",), ("2001:db8::1",), ttl_s=1, lost=6)}
@@ -776,6 +776,33 @@ def test_service_addresses_override_region_addresses_but_not_a_lost_family():
     }
     assert (decisions[4].regions, decisions[4].ttl_s) == ((own_region,), int(service.ttl_max_s))
     assert [member.name for member in decisions[6].regions] == ["us"]
+
+
+def regions_by_family(service, addresses):
+    cluster_status = replace(UP, addresses=addresses)
+    views = engine.views(service, ClientNetwork())
+    decisions = (
+        engine.decide(service, views, Client(1), family, cluster_status, NOW) for family in (4, 6)
+    )
+    return [decision.regions[0] for decision in decisions]
+
+
+def test_a_service_gets_only_those_of_its_own_addresses_that_are_usable():
+    own = replace(EU, ipv4=("192.0.2.8", "192.0.2.9"), of_service=SERVICE.name)
+    service = replace(SERVICE, regions=(own, US), chain=(Failover(),))
+    usable = {own.owner: RegionAddresses(("192.0.2.9",), own.ipv6, lost=6)}
+    ipv4, ipv6 = regions_by_family(service, usable)
+    assert (ipv4.ipv4, ipv6.name) == (("192.0.2.9",), "us")
+    assert regions_by_family(replace(service, regions=(EU, US)), usable) == [EU, EU]
+
+
+def test_a_lost_family_moves_nobody_without_an_alternative_or_of_an_active_passive_service():
+    service = replace(SERVICE, regions=(EU, US), chain=(Failover(),))
+    eu, us = (RegionAddresses(region.ipv4, region.ipv6, lost=6) for region in (EU, US))
+    assert regions_by_family(service, {"eu": eu}) == [EU, US]
+    assert regions_by_family(replace(service, is_active_passive=True), {"eu": eu}) == [EU, EU]
+    with_fallback = replace(service, when_all_down=WhenAllDown.FALLBACK, fallback=("2001:db8::f",))
+    assert regions_by_family(with_fallback, {"eu": eu, "us": us}) == [EU, EU]
 
 
 def test_ipv4_only_service_never_answers_with_ipv6():

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import combinations, islice
+from itertools import combinations, islice, product
 
 from gslb.edge.dns.wire import RRset, address_set
 from gslb.model import TTL_MAX_S, Client, Leadership, RegionStatus, Service, Status
@@ -70,9 +70,12 @@ def partly_healthy_sets(steered_names: Mapping[bytes, Service], status: Status) 
     for owner, service in steered_names.items():
         for region in service.regions:
             current = status.with_addresses(region)
-            for family in (4, 6):
-                addresses = shared_addresses((current,), family, ADDRESSES_MAX)
-                if current is not region and len(addresses) > 1:
+            if current is region:
+                continue
+            variants = dict.fromkeys((current, current.for_internal_clients()))
+            for variant, family in product(variants, (4, 6)):
+                addresses = shared_addresses((variant,), family, ADDRESSES_MAX)
+                if len(addresses) > 1:
                     yield address_set(owner, family, int(service.ttl_max_s), addresses)
 
 

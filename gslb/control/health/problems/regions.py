@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterator, Mapping
 
 from gslb.common.text import some_names
 from gslb.health.region_view import RegionHealth
-from gslb.health.targets import Targets
 from gslb.model import Region, State, Status
 from gslb.model.problems import Level, Problem
 
@@ -100,18 +99,6 @@ def cluster_capacity_short(
     if total and available < threshold * total:
         text = f"only {available / total:.0%} of the regions' capacity can take clients"
         yield Problem("capacity_short", "cluster", text, "page")
-
-
-def addresses_down(targets_by_region: Mapping[str, Targets]) -> Iterator[Problem]:
-    """Report addresses that are down while other addresses of their region serve."""
-    for region, targets in targets_by_region.items():
-        for address, reason in targets.excluded().items():
-            if targets.trackers[address].state is State.DOWN:  # not if its node drains
-                yield Problem(
-                    "address_down",
-                    f"{region} {address}",
-                    f"{address} of region {region} is down, and excluded from answers: {reason}",
-                )
 
 
 def missing_evidence(

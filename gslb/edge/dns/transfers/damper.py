@@ -85,8 +85,8 @@ class Damper:
         addresses = {}
         for region, current in status.addresses.items():
             if current.ipv4 or current.ipv6:
-                # Secondaries get the TTL of the service.
-                addresses[region] = replace(current, ttl_s=TTL_MAX_S)
+                # Secondaries get the TTL of the service, and have no internal clients.
+                addresses[region] = replace(current, ttl_s=TTL_MAX_S, internal_omitted=())
             elif region in previous.addresses:
                 addresses[region] = previous.addresses[region]
         self.inputs = TransferInputs(

@@ -93,12 +93,7 @@ class SecondaryViews:
             *self._all_zones.by_origin[wire_name(zone.origin)].services.values(),
             *aliased.values(),
         )
-        regions = {
-            region.name: region
-            for service in services
-            for region in service.regions
-            if not region.of_service
-        }
+        regions = {region.owner: region for service in services for region in service.regions}
         targets = {self._all_zones.external_targets.get(owner, "") for owner, _ in zone.aliases}
         unresolved = targets - inputs.aliases.keys() - {""}
         for name, region in regions.items():

@@ -49,6 +49,7 @@ def own(address, check="    check: {type: http, path: /}\n"):
             in_east("http://east.example.net", "http://198.51.100.1"),
             "edges check only 198.51.100.1",
         ),
+        (in_east("http://east.example.net", "http://[2001:db8::1]"), "check only 2001:db8::1"),
         (in_east("port: 80}]", "port: 80, weight: 0}]"), "no server with a weight"),
         (
             in_east("port: 80}]", "port: 80}, {id: b, host: backend.example.net, port: 80}]"),
@@ -129,7 +130,6 @@ def test_region_settings_that_would_harm_clients_get_a_note(tmp_path, files, not
     [
         {},
         in_east("http://east.example.net", "http://198.51.100.10:8080"),
-        in_east("http://east.example.net", "http://[2001:db8::1]"),
         {
             **in_east("198.51.100.10", "10.0.0.10"),
             "west": WEST.replace("192.0.2.10", "10.1.0.10").replace("2001:db8:1::10", "fd00::10"),

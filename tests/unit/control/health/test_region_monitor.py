@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from gslb.control.cluster.members import Members
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.health.probe_options import ProbeOptions
-from gslb.health.targets import Targets
+from gslb.health.targets import AddressSet
 from gslb.model import RegionAddresses, RegionStatus, State, Status
 from tests.support.members import hear
 
@@ -51,12 +51,17 @@ def test_an_address_that_is_left_out_is_named_with_the_reason():
         lambda: None,
     )
     monitor.health.configure(("eu", "us"), ProbeOptions())
-    targets = monitor.targets["eu"] = Targets()
-    targets.configure(RegionAddresses(("192.0.2.1", "192.0.2.2")), ProbeOptions(fall=1))
-    targets.record_probe("192.0.2.1", False, "refused", 1.0, 0.1)
+    addresses = AddressSet("eu", RegionAddresses(("192.0.2.1", "192.0.2.2")))
+    monitor.addresses.configure({"eu": addresses}, {"eu": ProbeOptions(fall=1)})
+    monitor.addresses.targets["eu"].record_probe("192.0.2.1", False, "refused", 1.0, 0.1)
+    monitor.addresses.targets["eu"].record_probe("192.0.2.2", True, "status 200", 1.1, 0.1)
+    monitor.addresses.evaluate(1.1)
+    excluded = (
+        "; 192.0.2.1 is excluded: refused; edge-1 sees it down, and no other observer reports"
+    )
     eu, us = monitor.describe().regions.values()
     assert (eu.reason, us.reason) == (
-        "2 of 2 see it up; 192.0.2.1 is excluded: refused",
+        f"2 of 2 see it up{excluded}",
         "2 of 2 see it up",
     )
-    assert monitor.evidence()["eu"]["probe"].message.endswith("; 192.0.2.1 is excluded: refused")
+    assert monitor.evidence()["eu"]["probe"].message.endswith(excluded)

@@ -77,7 +77,9 @@ def test_checks_go_where_the_regions_probes_go_and_name_the_service(monitor):
     assert east.addresses == ("198.51.100.10", "198.51.100.11")
     assert east.tls is not None
     for _ in range(3):
-        monitor.regions.targets["east"].record_probe("198.51.100.10", False, "refused", 1.0, 0.1)
+        monitor.regions.addresses.targets["east"].record_probe(
+            "198.51.100.10", False, "refused", 1.0, 0.1
+        )
     monitor.evaluate(UP, 1.0)
     assert targets(monitor)["www.example.com", "east"].addresses == ("198.51.100.11",)
 

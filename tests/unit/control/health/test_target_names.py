@@ -8,7 +8,7 @@ from gslb.common.resolver.names import ResolvedName
 from gslb.control.cluster.members import Members
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.health.probe_options import ProbeOptions
-from gslb.health.targets import Targets
+from gslb.health.targets import AddressSet
 from gslb.model import Location, Region, RegionAddresses, RegionStatus, State
 
 HOST = "lb.example.net"
@@ -32,9 +32,9 @@ def monitor(monkeypatch, *regions, problem="", **known):
     members = Members(context.node, has_store=True)
     made = RegionMonitor(context, plans, None, members, lambda: None)
     made.names.known = {HOST: ResolvedName(at=999.0, ttl_s=30, problem=problem, **known)}
-    for one in regions:
-        made.targets[one.name] = Targets()
-        made.targets[one.name].configure(made.names.addresses(one), ProbeOptions())
+    made.health.configure([one.name for one in regions], ProbeOptions())
+    sets = {one.name: AddressSet(one.name, made.names.addresses(one)) for one in regions}
+    made.addresses.configure(sets, dict.fromkeys(sets, ProbeOptions()))
     return made
 
 
@@ -64,7 +64,7 @@ def test_addresses_that_lead_nowhere_are_left_out(monkeypatch, url, usable):
 )
 def test_last_known_addresses_count_while_the_region_is_up(monkeypatch, problem, eu, us, answered):
     made = monitor(monkeypatch, region("eu"), region("us"), problem=problem, ipv4=("192.0.2.1",))
-    found = made.addresses({"eu": RegionStatus(eu), "us": RegionStatus(us)})
+    found = made.usable_addresses({"eu": RegionStatus(eu), "us": RegionStatus(us)})
     assert found["eu"].ipv4 == answered
 
 
@@ -78,10 +78,11 @@ def test_last_known_addresses_end_after_a_day(monkeypatch):
 def test_a_region_without_names_needs_no_addresses_in_the_status(monkeypatch):
     made = monitor(monkeypatch, region("eu", ipv4=("192.0.2.1", "192.0.2.2"), names=()))
     up = {"eu": RegionStatus(State.UP)}
-    assert made.addresses(up) == {}
+    assert made.usable_addresses(up) == {}
     for _ in range(3):
-        made.targets["eu"].record_probe("192.0.2.1", False, "refused", 1.0, 0.1)
-    assert made.addresses(up)["eu"].ipv4 == ("192.0.2.2",)
+        made.addresses.targets["eu"].record_probe("192.0.2.1", False, "status 503", 1.0, 0.1, b"")
+    made.addresses.evaluate(1.0)
+    assert made.usable_addresses(up)["eu"].ipv4 == ("192.0.2.2",)
 
 
 def test_the_number_of_addresses_of_a_region_is_bounded(monkeypatch):

@@ -6,17 +6,14 @@ import pytest
 
 from gslb.control.health.problems.regions import (
     RegionLosses,
-    addresses_down,
     cluster_capacity_short,
     missing_evidence,
 )
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
-from gslb.health.targets import Targets
 from gslb.model import (
     Location,
     Region,
-    RegionAddresses,
     RegionStatus,
     State,
     Status,
@@ -38,26 +35,6 @@ def test_a_region_that_starts_with_the_edge_is_not_lost():
     assert lost(True) == ["us"], "it was up"
     assert lost(False) == ["eu", "us"], "it should have started by now"
     assert lost(True, restored={"eu"}) == ["eu", "us"], "it is known from before a restart"
-
-
-def test_a_dead_address_is_reported_while_another_one_serves_and_none_that_drains():
-    targets = Targets()
-    targets.configure(
-        RegionAddresses(("192.0.2.1", "192.0.2.2", "192.0.2.3")), ProbeOptions(fall=1)
-    )
-    targets.record_probe("192.0.2.1", False, "refused", 1.0, 0.1)
-    targets.record_probe("192.0.2.2", True, "status 200", 1.0, 0.1, b'{"state": "draining"}')
-    assert [(fact.rule, fact.component, fact.text) for fact in addresses_down({"eu": targets})] == [
-        (
-            "address_down",
-            "eu 192.0.2.1",
-            "192.0.2.1 of region eu is down, and excluded from answers: refused",
-        )
-    ]
-    targets.record_probe("192.0.2.2", True, "status 200", 1.5, 0.1, b'{"state": "up"}')
-    for address in targets.trackers:
-        targets.record_probe(address, False, "refused", 2.0, 0.1)
-    assert [*addresses_down({"eu": targets})] == []  # the region itself is lost
 
 
 @pytest.mark.parametrize(

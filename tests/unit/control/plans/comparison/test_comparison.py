@@ -219,7 +219,7 @@ def test_all_changes_have_a_text_each():
 
 
 def test_new_addresses_of_one_service_need_confirmation():
-    own = replace(EU, ipv4=("192.0.2.9",), ipv6=(), of_service=True)
+    own = replace(EU, ipv4=("192.0.2.9",), ipv6=(), of_service="www.example.com")
 
     def at(region):
         two_services = plan(services=(WWW, "api.example.com"))

@@ -1,0 +1,72 @@
+"""Single addresses that are down, or that some observers can't reach."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from gslb.common.text import quoted, some_names
+from gslb.health.address_view import AddressHealth, OwnedAddress
+from gslb.health.targets import AddressState
+from gslb.model import State
+from gslb.model.identifiers import OverrideTarget
+from gslb.model.problems import Problem
+from gslb.model.regions import family_of
+
+_FAILING = (AddressState.DOWN, AddressState.UNCONFIRMED)
+
+
+def owner_text(owner: str) -> str:
+    """Describe the owner of an address: a region, or `service@region`."""
+    target = OverrideTarget.parse(owner)
+    return f"{target.service} in {target.region}" if target.service else f"region {owner}"
+
+
+def address_problems(health: AddressHealth, ignored: Collection[str] = ()) -> Iterator[Problem]:
+    """Report the failures of addresses whose owner has others that work, and isn't `ignored`."""
+    usable = health.usable()
+    for key, status in health.omitted():
+        if status.state is not State.DOWN or key.owner in ignored:
+            continue
+        owner = owner_text(key.owner)
+        family = family_of(key.address)
+        if usable[key.owner].lost == family and key.address not in health.sets[key.owner].internal:
+            text = f"{owner} is down for IPv{family}: {key.address}: {status.reason}"
+            yield Problem("address_down", " ".join(key), text, "page")
+        else:
+            text = f"{key.address} of {owner} is down, and excluded from answers: {status.reason}"
+            yield Problem("address_down", " ".join(key), text)
+    yield from _unreached_addresses(health, ignored)
+
+
+def _unreached_addresses(health: AddressHealth, ignored: Collection[str]) -> Iterator[Problem]:
+    """Report the addresses that stay in the answers, although some observers can't reach them."""
+    # An observer that reaches no address of an owner has a problem with the owner itself.
+    connected = {
+        (key.owner, vantage)
+        for key, votes in health.votes.items()
+        for vantage, vote in votes.items()
+        if vote.state not in _FAILING
+    }
+    by_observer: dict[str, list[OwnedAddress]] = {}
+    for key, votes in health.votes.items():
+        if key in health.faults or key.owner in ignored:
+            continue
+        outside = [vantage for vantage in votes if vantage not in health.on_its_host(key)]
+        failing = [vantage for vantage in outside if votes[vantage].state in _FAILING]
+        observers = [vantage for vantage in failing if (key.owner, vantage) in connected]
+        if observers and failing == outside:
+            text = (
+                f"{some_names(failing)} can't reach {key.address} of {owner_text(key.owner)}, nor "
+                f"another IPv{family_of(key.address)} address; it stays in the answers, because "
+                f"the fault may be theirs: {health.failure(key)}"
+            )
+            yield Problem("address_down", " ".join(key), text, "page")
+        else:
+            for vantage in observers:
+                by_observer.setdefault(vantage, []).append(key)
+
+    for vantage, keys in by_observer.items():
+        addresses = some_names(f"{key.address} of {owner_text(key.owner)}" for key in keys)
+        reason = quoted(health.votes[keys[0]][vantage].reason)
+        text = f"{vantage} can't reach {addresses}: {reason} (others can)"
+        yield Problem("health_uncertain", f"{vantage} {health.report_field.name}", text)
