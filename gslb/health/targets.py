@@ -185,6 +185,8 @@ class Targets:
         self._addresses = AddressSet("", RegionAddresses())
         self._limits = ProbeOptions().limits
         self._is_on_this_host = False
+        # If the owner has this host among its hosts, its responses count only for its own addresses.
+        self._own_reach = Reach()
         self._targets: dict[str, _Target] = {}
         self._round: dict[str, _AddressResult] = {}  # the results so far
 
@@ -276,7 +278,11 @@ class Targets:
     def _is_confirmed(self, target: _Target) -> bool:
         since = target.failing_since
         return target.is_confirmed or (
-            since is not None and self._reach.has_answered_after(target.network, since)
+            since is not None
+            and any(
+                one.has_answered_after(target.network, since)
+                for one in (self._reach, self._own_reach)
+            )
         )
 
     # Probes
@@ -337,8 +343,9 @@ class Targets:
             self._reach.private_regions.add((self._addresses.region, target.network.family))
         # When the observer's own network returns, one address is the first to respond. By the time
         # that it is up again, the others have been probed, too, so it confirms no outdated failure.
-        if target.tracker.state is State.UP and not self._is_on_this_host:
-            self._reach.answered_at[target.network] = now
+        if target.tracker.state is State.UP:
+            reach = self._own_reach if self._is_on_this_host else self._reach
+            reach.answered_at[target.network] = now
 
     def _record_failure(
         self, target: _Target, reason: str, now: float, *, has_responded: bool

@@ -39,7 +39,7 @@ TIMEOUT_S = 2.0
 SCOPE_INTERVAL_S = 1.0
 SCOPE_TIMEOUT_S = 0.1  # for a whole sample, so that the answer can't change twice in between
 SUBNET_BITS = 24
-NEGATIVE_QUESTIONS = (("missing.example.com", "A"), (NEAREST, "AAAA"), (NEAREST, "MX"))
+NEGATIVE_QUESTIONS = (("missing.example.com", "A"), (NEAREST, "TXT"), (NEAREST, "MX"))
 ID_BYTES = 2
 SET_COOKIE = re.compile(r"\r\nset-cookie: *([^;\r]+)", re.IGNORECASE)
 
@@ -54,6 +54,9 @@ def start_clients(cluster: Cluster, features: Sequence[Feature]) -> list[asyncio
         questions.append((LEADER, FENCED_CLIENT))
     resolver = Resolver(cluster, questions, cluster.trace.answers)
     tasks = [asyncio.create_task(resolver.run()), asyncio.create_task(_sample_scopes(cluster))]
+    if cluster.topology.is_dual_stack:
+        ipv6_resolver = Resolver(cluster, visited, cluster.trace.ipv6_answers, "AAAA")
+        tasks.append(asyncio.create_task(ipv6_resolver.run()))
     hosts = {
         city: network.add_host(city, subnet.replace(".0/24", ".7"))
         for city, subnet in CLIENT_SUBNETS.items()
@@ -70,12 +73,17 @@ class Resolver(asyncio.DatagramProtocol):
     """Sends every question to every edge, four times a second."""
 
     def __init__(
-        self, cluster: Cluster, questions: Sequence[Question], answers: list[Answer]
+        self,
+        cluster: Cluster,
+        questions: Sequence[Question],
+        answers: list[Answer],
+        record_type: str = "A",
     ) -> None:
         self._answers = answers
         self._cluster = cluster
-        self._queries = {question: _query(*question) for question in questions}
+        self._queries = {question: _query(*question, record_type) for question in questions}
         self._hosts = {host.address: name for name, host in network.hosts.items()}
+        self._hosts |= {host.ipv6_address: name for name, host in network.hosts.items()}
         self._pending: dict[bytes, tuple[float, str, Question]] = {}
         self._parsed: dict[bytes, tuple[str, tuple[str, ...], int, tuple[str, ...]]] = {}
         self.newest: dict[Question, Answer] = {}
@@ -114,10 +122,10 @@ class Resolver(asyncio.DatagramProtocol):
         return self._parsed[key]
 
 
-def _query(service: str, city: str) -> bytes:
+def _query(service: str, city: str, record_type: str) -> bytes:
     """Return a query without its ID."""
     option = dns.edns.ECSOption.from_text(CLIENT_SUBNETS[city])
-    return dns.message.make_query(service, "A", options=[option]).to_wire()[ID_BYTES:]
+    return dns.message.make_query(service, record_type, options=[option]).to_wire()[ID_BYTES:]
 
 
 async def _sample_scopes(cluster: Cluster) -> None:

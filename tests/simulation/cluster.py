@@ -292,11 +292,7 @@ class Cluster:
     @contextlib.contextmanager
     def broken_ipv6(self, name: str, *, inbound_only: bool = False) -> Iterator[None]:
         """Drop the IPv6 packets between a machine or a region and all others."""
-        hosts = self.topology.expand(name)
-        for region in self.topology.regions:
-            machine = [self.topology.nodes_of(region)[0], *self.topology.sharing_with(region)]
-            if set(machine) & set(hosts):
-                hosts += machine
+        hosts = self.topology.machines_of(name)
         faults = network.ipv6_firewalls if inbound_only else network.ipv6_cuts
         self.log(f"break IPv6 of {name}")
         faults.append(hosts)

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from tests.simulation.cluster import Cluster
 from tests.simulation.network import network
-from tests.simulation.scenario import Action, Step
+from tests.simulation.scenario import INBOUND, Action, Step
 
 PRIMARY_PATH = "/primary"  # the health check of the databases
 HOST_ATTRIBUTES = {
@@ -34,6 +34,9 @@ def injected(cluster: Cluster, step: Step) -> Iterator[None]:
             cluster.start(step.host)
         case Action.FIREWALL:
             with cluster.firewall(step.host):
+                yield
+        case Action.BREAK_IPV6:
+            with cluster.broken_ipv6(step.host, inbound_only=step.variant == INBOUND):
                 yield
         case Action.FREEZE:
             cluster.freeze(step.host)

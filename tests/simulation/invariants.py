@@ -10,6 +10,7 @@ from tests.simulation import (
     invariant_alerts,
     invariant_bundles,
     invariant_claims,
+    invariant_families,
     invariant_hosts,
     invariant_problems,
 )
@@ -66,6 +67,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     *invariant_problems.INVARIANTS,
     *invariant_bundles.INVARIANTS,
     *invariant_claims.INVARIANTS,
+    *invariant_families.INVARIANTS,
     *invariant_hosts.INVARIANTS,
     planned_work_is_unnoticed,
 )

@@ -15,6 +15,7 @@ LARGE = Topology(edge_count=6, region_count=12)
 LARGE_EVERY = 50  # seeds that are multiples of this get LARGE, and take about a quarter of the time
 LOSSY_EVERY = 3  # seeds that are multiples of this lose notifications
 SHARED_HOSTS_SHARE = 0.25  # of random scenarios, and half of them have only two hosts
+DUAL_STACK_SHARE = 0.25  # of random scenarios
 FEATURE_SHARE = 0.3  # of random scenarios have each feature
 OPERATION_SHARE = 0.4  # of random steps are operations
 BUNDLE_SHARE = 0.3  # of random scenarios use `gslb apply` instead of `gslb reload`
@@ -22,6 +23,7 @@ BUNDLE_SHARE = 0.3  # of random scenarios use `gslb apply` instead of `gslb relo
 ROUND_TRIPS_S = (None, None, None, 0.4)
 LOSSES = (0.0, 0.0, 0.01, 0.03)
 EXPIRES = "expires"  # the variant of an override that ends by `--for`, not by a command
+INBOUND = "inbound"  # the variant of broken IPv6 in which the host can still connect to others
 BAD_CONFIGURATIONS = ("invalid", "check", "moves")  # see operations.py
 SKIP_CANARY = "skip_canary"  # a variant of an apply
 FORGERIES = ("replayed", "other_key", "other_cluster", "preview", "altered")
@@ -35,6 +37,7 @@ class Action(StrEnum):
     FREEZE = "freeze"  # SIGSTOP; the kernel still accepts connections
     POWER_OFF = "power_off"  # the same as KILL, but no peer is told, and the host is silent
     FIREWALL = "firewall"  # only its own machine reaches the HTTP port of the region
+    BREAK_IPV6 = "break_ipv6"  # no IPv6 packet reaches or leaves the machine, or the region
     ISOLATE = "isolate"  # no packet reaches or leaves the host
     PARTITION = "partition"  # no packet passes between the host and its peer
     BLOCK = "block"  # the same, but only from the host to its peer
@@ -81,7 +84,7 @@ FAULTS = frozenset(Action) - OPERATIONS
 # A node that announces a false bundle hides the real one, which can make a canary fail.
 PLANNED = OPERATIONS - {Action.BAD_RELOAD, Action.ROLLBACK, Action.FORGE}
 FATAL = frozenset({Action.KILL, Action.FREEZE, Action.ISOLATE, Action.POWER_OFF})
-OF_MACHINE = frozenset({Action.POWER_OFF, Action.FIREWALL})
+OF_MACHINE = frozenset({Action.POWER_OFF, Action.FIREWALL, Action.BREAK_IPV6})
 OF_DATABASE = frozenset({Action.SWITCHOVER, Action.SPLIT_BRAIN})
 
 
@@ -107,7 +110,7 @@ class Step:
     Attributes:
         host: A node, a server, a Redis or a whole region.
         variant: EXPIRES or "" for an override; one of BAD_CONFIGURATIONS for a bad reload;
-            SKIP_CANARY or "" for an apply; one of FORGERIES for a forged bundle.
+            INBOUND or "" for broken IPv6; SKIP_CANARY or "" for an apply; one of FORGERIES for a forged bundle.
         on: The node on whose host the operator runs the commands, when it is running.
         accepted: False for a played operation whose first command has failed.
     """
@@ -201,6 +204,8 @@ class Scenario:
         for better in (replace(self.topology, loss=0.0), replace(self.topology, round_trip_s=None)):
             if better != self.topology:
                 candidates.append(replace(self, topology=better))
+        if self.topology.is_dual_stack:
+            candidates.append(replace(self, topology=replace(self.topology, is_dual_stack=False)))
         if self.topology.shares_hosts:
             candidates.append(replace(self, topology=replace(self.topology, shares_hosts=False)))
         return (
@@ -216,6 +221,8 @@ class Scenario:
             if step.host in topology.edges:
                 return topology.edge_count > 1 or Feature.FRONT_DOOR not in self.features
             return topology.nodes_per_region > 1
+        if step.action is Action.BREAK_IPV6:
+            return topology.is_dual_stack
         return step.action not in OF_DATABASE or Feature.LEADER in self.features
 
 
@@ -237,6 +244,9 @@ def generate(seed: int) -> Scenario:
             topology, edge_count=2, region_count=2, nodes_per_region=1, store_count=2
         )
         topology = replace(of_machines.choice((topology, two_hosts)), shares_hosts=True)
+    of_families = random.Random(f"families {seed}")
+    if topology != LARGE and of_families.random() < DUAL_STACK_SHARE:
+        topology = replace(topology, is_dual_stack=True)
     drawn = _without(tuple(Feature), Feature.LOST_NOTIFICATIONS)
     features = tuple(feature for feature in drawn if chance.random() < FEATURE_SHARE)
     if seed % LOSSY_EVERY == 0:
@@ -257,6 +267,8 @@ def generate(seed: int) -> Scenario:
             steps += _random_bundle_steps(chance, topology)
     if topology.shares_hosts:
         steps += _random_machine_steps(of_machines, topology)
+    if topology.is_dual_stack:
+        steps.append(_random_ipv6_fault(of_families, topology))
     return replace(scenario, steps=tuple(sorted(steps, key=lambda step: step.at_s)))
 
 
@@ -309,6 +321,13 @@ def _random_machine_steps(chance: random.Random, topology: Topology) -> list[Ste
         )
     )
     return [Step(action, host, at_s, for_s) for host in hosts]
+
+
+def _random_ipv6_fault(chance: random.Random, topology: Topology) -> Step:
+    at_s = round(WARM_UP_S + chance.uniform(0, 20), 1)
+    host = chance.choice([*topology.regions[:2], chance.choice(topology.nodes)])
+    variant = chance.choice(("", INBOUND))
+    return Step(Action.BREAK_IPV6, host, at_s, round(chance.uniform(5, 45), 1), variant=variant)
 
 
 def _random_fault(chance: random.Random, topology: Topology, at_s: float, for_s: float) -> Step:

@@ -64,7 +64,17 @@ FIREWALL = Step(Action.FIREWALL, "dublin", at_s=20, for_s=30)
 BOTH_FIREWALLS = (FIREWALL, replace(FIREWALL, host="virginia"))
 TWO_HOSTS = {"edge_count": 2, "store_count": 2, "shares_hosts": True}
 
+BROKEN_IPV6 = Step(Action.BREAK_IPV6, "dublin", at_s=20, for_s=30)
+
 WRONG = {
+    "ipv6_answers_leave_broken_regions": (
+        BROKEN_IPV6,
+        Trace(ipv6_answers=[replace(USUAL, at_s=35.0)]),
+    ),
+    "ipv6_answers_follow_the_rules": (
+        replace(BROKEN_IPV6, host="edge-1"),
+        Trace(ipv6_answers=[USUAL, MOVED]),
+    ),
     "answers_leave_blocked_regions": (FIREWALL, Trace(answers=[replace(USUAL, at_s=35.0)])),
     "two_blocked_hosts_page_and_move_nobody": (*BOTH_FIREWALLS, Trace()),
     "only_claiming_regions_are_answered": (

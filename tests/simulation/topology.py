@@ -106,6 +106,15 @@ class Topology:
         stores = [name for name in self.stores if self.site_of(name) == region]
         return edges[:1] + stores[:1]
 
+    def machines_of(self, name: str) -> set[str]:
+        """Return a host or the nodes of a region, and the hosts that share a machine with them."""
+        hosts = set(self.expand(name))
+        for region in self.regions:
+            machine = {self.nodes_of(region)[0], *self.sharing_with(region)}
+            if machine & hosts:
+                hosts |= machine
+        return hosts
+
     def expand(self, *names: str) -> list[str]:
         """Return the hosts with these names. The name of a region stands for its nodes."""
         hosts = []

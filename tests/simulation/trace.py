@@ -220,6 +220,7 @@ class Trace:
     steps: list[Step] = field(default_factory=list)
     commands: list[Command] = field(default_factory=list)
     answers: list[Answer] = field(default_factory=list)
+    ipv6_answers: list[Answer] = field(default_factory=list)
     claimed_answers: list[Answer] = field(default_factory=list)
     readiness: list[tuple[float, bool]] = field(default_factory=list)
     scopes: list[ScopeSample] = field(default_factory=list)

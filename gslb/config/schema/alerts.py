@@ -218,7 +218,8 @@ class RulesSection(Section):
         ),
     )
     address_down: AlertRule = Field(
-        AlertRule(for_s=5.0), description="an address of a region or a service is down, while others are up"
+        AlertRule(for_s=5.0),
+        description="an address of a region or a service is down, while others are up",
     )
     health_uncertain: AlertRule = Field(
         AlertRule(for_s=30.0),

@@ -110,6 +110,14 @@ def test_a_response_from_the_same_host_or_a_private_network_confirms_no_public_f
     assert states(checked) == {A: "unconfirmed"}
 
 
+def test_an_edge_on_one_host_of_a_region_judges_its_other_hosts():
+    checked = Targets(Reach())
+    checked.configure(AddressSet("eu", RegionAddresses((A, B))), OPTIONS, is_on_this_host=True)
+    checked.record_probe(B, False, "timeout", 1.0, 0.1)
+    checked.record_probe(A, True, "status 200", 2.0, 0.1)
+    assert states(checked) == {A: "up", B: "down"}
+
+
 def test_a_host_that_never_had_ipv6_does_not_vote_on_it():
     reach = Reach()
     checked = targets(A, SIX, fall=1, reach=reach)
