@@ -1,8 +1,13 @@
 """A last-writer-wins map that nodes share, ordered by a hybrid logical clock.
 
-Overrides and silences use it. The clock (Kulkarni et al., OPODIS 2014) follows the host's, but
-never falls behind a received stamp. So an entry that is written after another was received is
-always newer, even if the other came from a clock that is years ahead.
+Overrides, silences and dynamic records use it. The clock (Kulkarni et al., OPODIS 2014) follows the
+host's, but never falls behind a received stamp. So an entry that is written after another was
+received is always newer, even if the other came from a clock that is years ahead.
+
+An entry that was removed or has expired stays as a tombstone until its room is needed, however old
+it is. No age would be safe, because a host can be off for any time, and one that is restored from a
+snapshot may not even know for how long. With the tombstone, the others refuse its old entry and
+correct it, and nobody has to conclude anything from an entry that another node lacks.
 """
 
 from __future__ import annotations

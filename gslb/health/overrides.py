@@ -33,9 +33,6 @@ OVERRIDES_MAX = 100
 TEXT_MAX = 300
 TARGET_MAX = 800
 
-# A removed override is remembered for a week, so that a node that was offline can't restore it.
-TOMBSTONE_MS = 7 * 86_400_000
-
 # This is the author of the overrides that gslb sets itself, because of `failback`.
 FAILBACK = "failback"
 
@@ -292,18 +289,6 @@ class Overrides(LwwMap[Override]):
                 f"there are {OVERRIDES_MAX} overrides already: remove one first, see `gslb status`"
             )
         return override
-
-    def purge(self, now_ms: int) -> bool:
-        """Drop overrides that have been inactive for TOMBSTONE_MS; return whether any were."""
-        obsolete_keys = []
-        for key, override in self.entries.items():
-            ended_ms = max(override.since_ms, override.expires_ms)
-            if not override.is_active(now_ms) and ended_ms + TOMBSTONE_MS < now_ms:
-                obsolete_keys.append(key)
-
-        for key in obsolete_keys:
-            del self.entries[key]
-        return bool(obsolete_keys)
 
     # Queries
 

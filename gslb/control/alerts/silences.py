@@ -1,7 +1,7 @@
 """Silences: alert rules that send no notifications for a while.
 
 An operator can set a silence at any node. Nodes share them, and the newest silence of a rule wins
-(common/lww_map.py). A silence that has ended remains as a tombstone for a day.
+(common/lww_map.py). A silence that has ended remains as a tombstone.
 """
 
 from __future__ import annotations
@@ -19,7 +19,6 @@ from gslb.common.report_fields import EntryStamp, ReportType, UnixMilliseconds
 SILENCES_MAX = 32  # silences in a cluster
 TEXT_MAX = 300
 RULE_MAX = 64
-TOMBSTONE_MS = 86_400_000
 
 
 def _check_pattern(rule: str) -> str:
@@ -61,18 +60,11 @@ class Silences(LwwMap[Silence]):
         Raises ValueError if there are too many, or if `rule` has too many wildcards.
         """
         wildcard_matcher(rule)
-        self.purge(now_ms)
         silence = Silence(
             rule, max(until_ms, now_ms), reason[:TEXT_MAX], author[:TEXT_MAX], self.tick(now_ms)
         )
         if not self.put(silence, now_ms):
             raise ValueError(f"the limit of {SILENCES_MAX} silences is reached: end one first")
-
-    def purge(self, now_ms: int) -> None:
-        """Drop silences that ended more than a day ago."""
-        for rule, silence in list(self.entries.items()):
-            if silence.until_ms + TOMBSTONE_MS < now_ms:
-                del self.entries[rule]
 
     def covers(self, rule: str, now_ms: int) -> bool:
         """Return whether an active silence matches this rule."""

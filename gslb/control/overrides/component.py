@@ -208,7 +208,7 @@ class OverrideControl(Component):
         """Yield the overrides that this node passes on.
 
         Old removals are left to the edges, their region and their origin. Otherwise each change
-        would make every node fetch a week's removals from every other node.
+        would make every node fetch all removals from every other node.
         """
         context = self._context
         now_ms = context.now_ms()
@@ -223,7 +223,6 @@ class OverrideControl(Component):
 
     def _save(self) -> None:
         """Save a change, and announce it to the other nodes."""
-        self.overrides.purge(self._context.now_ms())
         self._context.directory.save(
             "overrides", {"overrides": self.overrides.rows(), **self._context.clock.mark()}
         )

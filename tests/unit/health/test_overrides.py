@@ -11,7 +11,6 @@ from gslb.common.patterns import WILDCARDS_MAX
 from gslb.health.overrides import (
     OVERRIDES_MAX,
     STATES,
-    TOMBSTONE_MS,
     OverrideIndex,
     Overrides,
     SafetyRule,
@@ -189,15 +188,6 @@ def test_after_a_restart_the_first_other_node_says_how_much_time_is_left():
     assert not second.merge(first.rows(), NOW + 60_000, NOW + 3_600_000)  # only the first one
 
 
-def test_tombstone_from_a_node_with_a_slow_clock_is_not_purged_early():
-    """Else a node that has not heard of it would bring it back."""
-    late = with_override(action="auto", now=NOW - 30 * 86_400_000, node="b")
-    local = Overrides("a")
-    local.merge(late.rows(), NOW, NOW - 30 * 86_400_000)
-    assert not local.purge(NOW)
-    assert local.purge(NOW + TOMBSTONE_MS + 1)
-
-
 def test_merging_known_overrides_reports_no_change():
     first = with_override()
     second = Overrides("b")
@@ -252,9 +242,6 @@ def test_there_is_a_limit_and_tombstones_are_forgotten_in_time():
     overrides.set("r0", "auto", reason="", author="", now_ms=NOW)
     # a removed one takes no room
     overrides.set("one-more", "drain", reason="", author="", now_ms=NOW)
-    assert not overrides.purge(NOW + TOMBSTONE_MS - 1)
-    assert overrides.purge(NOW + TOMBSTONE_MS + 10)
-    assert len(overrides.rows()) == OVERRIDES_MAX
 
 
 # Rules

@@ -1,8 +1,8 @@
 """The records that dynamic updates have set, in a last-writer-wins map that edges share.
 
 Each value of a record set has its own entry, so values that two edges add to one name at the same
-time are all kept. A deleted value remains as a tombstone until it would have expired, so that no
-edge brings it back. See common/lww_map.py.
+time are all kept. A deleted value remains as a tombstone, so that no edge brings it back. See
+common/lww_map.py.
 """
 
 from __future__ import annotations
@@ -40,8 +40,6 @@ DATA_CHARACTERS_MAX = 512 << 10
 LABELS_MAX = 8
 # Names in a reverse zone for IPv6 need a higher limit.
 IPV6_LABELS_MAX = 32
-# An entry is kept this long after it expires, because other edges may have received it later.
-LATE_MS = 600_000
 
 # In text form, each of the 255 bytes of a name may be an escape of four characters.
 _DomainName = Annotated[StrictStr, MaxLen(4 * 255)]
@@ -225,20 +223,15 @@ class DynamicRecords(LwwMap[DynamicRecord]):
             key = _key(zone, change)
             deleted = change.ttl_s is None
             previous = self.entries.get(key)
-            expires_ms = now_ms + lifetime_ms
-            if previous is not None:
-                if previous.signed_s == signed_s and previous.deleted == deleted:
-                    # The client has also sent this update to another edge, which has reported it.
-                    changed[key] = previous
-                    continue
-                # A tombstone only has to last until the deleted value would have expired.
-                if deleted:
-                    expires_ms = previous.expires_ms
+            if previous and previous.signed_s == signed_s and previous.deleted == deleted:
+                # The client has also sent this update to another edge, which has reported it.
+                changed[key] = previous
+                continue
 
             changed[key] = DynamicRecord(
                 *key,
                 ttl_s=change.ttl_s or 0,
-                expires_ms=expires_ms,
+                expires_ms=now_ms + lifetime_ms,
                 deleted=deleted,
                 signed_s=signed_s,
                 revision=revision,
@@ -295,13 +288,13 @@ class DynamicRecords(LwwMap[DynamicRecord]):
         self.purge(now_ms)
 
     def purge(self, now_ms: int) -> None:
-        """Drop the tombstones that no node needs any more, and the entries beyond a limit.
+        """Drop the entries beyond a limit.
 
         Of tombstones, the oldest are dropped. Active records are beyond a limit only if several
         edges accepted them at the same time. Then the newest are dropped, as one edge would have
         refused them: otherwise any key could evict the records of other keys.
-        The last change of each zone is exempt from the limits on age and data, so that the zone's
-        revision doesn't fall.
+        The last change of each zone is exempt from the limit on data, so that the zone's revision
+        doesn't fall.
         """
         by_revision = sorted(self.entries.values(), key=attrgetter("revision"))
         last_changes = {record.zone: record for record in by_revision}
@@ -322,8 +315,7 @@ class DynamicRecords(LwwMap[DynamicRecord]):
             room = DATA_CHARACTERS_MAX
             for record in records:
                 room -= record.characters
-                is_obsolete = room < 0 or record.expires_ms + LATE_MS < now_ms
-                if is_obsolete and record is not last_changes[record.zone]:
+                if room < 0 and record is not last_changes[record.zone]:
                     dropped.append(record)
 
         for record in dropped:

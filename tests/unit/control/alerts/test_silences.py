@@ -2,7 +2,7 @@
 
 import pytest
 
-from gslb.control.alerts.silences import SILENCES_MAX, TOMBSTONE_MS, Silences
+from gslb.control.alerts.silences import SILENCES_MAX, Silences
 
 NOW, HOUR = 1_800_000_000_000, 3_600_000
 ROW = {
@@ -49,7 +49,7 @@ def test_silence_replicates_and_can_be_ended_on_another_node():
     assert not there.merge(said("a").rows(), NOW), "an older word changes nothing"
 
 
-def test_silence_limit_frees_up_after_tombstones_expire():
+def test_a_silence_that_has_ended_takes_no_room():
     one = Silences("a")
     for number in range(SILENCES_MAX):
         one.set(f"rule{number}", NOW + HOUR, reason="", author="", now_ms=NOW)
@@ -57,14 +57,16 @@ def test_silence_limit_frees_up_after_tombstones_expire():
         one.set("another", NOW + HOUR, reason="", author="", now_ms=NOW)
     one.set("rule1", 0, reason="", author="", now_ms=NOW)  # to end one there is always room
     assert len(one.active(NOW)) == SILENCES_MAX - 1
-    one.set(
-        "another",
-        NOW + HOUR + TOMBSTONE_MS,
-        reason="",
-        author="",
-        now_ms=NOW + HOUR + TOMBSTONE_MS + 1,
-    )
-    assert len(one.rows()) == 1
+    one.set("another", NOW + HOUR, reason="", author="", now_ms=NOW)
+    assert one.covers("another", NOW)
+
+
+def test_a_silence_that_was_ended_early_does_not_return_with_a_node_that_was_off():
+    here, off = (said(node, until_ms=NOW + 7 * 24 * HOUR) for node in "ab")
+    here.set("region_*", 0, reason="", author="", now_ms=NOW + 1)
+    later_ms = NOW + 48 * HOUR
+    here.set("latency", later_ms + HOUR, reason="", author="", now_ms=later_ms)
+    assert not here.merge(off.rows(), later_ms)
 
 
 @pytest.mark.parametrize(

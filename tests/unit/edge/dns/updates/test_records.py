@@ -4,7 +4,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.edge.dns.updates.records import (
-    LATE_MS,
     RDATA_MAX,
     RECORDS_MAX,
     TOMBSTONES_MAX,
@@ -47,13 +46,20 @@ def test_a_record_expires_and_the_revision_never_falls():
     zones, expires_ms = records.zones(3000)
     assert (zones[ZONE].revision, expires_ms) == (2, 1000 + HOUR_MS)
     assert served(records, HOUR_MS + 1500) == [b"\3two"]
-    late = 2 * HOUR_MS + LATE_MS
+    late = 2 * HOUR_MS
     records.purge(late)
-    assert (served(records, late), len(records.entries), records.zones(late)[0][ZONE].revision) == (
-        [],
-        1,
-        2,
-    )
+    assert (served(records, late), records.zones(late)[0][ZONE].revision) == ([], 2)
+
+
+def test_a_deleted_record_does_not_return_with_an_edge_whose_clock_stood_still():
+    records = DynamicRecords("a")
+    add(records)
+    snapshot = records.rows()
+    add(records, ttl_s=None, signed_s=2)
+    later_ms = 1000 * HOUR_MS
+    add(records, b"\3two", now_ms=later_ms, signed_s=3)
+    records.purge(later_ms)
+    assert not records.merge(snapshot, later_ms, then_ms=1000)
 
 
 def test_two_nodes_that_add_at_the_same_time_keep_both():
