@@ -12,6 +12,7 @@ correct it, and nobody has to conclude anything from an entry that another node 
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import replace
 from typing import Generic, Protocol, TypeVar
@@ -85,6 +86,7 @@ class LwwMap(Generic[T]):
         read: Converts a row from another node to an entry, or to None if it is invalid.
         times: The fields of an entry that hold a time on the clock of the node that stores it, or
             0.
+        group_of: Returns the group of an entry. In a full map, no group displaces a smaller one.
     """
 
     def __init__(
@@ -93,10 +95,12 @@ class LwwMap(Generic[T]):
         capacity: int,
         read: Callable[[object], T | None],
         times: Iterable[str] = (),
+        group_of: Callable[[T], Hashable] = lambda _: None,
     ) -> None:
         self._capacity = capacity
         self._parse_row = read
         self._time_fields = tuple(times)
+        self._group_of = group_of
         # The keys of entries from disk that no other node has sent since the restart.
         self._restored: set[Hashable] = set()
         self._clock = HybridClock(node)
@@ -126,8 +130,22 @@ class LwwMap(Generic[T]):
         active = [entry for entry in entries if entry.is_active(now_ms)]
         tombstones = [entry for entry in entries if not entry.is_active(now_ms)]
         tombstones_max = self._capacity * TOMBSTONES_PER_ENTRY
-        for entry in (*active[self._capacity :], *tombstones[tombstones_max:]):
+        for entry in self._excess(active, self._capacity) + self._excess(
+            tombstones, tombstones_max
+        ):
             del self.entries[entry.key]
+
+    def _excess(self, newest_first: list[T], limit: int) -> list[T]:
+        """Return the entries that don't fit: the oldest ones of the largest groups."""
+        if len(newest_first) <= limit:
+            return []
+        sizes = Counter[Hashable]()
+        positions = {}  # of each entry within its group
+        for entry in newest_first:
+            group = self._group_of(entry)
+            positions[entry.key] = sizes[group]
+            sizes[group] += 1
+        return sorted(newest_first, key=lambda entry: positions[entry.key])[limit:]
 
     def newest_first(self) -> list[T]:
         return sorted(self.entries.values(), key=lambda entry: entry.stamp, reverse=True)

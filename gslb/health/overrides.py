@@ -239,6 +239,16 @@ class Override:
 _OVERRIDE = ReportType[Override | None](Override, default=None)
 
 
+def _group_of(override: Override) -> tuple[str, bool, bool]:
+    """Return the region and the kind of the target.
+
+    A deployment that drains a thousand servers one by one must not displace the removal of a
+    region's drain, and the key of one region must not displace anything of another.
+    """
+    target = override.parsed_target
+    return target.region, bool(target.pool), bool(target.service)
+
+
 class Overrides(LwwMap[Override]):
     """All overrides of the cluster, as far as this node knows them.
 
@@ -253,6 +263,7 @@ class Overrides(LwwMap[Override]):
             capacity=OVERRIDES_MAX,
             read=_OVERRIDE.parse,
             times=("expires_ms", "sessions_until_ms", "since_ms"),
+            group_of=_group_of,
         )
 
     def set(

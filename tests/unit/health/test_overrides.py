@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
 from gslb.common.patterns import WILDCARDS_MAX
 from gslb.health.overrides import (
     OVERRIDES_MAX,
@@ -242,6 +243,33 @@ def test_there_is_a_limit_and_tombstones_are_forgotten_in_time():
     overrides.set("r0", "auto", reason="", author="", now_ms=NOW)
     # a removed one takes no room
     overrides.set("one-more", "drain", reason="", author="", now_ms=NOW)
+
+
+def many(target, action, count):
+    """Return rows for `count` targets, each newer than those of `with_override`."""
+    [row] = with_override(action=action).rows()
+    return [
+        row | {"target": target.format(number), "stamp": [NOW + 1, number, "b"]}
+        for number in range(count)
+    ]
+
+
+@pytest.mark.parametrize("target", ["eu", "www.example.com@eu", "us/web/web-1"])
+def test_the_removals_of_a_long_deployment_do_not_displace_those_of_other_targets(target):
+    off = with_override(target)
+    overrides = with_override(target, "auto", now=NOW + 1)
+    tombstones_max = OVERRIDES_MAX * TOMBSTONES_PER_ENTRY
+    assert overrides.merge(many("eu/web/web-{}", "auto", tombstones_max + 1), NOW)
+    assert len(overrides.entries) == tombstones_max
+    assert not overrides.merge(off.rows(), NOW)
+
+
+def test_the_overrides_of_one_region_do_not_displace_those_of_another():
+    """The key of a region may set any number of overrides for that region."""
+    overrides = with_override("us")
+    assert overrides.merge(many("eu/web/web-{}", "drain", OVERRIDES_MAX), NOW)
+    assert len(overrides.active(NOW)) == OVERRIDES_MAX
+    assert overrides.of_region("us", NOW)
 
 
 # Rules
