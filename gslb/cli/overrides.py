@@ -453,7 +453,7 @@ def _describe_remote_drain(target: str, drains: Sequence[ActiveOverride]) -> str
     if ends_in_s := max(each.dns_ends_in_s or 0.0 for each in drains):
         return f"{target}: resolvers may send clients for another {ends_in_s:.0f} s"
     if busy := {node for each in drains for node in each.busy_nodes or ()}:
-        return f"{target}: connections or sessions remain at {some_names(sorted(busy))}"
+        return f"{target}: clients or sessions remain at {some_names(sorted(busy))}"
     text = f"{target}: resolvers send it no more clients"
     if all(each.busy_nodes is None for each in drains):
         return f"{text}. No gslb node reports from there: check its balancer for running requests"

@@ -226,7 +226,10 @@ def print_grouped(texts: Mapping[str, str]) -> None:
 
 def describe_drain(drain: DrainReport) -> str:
     """Describe the progress of a drain on one line."""
-    parts = [f"{drain.clients_left} clients left, {drain.requests_left} active requests"]
+    clients = f"{drain.clients_left} clients left"
+    if drain.quiet_in_s:
+        clients = f"clients still arrive, {drain.clients_left} are connected"
+    parts = [f"{clients}, {drain.requests_left} active requests"]
     if drain.sessions_left:
         end = "stay until they end (see --sessions-until)"
         if drain.sessions_end_in_s is not None:

@@ -3,6 +3,7 @@
 import pytest
 
 from gslb.control.health.problems.regions import RETURN_MAX_S
+from gslb.control.overrides.drain_progress import QUIET_S
 from tests.simulation.applications import Shop
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
@@ -119,7 +120,7 @@ def test_a_drain_at_an_edge_waits_for_the_websockets_of_the_region(new_cluster):
     websocket = WebSocket(cluster, "dublin", Browser(cluster).cookie_header)
 
     waiting = cluster.output("drain", "dublin", "--wait", "10s", exit_code=1)
-    assert "connections or sessions remain at dublin/" in waiting
+    assert "clients or sessions remain at dublin/" in waiting
     cluster.output("drain", "dublin", "--sessions-until", "1s")
     assert websocket.wait_for_close() == SERVICE_RESTART
     assert "its nodes have none left" in cluster.output("drain", "dublin", "--wait", "30s")
@@ -140,3 +141,17 @@ def test_an_undrained_region_pages_only_if_it_does_not_return(new_cluster, retur
     cluster.wait(RETURN_MAX_S + 15)
     pages = {each.rule for each in cluster.trace.notifications if each.level == "page"}
     assert pages == (set() if returns else {"region_down"})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("on", ["dublin", "edge-1"])
+def test_a_drain_waits_for_clients_that_ignore_the_ttl_but_not_for_health_checks(new_cluster, on):
+    cluster = new_cluster(servers_per_region=1)
+    configure(cluster, ttl={"min": "1s", "max": "1s"}, check={"type": "http", "path": "/health"})
+    start(cluster)
+    client = SteadyClient(cluster, "dublin")  # it keeps no connection open
+    waiting = cluster.output("drain", "dublin", "--wait", "5s", on=on, exit_code=1)
+    assert {"dublin": "clients still arrive", "edge-1": "remain at dublin/"}[on] in waiting
+    assert "0 clients left" not in waiting
+    client.stop()
+    cluster.output("drain", "dublin", "--wait", f"{QUIET_S + 3:.0f}s", on=on)

@@ -320,6 +320,7 @@ class RegionFailover:
             exchange.hop,
             keeps_session=keeps_session,
             is_unserved=bool(exchange.reason),
+            is_check=exchange.request.is_check,
         )
 
     def decide(
@@ -331,6 +332,7 @@ class RegionFailover:
         *,
         keeps_session: bool = False,
         is_unserved: bool = False,
+        is_check: bool = False,
     ) -> Forward | RegionRedirect | None:
         """Decide where a request goes. Return None if no other region can take it.
 
@@ -341,10 +343,11 @@ class RegionFailover:
             hop: The client, if another node has forwarded the request (see `forwarded_client`).
             keeps_session: Only this request leaves; its sticky session stays here.
             is_unserved: The request leaves because no server here could take it.
+            is_check: It is a health check. If that were counted, a drain would never be done.
         """
         # A request that came from another region is never forwarded again, which prevents loops.
         if hop is not None and not hop.from_edge:
-            self._count("second_hop")
+            self._count("second_hop", is_check=is_check)
             return None
 
         service, named = self._find_service(host)
@@ -354,7 +357,7 @@ class RegionFailover:
             steered_as = self._steered_as(service, host, named=named)
             choice = self._choose_region(service, steered_as, client.address, host)
         if choice is None:
-            self._count("no_region")
+            self._count("no_region", is_check=is_check)
             return None
         pool, server, region = choice
 
@@ -368,7 +371,7 @@ class RegionFailover:
             and not is_presigned(request)
             and self._world is not None
         ):
-            self._count("redirected")
+            self._count("redirected", is_check=is_check)
             url = self._rule.services[service].url_of(region)
             url = url.replace("*", self._world.plan.below(host_name(host)), 1)
             return _redirect(region, url, request)
@@ -379,7 +382,7 @@ class RegionFailover:
 
         # Forward the request. If its Host names this region, replace it with a name that the other
         # region knows.
-        self._count("proxied")
+        self._count("proxied", is_check=is_check)
         public_name = "" if named else self._public_name(service, host)
         client = client._replace(keeps_session=keeps_session, is_unserved=is_unserved)
         signed = self._sign(request, client, public_name)
@@ -524,8 +527,9 @@ class RegionFailover:
         self._count("failed")
         return True
 
-    def _count(self, result: str) -> None:
-        self._cells[self._result_cells[result]] += 1
+    def _count(self, result: str, *, is_check: bool = False) -> None:
+        if not is_check:
+            self._cells[self._result_cells[result]] += 1
 
     def _own_host(self, host: str) -> str:
         """Return the host or wildcard in this region's URLs that matches `host`, or ""."""

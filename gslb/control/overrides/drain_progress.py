@@ -5,6 +5,7 @@ It consists of the clients and sessions that are left, and how long resolvers ma
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Mapping
 from dataclasses import replace
@@ -19,6 +20,9 @@ from gslb.runtime.messages import UsedSessions
 from gslb.runtime.publisher import Publisher
 
 SESSION_IDLE_S = 120.0  # a session that wasn't used for this time no longer counts
+# A client whose resolver ignores the TTL has no connection between two requests, because a draining
+# region closes it after each response. So clients count as gone only after this time without one.
+QUIET_S = 10.0
 SESSIONS_MAX = 100_000  # sessions that are counted
 # The values of the label `result` of the metric `gslb_region_failover_total`.
 FAILOVER_RESULTS = ("proxied", "redirected", "no_region", "second_hop")
@@ -46,6 +50,9 @@ class DrainProgress(Component):
         self._draining_since: float | None = None
         # How many requests had been sent to other regions when the drain began, by result.
         self._failovers_before_drain: dict[str, int] = {}
+        # The same counts at the last update, and when they last changed during the drain.
+        self._failovers: dict[str, int] = {}
+        self._failover_at = -math.inf
 
     def update(self, reason: str, now: float, sessions_end_in_s: float | None) -> None:
         """Record whether the node drains.
@@ -58,11 +65,14 @@ class DrainProgress(Component):
         self._reason = reason
         draining = bool(reason)
         self._sessions_end_in_s = sessions_end_in_s
-        if draining == (self._draining_since is not None):
-            return
-        self._draining_since = now if draining else None
-        self._failovers_before_drain = self._failover_counts()
-        self._session_used_at.clear()
+        if draining != (self._draining_since is not None):
+            self._draining_since = now if draining else None
+            self._failovers_before_drain = self._failovers = self._failover_counts()
+            self._failover_at = -math.inf
+            self._session_used_at.clear()
+        elif draining and (failovers := self._failover_counts()) != self._failovers:
+            self._failovers = failovers
+            self._failover_at = now
 
     def _record_sessions(self, slot: int, message: UsedSessions) -> None:
         del slot
@@ -122,6 +132,7 @@ class DrainProgress(Component):
                 name: count - self._failovers_before_drain[name]
                 for name, count in self._failover_counts().items()
             },
+            quiet_in_s=round(max(0.0, self._failover_at + QUIET_S - now), 1),
             dns_ends_in_s=round(dns_ends_in_s, 1),
             busy_nodes=busy_nodes,
             done=False,
@@ -144,5 +155,6 @@ def _is_node_drained(progress: DrainReport) -> bool:
         progress.clients_left
         or progress.sessions_left
         or progress.sessions_known_in_s
+        or progress.quiet_in_s
         or progress.dns_ends_in_s
     )

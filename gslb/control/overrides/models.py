@@ -142,6 +142,7 @@ class DrainReport:
         Mapping[str, int],
         doc("the increase of `gslb_region_failover_total` during the drain, by result"),
     ]
+    quiet_in_s: Annotated[float, doc("the time until the last of these requests is 10 s ago")] = 0.0
     dns_ends_in_s: Annotated[
         float, doc("how long resolvers may cache an answer from before the drain")
     ]
