@@ -7,11 +7,15 @@ until more than 46 % of the servers are down.
 The last quarter always stays. Only a self-report of no servers, or the probes of other nodes, take
 a whole region out of service. What the remaining servers make of their clients is judged by
 share_controller.py.
+
+A region with another balancer reports nothing, so its observers apply the same rule to its targets.
 """
 
 from __future__ import annotations
 
 import math
+from collections.abc import Collection
+from typing import NamedTuple
 
 STEPS = 4  # the share changes in quarters
 SHARE_STEP = 1 / STEPS
@@ -20,8 +24,30 @@ OVERPROVISIONED = 1.4
 RECOVERY_S = 2.0  # for each quarter
 
 
+class TargetStates(NamedTuple):
+    """The current addresses of a region, and those of them that are down."""
+
+    ipv4: Collection[str]
+    ipv6: Collection[str]
+    down: Collection[str]
+
+    @property
+    def healthy(self) -> float:
+        """The share of the addresses that aren't down, in the family that has lost the most.
+
+        A family without any such address doesn't count. Its clients have left the region already,
+        and it says nothing about the room for those of the other family.
+        """
+        shares = [
+            sum(address not in self.down for address in family) / len(family)
+            for family in (self.ipv4, self.ipv6)
+            if family
+        ]
+        return min(filter(None, shares), default=1.0)
+
+
 class CapacityShare:
-    """The share of its clients for which one region node has servers.
+    """The share of its clients for which a region node has servers, or an external region targets.
 
     Attributes:
         share: The current share, from SHARE_MIN to 1.

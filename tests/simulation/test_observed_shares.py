@@ -1,7 +1,8 @@
-"""Clients return gradually after an outage, and leave an external region that is overloaded."""
+"""Clients return gradually after an outage, and leave an external region without room for them."""
 
 import pytest
 
+from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
     BERLIN,
@@ -11,6 +12,7 @@ from tests.simulation.helpers import (
     configure,
     dns_region,
     explain,
+    query,
     region_states,
     start,
     use_other_balancer,
@@ -226,3 +228,48 @@ def test_a_longer_path_with_packet_loss_moves_nobody(external):
     external.set_links(round_trip_s=0.4, loss=0.03)
     external.wait(120)
     assert events(external) == []
+
+
+# Failed targets of an external region
+
+
+def with_one_of_three_targets(new_cluster, failback="immediate", **probe):
+    cluster = new_cluster(servers_per_region=3)
+    configure(cluster)
+    remove_redis(cluster)
+    cluster.file("gslb.yaml").update("probe", **probe)
+    targets = map(address, cluster.topology.servers_of("dublin"))
+    use_other_balancer(cluster, "dublin", *targets, failback=failback)
+    use_other_balancer(cluster, "virginia")
+    start(cluster)
+    cluster.kill("dublin-web-2")
+    assert shares(cluster, 5) == [1.0]
+    cluster.kill("dublin-web-3")
+    cluster.wait(5)
+    return cluster
+
+
+def clients_of_dublin(cluster):
+    """Return the share of the networks in Germany that get any of its targets."""
+    targets = set(map(address, cluster.topology.servers_of("dublin")))
+    return sum(query(subnet=subnet)[0][0] in targets for subnet in GERMANY) / len(GERMANY)
+
+
+def test_failed_targets_lower_the_share_until_they_return(new_cluster):
+    cluster = with_one_of_three_targets(new_cluster)
+    reason = "33% of its targets are up, so it can serve 50% of its clients"
+    assert reason in dublin(cluster).reason
+    assert reason in str(explain(cluster, BERLIN))
+    assert cluster.logged("edge-1", "the capacity share of region dublin is 50 %")
+    assert 0.25 <= clients_of_dublin(cluster) <= 0.75
+
+    cluster.output("override", "force", "up", "dublin")
+    assert clients_of_dublin(cluster) == 1
+    cluster.output("undrain", "dublin")
+    cluster.start("dublin-web-2")
+    assert shares(cluster, 10) == [0.5, 0.75, 1.0]
+
+
+@pytest.mark.parametrize("settings", [{"spill": "0%"}, {"failback": "manual"}], ids=str)
+def test_failed_targets_move_nobody_without_spill_or_with_a_manual_failback(new_cluster, settings):
+    assert clients_of_dublin(with_one_of_three_targets(new_cluster, **settings)) == 1

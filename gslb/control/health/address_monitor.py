@@ -88,7 +88,7 @@ class AddressMonitor:
 
     def _log_changes(self) -> None:
         # An address stays in the log as down if the others follow it, although it is then answered.
-        down = {key for key, status in self.health.faults.items() if status.state is State.DOWN}
+        down = set(self.down())
         for key, status in self.health.omitted():
             if key in down and key not in self._logged:
                 self._logged.add(key)
@@ -108,10 +108,10 @@ class AddressMonitor:
         )
 
     def restore(self, down: Iterable[OwnedAddress]) -> None:
-        """Restore what `saved_state` returned in this node's last run."""
+        """Restore what `down` returned in this node's last run."""
         self.health.restored = set(down)
 
-    def saved_state(self) -> list[OwnedAddress]:
+    def down(self) -> list[OwnedAddress]:
         """Return the addresses that are down."""
         faults = self.health.faults
         return sorted(key for key, status in faults.items() if status.state is State.DOWN)

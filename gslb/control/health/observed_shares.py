@@ -1,11 +1,13 @@
-"""Keeps the ObservedShare of each region, and logs when clients begin to move and are all back."""
+"""Keeps the shares that this node gives to regions, and logs when clients move and are all back."""
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Collection, Mapping
+from dataclasses import replace
 
 from gslb.common.events import emit
+from gslb.health.capacity_share import CapacityShare, TargetStates
 from gslb.health.observed_share import Cause, ObservedShare
 from gslb.health.probing.probes import ProbeResult
 from gslb.health.region_view import RegionHealth
@@ -15,11 +17,15 @@ log = logging.getLogger("gslb.control")
 
 
 class ObservedShares:
-    """The part of RegionMonitor that applies health/observed_share.py to all regions."""
+    """The part of RegionMonitor that applies health/observed_share.py to all regions.
+
+    It also applies health/capacity_share.py to the targets of those that have another balancer.
+    """
 
     def __init__(self, health: RegionHealth) -> None:
         self._health = health
         self._shares: dict[str, ObservedShare] = {}
+        self._capacities: dict[str, CapacityShare] = {}
         self._external: Collection[str] = ()
         # For each region, the others that have a service in common with it.
         self._alternatives: dict[str, set[str]] = {}
@@ -36,6 +42,9 @@ class ObservedShares:
             for region in service.regions
         }
         self._shares = {name: self._shares.get(name) or ObservedShare() for name in names}
+        self._capacities = {
+            name: self._capacities.get(name) or CapacityShare() for name in external
+        }
         self._logged = {name: self._logged.get(name) for name in names}
         groups = {
             frozenset(region.name for region in service.regions)
@@ -59,12 +68,23 @@ class ObservedShares:
             now, may_be_overload=result.may_be_overload, has_replied=result.excerpt is not None
         )
 
-    def apply(self, statuses: Mapping[str, RegionStatus], now: float) -> dict[str, RegionStatus]:
-        """Return the statuses from RegionHealth with the lowered shares."""
+    def apply(
+        self, statuses: Mapping[str, RegionStatus], targets: Mapping[str, TargetStates], now: float
+    ) -> dict[str, RegionStatus]:
+        """Return the statuses from RegionHealth with the lowered shares.
+
+        Of `targets`, only the regions with another balancer count.
+        """
         health = self._health
         spill = health.options.spill
         # An isolated observer knows nothing about other regions, whatever their last states were.
         is_active = bool(spill) and not health.isolated
+        if is_active:
+            statuses = dict(statuses)
+            for name in sorted(self._capacities.keys() & targets.keys()):
+                statuses[name] = self._with_capacity(
+                    name, statuses[name], targets[name].healthy, now
+                )
         up = {name for name, status in statuses.items() if is_active and status.state is State.UP}
         fine = {name for name in up if statuses[name].share >= 1.0 and self._shares[name].is_fine}
         lowered = {}
@@ -84,6 +104,25 @@ class ObservedShares:
             elif status.state is State.DOWN:
                 self._logged[name] = None  # its return is a new event
         return lowered
+
+    def _with_capacity(
+        self, name: str, status: RegionStatus, healthy: float, now: float
+    ) -> RegionStatus:
+        """Return the status with the share of its clients for which the region has targets."""
+        capacity = self._capacities[name]
+        share_min = 1.0 - self._health.options.spill
+        old_share = max(share_min, capacity.share)
+        share = max(share_min, capacity.update(healthy, now))
+        if status.forced or status.state is State.DOWN:
+            return status
+        cause = f"{healthy:.0%} of its targets are up"
+        if share != old_share:
+            text = f"the capacity share of region {name} is {100 * share:.0f} %"
+            emit(log, "share", name, f"{share:.2f}", text, reason=cause)
+        if share >= status.share:
+            return status
+        reason = f"{status.reason}; {cause}, so it can serve {share:.0%} of its clients"
+        return replace(status, share=share, reason=reason)
 
     def _is_failing(self, name: str, status: RegionStatus) -> bool:
         """Return whether a region is down by health, and hasn't begun to recover."""

@@ -39,6 +39,7 @@ from gslb.control.health.responses import MonitoredRegion, RegionHealthSection
 from gslb.control.health.target_names import TargetNames
 from gslb.control.plans.component import Plans
 from gslb.health.address_view import REGION_ADDRESSES
+from gslb.health.capacity_share import TargetStates
 from gslb.health.check import CheckRule
 from gslb.health.evidence import OWN_PROBE, Evidence
 from gslb.health.last_resort import Fences, last_resort
@@ -346,7 +347,16 @@ class RegionMonitor(Component):
         for name in held_before.keys() - held.keys():
             state = statuses[name].state.value
             emit(log, "region", name, state, f"region {name} is no longer held: it is {state}")
-        return self._shares.apply(statuses, now)
+        down = self.addresses.down()
+        targets = {
+            name: TargetStates(
+                addresses.published.ipv4,
+                addresses.published.ipv6,
+                {key.address for key in down if key.owner == name},
+            )
+            for name, addresses in self.addresses.health.sets.items()
+        }
+        return self._shares.apply(statuses, targets, now)
 
     def usable_addresses(self, regions: Mapping[str, RegionStatus]) -> dict[str, RegionAddresses]:
         """Return the part of `Status.addresses` for regions.
@@ -427,7 +437,7 @@ class RegionMonitor(Component):
             name: state for name, state in self.health.last_good.items() if name not in self.new
         }
         uptimes = self.health.uptimes.saved_state(time.monotonic(), time.time())
-        return SavedRegions(known, uptimes, self.addresses.saved_state())
+        return SavedRegions(known, uptimes, self.addresses.down())
 
     # Problems
 

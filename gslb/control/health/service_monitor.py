@@ -313,7 +313,7 @@ class ServiceMonitor(Component):
 
     def saved_state(self) -> SavedServices:
         """Return the state that must survive a restart."""
-        return SavedServices(sorted(self.health.down), self.addresses.saved_state())
+        return SavedServices(sorted(self.health.down), self.addresses.down())
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if not self._is_edge:
