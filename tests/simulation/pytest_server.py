@@ -6,6 +6,7 @@ Each test gets a forked process with a pytest of its own, so it can use fixtures
 from __future__ import annotations
 
 import contextlib
+import importlib
 import io
 import json
 import os
@@ -22,6 +23,7 @@ LOG_LINES_MAX = 200  # shown when a test fails
 OPTIONS = (
     *("--config-file", os.devnull, "--rootdir", ".", "--noconftest", "--import-mode=importlib"),
     *("-p", "no:cacheprovider", "-p", "no:logging", "-p", "no:faulthandler"),
+    *("-p", "no:junitxml", "-p", "no:unittest", "-p", "no:doctest", "-p", "no:pastebin"),
     *("-p", "no:unraisableexception"),  # it would collect the garbage of killed processes
     *("--disable-plugin-autoload", "--disable-warnings", "--capture=sys", "--tb=short", "-q"),
 )
@@ -62,6 +64,8 @@ def run_test(test_id: str, folder: Path) -> dict[str, object]:
 def main() -> None:
     os.environ.pop("PYTEST_ADDOPTS", None)
     load_simulator()
+    for module in ("helpers", "config_edits", "http_clients"):  # most tests import these
+        importlib.import_module(f"tests.simulation.{module}")
     for line in sys.stdin:
         result = run_forked(partial(run_test, line.removesuffix("\n")))
         print(json.dumps(result), flush=True)

@@ -4,22 +4,59 @@ from __future__ import annotations
 
 import importlib
 import pkgutil
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from fakeredis.commands_mixins import scripting_mixin
+from fakeredis.model import is_write_command
 
 import gslb
 from gslb.common import json_documents
 from gslb.common.report_fields import DECLARED_FIELDS
+from gslb.config.compile.fingerprints import fingerprints
+from gslb.config.files.revisions import Revisions
+from gslb.config.load import load
 from gslb.control.balancing.autoscaling.models import SavedScaling
+from gslb.control.health.models import SavedRegions, SavedServers
 from gslb.control.status.cluster_responses import ClusterResponse
+from gslb.model import Location
+from gslb.steering.cables import cable_km
+from gslb.steering.geo.cities import country_of
 
 NOT_PRELOADED = ("gslb.__main__", "gslb.control.certificates.acme.client", "gslb.tools.")
+SAMPLE_CONFIG = Path(__file__).resolve().parents[2] / "regions"
 
 
 def install() -> None:
+    _preload()
+    scripting_mixin.LUA_MODULE.LuaRuntime = _Lua
+    # It lists all globals at each `redis.call`. The tests with a real Redis would show a new one.
+    scripting_mixin._check_for_lua_globals = lambda *_: None
+
+
+def _preload() -> None:
     """Do once, before the forks, what a node or a command does on first use."""
     for module in pkgutil.walk_packages(gslb.__path__, "gslb."):
         if not module.name.startswith(NOT_PRELOADED):
             importlib.import_module(module.name)
     for field in DECLARED_FIELDS.values():
         field.validate(())  # builds its schema
-    for document_type in (ClusterResponse, SavedScaling):
+    for document_type in (ClusterResponse, Revisions, SavedRegions, SavedScaling, SavedServers):
         json_documents._adapter(document_type)
+    fingerprints(load(SAMPLE_CONFIG, environment={}), edge=True)
+    # Each of these reads a table.
+    nowhere = Location(0.0, 0.0)
+    country_of(nowhere)
+    cable_km(nowhere, nowhere)
+    is_write_command(b"set")
+
+
+class _Lua(scripting_mixin.LUA_MODULE.LuaRuntime):
+    """fakeredis would compile a script for each call, and then collect all garbage."""
+
+    def __init__(self, *_: object, **__: object) -> None:
+        self._compile = cache(self.compile)
+
+    def execute(self, script: bytes | str) -> Any:
+        return None if script == "collectgarbage()" else self._compile(script)()
