@@ -368,7 +368,7 @@ def test_a_drain_is_not_done_while_a_name_has_no_other_region(new_cluster):
     cluster, _, virginia = prepare(new_cluster)
     run(cluster)
     cluster.output("drain", "virginia")
-    cluster.wait(600)
+    cluster.wait(20)  # longer than the TTL
     assert f"can serve {IN_VIRGINIA};" in cluster.output("drain", "virginia", "--dry-run")
     output = cluster.output("drain", "virginia", "--wait", "80s", exit_code=1)
     assert f"virginia keeps the clients of {IN_VIRGINIA}" in output
@@ -633,5 +633,5 @@ def test_a_region_that_no_service_uses_can_be_drained_and_awaited(new_cluster):
     cluster.file("gslb.yaml").update("services", **services)
     start(cluster)
     cluster.output("drain", unused)
-    cluster.wait(600)
+    cluster.wait(20)  # longer than the TTL
     assert "no more clients" in cluster.output("drain", unused, "--wait", "3s")
