@@ -66,6 +66,7 @@ def run_ci(folder: Path, failing: str = "none") -> subprocess.CompletedProcess[s
     scripts = {
         ".ci/run": (ROOT / ".ci/run").read_text(),
         ".ci/apt": "#!/bin/sh\n",
+        "setsid": "#!/bin/sh\n",  # a job at idle priority may take long to end on a busy machine
         "make": f'#!/bin/sh\n[ "$1" != -C ] || shift 2\necho "$@"\n[ "$1" != {failing} ]\n',
     }
     (folder / ".ci").mkdir()
@@ -78,7 +79,7 @@ def run_ci(folder: Path, failing: str = "none") -> subprocess.CompletedProcess[s
 def test_ci_holds_every_commit_to_all_of_it_and_ends_with_the_tests(tmp_path: Path) -> None:
     done = run_ci(tmp_path)
     assert done.returncode == 0, done.stderr
-    assert done.stdout.splitlines() == [
+    assert re.sub(r"results=\S+", "results=FOLDER", done.stdout).splitlines() == [
         ".venv",
         "drill-report RUNS=1 KINDS=kill partition",
         "soak MINUTES=1 SEED=1",
@@ -88,7 +89,8 @@ def test_ci_holds_every_commit_to_all_of_it_and_ends_with_the_tests(tmp_path: Pa
         "attack ATTACK=--short",
         "differential DIFFERENTIAL=--ci",
         "failover-load FAILOVER=--short",
-        "test-all PYTEST=--require-programs",
+        "0 simulated tests have run so far.",
+        "test-all PYTEST=--require-programs --simulated-results=FOLDER",
     ]
 
 
