@@ -35,6 +35,11 @@ TARGET_MAX = 800
 
 # This is the author of the overrides that gslb sets itself, because of `failback`.
 FAILBACK = "failback"
+# These are the reasons of its drains for `failback: manual`. The second is not shared with others.
+WAITS = "its clients were sent elsewhere, and it waits for a manual failback: run gslb undrain"
+WAITS_HERE = (
+    "this edge sent its clients elsewhere, and waits for a manual failback: run gslb undrain"
+)
 
 # These actions set the state of their target.
 STATES = {"drain": State.DRAINING, "up": State.UP, "down": State.DOWN}
@@ -161,9 +166,19 @@ class Override:
         has_expired = 0 < self.expires_ms <= now_ms
         return not is_tombstone and not has_expired
 
+    @property
+    def is_wait(self) -> bool:
+        """Whether this is the drain that an edge sets because of `failback: manual`."""
+        return self.author == FAILBACK and self.action == "drain" and not self.expires_ms
+
+    @property
+    def is_unconfirmed(self) -> bool:
+        """Whether it is such a drain that only this edge has: see `is_confirmed`."""
+        return self.is_wait and self.reason == WAITS_HERE
+
     def sessions_end_in_s(self, now_ms: int) -> float | None:
         """Return how long a region with this override still serves sessions; None for no limit."""
-        if self.action == "down":
+        if self.action == "down" or self.is_wait:
             return 0.0
         if not self.sessions_until_ms:
             return None

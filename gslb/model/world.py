@@ -219,6 +219,8 @@ class Status:
         fail_open: The servers that only their checks keep out, and that get requests if no other
             can (balancer/availability.py), by ``pool/server id``. All values are true.
         pool_shares: The pools of this node whose clients have bad outcomes, or are sent away.
+        waiting: By service, the regions that wait for their manual failback, also a region node's
+            own. The one that served last is at the end.
     """
 
     generation: int = 0
@@ -240,6 +242,7 @@ class Status:
     claims: Mapping[str, Claims] = field(default_factory=dict)
     fail_open: Mapping[str, bool] = field(default_factory=dict)
     pool_shares: Mapping[ServicePool, PoolShare] = field(default_factory=dict)
+    waiting: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
     def claims_for(self, name: str, service: str) -> Claims:
         """Return the claims for a name of a service, or else those for the service's own name."""

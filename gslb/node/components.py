@@ -48,6 +48,7 @@ from gslb.control.overrides.api import OverrideApi
 from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.drain_cost_api import DrainCosts
 from gslb.control.overrides.drain_progress import DrainProgress
+from gslb.control.overrides.failback_monitor import FailbackMonitor
 from gslb.control.overrides.previews import OverridePreviews
 from gslb.control.plans.component import Plans
 from gslb.control.plans.prefix_tables import PrefixTables
@@ -168,6 +169,7 @@ class Components:
             # Overrides
             self.drain,
             self.overrides,
+            self.failback,
             self._override_api,
             # Health
             self.capacity,
@@ -289,6 +291,7 @@ class Components:
             evaluate,
             failing_checks=lambda: self.regions.failing() | self.servers.failing(),
         )
+        self.failback = FailbackMonitor(context, plans, members, self.overrides)
         self.drain = DrainProgress(context, plans, publisher, members)
         self._peers = Peers(context, self.store.sync)
         self._precheck = ServerPreCheck(context, plans, publisher, self.prober)

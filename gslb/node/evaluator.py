@@ -13,6 +13,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import replace
 
+from gslb.balancer.self_report import has_servers
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, to_json
 from gslb.control.health.models import SavedRegions, SavedServers, SavedServices
@@ -73,10 +74,12 @@ class StatusEvaluator:
             self._components.breakers.lease(now)
 
     async def _wait_for_first_round(self) -> None:
-        """Wait briefly for the first probe results and the serials of the zones."""
+        """Wait briefly for other edges, the first probe results and the serials of the zones."""
         components = self._components
         regions = components.regions
         began = time.monotonic()
+        while components.failback.may_miss_waits(began, time.monotonic()):
+            await asyncio.sleep(FIRST_ROUND_POLL_S)
         while not (regions.health.restored or regions.complete()):
             if time.monotonic() >= began + FIRST_PROBES_S:
                 return
@@ -159,15 +162,18 @@ class StatusEvaluator:
         )
 
         # Each of the following steps needs the results of those before it.
+        is_isolated = components.regions.health.isolated
+        status = components.failback.evaluate(status, now, is_isolated=is_isolated)
         status = replace(status, share=components.capacity.measure(plan, status, now))
         status = components.outcomes.evaluate(status, now)
         status = replace(
             status,
-            last_resort=components.regions.last_resort(plan, status, now),
+            last_resort=components.regions.last_resort(
+                plan, status, now, components.failback.last_resort()
+            ),
             leaders=components.leaders.evaluate(status),
             geo_missing=components.plans.config.geo.database is not None and plan.geo is None,
         )
-        is_isolated = components.regions.health.isolated
         self._observe_claims(status.claims)
         components.updates.observe(
             status, components.regions.names.known, now, is_isolated=is_isolated
@@ -213,7 +219,9 @@ class StatusEvaluator:
         now = time.monotonic()
         beats = self._control_row.header[SUPERVISOR_BEATS] or now  # 0: there is no supervisor
         stalled_s = self._supervisor_stall.look(os.getppid(), beats, now)
-        if reason := self._components.overrides.draining:
+        balancer = self._components.plans.plan.balancer
+        can_serve = balancer is None or has_servers(balancer, self._publisher.status)
+        if reason := self._components.overrides.draining(has_servers=can_serve):
             return reason
         if reason := self._components.automatic_certificates.draining:
             return reason

@@ -113,6 +113,7 @@ class StatusChange(Message):
     claims: Mapping[str, Claims | None] = field(default_factory=dict)
     fail_open: Mapping[str, bool | None] = field(default_factory=dict)
     pool_shares: Mapping[ServicePool, PoolShare | None] = field(default_factory=dict)
+    waiting: Mapping[str, tuple[str, ...] | None] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

@@ -52,6 +52,7 @@ from gslb.steering.restrictions import (
     follows_leader,
     group_key,
     restriction,
+    without_waiting,
 )
 
 # An answer contains at most this many addresses, unless a `limit` policy sets a lower number.
@@ -163,15 +164,17 @@ def decide(
 
     last_resort = status.last_resort.get(service.name, ())
     if restricted is not None:
-        # Later steps must not see the regions that the client may not get.
-        candidates = _permitted(candidates, restricted, notes)
-        if not candidates:
-            return Decision(
-                service.name, "restricted", (), int(service.ttl_min_s), trace=tuple(notes)
-            )
         last_resort = status.last_resort.get(
             group_key(service.name, restricted.regions), last_resort
         )
+
+    # Later steps must not see the regions that the client may not get.
+    candidates = _permitted(candidates, restricted, notes)
+    not_waiting = without_waiting(service, restricted, status)
+    candidates = _permitted(candidates, not_waiting, notes)
+    restricted = not_waiting or restricted
+    if not candidates:
+        return Decision(service.name, "restricted", (), int(service.ttl_min_s), trace=tuple(notes))
 
     # If no region inside a client's fence claims the name, it is steered like an unclaimed one.
     if service.claims and is_claimed_by_any(service, candidates):
@@ -396,13 +399,13 @@ def _with_lost_family(
 
 
 def _permitted(
-    candidates: Sequence[Candidate], restricted: Restriction, notes: list[Note]
+    candidates: Sequence[Candidate], restricted: Restriction | None, notes: list[Note]
 ) -> list[Candidate]:
     """Return the candidates that the client may get, and add a note for each other one."""
     permitted = []
     for candidate in candidates:
         name = candidate.region.name
-        if name in restricted.regions:
+        if restricted is None or name in restricted.regions:
             permitted.append(candidate)
         else:
             notes.append(Note(restricted.policy, name, kept=False, reason=restricted.reason))
@@ -448,7 +451,8 @@ def steering_key(status: Status) -> tuple[Hashable | Mapping[str, object], ...]:
         )
         for name, leadership in status.leaders.items()
     }
-    return regions, status.last_resort, services, status.addresses, leaders, status.geo_missing
+    others = status.last_resort, status.addresses, status.waiting, status.geo_missing
+    return regions, services, leaders, *others
 
 
 def _run_chain(

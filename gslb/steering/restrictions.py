@@ -9,6 +9,8 @@ Only `restriction` decides this, and everything that chooses a region for a clie
   retries, region failover, `when_all_down`, overflow, overrides and `by_location`.
 - `DecisionCache.permitted`, for the choices that the engine doesn't make: the region of a sticky
   session, and the retries of a request that one region forwards to another.
+
+`without_waiting` narrows the result further, for new clients of a service with a manual failback.
 """
 
 from __future__ import annotations
@@ -86,6 +88,26 @@ def restriction(
         permitted |= {service.home}
     names = ", ".join(dict.fromkeys(location for location, _ in binding))
     return Restriction(permitted, Fence.name, f"outside the fence for {names}")
+
+
+def without_waiting(
+    service: Service, restricted: Restriction | None, status: Status
+) -> Restriction | None:
+    """Return `restricted` without the regions that wait for their manual failback; None if none do.
+
+    If all regions that could serve the client wait, the one that served last remains.
+    """
+    waiting = status.waiting.get(service.name)
+    if not waiting:
+        return None
+    regions = {region.name for region in service.regions}
+    if restricted is not None:
+        regions &= restricted.regions
+    regions = regions & {claim.region for claim in service.claims} or regions
+    if regions.isdisjoint(waiting):
+        return None
+    remaining = regions.difference(waiting) or [name for name in waiting if name in regions][-1:]
+    return Restriction(frozenset(remaining), "failback", "it waits for a manual failback")
 
 
 def _permitted_by_fence(

@@ -55,6 +55,7 @@ StateFileName = Literal[
     "recent-networks",
     "known-resolvers",
     "leaders",
+    "serving",
     "certificates",
     "acme",
     "dnssec-keys",

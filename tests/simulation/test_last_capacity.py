@@ -273,7 +273,7 @@ def test_a_session_is_not_served_by_a_pool_that_fails_in_one_region(new_cluster)
 @pytest.mark.slow
 def test_a_region_does_not_fail_open_while_another_waits_for_its_failback(new_cluster):
     cluster = prepare(new_cluster, service={"steering": ["failover"]})
-    cluster.file("dublin.yaml").add("failback", "manual")
+    cluster.file("dublin.yaml").add("failback", "after 10m")
     fail_checks(run(cluster), "dublin")
     cluster.wait(DOWN_S)
     cluster.servers[FIRST].statuses["/health"] = 200

@@ -102,6 +102,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "summary": {"version": "0.3.0", "configuration": "0a1b2c"},
         "stopped_by": "ada",
         "drained": False,
+        "health_changed_ms": now_ms,
         "problems": [
             [
                 "error_rate",

@@ -404,7 +404,8 @@ class Proxy:
     def _choose_inspection(self) -> None:
         """Give the routes their additional steps while requests may leave or be refused."""
         is_scarce = self.limiter.shedder.active or self.guard.restricts_clients
-        self._rules.is_shedding = is_scarce or self.failover.draining or self.shares.is_moving
+        may_leave = self.failover.draining or self.failover.waits or self.shares.is_moving
+        self._rules.is_shedding = is_scarce or may_leave
 
     def _measure_load(self, late_s: float, now: float) -> None:
         """Decide whether new requests wait in a run queue. `late_s` is how late the sweep is."""

@@ -47,6 +47,8 @@ from gslb.model import (
 from gslb.steering.decision_cache import DecisionCache
 from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import unit_share
+from gslb.steering.policies.fence import Fence
+from gslb.steering.restrictions import Restriction, is_restricted, without_waiting
 
 _REFUSE = RegionFailoverRule("refuse")
 
@@ -91,6 +93,7 @@ class RegionFailover:
         draining: Whether this region drains. Requests then go to another region, unless their
             session stays here.
         session_share: The share of the sessions that stay during a drain. See Status.
+        waits: Whether this region waits for a manual failback of any service.
     """
 
     def __init__(self, runtime: Runtime) -> None:
@@ -98,6 +101,7 @@ class RegionFailover:
         self.pools: Mapping[str, ProxyPool] = {}
         self.draining = False
         self.session_share = 1.0
+        self.waits = False
         self._secret = b""
         self._old_secrets: tuple[bytes, ...] = ()
         self._rule = _REFUSE
@@ -118,6 +122,7 @@ class RegionFailover:
         self.pools = pools
         self.draining = world.status.draining and bool(balancer.region_failover.services)
         self.session_share = world.status.session_share
+        self.waits = any(balancer.region in names for names in world.status.waiting.values())
         self._world = world
 
         if previous is None or previous.plan is not world.plan:
@@ -236,6 +241,49 @@ class RegionFailover:
             )
         return None
 
+    # Waiting for a manual failback
+
+    def must_leave(self, exchange: HttpExchange) -> bool:
+        """Whether a request must not be served here, because this region waits for its failback.
+
+        An operator's drain lets sessions and late clients finish, so it counts only once they end.
+        """
+        if not self.waits or exchange.request.is_check or exchange.route.config.stays_in_region:
+            return False
+        assert self._world is not None
+        plan, status = self._world.plan, self._world.status
+        here = self._runtime.balancer.region
+        host = host_name(exchange.host)
+        steered, named = self._find_service(exchange.host)
+        # The region's own name may stand for several services, of which only some wait.
+        is_for_all = not self.session_share
+        service = plan.services.get(steered if steered and is_for_all else plan.service_of(host))
+        if service is None:
+            return False
+        own = status.of(service.name, here)
+        if self.session_share and (own is None or own.session_share):
+            return False
+
+        # The client may have no other region. Without region failover, that can't be told here.
+        if is_restricted(service.chain) and not steered:
+            return False
+        permitted = self._permitted(exchange, steered, named=named) if steered else None
+        fence = None if permitted is None else Restriction(permitted, Fence.name, "")
+        service = service.with_claims(status.claims_for(host, service.name))
+        remaining = without_waiting(service, fence, status)
+        return remaining is not None and here not in remaining.regions
+
+    def _permitted(
+        self, exchange: HttpExchange, service: str, *, named: bool
+    ) -> frozenset[str] | None:
+        """Return the regions that the client of a request may get, or None for all."""
+        request = exchange.original or exchange.request.message
+        client = self._identify_client(request, exchange.hop or exchange.connection.peer)
+        return self._decisions.permitted(
+            self._steered_as(service, exchange.host, named=named),
+            _parse_client_address(client.address),
+        )
+
     # Failing open
 
     def is_last_resort(self, exchange: HttpExchange, *, has_returned: bool = False) -> bool:
@@ -266,15 +314,11 @@ class RegionFailover:
         others = {region.name for region in configured.regions} if configured else {*status.regions}
         others.discard(self._runtime.balancer.region)
         if service:
-            request = exchange.original or exchange.request.message
-            client = self._identify_client(request, hop or exchange.connection.peer)
-            permitted = self._decisions.permitted(
-                self._steered_as(service, exchange.host, named=named),
-                _parse_client_address(client.address),
-            )
+            permitted = self._permitted(exchange, service, named=named)
             others = others if permitted is None else others & permitted
 
-        # A drained region gets the clients if no other is up. It may be the primary by now.
+        # A drained region gets the clients if no other is up, unless it waits for its failback.
+        others.difference_update(status.waiting.get(name, ()))
         states = (status.of(name, other) for other in others)
         return all(health is not None and health.state is State.DOWN for health in states)
 

@@ -147,6 +147,7 @@ class Rules:
         route.checks = tuple(self._checks(config))
         first = *self._validation(), *route.checks
         shedding: list[Step] = [
+            self._leave_until_failback,
             self._leave_in_drain,
             self._restrict_client,
             self._limiter.shed_load,
@@ -223,6 +224,12 @@ class Rules:
             yield self._sticky.add_cookie
 
     # Steps that need the worker's state
+
+    def _leave_until_failback(self, exchange: HttpExchange) -> Verdict | None:
+        """Keep a request from servers whose data may be stale, even if no other region takes it."""
+        if not self._failover.must_leave(exchange):
+            return None
+        return self._failover.leave(exchange) or Refusal.of("failback_pending")
 
     def _leave_in_drain(self, exchange: HttpExchange) -> Verdict | None:
         """Send a request to another region, if there is one and no session or login keeps it here."""

@@ -204,7 +204,8 @@ class RulesSection(Section):
         AlertRule(for_s=5.0),
         description=(
             "a service is down in a region that is up, or has no region for some clients. It pages "
-            "if the service has at most one region left, or a `fence` has none"
+            "if the service has at most one region left, a `fence` has none, or only regions that "
+            "wait for a manual `failback` are left"
         ),
     )
     no_leader: AlertRule = Field(

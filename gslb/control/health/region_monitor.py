@@ -399,12 +399,18 @@ class RegionMonitor(Component):
         }
         return self._outages.observe(states, agreed)
 
-    def last_resort(self, plan: Plan, status: Status, now: float) -> Mapping[str, tuple[str, ...]]:
-        """Return `Status.last_resort`, and log when a service starts or stops using it."""
+    def last_resort(
+        self, plan: Plan, status: Status, now: float, served_last: Mapping[str, tuple[str, ...]]
+    ) -> Mapping[str, tuple[str, ...]]:
+        """Return `Status.last_resort`, and log when a service starts or stops using it.
+
+        `served_last` has the entries for services with a manual failback, which take precedence.
+        """
         previous = self._publisher.status.last_resort
         current = last_resort(
             self.failover_services.values(), status, self.health, now, self._fences
         )
+        current.update(served_last)
         services = {name for name, service in plan.services.items() if not service.home}
         for name in services & (current.keys() - previous.keys()):
             text = f"no region of {name} is up: clients get the regions of last resort"

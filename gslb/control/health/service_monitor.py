@@ -8,6 +8,7 @@ probes of regions. If there are more checks, their interval grows.
 from __future__ import annotations
 
 import logging
+import math
 import time
 from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import replace
@@ -284,13 +285,13 @@ class ServiceMonitor(Component):
                 emit(log, "services", region, "up", text, level=logging.INFO)
 
     def recovered(self, regions: Mapping[str, RegionStatus]) -> list[str]:
-        """Return the services with `failback` that have just recovered, as `service@region`."""
+        """Return the services with a delayed `failback` that have just recovered, as `service@region`."""
         states = {}
         agreed = []
         members = self._members
         is_only_observer = not members.known and (members.is_connected or not members.has_store)
         for name, service in self._plans.plan.services.items():
-            if not service.failback_s or not self.health.options:
+            if not 0 < service.failback_s < math.inf or not self.health.options:
                 continue
             for region in service.regions:
                 if region.name not in regions or regions[region.name].state is not State.UP:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from gslb.common.events import emit
@@ -22,12 +22,12 @@ from gslb.control.overrides.effects import (
     overrides_by_region,
     overrides_by_server,
 )
-from gslb.control.overrides.failback import FailbackDrain, failback_drains
+from gslb.control.overrides.failback import failback_drains
 from gslb.control.overrides.models import DRAINED, OVERRIDES, OverrideChange, OverridesStatus
-from gslb.control.overrides.problems import failback_pending, forced_up, forgotten_overrides
+from gslb.control.overrides.problems import forced_up, forgotten_overrides
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import FAILBACK, STATES, Override, Overrides, matches
+from gslb.health.overrides import FAILBACK, STATES, WAITS, WAITS_HERE, Override, Overrides, matches
 from gslb.model import OverrideTarget, RegionStatus, ServerKey, State
 from gslb.model.problems import Problem
 from gslb.model.steering import Claims
@@ -94,7 +94,7 @@ class OverrideControl(Component):
             violation: The safety rule that the operator breaks with it; "" if none.
 
         Raises:
-            ChangeRefused: There are too many overrides.
+            ChangeRefused: There are too many overrides, or this one would end a wait unnoticed.
         """
         now_ms = self._context.now_ms()
         expires_ms = 0
@@ -103,6 +103,12 @@ class OverrideControl(Component):
         sessions_until_ms = 0
         if change.sessions_until_s is not None:
             sessions_until_ms = now_ms + int(change.sessions_until_s * 1000)
+        replaced = self.overrides.entries.get((str(target), False))
+        if replaced is not None and replaced.is_wait and change.action in {"drain", "down"}:
+            if expires_ms:
+                message = f"{target} waits for a manual failback, so this override must not expire"
+                raise ChangeRefused(message, 409, "for")
+            sessions_until_ms = now_ms  # they have left already
         try:
             override = self.overrides.set(
                 str(target),
@@ -160,43 +166,68 @@ class OverrideControl(Component):
         now_ms = self._context.now_ms()
         drained = False
         for name in recovered:
-            for drain in failback_drains(name, self._plans.plan, self.overrides, now_ms):
-                if self._set_failback_drain(drain, now_ms):
+            for target, until_ms in failback_drains(name, self._plans.plan, self.overrides, now_ms):
+                reason = "it has recovered, and its failback is delayed"
+                text = f"{target} has recovered, and gets no new clients until its failback"
+                if self._set_failback_drain(target, reason, text, until_ms):
                     drained = True
         if drained:
             self._save()
         return drained
 
-    def _set_failback_drain(self, drain: FailbackDrain, now_ms: int) -> bool:
-        """Set and log a drain that delays a failback. Return False if it was refused."""
-        target = drain.target
+    def begin_waits(self, targets: Collection[str]) -> None:
+        """Drain what has just lost its clients, and has a manual failback, at this edge only."""
+        for target in targets:
+            text = f"the clients of {target} are sent elsewhere until `gslb undrain`"
+            self._set_failback_drain(target, WAITS_HERE, text)
+        if targets:
+            self._save()
+
+    def settle_wait(self, wait: Override, *, is_confirmed: bool) -> None:
+        """Share a drain of `begin_waits` with all nodes, or withdraw it."""
+        if is_confirmed:
+            text = f"{wait.target} waits for its manual failback at all nodes"
+            self._set_failback_drain(wait.target, WAITS, text)
+        else:
+            text = f"{wait.target} gets its clients back, because only this edge had lost it"
+            emit(log, "failback", wait.target, "withdrawn", text, author=FAILBACK)
+            # A removal would spread. Instead, take up again what the drain has hidden.
+            del self.overrides.entries[wait.key]
+            for member in self._members.known.values():
+                self._merge_from(member)
+        self._save()
+
+    def _set_failback_drain(self, target: str, reason: str, text: str, expires_ms: int = 0) -> bool:
+        """Set a drain that delays a failback, and log `text`. Return False if it was refused."""
         try:
             self.overrides.set(
                 target,
                 "drain",
-                reason=drain.reason,
+                reason=reason,
                 author=FAILBACK,
-                now_ms=now_ms,
-                expires_ms=drain.expires_ms,
+                now_ms=self._context.now_ms(),
+                expires_ms=expires_ms,
             )
         except ValueError as error:
             text = f"{target} gets its clients back at once, despite its failback: {error}"
             emit(log, "failback", target, "refused", text, level=logging.ERROR)
             return False
-        text = f"{target} has recovered, and gets no new clients until its failback"
-        emit(log, "failback", target, "pending", text, author=FAILBACK, reason=drain.reason)
+        emit(log, "failback", target, "pending", text, author=FAILBACK, reason=reason)
         return True
 
     # Reports between nodes
 
     def _merge(self, member: Member) -> None:
         """Merge the overrides of another node, and apply any that are new."""
-        now_ms = self._context.now_ms()
-        if self.overrides.merge_entries(member.get(OVERRIDES), now_ms, now_ms + member.ahead_ms):
-            active = self.overrides.active(now_ms)
+        if self._merge_from(member):
+            active = self.overrides.active(self._context.now_ms())
             log.info("new overrides from other nodes: %d are active", len(active))
             self._save()
             self._evaluate()
+
+    def _merge_from(self, member: Member) -> bool:
+        now_ms = self._context.now_ms()
+        return self.overrides.merge_entries(member.get(OVERRIDES), now_ms, now_ms + member.ahead_ms)
 
     def report(self) -> Mapping[str, object]:
         if self.overrides.entries != self._report_cache[0]:
@@ -218,7 +249,7 @@ class OverrideControl(Component):
                 override.parsed_target.region, context.region
             )
             is_current = position < RECENT_CHANGES or override.is_active(now_ms)
-            if context.role == "edge" or is_own or is_current:
+            if (context.role == "edge" or is_own or is_current) and not override.is_unconfirmed:
                 yield override
 
     def _save(self) -> None:
@@ -231,10 +262,14 @@ class OverrideControl(Component):
     # Effects
 
     def regions(self) -> dict[str, tuple[State, str]]:
-        """Return the forced states by region, each with the reason and its author."""
+        """Return the forced states by region, each with the reason and its author.
+
+        A wait for a manual failback is applied later, by `with_waits`.
+        """
         return {
             name: (STATES[override.action], override.text)
             for name, override in self._by_region().items()
+            if not override.is_wait
         }
 
     def taken_out(self) -> set[str]:
@@ -315,15 +350,15 @@ class OverrideControl(Component):
         now_ms = self._context.now_ms()
         return apply_session_shares(self.overrides, self._plans.plan, regions, now_ms)
 
-    @property
-    def draining(self) -> str:
-        """Why an override drains this region node; "" if none does."""
+    def draining(self, *, has_servers: bool) -> str:
+        """Return why an override drains this region node; "" if none does."""
         if not self._context.region:
             return ""
         override = self.overrides.of_region(self._context.region, self._context.now_ms())
         if override is None or override.action not in {"drain", "down"}:
             return ""
-        return override.text
+        # The self-report "draining" would end the alert about a region that has no servers yet.
+        return "" if override.is_wait and not has_servers else override.text
 
     def sessions(self) -> tuple[float, float | None]:
         """Return how this region node treats its sticky sessions during a drain.
@@ -345,8 +380,6 @@ class OverrideControl(Component):
         active = self.overrides.active(now_ms)
         yield from forgotten_overrides(active, now_ms, self._context.unix_s())
         yield from forced_up(self._overridden_failures(now_ms))
-        if self._context.role == "edge":
-            yield from failback_pending(self.overrides.states(now_ms))
 
     def _overridden_failures(self, now_ms: int) -> list[tuple[Override, str, str]]:
         """Return the override, the name and the error of each region or server that fails."""

@@ -1,4 +1,7 @@
-"""Decides what stays drained after it has recovered, according to the key `failback`."""
+"""Decides what stays drained after it has recovered, because of `failback: after 10m`.
+
+manual_failback.py has the rules for `manual`, which begin with the loss.
+"""
 
 from __future__ import annotations
 
@@ -15,17 +18,11 @@ class FailbackDrain(NamedTuple):
 
     Attributes:
         target: The region, or `service@region`.
-        expires_ms: When the drain ends; 0 if an operator must end it.
+        expires_ms: When the drain ends.
     """
 
     target: str
     expires_ms: int
-
-    @property
-    def reason(self) -> str:
-        if self.expires_ms:
-            return "it has recovered, and its failback is delayed"
-        return "it has recovered, and waits for a manual failback: run gslb undrain"
 
 
 def failback_drains(
@@ -33,7 +30,7 @@ def failback_drains(
 ) -> Iterator[FailbackDrain]:
     """Yield the drains to set for a region or service that has recovered.
 
-    A target that has an operator's override is skipped, so that the override stays in effect.
+    A target that has an operator's override, or waits for one, is skipped, so that this stays.
 
     Args:
         recovered: A region, or `service@region` if only this service was down there.
@@ -42,12 +39,13 @@ def failback_drains(
         now_ms: The time on the node's clock.
     """
     for target, delay_s in _failback_delays(recovered, plan).items():
-        if not delay_s:
+        if not delay_s or math.isinf(delay_s):
             continue
         existing = overrides.entries.get((target, False))
-        if existing is not None and existing.is_active(now_ms) and existing.author != FAILBACK:
+        is_kept = existing is not None and (existing.author != FAILBACK or existing.is_wait)
+        if existing is not None and is_kept and existing.is_active(now_ms):
             continue
-        yield FailbackDrain(target, 0 if math.isinf(delay_s) else now_ms + int(delay_s * 1000))
+        yield FailbackDrain(target, now_ms + int(delay_s * 1000))
 
 
 def _failback_delays(recovered: str, plan: Plan) -> dict[str, float]:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Annotated, Literal
 
 from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import Strict
 
 from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
-from gslb.common.report_fields import Entries, ReportField, declare_field
+from gslb.common.report_fields import Entries, ReportField, UnixMilliseconds, declare_field
 from gslb.health.overrides import (
     OVERRIDES_MAX,
     PERCENT_MAX,
@@ -166,6 +166,13 @@ class DrainStatus:
     drain: Annotated[DrainReport | None, doc("null unless this is a draining region node")] = None
 
 
+@dataclass(frozen=True, slots=True)
+class SavedServing:
+    """The state file `serving`: the regions that had the clients, by service."""
+
+    regions: Mapping[str, Sequence[str]] = field(default_factory=dict)
+
+
 # Reports
 
 # Other nodes accept a region node's overrides only for its own region: see store/senders.py.
@@ -178,4 +185,9 @@ OVERRIDES: ReportField[tuple[Override, ...]] = declare_field(
 # Whether a draining region node has no clients left; None if it doesn't drain.
 DRAINED: ReportField[bool | None] = declare_field(
     "drained", Annotated[bool, Strict()], default=None, from_any_region=True
+)
+# When a node started, or last saw a region of a service with a manual failback lost or return. An
+# edge omits it while it has a drain that it doesn't share yet, so that a starting edge waits for that.
+HEALTH_CHANGED: ReportField[int | None] = declare_field(
+    "health_changed_ms", UnixMilliseconds, default=None, from_any_region=True, readers="edges"
 )

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import shlex
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 
 from gslb.common.text import quoted, some_names
-from gslb.health.overrides import FAILBACK, Override
+from gslb.health.overrides import FAILBACK, Override, OverrideIndex
+from gslb.model import Service, State, Status, service_key
 from gslb.model.problems import Problem
 
 FORGOTTEN_AFTER_S = 86_400
@@ -78,10 +80,41 @@ def forced_up(failing: Iterable[tuple[Override, str, str]]) -> Iterator[Problem]
         yield Problem("forced_up", target, text)
 
 
-def failback_pending(active: Iterable[Override]) -> Iterator[Problem]:
+def failback_pending(active: Iterable[Override], status: Status) -> Iterator[Problem]:
     """Report what has recovered, and stays drained until an operator ends the drain."""
     for override in active:
-        if override.author == FAILBACK and not override.expires_ms:
+        health = status.of(override.parsed_target.service, override.parsed_target.region)
+        if override.is_wait and (health is None or health.state is not State.DOWN):
             target = override.target
             text = f"{target} has recovered, and waits for a manual failback"
             yield Problem("override_stale", f"{target} failback", text)
+
+
+def only_waiting_left(
+    services: Iterable[Service], active: Sequence[Override], status: Status
+) -> Iterator[Problem]:
+    """Page if a region could serve but waits, and all other regions of a service wait or are down.
+
+    There is one problem for each override that an operator could remove.
+    """
+    index = OverrideIndex(active)
+    affected: dict[str, list[str]] = {}
+    for service in services:
+        waiting = status.waiting.get(service.name)
+        if not waiting or len(service.regions) < 2:
+            continue
+        health = {region.name: status.of(service.name, region.name) for region in service.regions}
+        usable = [name for name, each in health.items() if each and each.state is not State.DOWN]
+        if set(usable) <= set(waiting):
+            for name in usable:
+                override = index.latest(service_key(service.name, name)) or index.latest(name)
+                if override is not None:
+                    affected.setdefault(override.target, []).append(service.name)
+    for target, names in affected.items():
+        text = (
+            f"all regions of {some_names(names)} are down or wait for a manual failback, so clients "
+            f"stay with the one that served last; if the data of {target} is up to date, run: "
+            f"gslb undrain {shlex.quote(target)}"
+        )
+        # The component belongs to no region, so that `region_down` doesn't hide the problem.
+        yield Problem("service_down", f"failback {target.replace('@', ' in ')}", text, "page")

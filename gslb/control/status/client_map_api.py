@@ -187,7 +187,11 @@ def _cache_key(service: Service, *statuses: Status) -> Hashable:
         has_states = any(
             service_key(service.name, region.name) in status.services for region in service.regions
         )
-        if has_states or not status.last_resort.keys().isdisjoint(keys):
+        if (
+            has_states
+            or service.name in status.waiting
+            or not status.last_resort.keys().isdisjoint(keys)
+        ):
             return service.name
     return steered_by(service), service.when_all_down, repr(service.overflow)
 

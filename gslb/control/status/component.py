@@ -199,6 +199,12 @@ class ClusterMonitor(Component):
         for name in plan.regions:
             default = State.UP if name == self._context.region else State.UNKNOWN
             override = self._overrides.of_region(name, self._context.now_ms())
+            if (
+                override is not None
+                and override.is_wait
+                and health.evaluated.get(name) is State.DOWN
+            ):
+                override = None  # the outage is what matters
             # While too many regions fail at once, steering keeps states that the checks contradict.
             is_kept = health.isolated or name in health.mass_failure.held
             if override is None and not is_kept:

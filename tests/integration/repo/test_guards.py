@@ -124,6 +124,20 @@ GUARDS = [
         simulated="test_6_clients_get_answers",
     ),
     Guard(
+        6,
+        "gslb/steering/engine.py",
+        "candidates = _permitted(candidates, not_waiting, notes)",
+        "pass",
+        "tests/unit/steering/test_engine.py",
+    ),
+    Guard(
+        6,
+        "gslb/control/overrides/manual_failback.py",
+        "elif _is_manual(service, region):",
+        "elif False:",
+        "tests/unit/control/overrides/test_manual_failback.py",
+    ),
+    Guard(
         7,
         "gslb/health/probing/runner.py",
         "started + interval_s - self._clock())",

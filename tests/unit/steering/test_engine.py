@@ -28,6 +28,7 @@ from gslb.model import (
 )
 from gslb.steering import engine
 from gslb.steering.policies.failover import Failover
+from gslb.steering.policies.fence import Fence
 from gslb.steering.policies.geo import Geo
 from gslb.steering.policies.limit import Limit
 from gslb.steering.policies.nearest import Nearest
@@ -813,3 +814,35 @@ def test_ipv4_only_service_never_answers_with_ipv6():
         )
         assert (decision.outcome, decision.regions) == ("no_address", ())
         assert {note.region for note in decision.trace} == {"eu", "us", "ap"}
+
+
+# Manual failback
+
+
+def waiting(*names: str, **states: State) -> Status:
+    return replace(status(**states), waiting={SERVICE.name: names})
+
+
+@pytest.mark.parametrize("when_all_down", WhenAllDown)
+def test_a_region_that_waits_gets_no_clients_even_if_all_others_are_down(when_all_down):
+    service = replace(SERVICE, when_all_down=when_all_down, fallback=("192.0.2.9",))
+    states = waiting("eu", "ap", eu=State.DRAINING, us=State.DOWN, ap=State.DRAINING)
+    assert decide(service, cluster_status=states).regions == (US,)
+    assert decide(service, cluster_status=states, last_good=("eu",)).regions == (US,)
+
+
+def test_if_all_regions_wait_the_one_that_served_last_keeps_the_clients():
+    states = waiting("eu", "ap", "us", eu=State.DRAINING, us=State.DOWN, ap=State.DRAINING)
+    assert decide(cluster_status=states).regions == (US,)
+
+
+def test_a_region_that_waits_is_not_answered_for_a_family_that_the_others_lack():
+    states = waiting("eu", "us", eu=State.DRAINING, us=State.DRAINING, ap=State.UP)
+    assert decide(cluster_status=states, family=6).outcome == "restricted"
+
+
+def test_a_region_that_waits_keeps_the_clients_that_a_fence_confines_to_it():
+    service = replace(SERVICE, chain=(Fence(countries={"DE": ("eu",)}), Nearest()))
+    states = waiting("eu", eu=State.DRAINING, us=State.DOWN, ap=State.DOWN)
+    assert decide(service, cluster_status=states).regions == (EU,)
+    assert decide(service, TOKYO, cluster_status=states).regions == (AP,)

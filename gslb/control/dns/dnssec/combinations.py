@@ -49,6 +49,7 @@ def health_for_combinations(
         regions=_without_details(status.regions),
         services=_without_details(status.services),
         last_resort=status.last_resort,
+        waiting=status.waiting,
         addresses=addresses,
         leaders={
             name: Leadership(leader.region, "", _without_details(leader.checks))
@@ -119,7 +120,8 @@ class LimitedAnswers:
         """Return a value that is equal for services whose clients get the same addresses."""
         status = self._status
         health = tuple(status.of(service.name, region.name) for region in service.regions)
-        is_special = service.name in status.leaders or service.name in status.last_resort
+        special = status.leaders, status.last_resort, status.waiting
+        is_special = any(service.name in by_service for by_service in special)
         return repr(service if is_special else replace(service, name="", urls={})), health
 
     def _distinct_answers(self, service: Service, family: int) -> Iterator[frozenset[str]]:

@@ -266,7 +266,12 @@ class UpdateControl(Component):
         """Share this edge's inputs of zone transfers, and return whether they have changed."""
         inputs = self._damper.inputs
         report = TransferReport(
-            inputs.states, inputs.addresses, inputs.aliases, is_isolated, self._transfers.started_s
+            inputs.states,
+            inputs.addresses,
+            inputs.aliases,
+            is_isolated,
+            self._transfers.started_s,
+            inputs.waiting,
         )
         if report == self._transfers:
             return False

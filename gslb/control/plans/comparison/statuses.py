@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from gslb.health.overrides import STATES, WEIGHT, matches
 from gslb.model import OverrideTarget, Plan, RegionStatus, State, Status
+from gslb.model.identifiers import service_key
 
 
 def with_own_region(plan: Plan, status: Status) -> Status:
@@ -68,13 +69,24 @@ def after_override(
             base = services.get(pair) or regions.get(region)
             if base is not None:
                 services[pair] = overridden(base, region)
-    return replace(status, regions=regions, services=services)
+    waiting = status.waiting
+    if action in {"auto", "up"}:
+        waiting = {
+            service: tuple(
+                name
+                for name in names
+                if not (matches(pattern, name) or matches(pattern, service_key(service, name)))
+            )
+            for service, names in waiting.items()
+        }
+    return replace(status, regions=regions, services=services, waiting=waiting)
 
 
 def destinations(status: Status) -> tuple[object, ...]:
     """Return the parts of a Status that decide where clients go, without texts and times."""
     leaders = {service: leader.region for service, leader in status.leaders.items()}
-    return _states(status.regions), _states(status.services), status.last_resort, leaders
+    states = _states(status.regions), _states(status.services)
+    return *states, status.last_resort, status.waiting, leaders
 
 
 def _states(statuses: Mapping[str, RegionStatus]) -> Mapping[str, Hashable]:

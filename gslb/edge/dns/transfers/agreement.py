@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Annotated
 
@@ -20,6 +20,7 @@ from pydantic import StrictBool, StrictStr
 from gslb.common.report_fields import Count, Entries
 from gslb.edge.dns.transfers.damper import AliasTarget, TransferInputs
 from gslb.model import TTL_MAX_S, RegionAddresses, State
+from gslb.model.regions import REGIONS_MAX
 
 STATES_MAX = 50_000
 TARGETS_MAX = 5_000  # for further ALIAS targets, each edge uses its own lookups
@@ -59,6 +60,9 @@ class TransferReport:
     aliases: Annotated[Mapping[_Key, _Target], Entries(TARGETS_MAX)]
     is_isolated: StrictBool
     started_s: Count
+    waiting: Annotated[
+        Mapping[_Key, Annotated[tuple[_Key, ...], MaxLen(REGIONS_MAX)]], Entries(STATES_MAX)
+    ] = field(default_factory=dict)
 
     @property
     def rank(self) -> tuple[bool, int]:
@@ -75,4 +79,4 @@ def agreed(reports: Sequence[TransferReport]) -> TransferInputs:
         for name, target in report.aliases.items():
             if name not in aliases or (aliases[name].is_stale and not target.is_stale):
                 aliases[name] = target
-    return TransferInputs(reports[0].states, addresses, aliases)
+    return TransferInputs(reports[0].states, addresses, aliases, reports[0].waiting)

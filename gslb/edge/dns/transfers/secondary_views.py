@@ -125,8 +125,19 @@ class SecondaryViews:
             digest = zlib.crc32(
                 b"".join(name + texts[claims[name]] for name in sorted(claims)), digest
             )
+        names = sorted(inputs.waiting.keys() & {service.name for service in services})
+        waiting = {name: inputs.waiting[name] for name in names}
+        if waiting:
+            digest = zlib.crc32(repr(waiting).encode(), digest)
         return SecondaryView(
-            self._generation, digest, states, addresses, records, service_names, claims=claims
+            self._generation,
+            digest,
+            states,
+            addresses,
+            records,
+            service_names,
+            claims=claims,
+            waiting=waiting,
         )
 
     def _claims_in(self, zone: Zone, aliased: Mapping[bytes, Service]) -> dict[bytes, Claims]:

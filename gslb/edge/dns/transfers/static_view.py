@@ -40,7 +40,9 @@ def status_of(view: SecondaryView) -> Status:
             services[key] = RegionStatus(state)
         else:
             regions[key] = RegionStatus(state)
-    return Status(regions=regions, services=services, addresses=view.addresses)
+    return Status(
+        regions=regions, services=services, addresses=view.addresses, waiting=view.waiting
+    )
 
 
 def static_sets(

@@ -12,21 +12,27 @@ WWW = Service("www", tuple(REGIONS.values()), ())
 PLAN = Plan("test", 1, REGIONS, {"www": WWW}, {})
 
 
-def drains(recovered, author=None):
+def drains(recovered, author=None, expires_ms=0):
     regions = REGIONS | {"eu": replace(REGIONS["eu"], failback_s=60.0)}
-    plan = replace(PLAN, regions=regions, services={"www": replace(WWW, failback_s=math.inf)})
+    regions["ap"] = replace(REGIONS["ap"], failback_s=math.inf)
+    plan = replace(PLAN, regions=regions, services={"www": replace(WWW, failback_s=5.0)})
     overrides = Overrides("edge-1")
     if author is not None:
-        overrides.set("eu", "drain", reason="", author=author, now_ms=1)
+        overrides.set("eu", "drain", reason="", author=author, now_ms=1, expires_ms=expires_ms)
     return dict(failback_drains(recovered, plan, overrides, now_ms=1000))
 
 
 def test_a_region_and_its_services_each_wait_by_their_own_setting():
-    assert drains("eu") == {"eu": 61_000, "www@eu": 0}
-    assert drains("us") == {"www@us": 0}
-    assert drains("www@eu") == {"www@eu": 0}
+    assert drains("eu") == {"eu": 61_000, "www@eu": 6000}
+    assert drains("us") == {"www@us": 6000}
+    assert drains("www@eu") == {"www@eu": 6000}
 
 
-def test_it_replaces_an_earlier_failback_and_never_the_override_of_an_operator():
-    assert "eu" in drains("eu", author=FAILBACK)
+def test_a_manual_failback_does_not_begin_with_the_recovery():
+    assert drains("ap") == {"www@ap": 6000}
+
+
+def test_it_replaces_an_earlier_delay_and_never_a_wait_or_the_override_of_an_operator():
+    assert "eu" in drains("eu", author=FAILBACK, expires_ms=2000)
+    assert "eu" not in drains("eu", author=FAILBACK)
     assert "eu" not in drains("eu", author="ada")

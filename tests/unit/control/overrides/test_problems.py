@@ -6,6 +6,7 @@ import pytest
 
 from gslb.control.overrides.problems import failback_pending, forced_up, forgotten_overrides
 from gslb.health.overrides import FAILBACK, Overrides
+from gslb.model import Status
 
 ORDERED = int(datetime(2026, 12, 23, 17, 2, tzinfo=UTC).timestamp())
 HOUR = 3600
@@ -91,5 +92,5 @@ def test_only_a_failback_drain_without_an_expiry_waits_for_an_operator():
         ("us-east", "drain", FAILBACK, "", HOUR),
         ("ap-south", "drain", "ada", "", 0),
     )
-    [problem] = failback_pending(overrides.active(ORDERED * 1000))
+    [problem] = failback_pending(overrides.active(ORDERED * 1000), Status())
     assert problem.component == "eu-west failback"

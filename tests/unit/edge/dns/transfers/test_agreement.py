@@ -15,7 +15,10 @@ def seen(number, *, is_stale=False):
     """What an edge has observed; all of it differs from what the others have."""
     addresses = RegionAddresses((f"192.0.2.{number}",), (f"2001:db8::{number}",))
     return TransferInputs(
-        {f"r{number}": State.DOWN}, {"eu": addresses}, {"cdn": AliasTarget(addresses, is_stale)}
+        {f"r{number}": State.DOWN},
+        {"eu": addresses},
+        {"cdn": AliasTarget(addresses, is_stale)},
+        {"www": (f"r{number}",)},
     )
 
 

@@ -1,6 +1,7 @@
 """Whatever changes a transfer changes the digest behind its serial."""
 
 import itertools
+import socket
 from dataclasses import replace
 
 import dns.message
@@ -71,6 +72,19 @@ def test_equal_digests_mean_equal_transfers():
     assert len(set(contents.values())) == 3 * 2 * 3 * 2, (
         "the address of `us` counts only while `eu` is down"
     )
+
+
+def test_secondaries_do_not_get_a_region_that_waits_for_its_manual_failback():
+    states = {"eu": State.DRAINING, "us": State.DOWN}
+    inputs = TransferInputs(states, {"us": RegionAddresses(("192.0.2.2",))})
+    digests = set()
+    for waiting, address in (({}, "192.0.2.1"), ({"www.b": ("eu",)}, "192.0.2.2")):
+        served = SecondaryViews(plan()).add_to({}, replace(inputs, waiting=waiting), {"cdn.net"})
+        world = World(plan(), Status(updates=served))
+        transfer = ZoneTransfer(world, "a", QUERY, parse_query(QUERY))
+        assert socket.inet_aton(address) in b"".join(transfer.messages([]))
+        digests.add(served["a"].view.digest)
+    assert len(digests) == 2
 
 
 def test_what_the_zone_does_not_use_changes_nothing():

@@ -1,0 +1,256 @@
+"""The rules of `failback: manual`: once a region's clients were sent elsewhere, it gets none.
+
+A region **waits** while it has a manual failback for a service, and an override drains it or forces
+it down. `Status.waiting` lists these regions, and no client gets one of them while there is a choice
+(see `without_waiting` in steering/restrictions.py).
+
+An edge sets such a drain in the same evaluation in which it moves the clients, and not when the
+region recovers. By then, the edge may have restarted, or another one may have noticed first.
+
+A region without clients never begins to wait: neither a standby, nor one that was never up, nor one
+whose clients had nowhere to go. So the region that served last is normally one that doesn't wait.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+from gslb.health.overrides import Override, OverrideIndex
+from gslb.model import Candidate, Client, Region, RegionStatus, Service, State, Status, service_key
+from gslb.steering.policies.failover import Failover
+from gslb.steering.policies.tiers import Tiers
+from gslb.steering.restrictions import follows_leader, is_restricted
+
+# After a time in which no region could serve, the clients stay where they were for this long.
+# Otherwise chance would decide which region waits after they have all restarted or failed together.
+RETURN_TOGETHER_S = 10.0
+# A region that reports that it drains counts as lost after this time. If an operator has drained
+# it, the override arrives by then, and must not be replaced.
+SELF_DRAIN_S = 5.0
+# Nodes that notice the same loss do so within this time of each other.
+SAME_LOSS_MS = 15_000
+
+
+def has_manual_failback(service: Service) -> bool:
+    """Whether a region of this service may have to wait. A `leader` needs no failback."""
+    return service.is_active_passive and not follows_leader(service.chain)
+
+
+def _is_manual(service: Service, region: Region) -> bool:
+    return math.inf in (service.failback_s, region.failback_s)
+
+
+def is_lost(status: RegionStatus | None) -> bool:
+    """Whether a region can't take clients for a reason of its own, and not by an override."""
+    return status is not None and not status.forced and status.state in {State.DOWN, State.DRAINING}
+
+
+# The effects of waiting
+
+
+def waiting_regions(
+    services: Mapping[str, Service], active: Sequence[Override]
+) -> dict[str, tuple[str, ...]]:
+    """Return `Status.waiting`, given the active overrides of states."""
+    if not active:
+        return {}
+    index = OverrideIndex(active)
+    waiting = {}
+    for service in filter(has_manual_failback, services.values()):
+        if service.home:
+            continue
+        stamps = {}
+        for region in service.regions:
+            key = service_key(service.name, region.name)
+            override = index.latest(key) or index.latest(region.name)
+            if override is not None and override.action != "up" and _is_manual(service, region):
+                stamps[region.name] = override.stamp
+        if stamps:
+            waiting[service.name] = tuple(sorted(stamps, key=stamps.__getitem__))
+
+    # A region name follows the services behind it, if they agree.
+    for service in services.values():
+        if service.users and all(user in waiting for user in service.users):
+            first, *others = (waiting[user] for user in service.users)
+            if shared := tuple(name for name in first if all(name in each for each in others)):
+                waiting[service.name] = shared
+    return waiting
+
+
+def with_waits(status: Status, active: Iterable[Override], services: Iterable[Service]) -> Status:
+    """Apply the drains that edges have set to a Status that doesn't have them yet.
+
+    Unlike an operator's drain, they don't hide that a region is down, because that must still page.
+    """
+    waits = {override.target: override for override in active if override.is_wait}
+    if not waits:
+        return status
+
+    def drained(health: RegionStatus, wait: Override) -> RegionStatus:
+        if health.state is State.DOWN:
+            return replace(health, session_share=0.0)
+        reason = f"an override forces it: {wait.text}"
+        return RegionStatus(State.DRAINING, reason, forced=True, session_share=0.0)
+
+    regions = {
+        name: drained(health, waits[name]) if name in waits and not health.forced else health
+        for name, health in status.regions.items()
+    }
+    by_pair = dict(status.services)
+    affected = {wait.parsed_target.region for wait in waits.values()}
+    for service in services:
+        for region in (each for each in service.regions if each.name in affected):
+            key = service_key(service.name, region.name)
+            # A region name follows the services behind it, if all of them wait.
+            own = [waits.get(service_key(name, region.name)) for name in service.users]
+            wait = own[0] if own and None not in own else waits.get(key)
+            if wait is None and key in by_pair and not by_pair[key].forced:
+                wait = waits.get(region.name)
+            if wait is not None:
+                health = status.of(service.name, region.name) or RegionStatus(State.UNKNOWN)
+                by_pair[key] = drained(health, wait)
+    return replace(status, regions=regions, services=by_pair)
+
+
+# When a region begins to wait
+
+
+@dataclass(slots=True)
+class ServingRegions:
+    """Follows which regions have the clients of each service with a manual failback, at one edge.
+
+    Call `observe` with each new Status, before that is published.
+
+    Attributes:
+        by_service: The regions that have clients, or had them last. It must survive a restart.
+        last_resort: The services whose clients must stay with these regions although they are down.
+    """
+
+    by_service: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    last_resort: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    _unserved_at: dict[str, float] = field(default_factory=dict)  # by service
+    _draining_since: dict[str, float] = field(default_factory=dict)  # by `service@region`
+
+    def restore(self, by_service: Mapping[str, Sequence[str]], now: float) -> None:
+        """Restore `by_service`. The regions may be starting together with this edge."""
+        self.by_service = {service: tuple(names) for service, names in by_service.items()}
+        self._unserved_at = dict.fromkeys(by_service, now)
+
+    def observe(
+        self, services: Collection[Service], status: Status, now: float, *, is_isolated: bool
+    ) -> list[str]:
+        """Return what loses its clients by this Status and must wait: regions, or `service@region`.
+
+        Args:
+            services: Those with a manual failback, without region names.
+            status: With all overrides and `waiting`.
+            now: The time in seconds.
+            is_isolated: This edge reaches no region, so the states are only the last known ones.
+        """
+        self._draining_since = {
+            key: self._draining_since.get(key, now) for key in self._self_draining(services, status)
+        }
+        before, self.by_service = self.by_service, {}
+        self.last_resort = {}
+        targets = []
+        for service in services:
+            waiting = status.waiting.get(service.name, ())
+            regions = [region for region in service.regions if region.name not in waiting]
+            served = [region for region in regions if region.name in before.get(service.name, ())]
+            lost = [region for region in served if is_lost(status.of(service.name, region.name))]
+            takers = {} if is_isolated else _takers(service, regions, status)
+
+            if served and not takers:
+                self._unserved_at[service.name] = now
+            is_returning = now - self._unserved_at.get(service.name, -math.inf) < RETURN_TOGETHER_S
+            if not takers or (lost and is_returning):
+                names = tuple(region.name for region in served)
+                if lost:
+                    self.last_resort[service.name] = names
+            else:
+                # A region that is unknown was perhaps never up.
+                names = tuple(
+                    region.name
+                    for region, state in takers.items()
+                    if state is not State.UNKNOWN or region in served
+                )
+                for region in lost:
+                    key = service_key(service.name, region.name)
+                    if now - self._draining_since.get(key, -math.inf) < SELF_DRAIN_S:
+                        names += (region.name,)
+                    elif _is_manual(service, region):
+                        is_whole = is_lost(status.regions.get(region.name))
+                        is_of_region = is_whole and math.isinf(region.failback_s)
+                        targets.append(region.name if is_of_region else key)
+            if names:
+                self.by_service[service.name] = names
+        return list(dict.fromkeys(targets))
+
+    def _self_draining(self, services: Iterable[Service], status: Status) -> Iterator[str]:
+        for service in services:
+            for name in self.by_service.get(service.name, ()):
+                health = status.of(service.name, name)
+                if health is not None and health.state is State.DRAINING:
+                    yield service_key(service.name, name)
+
+
+def _takers(service: Service, regions: Iterable[Region], status: Status) -> dict[Region, State]:
+    """Return those of `regions` that aren't lost and get clients of the service, with states."""
+    health = {region: status.of(service.name, region.name) for region in regions}
+    usable = {
+        region: each
+        for region, each in health.items()
+        if each is not None and each.state is not State.DOWN and not is_lost(each)
+    }
+    pool = [region for region, each in usable.items() if each.state is not State.DRAINING]
+    pool = [region for region in pool if usable[region].share] or pool or [*usable]
+    ranking = tuple(Candidate(region, usable[region].state) for region in pool)
+
+    # Only `tiers` and `failover` treat all clients alike, and so make a region a standby.
+    is_uniform = not (service.chains_by_location or service.takes_claims)
+    if ranking and is_uniform and not is_restricted(service.chain):
+        for policy in service.chain:
+            if not isinstance(policy, (Tiers, Failover)):
+                break
+            ranking = policy.apply(ranking, None, Client(0)).candidates
+        else:
+            ranking = (min(ranking, key=lambda candidate: candidate.state is State.UNKNOWN),)
+    return {candidate.region: candidate.state for candidate in ranking}
+
+
+# Whether the whole cluster waits
+
+
+class Witness(NamedTuple):
+    """Another node that an edge hears.
+
+    Attributes:
+        changed_ms: When it started, or last saw a region lost or return, on this edge's clock; None
+            if it doesn't tell.
+    """
+
+    is_edge: bool
+    changed_ms: int | None
+
+
+def is_confirmed(since_ms: int, witnesses: Collection[Witness], *, is_over: bool) -> bool | None:
+    """Return whether a loss that an edge has seen counts for all nodes; None if it is too early.
+
+    An edge that hears nobody can't tell whether the other sites have lost power, or whether it is
+    cut off itself. So it keeps its drain to itself until it knows. It was cut off alone if all other
+    nodes ran without noticing anything, and another edge kept the clients where they were.
+
+    Args:
+        since_ms: When the edge set the drain.
+        witnesses: The nodes that it hears now.
+        is_over: The region is up again at this edge, which has had time to hear all nodes.
+    """
+    changes_ms = (witness.changed_ms for witness in witnesses)
+    if any(at_ms is None or at_ms >= since_ms - SAME_LOSS_MS for at_ms in changes_ms):
+        return True
+    if witnesses and is_over:
+        return not any(witness.is_edge for witness in witnesses)
+    return None

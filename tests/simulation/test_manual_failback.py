@@ -1,0 +1,270 @@
+"""`failback: manual`: once a region's clients were sent elsewhere, it gets none until `undrain`.
+
+Dublin is the primary and Virginia the standby. Each site has an edge and a Redis.
+"""
+
+import contextlib
+
+import pytest
+
+from gslb.control.overrides.manual_failback import SAME_LOSS_MS
+from tests.simulation.helpers import (
+    FAILOVER_S,
+    RETURN_S,
+    SILENT_FAILOVER_S,
+    SPREAD_S,
+    configure,
+    dns_regions,
+    redirect_region,
+    region_states,
+    share_cookie_key,
+    start,
+    use_other_balancer,
+)
+from tests.simulation.http_clients import request, serving_region
+
+PRIMARY, STANDBY = ["dublin"] * 2, ["virginia"] * 2
+SITES = ("edge-1", "redis", "dublin"), ("edge-2", "redis-2", "virginia")
+CALM_S = SAME_LOSS_MS / 1000  # until then, the start of a node confirms any loss
+KINDS = pytest.mark.parametrize("kind", ["own", "external"])
+
+pytestmark = pytest.mark.slow
+
+
+def prepare(new_cluster, kind="own", *, of_service=False, store_count=2, **size):
+    cluster = new_cluster(edge_count=2, store_count=store_count, servers_per_region=1, **size)
+    manual = {"failback": "manual"}
+    configure(cluster, steering=["failover"], **(manual if of_service else {}))
+    share_cookie_key(cluster)
+    for region in cluster.topology.regions:
+        if kind == "external":
+            use_other_balancer(cluster, region)
+        if not of_service:
+            cluster.file(f"{region}.yaml").add("failback", "manual")
+    return cluster
+
+
+def started(*arguments, **options):
+    cluster = prepare(*arguments, **options)
+    start(cluster)
+    cluster.wait(SPREAD_S)
+    return cluster
+
+
+def set_health(cluster, region, status):
+    cluster.servers[f"{region}-web-1"].statuses["/health"] = status
+
+
+def fail_over(cluster):
+    """Let the primary fail and recover."""
+    set_health(cluster, "dublin", 503)
+    cluster.until(lambda: dns_regions(cluster) == STANDBY, within_s=10)
+    set_health(cluster, "dublin", 200)
+    cluster.until(lambda: "override_stale" in dict(cluster.problems()), within_s=15)
+
+
+def stays(cluster, regions, for_s):
+    """Assert that each edge answers only with its region of these, for some time."""
+    for _ in range(int(4 * for_s)):
+        assert dns_regions(cluster) == regions
+        cluster.wait(0.25)
+
+
+def waiting(cluster, on="edge-1"):
+    return [override.target for override in cluster.status(on).overrides]
+
+
+@contextlib.contextmanager
+def cut(cluster, ours, theirs):
+    """Cut the links between two groups of hosts. A region stands for its server, too."""
+
+    def hosts(names):
+        return [*names, *(f"{name}-web-1" for name in names if name in cluster.topology.regions)]
+
+    with contextlib.ExitStack() as links:
+        for host in hosts(ours):
+            links.enter_context(cluster.partition(host, *hosts(theirs)))
+        yield
+
+
+# The region gets no clients
+
+
+@pytest.mark.parametrize(
+    ("kind", "options"),
+    [("external", {}), ("own", {"of_service": True}), ("own", {"store_count": 1})],
+    ids=["external", "service", "one_store"],
+)
+def test_a_site_that_returns_after_a_power_failure_gets_no_client(new_cluster, kind, options):
+    cluster = started(new_cluster, kind, **options)
+    with cluster.power_off("dublin"):
+        cluster.until(lambda: cluster.resolve(edge="edge-2") == ["virginia"], 2 * SILENT_FAILOVER_S)
+        cluster.wait(10)
+
+    # Not even the first answer of the edge that was away has the primary.
+    assert cluster.until(cluster.resolve, within_s=10, poll_s=0.02) == ["virginia"]
+    stays(cluster, STANDBY, for_s=RETURN_S + 3)
+    [problem] = [each for each in cluster.status().problems if each.rule == "override_stale"]
+    cluster.output(*problem.command.split()[1:])
+    cluster.until(lambda: dns_regions(cluster) == PRIMARY, 2 * SPREAD_S)
+
+
+@KINDS
+def test_if_the_standby_fails_too_it_keeps_the_clients_and_somebody_is_paged(new_cluster, kind):
+    cluster = started(new_cluster, kind)
+    fail_over(cluster)
+    set_health(cluster, "virginia", 503)
+    stays(cluster, STANDBY, for_s=12)
+    assert redirect_region(cluster) == "virginia"
+    if kind == "own":  # its pool fails open, because no other region may serve
+        assert serving_region(cluster, "virginia") == "virginia"
+    [page] = [alert for alert in cluster.trace.notifications if alert.rule == "service_down"]
+    assert page.level == "page"
+    assert page.text.endswith("run: gslb undrain dublin")
+
+    set_health(cluster, "virginia", 200)
+    stays(cluster, STANDBY, for_s=RETURN_S + 3)
+    assert region_states(cluster) == {"dublin": "draining", "virginia": "up"}
+
+
+@KINDS
+def test_after_a_cut_in_which_the_standby_has_served_everybody_gets_it(new_cluster, kind):
+    cluster = started(new_cluster, kind)
+    cluster.wait(CALM_S)
+    with cut(cluster, *SITES):
+        cluster.until(lambda: dns_regions(cluster) == ["dublin", "virginia"], within_s=10)
+        cluster.wait(10)
+    cluster.until(lambda: dns_regions(cluster) == STANDBY, within_s=10)
+    stays(cluster, STANDBY, for_s=RETURN_S + 3)
+    assert waiting(cluster) == waiting(cluster, "edge-2") == ["dublin"]
+
+
+@pytest.mark.parametrize("of_service", [False, True], ids=["region", "service"])
+def test_no_request_reaches_the_servers_of_a_region_that_waits(new_cluster, of_service):
+    cluster = prepare(new_cluster, of_service=of_service)
+    for region in cluster.topology.regions:
+        sticky = {"by": "cookie", "failback": "immediate"}
+        cluster.file(f"{region}.yaml").update("balancer/pools/web", sticky=sticky)
+    start(cluster)
+    cookie = cluster.get("dublin").headers["set-cookie"].partition(";")[0]
+    fail_over(cluster)
+    assert request(cluster, "edge-1", Cookie=cookie).headers["x-gslb-region"] == "virginia"
+    for region in cluster.topology.regions:
+        assert b"virginia" in request(cluster, region, Cookie=cookie).body
+
+    cluster.kill("virginia-web-1")
+    for _ in range(8):
+        for region in cluster.topology.regions:
+            assert request(cluster, region, Cookie=cookie).status >= 500
+        cluster.wait(1)
+    assert b"failback_pending" in cluster.get("dublin").body
+
+
+def test_a_region_that_waits_still_pages_while_it_has_no_servers(new_cluster):
+    cluster = started(new_cluster)
+    set_health(cluster, "dublin", 503)
+    cluster.wait(15)
+    assert waiting(cluster, "dublin") == ["dublin"]
+    assert cluster.notified("region_down") == [("firing", "dublin")]
+    assert "region_down" in dict(cluster.problems())
+    assert "override_stale" not in dict(cluster.problems())
+
+
+def test_a_drain_for_the_repair_does_not_end_the_wait(new_cluster):
+    cluster = started(new_cluster)
+    fail_over(cluster)
+    assert "must not expire" in cluster.output("drain", "dublin", "--for", "1h", exit_code=2)
+    cluster.output("drain", "dublin")
+    cluster.kill("virginia")
+    stays(cluster, STANDBY, for_s=FAILOVER_S + 3)
+    assert cluster.get("dublin").status == 503
+
+
+def test_an_edge_remembers_who_had_the_clients_before_everything_failed(new_cluster):
+    cluster = started(new_cluster)
+    cluster.kill(*cluster.programs)
+    cluster.start(*(name for name in cluster.programs if name != "dublin-a"))
+    cluster.until(lambda: dns_regions(cluster) == STANDBY, within_s=15)
+    cluster.start("dublin")
+    stays(cluster, STANDBY, for_s=RETURN_S + 3)
+
+
+# Nothing waits without a reason
+
+
+def test_a_healthy_cluster_does_not_wait_despite_packet_loss_and_an_outage_of_redis(new_cluster):
+    cluster = started(new_cluster, round_trip_s=0.4, loss=0.03)
+    cluster.kill("redis", "redis-2")
+    stays(cluster, PRIMARY, for_s=15)
+    cluster.start()
+    stays(cluster, PRIMARY, for_s=10)
+    assert waiting(cluster) == []
+
+
+def test_a_standby_that_failed_without_clients_can_still_take_over(new_cluster):
+    cluster = started(new_cluster)
+    cluster.kill("virginia")
+    cluster.until(lambda: region_states(cluster)["virginia"] == "down", FAILOVER_S)
+    cluster.start("virginia")
+    cluster.wait(RETURN_S)
+    fail_over(cluster)
+    assert waiting(cluster) == ["dublin"]
+
+
+def test_after_a_restart_of_everything_the_primary_may_come_up_a_little_later(new_cluster):
+    cluster = started(new_cluster)
+    cluster.kill(*cluster.programs)
+    cluster.start("edge-1", "edge-2", "redis", "redis-2")
+    cluster.until(lambda: dns_regions(cluster), within_s=10)
+    stays(cluster, PRIMARY, for_s=12)
+    cluster.start("virginia-web-1", "virginia")
+    stays(cluster, PRIMARY, for_s=4)
+    cluster.start()
+    stays(cluster, PRIMARY, for_s=12)
+    assert waiting(cluster) == []
+
+
+def test_a_rolling_upgrade_makes_no_region_wait(new_cluster):
+    cluster = started(new_cluster, nodes_per_region=2)
+    for node in cluster.nodes:
+        cluster.stop(node)
+        cluster.start(node)
+        cluster.wait(FAILOVER_S)
+    assert cluster.resolve() == ["dublin"]
+    assert waiting(cluster) == []
+
+
+def test_a_drain_that_expires_at_the_region_itself_is_no_loss(new_cluster):
+    cluster = started(new_cluster, round_trip_s=0.4)
+    cluster.output("drain", "dublin", "--for", "10s", on="dublin")
+    cluster.until(lambda: dns_regions(cluster) == STANDBY, within_s=5)
+    cluster.until(lambda: dns_regions(cluster) == PRIMARY, within_s=15)
+
+
+@pytest.mark.parametrize(
+    ("kind", "reaches_standby"), [("own", False), ("own", True), ("external", True)]
+)
+def test_an_edge_that_was_cut_off_alone_does_not_make_the_cluster_wait(
+    new_cluster, kind, reaches_standby
+):
+    cluster = started(new_cluster, kind)
+    cluster.wait(CALM_S)
+    unreachable = [*SITES[0], "redis-2", *([] if reaches_standby else ["virginia"])]
+    with cut(cluster, ["edge-2"], unreachable):
+        cluster.wait(15)
+        assert dns_regions(cluster) == ["dublin", "virginia" if reaches_standby else "dublin"]
+    for _ in range(48):
+        assert cluster.resolve() == ["dublin"]
+        cluster.wait(0.25)
+    assert dns_regions(cluster) == PRIMARY
+    assert waiting(cluster) == waiting(cluster, "edge-2") == []
+
+
+def test_at_the_first_installation_the_standby_may_be_first(new_cluster):
+    cluster = prepare(new_cluster)
+    cluster.start(*(name for name in cluster.programs if name != "dublin-a"))
+    cluster.until(lambda: dns_regions(cluster) == STANDBY, within_s=10)
+    cluster.wait(12)
+    cluster.start("dublin")
+    cluster.until(lambda: dns_regions(cluster) == PRIMARY, within_s=10)
+    assert waiting(cluster) == []

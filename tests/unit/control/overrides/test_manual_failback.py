@@ -1,0 +1,151 @@
+"""When a region begins to wait for its manual failback, and what that changes in a Status."""
+
+import math
+from dataclasses import replace
+
+import pytest
+
+from gslb.control.overrides.manual_failback import (
+    RETURN_TOGETHER_S,
+    SAME_LOSS_MS,
+    SELF_DRAIN_S,
+    ServingRegions,
+    Witness,
+    is_confirmed,
+    waiting_regions,
+    with_waits,
+)
+from gslb.health.overrides import FAILBACK, Overrides
+from gslb.model import Location, Region, RegionStatus, Service, State, Status
+from gslb.steering.policies.failover import Failover
+from gslb.steering.policies.nearest import Nearest
+from gslb.steering.policies.tiers import Tiers
+
+EU, US, AP = (Region(name, Location(0, 0), (), (), "") for name in ("eu", "us", "ap"))
+WWW = Service("www", (EU, US, AP), (Failover(),), failback_s=math.inf, is_active_passive=True)
+ONLY_EU = replace(WWW, regions=(replace(EU, failback_s=math.inf), US, AP), failback_s=0.0)
+DOWN, DRAINING, UNKNOWN = map(RegionStatus, (State.DOWN, State.DRAINING, State.UNKNOWN))
+
+
+def status(**regions):
+    return Status(regions=dict.fromkeys(("eu", "us", "ap"), RegionStatus(State.UP)) | regions)
+
+
+def observe(serving, seen, now=0.0, service=WWW, *, is_isolated=False):
+    return serving.observe([service], seen, now, is_isolated=is_isolated)
+
+
+def after_all_were_up(service=WWW):
+    serving = ServingRegions()
+    assert observe(serving, status(), service=service) == []
+    return serving
+
+
+def drains(*targets, author=FAILBACK):
+    overrides = Overrides("edge-1")
+    for target in targets:
+        overrides.set(target, "drain", reason="", author=author, now_ms=1)
+    return overrides.states(1)
+
+
+# When a region begins to wait
+
+
+@pytest.mark.parametrize(
+    ("service", "seen", "targets"),
+    [
+        (WWW, status(eu=DOWN), ["www@eu"]),
+        (ONLY_EU, status(eu=DOWN), ["eu"]),
+        (ONLY_EU, replace(status(), services={"www@eu": DOWN}), ["www@eu"]),
+        (replace(WWW, chain=(Nearest(),)), status(us=DOWN), ["www@us"]),
+        (replace(ONLY_EU, chain=(Nearest(),)), status(us=DOWN), []),
+        (WWW, status(us=DOWN), []),
+        (replace(WWW, chain=(Tiers((("eu", "us"),)), Nearest())), status(ap=DOWN), []),
+        (WWW, status(eu=replace(DOWN, forced=True)), []),
+        (WWW, status(eu=DOWN, us=DOWN, ap=DRAINING), []),
+    ],
+)
+def test_a_region_waits_if_its_clients_go_elsewhere_because_it_has_failed(service, seen, targets):
+    serving = after_all_were_up(service)
+    assert observe(serving, seen, service=service) == targets
+    assert observe(serving, seen, service=service) == []  # so an early `undrain` holds
+
+
+def test_a_region_that_was_never_up_does_not_wait():
+    serving = ServingRegions()
+    observe(serving, status(eu=UNKNOWN, us=UNKNOWN, ap=UNKNOWN))
+    assert observe(serving, status(eu=DOWN)) == []
+
+
+def test_an_isolated_edge_keeps_the_clients_where_they_were():
+    serving = after_all_were_up()
+    assert observe(serving, status(eu=DOWN), is_isolated=True) == []
+    assert serving.last_resort == {"www": ("eu",)}
+
+
+def test_after_a_failure_of_all_the_one_that_served_last_has_some_time_to_return():
+    serving = after_all_were_up()
+    observe(serving, status(eu=DOWN))
+    observe(serving, status(eu=DOWN, us=DOWN, ap=DOWN), now=100)
+    assert observe(serving, status(eu=DOWN, us=DOWN), now=99 + RETURN_TOGETHER_S) == []
+    assert serving.last_resort == {"www": ("us",)}
+    assert observe(serving, status(eu=DOWN, us=DOWN), now=100 + RETURN_TOGETHER_S) == ["www@us"]
+    assert serving.last_resort == {}
+
+
+def test_the_same_holds_after_a_restart_of_the_edge():
+    serving = ServingRegions()
+    serving.restore(after_all_were_up().by_service, now=0)
+    assert observe(serving, status(eu=DOWN), now=1) == []
+    assert observe(serving, status(eu=DOWN), now=RETURN_TOGETHER_S) == ["www@eu"]
+
+
+def test_a_region_that_drains_by_itself_waits_unless_an_override_explains_it_soon():
+    serving = after_all_were_up()
+    assert observe(serving, status(eu=DRAINING), now=1) == []
+    assert observe(serving, status(eu=DRAINING), now=1 + SELF_DRAIN_S) == ["www@eu"]
+
+
+# The effects
+
+
+def test_only_regions_with_a_manual_failback_wait_in_the_order_of_their_drains():
+    assert waiting_regions({"www": WWW}, drains("us", "www@eu")) == {"www": ("us", "eu")}
+    assert waiting_regions({"www": ONLY_EU}, drains("us", "eu", author="ada")) == {"www": ("eu",)}
+
+
+def test_a_region_name_waits_only_if_all_services_behind_it_do():
+    name = replace(WWW, name="eu.example", home="eu", users=("www", "api"))
+    services = {"www": WWW, "api": replace(WWW, name="api"), name.name: name}
+    assert name.name not in waiting_regions(services, drains("www@eu"))
+    assert waiting_regions(services, drains("www@eu", "api@eu"))[name.name] == ("eu",)
+
+
+@pytest.mark.parametrize("target", ["eu", "www@eu"])
+def test_a_wait_takes_all_sessions_and_does_not_hide_an_outage(target):
+    recovered = with_waits(status(), drains(target), [WWW]).of("www", "eu")
+    assert (recovered.state, recovered.session_share) == (State.DRAINING, 0.0)
+    down = with_waits(status(eu=DOWN), drains(target), [WWW]).of("www", "eu")
+    assert (down.state, down.forced) == (State.DOWN, False)
+
+
+# Whether the whole cluster waits
+
+LOST_MS = 100_000
+CALM_EDGE = Witness(is_edge=True, changed_ms=LOST_MS - SAME_LOSS_MS - 1)
+CALM_REGION = CALM_EDGE._replace(is_edge=False)
+
+
+@pytest.mark.parametrize(
+    ("witnesses", "is_over", "confirmed"),
+    [
+        ([], True, None),
+        ([CALM_EDGE], False, None),
+        ([CALM_EDGE, CALM_REGION], True, False),
+        ([CALM_REGION], True, True),
+        ([CALM_EDGE, CALM_REGION._replace(changed_ms=LOST_MS - 1000)], False, True),
+        ([CALM_EDGE._replace(changed_ms=None)], False, True),
+    ],
+)
+def test_a_loss_counts_unless_the_edge_was_cut_off_alone(witnesses, is_over, confirmed):
+    assert is_confirmed(LOST_MS, witnesses, is_over=is_over) is confirmed
