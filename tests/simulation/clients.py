@@ -26,6 +26,7 @@ from tests.simulation.trace import (
     FENCED,
     FENCED_CLIENT,
     LEADER,
+    MANUAL,
     NEAREST,
     Answer,
     ScopedAnswer,
@@ -52,6 +53,8 @@ def start_clients(cluster: Cluster, features: Sequence[Feature]) -> list[asyncio
     questions = list(visited)
     if Feature.LEADER in features:
         questions.append((LEADER, FENCED_CLIENT))
+    if Feature.MANUAL_FAILBACK in features:
+        questions.append((MANUAL, FENCED_CLIENT))
     resolver = Resolver(cluster, questions, cluster.trace.answers)
     tasks = [asyncio.create_task(resolver.run()), asyncio.create_task(_sample_scopes(cluster))]
     if cluster.topology.is_dual_stack:

@@ -28,6 +28,7 @@ from tests.simulation.trace import (
     FENCED_CLIENT,
     FIRST_LEADER,
     LEADER,
+    MANUAL,
     Answer,
     Trace,
     Visit,
@@ -180,8 +181,8 @@ def _is_fenced(request: Answer | Visit) -> bool:
 
 
 def _steered(trace: Trace) -> Iterator[Answer]:
-    """Yield the answers that depend on the health of regions."""
-    return (answer for answer in trace.answers if answer.service != LEADER)
+    """Yield the answers that depend only on the health of regions."""
+    return (answer for answer in trace.answers if answer.service not in {LEADER, MANUAL})
 
 
 def answers_have_addresses(_: Scenario, trace: Trace) -> Iterator[str]:

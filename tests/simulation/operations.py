@@ -91,6 +91,14 @@ class Operator:
             yield from self._insist(step.on, *undo)
         return accepted
 
+    def fail_back(self) -> Activity[None]:
+        """Run the command of each ticket about a region that waits for its manual failback."""
+        for edge in self._topology.edges:
+            with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
+                for problem in self._cluster.status(edge).problems:
+                    if problem.component.endswith(" failback") and problem.command:
+                        yield from self._run(edge, *problem.command.split()[1:])
+
     def _target(self, host: str) -> str:
         region = self._topology.region_of(host)
         return region if host == region else f"{region}/web/{host}"

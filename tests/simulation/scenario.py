@@ -16,6 +16,7 @@ LARGE_EVERY = 50  # seeds that are multiples of this get LARGE, and take about a
 LOSSY_EVERY = 3  # seeds that are multiples of this lose notifications
 SHARED_HOSTS_SHARE = 0.25  # of random scenarios, and half of them have only two hosts
 DUAL_STACK_SHARE = 0.25  # of random scenarios
+MANUAL_EVERY = 4  # seeds that are one more than a multiple of this have a manual failback
 FEATURE_SHARE = 0.3  # of random scenarios have each feature
 OPERATION_SHARE = 0.4  # of random steps are operations
 BUNDLE_SHARE = 0.3  # of random scenarios use `gslb apply` instead of `gslb reload`
@@ -98,6 +99,8 @@ class Feature(StrEnum):
     CLAIMS = "claims"  # Dublin and Virginia have Kubernetes watchers, whose claims keep changing
     # Each Redis drops most of its notifications. It is no step, because it excuses nothing.
     LOST_NOTIFICATIONS = "lost_notifications"
+    # A service has `failover` and `failback: manual`. The operator undrains it after the last step.
+    MANUAL_FAILBACK = "manual_failback"
 
 
 @dataclass(frozen=True, slots=True)
@@ -247,10 +250,12 @@ def generate(seed: int) -> Scenario:
     of_families = random.Random(f"families {seed}")
     if topology != LARGE and of_families.random() < DUAL_STACK_SHARE:
         topology = replace(topology, is_dual_stack=True)
-    drawn = _without(tuple(Feature), Feature.LOST_NOTIFICATIONS)
+    drawn = _without(_without(tuple(Feature), Feature.LOST_NOTIFICATIONS), Feature.MANUAL_FAILBACK)
     features = tuple(feature for feature in drawn if chance.random() < FEATURE_SHARE)
     if seed % LOSSY_EVERY == 0:
         features += (Feature.LOST_NOTIFICATIONS,)
+    if seed % MANUAL_EVERY == 1:
+        features += (Feature.MANUAL_FAILBACK,)
     scenario = Scenario(seed, topology, (), features)
     count = chance.randint(1, 6)
     steps: list[Step] = []

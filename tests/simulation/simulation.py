@@ -40,7 +40,7 @@ from tests.simulation.scenario import (
     Scenario,
     Step,
 )
-from tests.simulation.trace import FIRST_LEADER, LEADER, Trace
+from tests.simulation.trace import FIRST_LEADER, LEADER, MANUAL, Trace
 from tests.simulation.watchers import ChangingClaims
 
 POLL_S = 5.0
@@ -216,6 +216,8 @@ class Simulation:
             if may_reload and self._operator.sees_refusal():
                 may_reload = False
                 yield from self._reload_again()
+            if Feature.MANUAL_FAILBACK in self._scenario.features:
+                yield from self._operator.fail_back()
             self._trace.unsettled = self._find_leftovers()
             self._trace.unsettled += leaks(usage, measure_usage(self._cluster))
             if self._trace.unsettled:
@@ -291,6 +293,9 @@ def configure(cluster: Cluster, features: Collection[Feature]) -> None:
         }
         for region in regions:
             set_primary(cluster, region, is_now=region == FIRST_LEADER)
+    if Feature.MANUAL_FAILBACK in features:
+        manual = {"regions": regions, "steering": ["failover"], "failback": "manual"}
+        settings["services"][MANUAL] = manual
     cluster.file("gslb.yaml").write(settings)
     if Feature.LOST_NOTIFICATIONS in features:
         for name in cluster.topology.stores:

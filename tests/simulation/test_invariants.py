@@ -16,6 +16,7 @@ from tests.simulation.trace import (
     IN_BOTH,
     IN_VIRGINIA,
     LEADER,
+    MANUAL,
     NEAREST,
     Answer,
     Command,
@@ -60,6 +61,7 @@ APPLY = Step(Action.APPLY, "", at_s=20, for_s=30)
 APPLY_COMMAND = Command(20.0, 50.0, "edge-1", ("apply",), 0, output='{\n"version": "2"}')
 USED = UsedBundle(21.0, "edge-1", "2")
 
+ORDERS = [replace(answer, service=MANUAL) for answer in (replace(USUAL, at_s=24.5), MOVED)]
 FIREWALL = Step(Action.FIREWALL, "dublin", at_s=20, for_s=30)
 BOTH_FIREWALLS = (FIREWALL, replace(FIREWALL, host="virginia"))
 TWO_HOSTS = {"edge_count": 2, "store_count": 2, "shares_hosts": True}
@@ -77,6 +79,11 @@ WRONG = {
     ),
     "answers_leave_blocked_regions": (FIREWALL, Trace(answers=[replace(USUAL, at_s=35.0)])),
     "two_blocked_hosts_page_and_move_nobody": (*BOTH_FIREWALLS, Trace()),
+    "clients_return_only_after_undrain": (
+        KILL_REGION,
+        Trace(answers=[*ORDERS, replace(ORDERS[0], at_s=25.5)]),
+    ),
+    "no_region_waits_without_a_loss": (KILL_STORE, Trace(answers=ORDERS)),
     "only_claiming_regions_are_answered": (
         KILL_STORE,
         Trace(claimed_answers=[replace(LATE, service=IN_VIRGINIA)]),

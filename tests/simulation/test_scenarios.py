@@ -12,7 +12,7 @@ from tests.simulation.invariants import violations
 from tests.simulation.scenario import EXPIRES, SKIP_CANARY, Action, Feature, Scenario, Step
 from tests.simulation.simulation import Simulation
 from tests.simulation.topology import Topology
-from tests.simulation.trace import LEADER, NEAREST
+from tests.simulation.trace import LEADER, MANUAL, NEAREST
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -46,8 +46,11 @@ def test_the_command_gives_the_same_run_for_the_same_seed():
 
 
 def test_a_killed_region_is_left_and_used_again(new_cluster):
-    trace = play(new_cluster, Step(Action.KILL, "dublin", at_s=20, for_s=10))
+    death = Step(Action.KILL, "dublin", at_s=20, for_s=10)
+    trace = play(new_cluster, death, features=(Feature.MANUAL_FAILBACK,))
     assert regions_of_berlin(trace) == ["dublin", "virginia", "dublin"]
+    assert regions_of_berlin(trace, MANUAL) == ["dublin", "virginia", "dublin"]
+    assert [command.arguments for command in trace.commands] == [("undrain", f"{MANUAL}@dublin")]
     alerts = [alert.status for alert in trace.notifications if alert.rule == "region_down"]
     assert alerts == ["firing", "resolved"]
 

@@ -11,6 +11,7 @@ from tests.simulation.scenario import Step
 NEAREST = "www.example.com"
 FENCED = "bank.example.com"
 LEADER = "db.example.com"  # only with Feature.LEADER
+MANUAL = "orders.example.com"  # only with Feature.MANUAL_FAILBACK
 APPS = "*.apps.example.com"  # only with Feature.CLAIMS, like these two names of it
 IN_BOTH = "shop.apps.example.com"
 IN_VIRGINIA = "blog.apps.example.com"
