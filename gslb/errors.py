@@ -10,9 +10,6 @@ import difflib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
-# The remedy for a change that needs confirmation, whether it came from files or from a bundle.
-ACCEPT_HINT = "run `gslb reload --accept` or `gslb apply --accept`"
-
 # The systemd units have a dynamic user, which owns no file. So they can't read one with mode 0600.
 SECRET_PERMISSIONS = "give it the node's group (gslb with systemd) and the mode 0640"  # noqa: S105 - a remedy
 

@@ -64,6 +64,7 @@ from gslb.config.files.revisions import AUTHOR_MAX
 from gslb.errors import ChangeRefused, ConfigError, DatabaseUnavailable, GslbError
 from gslb.model import AdminAccess
 from gslb.model.answer_sample import AnswersResponse
+from gslb.model.findings import parse_names
 
 # One identity may have this many concurrent requests. Further requests get 503.
 REQUESTS_MAX = 64
@@ -116,11 +117,13 @@ class NodeView(Protocol):
     async def answers(self) -> AnswersResponse:
         """Return the answers for a sample of clients (control/plans/comparison/answers.py)."""
 
-    async def reload(self, *, accept: bool, skip_canary: bool, author: str) -> ReloadResult:
+    async def reload(
+        self, *, accepted: frozenset[str], skip_canary: bool, author: str
+    ) -> ReloadResult:
         """Reload the configuration.
 
         Args:
-            accept: Apply it regardless of how much it changes for clients.
+            accepted: The findings that the operator accepts.
             skip_canary: Don't wait for a canary on another node.
             author: Who requested the reload.
 
@@ -134,7 +137,7 @@ class NodeView(Protocol):
     def restart(self, author: str) -> RestartAccepted:
         """Start a restart in place. Raises GslbError if the node can't do that."""
 
-    async def preview_reload(self, *, accept: bool) -> ReloadPreview:
+    async def preview_reload(self, *, accepted: frozenset[str]) -> ReloadPreview:
         """Preview `reload`."""
 
     async def preview_rollback(self) -> ReloadPreview:
@@ -390,16 +393,16 @@ class AdminApi:
 
         self._pending_reloads += 1
         try:
-            accept = query.accept == "yes"
+            accepted = parse_names(query.accept)
             skip_canary = query.skip_canary == "yes"
             return await self._node.reload(
-                accept=accept, skip_canary=skip_canary, author=query.author[:AUTHOR_MAX]
+                accepted=accepted, skip_canary=skip_canary, author=query.author[:AUTHOR_MAX]
             )
         finally:
             self._pending_reloads -= 1
 
     async def _preview_reload(self, query: ReloadQuery) -> ReloadPreview:
-        return await self._node.preview_reload(accept=query.accept == "yes")
+        return await self._node.preview_reload(accepted=parse_names(query.accept))
 
     async def _roll_back(self, query: NodeCommandQuery) -> ReloadResult:
         """Respond once the node uses the previous configuration."""

@@ -98,7 +98,7 @@ class NodeCommandQuery(ChangeQuery):
 class ReloadQuery(NodeCommandQuery):
     """The parameters of `POST /reload`."""
 
-    accept: Annotated[YesNo, doc("`yes`: accept a large impact on clients")] = "no"
+    accept: Annotated[str, doc("the names of the findings to accept, separated by commas")] = ""
     skip_canary: Annotated[YesNo, doc("`yes`: don't wait for the canary on another node")] = "no"
 
 

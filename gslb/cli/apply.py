@@ -16,10 +16,26 @@ from gslb.admin.access_file import AdminUrl
 from gslb.admin.reload_responses import ReloadPreview, ReloadResult
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
 from gslb.cli.cluster import node_urls
-from gslb.cli.options import DIRECTORY, FILE, duration, json_option, own_config_option, together
+from gslb.cli.options import (
+    DIRECTORY,
+    FILE,
+    accept_findings_option,
+    duration,
+    json_option,
+    own_config_option,
+    together,
+)
 from gslb.cli.rollout import NODE_ERRORS, Ended, RolloutSession
 from gslb.config.compile.plan import compile_plan
-from gslb.config.files.bundle import Manifest, digest_of, manifest_of, serial_at, serialized, sign
+from gslb.config.files.bundle import (
+    MANIFEST_MAX,
+    Manifest,
+    digest_of,
+    manifest_of,
+    serial_at,
+    serialized,
+    sign,
+)
 from gslb.config.files.bundle_texts import packed_for_bundle
 from gslb.config.files.deploy_keys import PRIVATE_FILE, DeployKey
 from gslb.config.files.revisions import AUTHOR_MAX
@@ -37,6 +53,7 @@ from gslb.control.rollout.progress import (
     replaced_version,
 )
 from gslb.errors import ConfigError, GslbError
+from gslb.model.findings import ConfigFinding, accept_option, parse_names
 from gslb.model.identifiers import is_region_node
 
 CONFLICT = 409
@@ -111,7 +128,7 @@ def _run(command: Callable[[RolloutSession], str], *, as_json: bool) -> int:
     envvar="GSLB_DEPLOY_KEY_FILE",
     help=f"The file with the private deploy key [default: {PRIVATE_FILE} beside DIR].",
 )
-@click.option("--accept", is_flag=True, help="Accept a large impact on clients.")
+@accept_findings_option
 @click.option("--skip-canary", is_flag=True, help="Apply it on all nodes at once.")
 @_cluster_options
 def apply(directory: Path, key_file: Path | None, as_json: bool, **options: Any) -> int:
@@ -134,7 +151,7 @@ def _apply(  # noqa: PLR0913 - the options of the command
     directory: Path,
     key_file: Path | None,
     *,
-    accept: bool,
+    accept: Sequence[str],
     skip_canary: bool,
     yes: bool,
     dry_run: bool,
@@ -164,10 +181,13 @@ def _apply(  # noqa: PLR0913 - the options of the command
         version=_next_version(highest),
         replaces=replaced_version(session.views),
         author=(author or client.operator())[:AUTHOR_MAX],
-        accept=accept,
+        accepted=tuple(sorted(parse_names(",".join(accept)))),
         skip_canary=skip_canary,
     )
-    _show_plan(session, manifest, serialized(sign(manifest, packed, key, preview=True)))
+    preview = sign(manifest, packed, key, preview=True)
+    if len(preview.manifest) > MANIFEST_MAX:
+        raise GslbError("--accept is too long: name only the first parts of some findings")
+    _show_plan(session, manifest, serialized(preview))
     if dry_run:
         return "Nothing was changed: this is a dry run."
     session.confirm(f"Apply this to the cluster {config.cluster}?", yes=yes)
@@ -232,11 +252,17 @@ def _show_plan(session: RolloutSession, manifest: Manifest, preview_bundle: byte
     for line in result.changes or [NO_IMPACT]:
         session.say(f"  {line}")
 
-    for view, preview in zip(session.views, previews, strict=True):
-        if preview.needs_confirmation and not manifest.accept:
-            lines = [f"{view.node} needs a confirmation:", *preview.needs_confirmation]
-            text = "\n  ".join(lines) + "\nNothing was changed. If this is intended, add --accept."
-            raise Ended(EXIT_ERROR, text)
+    # Edges have different clients, so their figures for the same finding differ.
+    findings: list[ConfigFinding] = []
+    for preview in previews:
+        known = {finding.name for finding in findings}
+        findings += [finding for finding in preview.findings if finding.name not in known]
+    result.findings = findings
+    if findings:
+        lines = ["This needs a confirmation:", *(finding.text for finding in findings)]
+        option = accept_option(findings, manifest.accepted)
+        advice = f"Nothing was changed. If this is intended, repeat the command with\n  {option}"
+        raise Ended(EXIT_ERROR, "\n  ".join(lines) + f"\n{advice}")
 
 
 def _send(session: RolloutSession, data: bytes, version: str, highest: str) -> None:

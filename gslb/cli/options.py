@@ -118,6 +118,12 @@ secrets_option = click.option(
     is_flag=True,
     help="Don't read secrets, certificates or keys; useful in CI.",
 )
+accept_findings_option = click.option(
+    "--accept",
+    multiple=True,
+    metavar="FINDINGS",
+    help="Accept these risky effects, whose names a refusal prints; see docs/howto/apply.md.",
+)
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 node_option = click.option(
     "--node", metavar="URL", help="The node's admin URL, for example http://127.0.0.1:9470."

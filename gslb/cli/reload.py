@@ -6,7 +6,7 @@ import contextlib
 import os
 import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -18,7 +18,7 @@ from gslb.admin.reload_responses import ReloadResult, RestartAccepted
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses
 from gslb.cli.cluster import find_access, host_urls
-from gslb.cli.options import node_options
+from gslb.cli.options import accept_findings_option, node_options
 from gslb.cli.rollout import NODE_ERRORS, Ended, RolloutSession, problems_of
 from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject, json_fields
@@ -54,11 +54,7 @@ class RestartResult:
 
 
 @click.command()
-@click.option(
-    "--accept",
-    is_flag=True,
-    help="Accept a configuration with a large impact on clients; see gslb plan.",
-)
+@accept_findings_option
 @click.option(
     "--skip-canary",
     is_flag=True,
@@ -66,7 +62,7 @@ class RestartResult:
 )
 @node_options
 def reload(
-    accept: bool, skip_canary: bool, directory: Path, node: str | None, as_json: bool
+    accept: Sequence[str], skip_canary: bool, directory: Path, node: str | None, as_json: bool
 ) -> int:
     """Reload the configuration of the nodes on this host.
 
@@ -77,7 +73,7 @@ def reload(
     A node that gets its configuration from `gslb apply` ignores its YAML files. It reads its
     secrets and deploy.pub again, and retries a bundle that it has refused.
     """
-    options = {"accept": "yes" if accept else "no", "skip_canary": "yes" if skip_canary else "no"}
+    options = {"accept": ",".join(accept), "skip_canary": "yes" if skip_canary else "no"}
     return reload_nodes(directory, node=node, as_json=as_json, **options)
 
 

@@ -26,6 +26,7 @@ from gslb.control.rollout.progress import (
     node_states,
 )
 from gslb.errors import GslbError
+from gslb.model.findings import ConfigFinding
 
 T = TypeVar("T")
 
@@ -51,6 +52,7 @@ class ApplyResult:
         replaces: The version before it; "" for the nodes' files.
         settings: The keys whose values change.
         changes: What changes for clients.
+        findings: What the plan needs a confirmation for.
         nodes: The last state of each node.
     """
 
@@ -60,6 +62,7 @@ class ApplyResult:
     replaces: str = ""
     settings: Sequence[str] = ()
     changes: Sequence[str] = ()
+    findings: Sequence[ConfigFinding] = ()
     nodes: Mapping[str, NodeProgress] = field(default_factory=dict)
 
 

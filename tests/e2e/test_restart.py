@@ -306,7 +306,7 @@ def test_a_node_that_listens_on_one_address_can_listen_on_all_and_back(small):
             file.set("edge/admin/listen", f"{new}:{small.ports['9470']}")
             incarnation = small.status()["incarnation"]
             with Load(ask) as load:
-                done = small.gslb_here("reload", "--accept", "--node", small.admin)
+                done = small.gslb_here("reload", "--accept", "only-loopback", "--node", small.admin)
                 assert done.exit_code == 0, done.stdout
                 load.wait_for(10)
             assert load.failed == []

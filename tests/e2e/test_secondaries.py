@@ -144,7 +144,7 @@ def test_knot_refers_resolvers_to_the_edges_for_a_zone_below_its_own(tmp_path):
                 "an ALIAS may lead below the cut",
             )
             file.set("zones/sub.example.org/nameservers/ns1", ["192.0.2.54"])
-            done = box.gslb("reload", "--skip-canary", "--accept")
+            done = box.gslb("reload", "--skip-canary", "--accept", "new-nameservers")
             until(
                 lambda: refers_to("192.0.2.54"),
                 20,

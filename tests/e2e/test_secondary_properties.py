@@ -262,7 +262,7 @@ services:
 
     def reload(self):
         self.write_files()
-        return self.box.gslb("reload", "--accept")
+        return self.box.gslb("reload", "--accept", "new-addresses,no-answer")
 
     def change_record(self):
         """It is never refused, even while an ALIAS target fails."""

@@ -135,7 +135,7 @@ class BundleOperator(Operator):
         )
 
     def _forgery(self, step: Step) -> bytes:
-        manifest = Manifest(cluster="simulated", version=FUTURE, skip_canary=True, accept=True)
+        manifest = Manifest(cluster="simulated", version=FUTURE, skip_canary=True)
         packed = packed_configuration(self._cluster)
         match step.variant:
             case "replayed" if len(self._known_to(step.on)) > 1:

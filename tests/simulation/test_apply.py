@@ -29,6 +29,7 @@ from tests.simulation.config_edits import remove_redis, send_all_clients_to
 from tests.simulation.helpers import configure, start
 from tests.simulation.processes import clock, current_process
 from tests.simulation.topology import STORE
+from tests.simulation.trace import NEAREST
 
 EDGE_URL = "http://127.0.0.1:9470"
 BROKEN = "http://broken.example"
@@ -157,8 +158,10 @@ def test_a_node_that_was_off_for_three_versions_catches_up_from_an_empty_redis(n
     cluster = started(new_cluster, region_count=2)
     cluster.kill("edge-2")
     send_all_clients_to(cluster, "virginia")
-    assert "add --accept" in cluster.output(*apply_command(cluster), exit_code=2)
-    apply(cluster, 1, "--accept")
+    assert f"--accept clients-move/{NEAREST}\n" in cluster.output(
+        *apply_command(cluster), exit_code=2
+    )
+    apply(cluster, 1, "--accept", "clients-move")
     second = apply(cluster, 2)
     change(cluster, 3)
     third = run(cluster, *apply_command(cluster))

@@ -72,7 +72,7 @@ def add_service(cluster, name, **settings):
 def reload_all(cluster):
     cluster.deploy()
     for name in cluster.nodes:
-        cluster.output("reload", "--accept", on=name)
+        cluster.output("reload", "--accept", "no-answer", on=name)
 
 
 def pages(cluster):

@@ -304,7 +304,7 @@ HIDING = {"name": f"_acme-challenge.{IN_VIRGINIA}.", "type": "TXT", "data": "tok
     [
         ({APPS: SHOP | {"namespaces": ["shpo"]}}, [], "the namespace shop would be refused"),
         ({APPS: {}}, [], "doesn't have `from: kubernetes`"),
-        ({IN_VIRGINIA: SHOP | {"namespaces": ["shpo"]}}, [], "1 name would lose all claims"),
+        ({IN_VIRGINIA: SHOP | {"namespaces": ["shpo"]}}, [], f"--accept no-claim/{IN_VIRGINIA}`"),
         ({}, [HIDING], "other records of the zone hide it"),
     ],
 )
@@ -321,7 +321,7 @@ def test_a_change_that_takes_all_claims_from_a_name_needs_confirmation(
     cluster.kill("edge-1")
     cluster.start("edge-1")
     assert cluster.until(lambda: region_of(cluster, IN_VIRGINIA), 5) == "virginia"
-    reload(cluster, "--accept")
+    reload(cluster, "--accept", "no-claim")
     assert cluster.api(f"/claims?search={IN_VIRGINIA}")["total"] == 0
 
 

@@ -31,7 +31,7 @@ def test_a_node_that_was_started_again_reloads_its_own_copy_of_the_configuration
     cluster.wait_ready()
     cluster.file("gslb.yaml").set("services/www.example.com/regions", ["virginia"])
     cluster.deploy()
-    reload = cluster.gslb("reload", "--accept", "--skip-canary")
+    reload = cluster.gslb("reload", "--accept", "clients-move", "--skip-canary")
     assert reload.exit_code == 0, reload.output
     assert cluster.resolve() == ["virginia"]
 

@@ -270,7 +270,7 @@ def test_a_new_service_sends_no_alert_while_a_region_waits_for_the_canary(new_cl
     service = {"regions": cluster.topology.regions, "check": {"type": "http"}}
     cluster.file("gslb.yaml").add("services/api.example.com", service)
     cluster.deploy()
-    cluster.output("reload", "--accept")
+    cluster.output("reload")
     cluster.wait(20)
     assert cluster.notified("service_down") == []
     cluster.until(lambda: cluster.notified("service_down"), 30)  # the regions never get it

@@ -166,7 +166,7 @@ def test_a_zone_stays_signed_until_its_ds_record_has_left_all_caches(new_cluster
     zone.start_signed()
     zone.configure(dnssec=False)
     cluster.deploy()
-    assert "would become unsigned" in cluster.gslb("reload", "--accept").output
+    assert "would become unsigned" in cluster.gslb("reload").output
     cluster.kill("edge-1")
     cluster.start("edge-1")
     zone.pass_time(0)
@@ -200,7 +200,7 @@ def test_bundles_rollbacks_and_old_files_do_not_unsign_a_zone(new_cluster):
 
     assert "would become unsigned" in cluster.gslb("rollback", "--yes").output
     zone.configure(dnssec=False)
-    assert "would become unsigned" in cluster.gslb(*apply_command(cluster, "--accept")).output
+    assert "would become unsigned" in cluster.gslb(*apply_command(cluster)).output
     zone.pass_time(0)
     cluster.kill("redis")
     lose_state(cluster, "edge-1")

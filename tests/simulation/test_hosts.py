@@ -18,10 +18,10 @@ def cluster(new_cluster):
     return cluster
 
 
-def reload_in_turn(cluster, pause_s=0):
+def reload_in_turn(cluster, *options, pause_s=0):
     for name in filter(cluster.is_running, cluster.nodes):
         cluster.deploy(name)
-        cluster.output("reload", "--accept", on=name)
+        cluster.output("reload", *options, on=name)
         cluster.wait(pause_s)
 
 
@@ -44,7 +44,7 @@ def test_dead_hosts_that_are_removed_are_forgotten(cluster):
     settings.set("zones", {"example.com": {"nameservers": {"edge-1": [address("edge-1")]}}})
     settings.set("services", {name: {"regions": ["dublin"]} for name in (NEAREST, FENCED)})
     cluster.file("virginia.yaml").path.unlink()
-    reload_in_turn(cluster)
+    reload_in_turn(cluster, "--accept", "region-removed,clients-move,no-answer")
     cluster.until(lambda: not cluster.alerts(), within_s=90, poll_s=5)
     assert "2 of 2 nodes reporting" in cluster.output("status")
 
@@ -63,7 +63,7 @@ def test_a_region_that_is_added_before_its_host_exists_gets_no_clients(new_clust
     region.write_text(text)
     settings.set("services", {NEAREST: {"regions": ["dublin", "virginia"]}})
     with cluster.partition("dublin-a", "edge-1", "virginia-a"):
-        reload_in_turn(cluster)
+        reload_in_turn(cluster, "--accept", "clients-move")
         for _ in range(50):
             assert cluster.resolve() == ["virginia"]
             cluster.wait(0.2)

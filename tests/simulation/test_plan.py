@@ -102,14 +102,14 @@ def test_a_dry_run_reports_what_a_reload_would_report(cluster):
     assert problems_of_dry_run_and_reload() == []
     send_all_clients_to(cluster, "virginia")
     assert problems_of_dry_run_and_reload() != []
-    dry_run = post("/reload", dry_run="yes", accept="yes")
+    dry_run = post("/reload", dry_run="yes", accept="clients-move")
     assert (dry_run["allowed"], dry_run["problems"]) == (True, [])
     assert any(
         f"{NEAREST}: " in text and "dublin → virginia" in text for text in dry_run["changes"]
     )
     assert cluster.resolve() == ["dublin"]
 
-    assert "plan_generation" in post("/reload", accept="yes")
+    assert "plan_generation" in post("/reload", accept="clients-move")
     dry_run = post("/rollback", dry_run="yes")
     assert dry_run["allowed"]
     assert any("virginia → dublin" in text for text in dry_run["changes"])
@@ -131,13 +131,13 @@ def test_a_reload_that_changes_too_much_needs_a_confirmation(cluster):
     assert reload.exit_code == 2
     assert re.search(rf"{NEAREST}: [45]\d", reload.stdout), "about half of the clients would move"
     assert "dublin → virginia" in reload.stdout
-    assert "gslb reload --accept" in reload.stdout
+    assert "gslb reload --accept clients-move/" in reload.stdout
     cluster.nodes["edge-1"].hang_up()
     cluster.wait(0.1)
     assert status(cluster)["reloads"] == {"ok": 0, "refused": 2}
     assert cluster.resolve() == ["dublin"]
 
-    cluster.output("reload", "--accept")
+    cluster.output("reload", "--accept", "clients-move")
     assert cluster.resolve() == ["virginia"]
     cluster.output("reload")  # the same configuration again is no change
 
@@ -152,7 +152,7 @@ def test_a_rollback_works_after_a_crash_and_without_the_files(cluster):
     start(cluster)
     send_all_clients_to(cluster, "virginia")
     cluster.deploy()
-    cluster.output("reload", "--accept")
+    cluster.output("reload", "--accept", "clients-move")
     kill_and_start_edge(cluster)
     assert cluster.resolve() == ["virginia"]
 
@@ -162,7 +162,7 @@ def test_a_rollback_works_after_a_crash_and_without_the_files(cluster):
         cluster.output("rollback", "--yes", "--node", admin_url(edge))
         assert cluster.resolve() == ["dublin"]
     cluster.deploy()
-    cluster.output("reload", "--accept")
+    cluster.output("reload", "--accept", "clients-move,rolled-back")
     assert cluster.resolve() == ["virginia"]
 
 
@@ -201,7 +201,7 @@ def test_a_geoip_database_that_moves_all_clients_needs_a_confirmation(cluster, t
 
     def assert_refused():
         problem = cluster.until(lambda: status(cluster)["geo_problem"], within_s=5)
-        assert "gslb reload --accept" in problem
+        assert "gslb reload --accept clients-move/" in problem
         assert cluster.resolve() == ["dublin"]
 
     database.write_bytes(geo_database({"0.0.0.0/0": "US"}))
@@ -209,7 +209,7 @@ def test_a_geoip_database_that_moves_all_clients_needs_a_confirmation(cluster, t
     assert cluster.gslb("reload").exit_code == 2
     kill_and_start_edge(cluster)
     assert_refused()
-    cluster.output("reload", "--accept")
+    cluster.output("reload", "--accept", "clients-move")
     assert cluster.resolve() == ["virginia"]
     assert status(cluster)["geo_problem"] == ""
 
@@ -217,5 +217,5 @@ def test_a_geoip_database_that_moves_all_clients_needs_a_confirmation(cluster, t
     database.write_bytes(geo_database({"0.0.0.0/0": "IE"}))
     cluster.start("edge-1")
     problem = cluster.until(lambda: status(cluster)["geo_problem"], within_s=5)
-    assert "gslb reload --accept" in problem
+    assert "gslb reload --accept clients-move/" in problem
     assert cluster.resolve() == ["virginia"]

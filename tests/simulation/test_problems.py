@@ -222,9 +222,9 @@ def test_a_rollback_and_a_refused_reload_are_explained_in_full(new_cluster):
     cluster.deploy("edge-1")
     assert cluster.gslb("reload").exit_code == 2
     refusal = cluster.until(lambda: shown(cluster, "config_refused"), within_s=2).text
-    assert "this has a large impact on clients" in refusal
+    assert "this needs a confirmation" in refusal
 
-    cluster.output("reload", "--accept", "--skip-canary")
+    cluster.output("reload", "--accept", "new-addresses,region-down", "--skip-canary")
     cluster.output("rollback", "--yes")
     cluster.wait(1)
     rollback = shown(cluster, "config_refused").text

@@ -166,10 +166,10 @@ def test_an_operator_can_accept_a_mistake_for_one_region_at_most(new_cluster):
 
     with served_clients(cluster, others):
         change_check(cluster, path=MISSPELLED_PATH)
-        cluster.output("reload", "--accept", on=first)
+        cluster.output("reload", "--accept", "no-servers/dublin", on=first)
         cluster.until(lambda: "down" in server_states(), within_s=10)
         for node in others:
-            cluster.gslb("reload", "--accept", on=node)
+            cluster.gslb("reload", "--accept", "no-servers", on=node)
             assert "of web have no server" in wait_for_refusal(cluster, node, within_s=5)
 
 

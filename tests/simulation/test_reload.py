@@ -124,7 +124,7 @@ def test_a_start_keeps_the_last_configuration_if_the_new_one_is_risky_or_broken(
     assert first_line.startswith("edge-1: the new configuration is not in use: ")
     assert "gslb reload --accept" in first_line
     cluster.until(lambda: ("config_refused", "configuration") in cluster.alerts(), within_s=2)
-    cluster.output("reload", "--accept")
+    cluster.output("reload", "--accept", "clients-move")
     assert cluster.resolve() == ["virginia"]
     assert "not in use" not in node_status_screen(cluster)
 

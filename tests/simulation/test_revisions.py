@@ -67,12 +67,15 @@ def test_a_region_is_removed_while_it_runs_and_added_before_its_host_exists(new_
     text = path.read_text()
     path.unlink()
     cluster.file("gslb.yaml").set(f"services/{NEAREST}/regions", ["virginia"])
-    assert list(apply(cluster, "--accept")["nodes"]) == ["edge-1", "virginia/a"]
+    assert list(apply(cluster, "--accept", "region-removed/dublin,clients-move")["nodes"]) == [
+        "edge-1",
+        "virginia/a",
+    ]
     cluster.stop("dublin")
     cluster.wait(10)
     path.write_text(text)
     cluster.file("gslb.yaml").set(f"services/{NEAREST}/regions", ["dublin", "virginia"])
-    assert apply(cluster, "--accept")["nodes"]["virginia/a"]["state"] == "done"
+    assert apply(cluster, "--accept", "clients-move")["nodes"]["virginia/a"]["state"] == "done"
     assert cluster.resolve() == ["virginia"]
 
 
@@ -89,7 +92,9 @@ def test_accept_allows_a_virtual_dns_address_but_not_the_loss_of_all_others(new_
     cluster = with_bundles(new_cluster)
     start(cluster)
     cluster.file("gslb.yaml").update("edges/edge-1", dns={"listen": ["192.0.2.1:5300"]})
-    output = cluster.output(*apply_command(cluster, "--accept"), exit_code=1)
+    output = cluster.output(
+        *apply_command(cluster, "--accept", "missing-address,only-loopback"), exit_code=1
+    )
     assert "this machine has none of the addresses 192.0.2.1:5300" in output
     assert cluster.resolve() == ["dublin"]
 
@@ -97,7 +102,9 @@ def test_accept_allows_a_virtual_dns_address_but_not_the_loss_of_all_others(new_
         "edges/edge-1", dns={"listen": ["192.0.2.1:5300", "127.0.0.1:5300"]}
     )
     # It passes the checks. The restart then fails, since simulated sockets lack IP_FREEBIND.
-    output = cluster.output(*apply_command(cluster, "--accept"), exit_code=1)
+    output = cluster.output(
+        *apply_command(cluster, "--accept", "missing-address,only-loopback"), exit_code=1
+    )
     assert "edge-1: activating" in output
 
 
@@ -236,6 +243,9 @@ def test_a_new_node_does_not_serve_what_its_peer_has_refused(new_cluster, remedy
         cluster.kill("edge-2")
     else:
         cluster.wait(3)
-        cluster.output("reload", "--accept", on=remedy)
+        # Each node says what it takes, and no other confirmation will do.
+        cluster.output("reload", "--accept", "no-answer", on=remedy, exit_code=2)
+        [*_, names] = re.findall(r"--accept ([^`]+)`", configuration(cluster, remedy)["refused"])
+        cluster.output("reload", "--accept", names, on=remedy)
     expected = "dublin" if remedy == "old files" else "virginia"
     assert cluster.until(cluster.resolve, within_s=15) == [expected]

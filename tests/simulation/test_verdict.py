@@ -165,7 +165,7 @@ def test_a_reload_is_listed_with_its_author_and_what_has_changed(new_cluster):
     cluster = started(new_cluster())
     cluster.file("gslb.yaml").set(f"services/{NEAREST}/regions", ["virginia"])
     cluster.deploy()
-    cluster.api("/reload", method="POST", accept="yes", skip_canary="yes", author="ada")
+    cluster.api("/reload", method="POST", accept="clients-move", skip_canary="yes", author="ada")
     cluster.until(lambda: "is applied" in history(cluster), within_s=10, poll_s=1)
     [line] = [line for line in history(cluster).splitlines() if "is applied" in line]
     assert line.endswith(f" ada: changed services.{NEAREST}.regions")

@@ -24,7 +24,7 @@ from gslb.config.files.texts import Revision
 from gslb.errors import InvalidBundle
 from gslb.store.signatures import is_valid_signature
 
-MANIFEST_MAX = 2048  # characters, with the signature
+MANIFEST_MAX = 8192  # characters, with the signature and the accepted findings
 # Of the compressed texts. The current and the previous bundle must fit into one state file.
 PACKED_BYTES_MAX = 7 << 20
 BUNDLE_BYTES_MAX = MANIFEST_MAX + 1 + PACKED_BYTES_MAX
@@ -43,7 +43,7 @@ class Manifest:
         replaces: The version that the cluster used when this one was signed, and to which a
             rollback returns; "" if the nodes used their files.
         author: The operator.
-        accept: Whether the operator has confirmed it, regardless of its impact on clients.
+        accepted: The findings that the operator has accepted: see model/findings.py.
         skip_canary: Whether all nodes may apply it at once.
         key: The public key that has signed it.
         digest: The SHA-256 of the compressed texts.
@@ -53,7 +53,7 @@ class Manifest:
     version: str
     replaces: str = ""
     author: str = ""
-    accept: bool = False
+    accepted: tuple[str, ...] = ()
     skip_canary: bool = False
     key: str = ""
     digest: str = ""

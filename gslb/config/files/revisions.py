@@ -42,11 +42,13 @@ class Baseline:
         served_pools: The pools that had a server.
         was_isolated: Whether the node reached no region.
         watch_s: For how long a loss of servers rolls the revision back.
+        accepted: The findings that the operator has accepted. These don't roll it back.
     """
 
     served_pools: tuple[str, ...] = ()
     was_isolated: bool = False
     watch_s: float = 0.0
+    accepted: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -430,6 +430,6 @@ class ClusterFile(Section):
         ),
     )
     reload: ReloadSection = Field(
-        ReloadSection(), description="what a reload may change for clients without `--accept`"
+        ReloadSection(), description="what a reload may change for clients without a confirmation"
     )
     log: LogSection = Field(LogSection(), description="the node's own log")

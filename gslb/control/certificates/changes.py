@@ -8,9 +8,10 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from gslb.config.compile.certificate_names import is_automatic, is_host_name, wildcard_of
-from gslb.errors import ACCEPT_HINT, ConfigError, ConfigProblem, TlsError
+from gslb.errors import TlsError
 from gslb.http.tls.material import CertificateInfo
 from gslb.model import KeyPair, Listener, Plan
+from gslb.model.findings import ConfigFinding
 
 
 def https_hosts(plan: Plan) -> frozenset[str]:
@@ -31,12 +32,8 @@ def covered(hosts: Iterable[str], certificates: Iterable[CertificateInfo]) -> se
     return {host for host in hosts if {host, wildcard_of(host)} & names}
 
 
-def refuse_lost_certificates(old: Plan, new: Plan, directory: Path) -> None:
-    """Compare the certificates of two Plans, by reading their files.
-
-    Raises:
-        ConfigError: With `new`, a host loses its certificate, or gets one that has expired.
-    """
+def lost_certificates(old: Plan, new: Plan) -> Iterator[ConfigFinding]:
+    """Find hosts that lose their certificate, or get one that has expired. This reads the files."""
     before = _key_pairs(old.listeners)
     after = _key_pairs(new.listeners)
     if before == after:
@@ -47,19 +44,10 @@ def refuse_lost_certificates(old: Plan, new: Plan, directory: Path) -> None:
         switched = _key_pairs(one for one in old.listeners if one.address not in with_files)
         hosts -= covered(filter(is_host_name, hosts), _read_certificates(switched))
     lost = covered(hosts, _read_certificates(before)) - covered(hosts, _read_certificates(after))
-    problems = [
-        ConfigProblem(str(directory), 0, host, "no longer has a certificate for HTTPS")
-        for host in lost
-    ]
-    problems += _expiry_problems(after - before, str(directory))
-    if problems:
-        remedy = f"if this is intended, {ACCEPT_HINT}"
-        raise ConfigError(
-            [
-                *problems,
-                ConfigProblem(str(directory), 0, "", "HTTPS clients would get errors", remedy),
-            ]
-        )
+    for host in sorted(lost):
+        text = f"{host}: no longer has a certificate for HTTPS"
+        yield ConfigFinding.of("no-certificate", host, text=text)
+    yield from _expired_certificates(after - before)
 
 
 def _key_pairs(listeners: Iterable[Listener]) -> frozenset[KeyPair]:
@@ -82,11 +70,14 @@ def _read_certificates(pairs: Iterable[KeyPair]) -> Iterator[CertificateInfo]:
             continue
 
 
-def _expiry_problems(pairs: Iterable[KeyPair], directory: str) -> Iterator[ConfigProblem]:
+def _expired_certificates(pairs: Iterable[KeyPair]) -> Iterator[ConfigFinding]:
     for pair in pairs:
         for info in _read_certificates([pair]):
             from gslb.http.tls.certificates import expired  # noqa: PLC0415 - already loaded
 
             error = expired(info, time.time())
             if error is not None:
-                yield ConfigProblem(directory, 0, "", f"{pair.certificate} {error}", error.remedy)
+                text = f"{pair.certificate} {error} ({error.remedy})"
+                yield ConfigFinding.of(
+                    "expired-certificate", Path(pair.certificate).name, text=text
+                )

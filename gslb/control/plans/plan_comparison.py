@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import logging
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 from gslb.common.file_stamp import file_stamp
@@ -18,14 +17,13 @@ from gslb.config.schema.config import Config
 from gslb.control.plans.comparison.answers import Recent, answers, sample_size
 from gslb.control.plans.comparison.comparison import Comparison, compare_plans
 from gslb.control.plans.geo_database_copy import FILES
-from gslb.errors import ACCEPT_HINT, ConfigError, ConfigProblem, GeoError
+from gslb.errors import GeoError
 from gslb.model import GeoSource, Plan
 from gslb.model.answer_sample import AnswersResponse
+from gslb.model.findings import ConfigFinding, accept_option, unaccepted
 from gslb.steering.geo.database import AsnDatabase, Database, GeoFile
 from gslb.steering.geo.locate import Locator
 from gslb.store.directory import StateDirectory
-
-LISTED_MAX = 20  # changes that are listed in the error of a refused reload
 
 log = logging.getLogger("gslb.control")
 
@@ -41,30 +39,18 @@ def sample_answers(plan: Plan, recent: Recent) -> AnswersResponse:
     ).to_response()
 
 
-def refuse_large_changes(old: Plan, config: Config, directory: Path, recent: Recent) -> None:
-    """Raise ConfigError if `config` changes so much for clients that it needs confirmation.
+def large_changes(old: Plan, config: Config, recent: Recent) -> list[ConfigFinding]:
+    """Return what `config` changes so much for clients that it needs confirmation.
 
     The limit is that of the new configuration: an operator who raises it accepts more.
     """
     try:
-        changes = list(compare_config(old, config, recent).large_changes(config.reload.moves_max))
+        return list(compare_config(old, config, recent).large_changes(config.reload.moves_max))
     except GeoError as error:
         log.warning(
             "a reload is not compared with the configuration in use", extra={"reason": str(error)}
         )
-        return
-    if not changes:
-        return
-    source = str(directory)
-    problems = [ConfigProblem(source, 0, name, text) for name, text in changes[:LISTED_MAX]]
-    more = f", and {len(changes) - LISTED_MAX} more like these" if len(changes) > LISTED_MAX else ""
-    remedy = f"`gslb plan` shows all changes; if they are intended, {ACCEPT_HINT}"
-    raise ConfigError(
-        [
-            *problems,
-            ConfigProblem(source, 0, "", f"this has a large impact on clients{more}", remedy),
-        ]
-    )
+        return []
 
 
 def compare_config(old: Plan, config: Config, recent: Recent) -> Comparison:
@@ -94,10 +80,10 @@ def refuse_database(old: Plan, moves_max: float, recent: Recent, database: GeoFi
     source = GeoSource(str(database.path), database.stamp)
     new = replace(old, geo=source) if isinstance(database, Database) else replace(old, asn=source)
     comparison = compare_plans(old, locator_of(old), new, locator_of(new), recent)
-    name, change = next(comparison.large_changes(moves_max), ("", ""))
-    if name:
+    if findings := unaccepted(comparison.large_changes(moves_max), ()):
         raise GeoError(
-            f"{database.path}: {name}: {change}; if this is intended, run `gslb reload --accept`"
+            f"{database.path}: {findings[0].text}; if this is intended, run "
+            f"`gslb reload {accept_option(findings)}`"
         )
 
 

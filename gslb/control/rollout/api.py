@@ -15,13 +15,15 @@ from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.config.files.texts import Revision
 from gslb.control.cluster.members import Members
 from gslb.control.plans.changed_settings import changed_settings
+from gslb.control.plans.plan_comparison import large_changes
 from gslb.control.rollout.bundles.component import BundleSync
 from gslb.control.rollout.bundles.models import BundlePreview, BundleQuery
-from gslb.control.rollout.client_precheck import check_clients
+from gslb.control.rollout.client_precheck import client_findings
 from gslb.control.rollout.component import Rollout
 from gslb.control.rollout.models import RolloutOverview
 from gslb.control.rollout.previews import describe_changes
-from gslb.errors import ChangeRefused, ConfigError
+from gslb.errors import ChangeRefused
+from gslb.model.findings import unaccepted
 from gslb.model.identifiers import NodeId
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -93,20 +95,18 @@ class RolloutApi(Component):
         Servers aren't probed: a check may run a program, and the operator hasn't agreed yet.
         """
         plans = self._plans
-        config, _ = await plans.read(await self._read(request, preview=True))
-        problems = []
-        try:
-            await check_clients(plans, config, self._context.config_directory)
-        except ConfigError as error:
-            problems = [
-                f"{problem.path}: {problem.message}" if problem.path else problem.message
-                for problem in error.problems
-            ]
+        bundle = await self._read(request, preview=True)
+        config, _ = await plans.read(bundle)
+        findings = await client_findings(plans, config)
+        if config.balancers and plans.recent.sample():
+            # Region nodes get no queries, so they compare with the even sample of clients. They
+            # shouldn't ask about a move only when the edges have applied it.
+            findings += await plans.in_thread(lambda: large_changes(plans.plan, config, {}))
         settings = await plans.in_thread(lambda: changed_settings(plans.config, config))
         return BundlePreview(
             settings=settings[:SETTINGS_MAX],
             changes=await plans.in_thread(lambda: describe_changes(plans, config)),
-            needs_confirmation=problems,
+            findings=unaccepted(findings, manifest_of(bundle.manifest).accepted),
         )
 
     async def _accept(self, request: web.Request, query: BundleQuery) -> RolloutOverview:

@@ -3,43 +3,39 @@
 from __future__ import annotations
 
 import time
-from pathlib import Path
 
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.schema.config import Config
 from gslb.config.validate.child_zones import ds_error
-from gslb.control.certificates.changes import refuse_lost_certificates
+from gslb.control.certificates.changes import lost_certificates
 from gslb.control.dns.claims.admission import Admission
-from gslb.control.dns.claims.changes import refuse_lost_claims
+from gslb.control.dns.claims.changes import lost_claims
 from gslb.control.dns.claims.component import saved_claims
 from gslb.control.plans.component import Plans
-from gslb.control.plans.plan_comparison import refuse_large_changes, with_saved_databases
+from gslb.control.plans.plan_comparison import large_changes, with_saved_databases
 from gslb.control.plans.recent_networks import saved_clients
 from gslb.edge.dns.aliases import unproven_aliases, unproven_services
-from gslb.errors import ConfigError
+from gslb.model.findings import ConfigFinding
 from gslb.runtime.context import NodeOptions
 from gslb.store.directory import StateDirectory
 
 
-async def check_clients(plans: Plans, config: Config, directory: Path) -> None:
-    """Compare `config` with the current Plan, in a thread.
-
-    Raises:
-        ConfigError: It changes too much for clients, or takes the certificate or the claims from
-            one of their hosts. An operator must confirm it.
-    """
+async def client_findings(plans: Plans, config: Config) -> list[ConfigFinding]:
+    """Compare `config` with the current Plan in a thread, and return what needs a confirmation."""
     recent = plans.recent.sample()
 
-    def compare() -> None:
-        refuse_large_changes(plans.plan, config, directory, recent)
+    def compare() -> list[ConfigFinding]:
         draft = plans.compile_draft(config)
-        refuse_lost_certificates(plans.plan, draft, directory)
         old = Admission(plans.plan, plans.config.services)
         new = Admission(draft, config.services)
-        refuse_lost_claims(old, new, saved_claims(plans.state_directory), directory)
+        return [
+            *large_changes(plans.plan, config, recent),
+            *lost_certificates(plans.plan, draft),
+            *lost_claims(old, new, saved_claims(plans.state_directory)),
+        ]
 
-    await plans.in_thread(compare)
+    return await plans.in_thread(compare)
 
 
 def needs_reload(old: Config, new: Config, node: NodeOptions, state: StateDirectory) -> bool:
@@ -50,14 +46,12 @@ def needs_reload(old: Config, new: Config, node: NodeOptions, state: StateDirect
     """
     before = compile_plan(old, generation=0, region=None, geo=None)
     after = compile_plan(new, generation=0, region=None, geo=None)
-    directory = node.config_directory
     recent = saved_clients(state).sample(int(time.time() * 1000))
-    try:
-        refuse_large_changes(with_saved_databases(before, old, state), new, directory, recent)
-        if any(service.source for service in old.services.values()):
-            admissions = Admission(before, old.services), Admission(after, new.services)
-            refuse_lost_claims(*admissions, saved_claims(state), directory)
-    except ConfigError:
+    findings = large_changes(with_saved_databases(before, old, state), new, recent)
+    if any(service.source for service in old.services.values()):
+        admissions = Admission(before, old.services), Admission(after, new.services)
+        findings += lost_claims(*admissions, saved_claims(state))
+    if findings:
         return True  # the reload logs the reason
 
     if node.role != "edge":

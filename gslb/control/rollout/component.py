@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import astuple, dataclass, replace
 from typing import Any
 
@@ -35,7 +35,7 @@ from gslb.control.rollout.canary import (
     refusal_by_peers,
     restarts_before,
 )
-from gslb.control.rollout.client_precheck import check_clients
+from gslb.control.rollout.client_precheck import client_findings
 from gslb.control.rollout.decisions import ReloadRequest
 from gslb.control.rollout.models import (
     CONFIGURATION,
@@ -51,6 +51,7 @@ from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.control.rollout.source import ConfigSource
 from gslb.errors import ConfigError, ConfigProblem
 from gslb.model import AdminAccess
+from gslb.model.findings import refuse_unaccepted
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -144,8 +145,10 @@ class Rollout(Component):
                     if self._candidate:
                         await self._advance(self._candidate)
                     await self._finish_restart()
-                    if problems := await self._precheck.lost_servers():
-                        await self._give_up(f"{problems[0].path}: {problems[0].message}")
+                    if findings := await self._precheck.lost_servers():
+                        await self._give_up(
+                            f"{findings[0].text}; the finding is {findings[0].name}"
+                        )
 
     def access(self) -> AdminAccess:
         """Return who may use the admin API. A candidate counts, since no client is affected."""
@@ -199,7 +202,7 @@ class Rollout(Component):
                     await self._finish_restart()  # only what has started may become `previous`
                     self.source.read_keys()
                     config, revision = await self.plans.read(self.source.revision())
-                await self._offer(revision, request)
+                await self._offer(revision)
                 with self._refusing(revision.version):
                     canary = await self._roll_out(config, revision, request)
                 return ReloadResult(
@@ -210,33 +213,34 @@ class Rollout(Component):
                 self._is_reload_due = False
                 self._members.own_changed.send()
 
-    async def _offer(self, revision: Revision, request: ReloadRequest) -> None:
+    async def _offer(self, revision: Revision) -> None:
         """Record the latest version, so that a restart can't bypass its checks."""
         if self.pending_version != revision.version:
             self._candidate = None
-        revisions = decisions.offered(self.plans.revisions, revision.version)
-        if request.accept:
-            revisions = decisions.confirmed(revisions, self._context.now_ms())
-        await self.plans.save_revisions(revisions)
+        await self.plans.save_revisions(decisions.offered(self.plans.revisions, revision.version))
 
     async def _roll_out(self, config: Config, revision: Revision, request: ReloadRequest) -> str:
         """Check a revision, and take its first step. Return a note if this node is a canary."""
         context = self._context
-        options = decisions.merged([request, self.source.options(revision)])
-        if not request.accept and not self._held_back:  # a held node has nothing to compare with
-            await self.check(config, revision, options)
+        if not self._held_back:  # a held node has nothing to compare with
+            await self.check(config, revision, request)
+        if request.accepted:
+            await self.plans.save_revisions(
+                decisions.confirmed(self.plans.revisions, request.accepted, context.now_ms())
+            )
+        options = self._with_signed_options(request, revision)
         self._refusal = {}
 
         canary = Canary(revision.version, context.now_ms(), int(config.reload.canary * 1000))
         if self._candidate:
             canary = self._candidate.canary
-        canary = replace(canary, outlasts_refusal=request.accept)
+        canary = replace(canary, outlasts_refusal=bool(request.accepted))
         needs_restart = self.plans.needs_restart_for(config)
         candidate = _Candidate(config, revision, options, canary, needs_restart)
         is_new = revision.version != self.plans.revisions.active.version
         author = options.author or "an operator"
-        if is_new and options.accept:
-            log.warning("%s confirms the new configuration, regardless of its impact", author)
+        if is_new and options.accepted:
+            log.warning("%s accepts the findings %s", author, ", ".join(sorted(options.accepted)))
         if is_new and options.skip_canary:
             log.warning("%s applies the new configuration at once, without a canary", author)
         elif is_new and self._needs_canary(candidate):
@@ -245,21 +249,29 @@ class Rollout(Component):
         await self._activate(candidate)
         return ""
 
-    async def check(self, config: Config, revision: Revision, options: ReloadRequest) -> None:
-        """Raise ConfigError if a revision is refused, or needs an operator's confirmation."""
-        if objection := decisions.objection(self.plans.revisions, revision.version):
+    def _with_signed_options(self, request: ReloadRequest, revision: Revision) -> ReloadRequest:
+        return decisions.merged([request, self.source.options(revision)])
+
+    async def check(self, config: Config, revision: Revision, request: ReloadRequest) -> None:
+        """Raise ConfigError if a revision is refused, or has a finding that nobody has accepted."""
+        objection = decisions.objection(self.plans.revisions, revision.version)
+        if objection and decisions.ROLLED_BACK not in request.accepted:
             raise self._error(objection)
         self.check_addresses(config)
-        if options.accept:
-            return
+        options = self._with_signed_options(request, revision)
         if options.catches_up_with != revision.version:
-            await check_clients(self.plans, config, self._context.config_directory)
+            findings = await client_findings(self.plans, config)
+            refuse_unaccepted(findings, options.accepted, self._context.config_directory)
         if revision.version != self.plans.revisions.active.version:
-            await self._precheck.check(config)
+            await self._check_servers(config, options)
+
+    async def _check_servers(self, config: Config, options: ReloadRequest) -> None:
+        findings = await self._precheck.findings(config)
+        refuse_unaccepted(findings, options.accepted, self._context.config_directory)
 
     def check_addresses(self, config: Config) -> None:
         """Raise ConfigError if no client could reach this node."""
-        # `--accept` may be meant for another part of the change, and a canary wouldn't notice this.
+        # This can't be accepted: nobody intends it, and a canary wouldn't notice it.
         if missing := self._precheck.unusable_addresses(config):
             raise self._error(
                 f"this machine has none of the addresses {', '.join(missing)}",
@@ -332,8 +344,8 @@ class Rollout(Component):
                 self._emit("pending", f"the new configuration is pending: {self.state().pending}")
             return ""
 
-        if candidate.decision and not candidate.options.accept:
-            await self._precheck.check(candidate.config)  # servers may have changed meanwhile
+        if candidate.decision:  # servers may have changed meanwhile
+            await self._check_servers(candidate.config, candidate.options)
         order = decisions.canary_order(candidate.config, self._context.role)
         followers = ", ".join(self.peers.followers(order))
         if followers and self._members.is_connected:
@@ -360,19 +372,21 @@ class Rollout(Component):
         skips_active = self.source.skips_active(candidate.revision)
         revisions = decisions.activated(before, candidate.revision, skips_active=skips_active)
         is_new = revisions.active.version != before.active.version
-        if is_new or candidate.options.accept:
-            watch_s = 0.0 if candidate.options.accept else config.reload.canary
-            self._precheck.watch(self._baseline(watch_s))
+        accepted = candidate.options.accepted
+        if is_new or (self._held_back and decisions.REFUSED_BY_PEER in accepted):
+            self._precheck.watch(self._baseline(config.reload.canary, accepted))
             self._held_back = ""
         revisions = self._with_restart(revisions, config, is_new=is_new)
         self._candidate = None
         self._reload_counts["ok"] += 1
         await self.plans.apply(config, revisions, candidate.options.author)
 
-    def _baseline(self, watch_s: float) -> Baseline:
+    def _baseline(self, watch_s: float, accepted: Collection[str] = ()) -> Baseline:
         pools = self._precheck.served_pools()
         is_isolated = self._regions.health.isolated
-        return Baseline(served_pools=pools, was_isolated=is_isolated, watch_s=watch_s)
+        return Baseline(
+            served_pools=pools, was_isolated=is_isolated, watch_s=watch_s, accepted=tuple(accepted)
+        )
 
     def _with_restart(self, revisions: Revisions, config: Config, *, is_new: bool) -> Revisions:
         """Return the state with a restart in place due, if `config` needs one."""
@@ -551,7 +565,9 @@ class Rollout(Component):
     def state(self) -> ConfigurationState:
         revisions = self.plans.revisions
         state = self.source.describe()
-        refused = self._held_back or self._refusal.get(state.latest, state.refused)
+        refused = self._refusal.get(state.latest, state.refused)
+        if self._held_back:
+            refused = f"{self._held_back} ({decisions.remedy_for(decisions.REFUSED_BY_PEER)})"
         state = replace(
             state,
             version="" if self._held_back else revisions.active.version,

@@ -8,13 +8,17 @@ canary.py decides when a node may follow the others, and component.py carries bo
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 from gslb.config.files.revisions import NOTHING, Revisions, Rollback
 from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
-from gslb.errors import ACCEPT_HINT
+
+# These findings are about the history of a revision, and not about its content. So a bundle can't
+# accept them in advance: only a reload can.
+ROLLED_BACK = "rolled-back"
+REFUSED_BY_PEER = "refused-by-peer"
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,14 +26,14 @@ class ReloadRequest:
     """The options of a reload.
 
     Attributes:
-        accept: Apply the configuration, however much it changes for clients.
+        accepted: The findings that the operator accepts: see model/findings.py.
         skip_canary: Apply it without a canary on another node.
         author: The operator.
         catches_up_with: A version that other nodes use, after this one has missed some. Its impact
             on clients was checked step by step, so the sum of the steps needs no confirmation.
     """
 
-    accept: bool = False
+    accepted: frozenset[str] = frozenset()
     skip_canary: bool = False
     author: str = ""
     catches_up_with: str = ""
@@ -38,9 +42,9 @@ class ReloadRequest:
 def merged(requests: Sequence[ReloadRequest]) -> ReloadRequest:
     """Return the options of a reload that several requests share."""
     # The log must name who has bypassed a check.
-    bypassing = [request for request in requests if request.accept or request.skip_canary]
+    bypassing = [request for request in requests if request.accepted or request.skip_canary]
     return ReloadRequest(
-        accept=any(request.accept for request in requests),
+        accepted=frozenset(name for request in requests for name in request.accepted),
         skip_canary=any(request.skip_canary for request in requests),
         author=next((each.author for each in (*bypassing, *requests) if each.author), ""),
         catches_up_with=max((request.catches_up_with for request in requests), default=""),
@@ -60,11 +64,16 @@ def needs_canary(config: Config, role: str, *, has_shared_store: bool) -> bool:
     return bool(config.reload.canary) and (role == "edge" or has_shared_store)
 
 
+def remedy_for(finding: str) -> str:
+    """Return how to get past ROLLED_BACK or REFUSED_BY_PEER."""
+    return f"change it, or run `gslb reload --accept {finding}`"
+
+
 def objection(revisions: Revisions, version: str) -> str:
     """Return why a node doesn't try a version again without a confirmation; "" if it does."""
     if version == revisions.active.version:
         return ""
-    remedy = f"change it, or {ACCEPT_HINT}"
+    remedy = remedy_for(ROLLED_BACK)
     if version == revisions.rollback.version:
         author = revisions.rollback.author or "an operator"
         return f"{author} has rolled back this configuration ({remedy})"
@@ -83,13 +92,15 @@ def offered(revisions: Revisions, version: str) -> Revisions:
     return replace(revisions, latest=version, failure="")
 
 
-def confirmed(revisions: Revisions, now_ms: int) -> Revisions:
-    """Return the state after an operator has overruled all objections to the latest version."""
-    if revisions.rollback.version == revisions.latest:
-        revisions = replace(revisions, rollback=new_rollback(revisions, "", "", now_ms))
-    if revisions.phase == "joining":
+def confirmed(revisions: Revisions, accepted: Collection[str], now_ms: int) -> Revisions:
+    """Return the state without the objections to the latest version that an operator has accepted."""
+    if ROLLED_BACK in accepted:
+        if revisions.rollback.version == revisions.latest:
+            revisions = replace(revisions, rollback=new_rollback(revisions, "", "", now_ms))
+        revisions = replace(revisions, failure="")
+    if REFUSED_BY_PEER in accepted and revisions.phase == "joining":
         revisions = replace(revisions, phase="serving")
-    return replace(revisions, failure="")
+    return revisions
 
 
 def activated(revisions: Revisions, revision: Revision, *, skips_active: bool = False) -> Revisions:

@@ -26,18 +26,20 @@ class ReloadPreviews:
         # One at a time: any user of this host may request one, and it takes a second of CPU time.
         self._lock = asyncio.Lock()
 
-    async def reload(self, *, accept: bool) -> ReloadPreview:
-        """Preview a reload. With `accept`, its impact isn't checked."""
-        return await self._preview(self._rollout.source.revision(), accept=accept)
+    async def reload(self, request: ReloadRequest | None) -> ReloadPreview:
+        """Preview a reload. Without a request, its impact isn't checked."""
+        return await self._preview(self._rollout.source.revision(), request)
 
     async def rollback(self) -> ReloadPreview:
         """Preview a rollback."""
         try:
-            return await self._preview(self._rollout.rollback_target(), accept=True)
+            return await self._preview(self._rollout.rollback_target(), None)
         except ConfigError as error:
             return ReloadPreview(allowed=False, problems=[str(error)])
 
-    async def _preview(self, saved: Revision | None, *, accept: bool) -> ReloadPreview:
+    async def _preview(
+        self, saved: Revision | None, request: ReloadRequest | None
+    ) -> ReloadPreview:
         """Preview a change to the `saved` revision, or to the files on disk if it is None."""
         plans = self._rollout.plans
         changes = []
@@ -49,8 +51,8 @@ class ReloadPreviews:
                     keys = await asyncio.to_thread(changed_settings, plans.config, config)
                     changes += [f"changed: {key}" for key in keys[:CHANGES_MAX]]
                     self._rollout.check_addresses(config)
-                if not accept:
-                    await self._rollout.check(config, revision, ReloadRequest())
+                if request is not None:
+                    await self._rollout.check(config, revision, request)
             except ConfigError as error:
                 problems = list(map(str, error.problems))
                 return ReloadPreview(allowed=False, problems=problems, changes=changes)

@@ -11,7 +11,7 @@ import contextlib
 import logging
 import math
 import time
-from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from gslb.balancer.availability import eligible, of_pool
@@ -27,7 +27,7 @@ from gslb.control.health.region_monitor import region_target
 from gslb.control.health.server_monitor import server_targets
 from gslb.control.plans.component import Plans
 from gslb.control.rollout.empty_pools import lost_pools
-from gslb.errors import ACCEPT_HINT, ConfigError, ConfigProblem, KubernetesError, TlsError
+from gslb.errors import KubernetesError, TlsError
 from gslb.health.check import CHECKS
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.prober import Prober
@@ -36,13 +36,14 @@ from gslb.health.probing.timeout import DEFAULT_MAX_S
 from gslb.health.tracker import Tracker
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import UNIX, HealthCheck, Plan, Pool, Server, ServerKey, ServerTls, State
+from gslb.model.findings import ConfigFinding, unaccepted
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
 from gslb.runtime.sockets import is_local, split
 
 # A server must pass its check within this time, unless its failures decide sooner.
 PROBING_MAX_S = 10.0
-LISTED_MAX = 20  # pools in a refusal
+LISTED_MAX = 20  # pools in a message
 _PROBE_OPTIONS = ProbeOptions(timeout_s=DEFAULT_MAX_S)
 
 log = logging.getLogger("gslb.control")
@@ -51,7 +52,7 @@ log = logging.getLogger("gslb.control")
 class ServerPreCheck:
     """Finds out whether clients would still have servers with another configuration.
 
-    Before a reload, `check` probes the servers of the new configuration. Some mistakes only show
+    Before a reload, `findings` probes the servers of the new configuration. Some mistakes only show
     once it is in use, so the rollout also calls `watch` when it applies the configuration, and then
     polls `lost_servers` to decide whether to roll back.
     """
@@ -73,15 +74,14 @@ class ServerPreCheck:
         # The dead pools that were already compared with the previous configuration.
         self._compared_dead_pools: Collection[str] = ()
 
-    async def check(self, config: Config) -> None:
-        """Raise ConfigError if clients would lose this node, or their last server, with `config`.
+    async def findings(self, config: Config) -> list[ConfigFinding]:
+        """Find out whether clients would lose this node, or their last server, with `config`.
 
         At an edge, it checks that no region that is up would go down. Only what changes is probed,
         so most reloads wait for nothing.
         """
         check = self._check_regions if self._context.role == "edge" else self._check_pools
-        if problems := self._check_addresses(config) or await check(config):
-            raise ConfigError(problems)
+        return [*self._check_addresses(config), *await check(config)]
 
     def unusable_addresses(self, config: Config) -> Sequence[str]:
         """Return the new addresses of DNS or of the listeners, if none that the host has is left."""
@@ -101,7 +101,7 @@ class ServerPreCheck:
         yield old.dns_listen, new.dns_listen
         yield [each.address for each in old.listeners], [each.address for each in new.listeners]
 
-    def _check_addresses(self, config: Config) -> list[ConfigProblem]:
+    def _check_addresses(self, config: Config) -> Iterator[ConfigFinding]:
         """Find new addresses with which a node would start, but get no clients."""
 
         def hosts(of: Config) -> set[str]:
@@ -117,16 +117,14 @@ class ServerPreCheck:
 
         for old, new in self._client_addresses(config):
             if new and is_public(old) and not is_public(new):
-                return [
-                    self._config_problem("listen", f"only this host can reach {', '.join(new)}")
-                ]
-        return [
-            self._config_problem("listen", f"this machine doesn't have the address {host}")
-            for host in sorted(hosts(config) - hosts(self._plans.config))
-            if not is_local(host)
-        ]
+                text = f"listen: only this host can reach {', '.join(new)}"
+                yield ConfigFinding.of("only-loopback", new[0], text=text)
+        for host in sorted(hosts(config) - hosts(self._plans.config)):
+            if not is_local(host):
+                text = f"listen: this machine doesn't have the address {host}"
+                yield ConfigFinding.of("missing-address", host, text=text)
 
-    async def _check_pools(self, config: Config) -> list[ConfigProblem]:
+    async def _check_pools(self, config: Config) -> list[ConfigFinding]:
         old = self._plans.plan
         new = await self._plans.draft(config)
         dead = self._dead_pools()
@@ -146,7 +144,7 @@ class ServerPreCheck:
             old, dead, new, failing | await self._probe_pools(changed)
         )
 
-    async def _check_regions(self, config: Config) -> list[ConfigProblem]:
+    async def _check_regions(self, config: Config) -> list[ConfigFinding]:
         """Find regions that are up, but fail with the probes of `config`, as after a typo."""
         before = self._plans.config.regions
         states = self._publisher.status.regions
@@ -170,16 +168,14 @@ class ServerPreCheck:
         self._load_keys([target.tls for target in targets if target.tls is not None])
         results = await asyncio.gather(*map(self._probe_twice, targets))
         return [
-            self._config_problem(
-                f"region {name}", f"it is up, but not with this configuration: {result.reason}"
+            ConfigFinding.of(
+                "region-down",
+                name,
+                text=f"region {name}: it is up, but not with this configuration: {result.reason}",
             )
             for name, result in zip(changed, results, strict=True)
             if not result.ok
         ]
-
-    def _config_problem(self, key: str, text: str) -> ConfigProblem:
-        directory = str(self._context.config_directory)
-        return ConfigProblem(directory, 0, key, text, f"correct it, or {ACCEPT_HINT}")
 
     async def _probe_twice(self, target: ProbeTarget) -> ProbeResult:
         """Probe a target, and once more if that fails."""
@@ -220,11 +216,11 @@ class ServerPreCheck:
         down = set(self.baseline.served_pools) & self._dead_pools()
         return f"clients of {', '.join(sorted(down)[:LISTED_MAX])} have no server" if down else ""
 
-    async def lost_servers(self) -> list[ConfigProblem]:
+    async def lost_servers(self) -> list[ConfigFinding]:
         """Return why clients have lost their last server with the new configuration.
 
         The result is empty if the previous configuration has no server for them either, since then
-        the change is not to blame.
+        the change is not to blame. It leaves out the losses that the operator has accepted.
 
         Raises:
             ConfigError: The previous configuration can't be loaded.
@@ -241,11 +237,12 @@ class ServerPreCheck:
         current = self._plans.plan
         # A pool that is new may not have found its servers yet.
         pools = [await _with_discovered(pool) for pool in _pools(current) if pool.name in dead]
-        return await self._find_lost_pools(old, (), current, await self._probe_pools(pools))
+        lost = await self._find_lost_pools(old, (), current, await self._probe_pools(pools))
+        return unaccepted(lost, self.baseline.accepted)
 
     async def _find_lost_pools(
         self, old: Plan, dead: Collection[str], new: Plan, failing: Mapping[str, str]
-    ) -> list[ConfigProblem]:
+    ) -> list[ConfigFinding]:
         """Report the pools that leave clients without a server in `new`, but not in `old`.
 
         `dead` and `failing` are the pools of `old` and of `new` that are known to have no server.
@@ -262,8 +259,10 @@ class ServerPreCheck:
         text = "with this configuration, clients have no server"
         region = self._context.region  # all regions read the same files
         return [
-            self._config_problem(f"pool {name} in {region}", f"{text}: {failing[name]}")
-            for name in lost[:LISTED_MAX]
+            ConfigFinding.of(
+                "no-servers", region, name, text=f"pool {name} in {region}: {text}: {failing[name]}"
+            )
+            for name in lost
         ]
 
     async def _probe_pools(self, pools: Iterable[Pool]) -> dict[str, str]:

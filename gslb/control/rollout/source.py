@@ -137,7 +137,7 @@ class ConfigSource:
         if not revision.manifest or revision.version == self._revisions().active.version:
             return ReloadRequest()
         manifest = manifest_of(revision.manifest)
-        return ReloadRequest(manifest.accept, manifest.skip_canary, manifest.author)
+        return ReloadRequest(frozenset(manifest.accepted), manifest.skip_canary, manifest.author)
 
     def skips_active(self, revision: Revision) -> bool:
         """Return whether a revision replaces the previous one: only canaries got the active one."""

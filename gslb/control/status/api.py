@@ -182,13 +182,15 @@ class AdminView:
         """Return the answers that a sample of clients gets under the current Plan."""
         return await self._plans.answers()
 
-    async def reload(self, *, accept: bool, skip_canary: bool, author: str) -> ReloadResult:
+    async def reload(
+        self, *, accepted: frozenset[str], skip_canary: bool, author: str
+    ) -> ReloadResult:
         """Reload the configuration.
 
         Raises:
             ConfigError: If the configuration is refused. It lists every problem.
         """
-        return await self._reloads.reload(ReloadRequest(accept, skip_canary, author))
+        return await self._reloads.reload(ReloadRequest(accepted, skip_canary, author))
 
     async def roll_back(self, author: str) -> ReloadResult:
         """Roll back to the previous configuration.
@@ -198,9 +200,9 @@ class AdminView:
         """
         return await self._reloads.roll_back(author)
 
-    async def preview_reload(self, *, accept: bool) -> ReloadPreview:
+    async def preview_reload(self, *, accepted: frozenset[str]) -> ReloadPreview:
         """Preview a reload."""
-        return await self._previews.reload(accept=accept)
+        return await self._previews.reload(ReloadRequest(accepted))
 
     async def preview_rollback(self) -> ReloadPreview:
         """Preview a rollback."""
@@ -210,7 +212,7 @@ class AdminView:
         """Preview a restart, which applies a new configuration however much it changes."""
         if self._context.restart is None:
             return ReloadPreview(allowed=False, problems=[NO_WORKERS])
-        return await self._previews.reload(accept=True)
+        return await self._previews.reload(None)
 
     def restart(self, author: str) -> RestartAccepted:
         """Request a restart in place from the supervisor.

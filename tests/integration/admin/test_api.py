@@ -85,8 +85,8 @@ class Node:
         self.orders += 1
         return {"plan_generation": self.reloads}
 
-    async def reload(self, *, accept, skip_canary, author):
-        self.order = accept, skip_canary, author
+    async def reload(self, *, accepted, skip_canary, author):
+        self.order = accepted, skip_canary, author
         self.reloads += 1
         self.orders += 1
         if self.gate is not None:
@@ -101,8 +101,8 @@ class Node:
             raise self.problem
         return {"incarnation": 7}
 
-    async def preview_reload(self, *, accept):
-        return ReloadPreview(allowed=accept)
+    async def preview_reload(self, *, accepted):
+        return ReloadPreview(allowed=bool(accepted))
 
     async def preview_rollback(self):
         return ReloadPreview(allowed=False)
@@ -291,13 +291,13 @@ async def test_a_refused_configuration_lists_every_problem_and_changes_nothing(o
 async def test_a_reload_request_has_its_author(serve):
     api = await serve("sesame")
     assert (await said(api, "/v1/reload", method="POST", headers=TOKEN))[0] == 200
-    assert api.node.order == (False, False, "")
+    assert api.node.order == (set(), False, "")
     assert (
         await said(
-            api, "/v1/reload?accept=yes&skip_canary=yes&author=ada", method="POST", headers=TOKEN
+            api, "/v1/reload?accept=a,b/c&skip_canary=yes&author=ada", method="POST", headers=TOKEN
         )
     )[0] == 200
-    assert api.node.order == (True, True, "ada")
+    assert api.node.order == ({"a", "b/c"}, True, "ada")
 
 
 async def test_requests_that_wait_for_a_reload_are_limited(own, monkeypatch):
@@ -532,7 +532,7 @@ async def test_with_a_token_a_change_needs_it_even_here(serve):
 async def test_who_may_use_the_unix_socket_needs_no_token(serve, token):
     own = await serve(token, trusted=True)
     assert (await said(own, "/v1/reload?author=ada", method="POST"))[0] == 200
-    assert own.node.order == (False, False, f"{pwd.getpwuid(os.getuid()).pw_name} for ada")
+    assert own.node.order == (set(), False, f"{pwd.getpwuid(os.getuid()).pw_name} for ada")
     for fields in (
         {"X-Forwarded-For": "192.0.2.1"},
         {"Via": "1.1 gslb"},
@@ -706,8 +706,8 @@ async def test_an_operator_waits_for_one_dry_run_of_others_at_most(guarded, monk
     running = []
     gate = asyncio.Event()
 
-    async def preview_reload(*, accept):
-        running.append(accept)
+    async def preview_reload(*, accepted):
+        running.append(bool(accepted))
         await gate.wait()
         return ReloadPreview(allowed=True)
 
@@ -719,7 +719,7 @@ async def test_an_operator_waits_for_one_dry_run_of_others_at_most(guarded, monk
     await until(lambda: running)
     requests.append(
         asyncio.create_task(
-            said(guarded, "/v1/reload?dry_run=yes&accept=yes", method="POST", headers=TOKEN)
+            said(guarded, "/v1/reload?dry_run=yes&accept=a", method="POST", headers=TOKEN)
         )
     )
     await until(lambda: True in running)

@@ -271,7 +271,7 @@ class Routine:
         config.replace_text(good, bad)
         with afterwards(self._run, apply), afterwards(config.replace_text, bad, good):
             self._run(apply, shown=[MISSING_ADDRESS], exit_codes=[1, 2])
-            self._run(f"{apply} --accept", exit_codes=[1, 2])
+            self._run(f"{apply} --accept missing-address", exit_codes=[1, 2])
             self._reboot(self._frankfurt.edge, downtime_s=0)
 
     # Maintenance

@@ -6,38 +6,25 @@ can't see this, because a Plan has no claims.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from pathlib import Path
+from collections.abc import Iterator, Mapping
 
-from gslb.common.text import counted
 from gslb.control.dns.claims.admission import Admission, Admitted
 from gslb.control.dns.claims.codec import ClusterClaims
-from gslb.errors import ACCEPT_HINT, ConfigError, ConfigProblem
-
-LISTED_MAX = 10  # names in one error
+from gslb.model.findings import ConfigFinding
 
 
-def refuse_lost_claims(
-    old: Admission, new: Admission, clusters: Mapping[str, ClusterClaims], directory: Path
-) -> None:
-    """Raise ConfigError if a name would lose all its claims. `clusters` has those by region."""
+def lost_claims(
+    old: Admission, new: Admission, clusters: Mapping[str, ClusterClaims]
+) -> Iterator[ConfigFinding]:
+    """Find the names that would lose all their claims. `clusters` has those by region."""
     before = _admit(old, clusters)
     after = _admit(new, clusters)
-    lost = sorted(old.merge(before).keys() - new.merge(after).keys())
-    if not lost:
-        return
-
     refusals = {claim.host: claim for admitted in after.values() for claim in admitted.refused}
-    source = str(directory)
-    problems = []
-    for name in lost[:LISTED_MAX]:
-        text = "no region would claim it any more"
+    for name in sorted(old.merge(before).keys() - new.merge(after).keys()):
+        text = f"{name}: no region would claim it any more"
         if claim := refusals.get(name):
             text += f": the namespace {claim.namespace} would be refused, since {claim.reason}"
-        problems.append(ConfigProblem(source, 0, name, text))
-    summary = f"{counted(len(lost), 'name')} would lose all claims"
-    remedy = f"if this is intended, {ACCEPT_HINT}"
-    raise ConfigError([*problems, ConfigProblem(source, 0, "", summary, remedy)])
+        yield ConfigFinding.of("no-claim", name, text=text)
 
 
 def _admit(admission: Admission, clusters: Mapping[str, ClusterClaims]) -> dict[str, Admitted]:

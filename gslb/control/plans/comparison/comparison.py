@@ -17,6 +17,7 @@ from gslb.control.plans.comparison.answers import (
 from gslb.edge.dns.records import type_name
 from gslb.edge.dns.wire import AAAA, CNAME, A, decode_name, suffixes
 from gslb.model import OverrideTarget, Plan, service_of
+from gslb.model.findings import ConfigFinding
 from gslb.steering.geo.locate import Locator
 
 # The description of a move names at most this many countries.
@@ -134,24 +135,24 @@ class Comparison:
         for service, moves in self.moves.items():
             yield f"{service}: {'; '.join(map(str, moves))}"
 
-    def large_changes(self, moves_max: float) -> Iterator[tuple[str, str]]:
-        """Yield the changes that an operator must accept, each as a name and a description.
+    def large_changes(self, moves_max: float) -> Iterator[ConfigFinding]:
+        """Yield the changes that an operator must accept.
 
         Args:
             moves_max: The share of a service's clients that may move without confirmation.
         """
         for region in self.regions:
-            yield region, REGION_REMOVED
+            yield _finding("region-removed", region, REGION_REMOVED)
         for region, change in self.addresses.items():
             if change.replaced:
-                yield region, str(change)
+                yield _finding("new-addresses", region, str(change))
         for zone, change in self.nameservers.items():
             if change.replaced:
-                yield zone, f"{NEW_NAMESERVERS}: {change}"
+                yield _finding("new-nameservers", zone, f"{NEW_NAMESERVERS}: {change}")
         for name, types in self.lost.items():
-            yield name, f"no longer answered for {', '.join(types)}"
+            yield _finding("no-answer", name, f"no longer answered for {', '.join(types)}")
         for name in self.aliases:
-            yield name, NO_ALIAS
+            yield _finding("alias-removed", name, NO_ALIAS)
 
         for service, moves in self.moves.items():
             # Clients that would get no region at all need confirmation, however few they are.
@@ -164,7 +165,11 @@ class Comparison:
                 if count:
                     clients = f"the {count} networks that queried it recently"
                 text = f"{share:.0%} of {clients} move (at most {moves_max:.0%} may): {largest}"
-                yield service, text
+                yield _finding("no-region" if loses_clients else "clients-move", service, text)
+
+
+def _finding(kind: str, subject: str, text: str) -> ConfigFinding:
+    return ConfigFinding.of(kind, subject, text=f"{subject}: {text}")
 
 
 def compare_plans(

@@ -14,6 +14,7 @@ from gslb.common.report_fields import ReportField, declare_field
 from gslb.config.files.bundle import MANIFEST_MAX
 from gslb.config.files.revisions import VERSION_MAX
 from gslb.control.rollout.models import Text
+from gslb.model.findings import ConfigFinding
 from gslb.model.keys import doc
 
 BundleVersion = Annotated[
@@ -66,4 +67,4 @@ class BundlePreview:
 
     settings: Annotated[Sequence[str], doc("the keys whose values change")] = ()
     changes: Annotated[Sequence[str], doc("the changes for clients, as in `gslb plan`")] = ()
-    needs_confirmation: Annotated[Sequence[str], doc("why it needs `--accept`")] = ()
+    findings: Annotated[Sequence[ConfigFinding], doc("what the operator has yet to accept")] = ()

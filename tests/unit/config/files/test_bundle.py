@@ -3,6 +3,7 @@
 import pytest
 
 from gslb.config.files.bundle import (
+    MANIFEST_MAX,
     PACKED_BYTES_MAX,
     Manifest,
     manifest_of,
@@ -34,7 +35,7 @@ def test_a_bundle_of_any_trusted_key_has_its_texts_and_its_author():
     [
         serialized(sign(MANIFEST, PACKED, OTHER_KEY)),
         serialized(sign(MANIFEST, PACKED, KEY, preview=True)),
-        BUNDLE.replace(b'"accept": false', b'"accept": true'),
+        BUNDLE.replace(b'"accepted": []', b'"accepted": ["no-servers"]'),
         BUNDLE.replace(b"20260102", b"20270102"),
         BUNDLE.partition(b" ")[2],
         b"",
@@ -62,4 +63,4 @@ def test_the_size_is_limited():
     largest = serialized(sign(MANIFEST, "A" * PACKED_BYTES_MAX, KEY))
     assert len(verified(largest, [KEY.public], "test").packed) == PACKED_BYTES_MAX
     with pytest.raises(InvalidBundle, match="larger than 7 MiB"):
-        verified(largest + bytes(2048), [KEY.public], "test")
+        verified(largest + bytes(MANIFEST_MAX), [KEY.public], "test")

@@ -2,11 +2,9 @@
 
 from types import SimpleNamespace
 
-import pytest
 from cryptography import x509
 
-from gslb.control.certificates.changes import https_hosts, refuse_lost_certificates
-from gslb.errors import ConfigError
+from gslb.control.certificates.changes import https_hosts, lost_certificates
 from gslb.model import KeyPair, Listener, ListenTls
 from tests.support.certificates import Authority
 
@@ -26,28 +24,29 @@ def plan(
     )
 
 
+def found(old, new):
+    return [finding.name for finding in lost_certificates(old, new)]
+
+
 def test_a_host_keeps_its_certificate_and_gets_no_expired_one(tmp_path):
     authority = Authority(tmp_path)
     both = authority.issue("www.example.com", "api.example.com")
     www = authority.issue("www.example.com")
     api = authority.issue("*.example.com")
     late = authority.issue("api.example.com", days=-1)
-    refuse_lost_certificates(plan(both), plan(www, api), tmp_path)
+    assert not found(plan(both), plan(www, api))
     # it is gone anyway
-    refuse_lost_certificates(plan(both), plan(www, services=("www.example.com",)), tmp_path)
-    refuse_lost_certificates(plan(), plan(www), tmp_path)
+    assert not found(plan(both), plan(www, services=("www.example.com",)))
+    assert not found(plan(), plan(www))
+    assert found(plan(both), plan(www)) == ["no-certificate/api.example.com"]
+    assert found(plan(both), plan()) == [
+        "no-certificate/api.example.com",
+        "no-certificate/www.example.com",
+    ]
     expiry = x509.load_pem_x509_certificate(late.certificate.read_bytes()).not_valid_after_utc
-    lost = "no longer has a certificate for HTTPS"
-    for new, expected in (
-        (plan(www), {("api.example.com", lost)}),
-        (plan(), {("api.example.com", lost), ("www.example.com", lost)}),
-        (plan(www, late), {("", f"{late.certificate} expired on {expiry:%Y-%m-%d}")}),
-    ):
-        with pytest.raises(ConfigError) as refused:
-            refuse_lost_certificates(plan(both), new, tmp_path)
-        *problems, _conclusion = refused.value.problems
-        assert {(problem.path, problem.message) for problem in problems} == expected
-        assert "gslb reload --accept" in refused.value.summary
+    [finding] = lost_certificates(plan(both), plan(www, late))
+    assert finding.name.startswith("expired-certificate/")
+    assert finding.text.startswith(f"{late.certificate} expired on {expiry:%Y-%m-%d}")
 
 
 def test_the_hosts_of_https_urls_count():
@@ -59,10 +58,8 @@ def test_a_public_name_keeps_its_certificate(tmp_path):
     aliases = ["www.shop.test"]
     both = authority.issue("www.example.com", *aliases)
     single = authority.issue("www.example.com")
-    with pytest.raises(ConfigError, match=r"www\.shop\.test: no longer has a certificate"):
-        refuse_lost_certificates(
-            plan(both, aliases=aliases), plan(single, aliases=aliases), tmp_path
-        )
+    [finding] = lost_certificates(plan(both, aliases=aliases), plan(single, aliases=aliases))
+    assert finding.text == "www.shop.test: no longer has a certificate for HTTPS"
     assert https_hosts(plan(services=())) == set()
 
 
@@ -71,8 +68,7 @@ def test_only_a_listener_that_changes_to_auto_may_lose_its_files(tmp_path):
     old = plan(authority.issue("www.example.com", "api.example.com"))
     new = plan(authority.issue("www.example.com"))
     new.listeners += (Listener("127.0.0.1:443", tls=ListenTls(())),)
-    with pytest.raises(ConfigError, match=r"api\.example\.com: no longer has a certificate"):
-        refuse_lost_certificates(old, new, tmp_path)
+    assert found(old, new) == ["no-certificate/api.example.com"]
 
     new.listeners = (Listener("127.0.0.1:8443", tls=ListenTls(())),)
-    refuse_lost_certificates(old, new, tmp_path)
+    assert not found(old, new)

@@ -37,6 +37,7 @@ class Plans:
 
     async def in_thread(self, work):
         """Skips the comparison of what clients get."""
+        return []
 
     async def save_revisions(self, revisions):
         self.revisions = revisions
@@ -48,7 +49,7 @@ class Plans:
 class Servers:
     """An edge has none."""
 
-    async def check(self, config):
+    async def findings(self, config):
         return []
 
     def unusable_addresses(self, config):

@@ -31,10 +31,12 @@ def test_only_a_confirmation_lifts_a_rollback_or_a_failure():
     for revisions, reason in ((rolled_back, "bob has rolled back"), (failed, "no port")):
         assert reason in decisions.objection(decisions.offered(revisions, "new"), "new")
         assert not decisions.objection(decisions.offered(revisions, "next"), "next")
-        assert not decisions.objection(decisions.confirmed(revisions, 1000), "new")
-    assert decisions.confirmed(rolled_back, 1000).rollback == Rollback("", 5001)  # a slow clock
+        assert decisions.confirmed(revisions, {"clients-move"}, 1000) == revisions
+        assert not decisions.objection(decisions.confirmed(revisions, {"rolled-back"}, 1000), "new")
+    lifted = decisions.confirmed(rolled_back, {"rolled-back"}, 1000)
+    assert lifted.rollback == Rollback("", 5001)  # a slow clock
 
 
 def test_a_shared_reload_names_who_has_confirmed_it():
-    confirmation = ReloadRequest(accept=True, author="ada")
+    confirmation = ReloadRequest(accepted=frozenset({"clients-move"}), author="ada")
     assert decisions.merged([ReloadRequest(author="bob"), confirmation]) == confirmation

@@ -54,7 +54,7 @@ def changes(old, new):
 
 
 def accepted(comparison, moves_max=0.2):
-    return [name for name, _ in comparison.large_changes(moves_max)]
+    return [finding.name.partition("/")[2] for finding in comparison.large_changes(moves_max)]
 
 
 def test_equal_plans_change_nothing():
@@ -102,10 +102,10 @@ def test_the_clients_of_a_service_are_the_networks_that_asked_lately():
     locators = Locator(None, old.services), Locator(None, new.services)
     difference = compare_plans(old, locators[0], new, locators[1], recent)
     assert difference.moves == {WWW: (Move("eu", "us", 0.75, {"": 0.75}),)}
-    [(name, reason)] = difference.large_changes(0.2)
-    assert name == WWW
-    assert reason.startswith(
-        "75% of the 4 networks that queried it recently move (at most 20% may): eu → us"
+    [finding] = difference.large_changes(0.2)
+    assert finding.name == f"clients-move/{WWW}"
+    assert finding.text.startswith(
+        f"{WWW}: 75% of the 4 networks that queried it recently move (at most 20% may): eu → us"
     )
     before = answers(old, locators[0], size=25, services=old.services, recent=recent)
     again = over_the_wire(before)
