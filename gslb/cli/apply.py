@@ -251,6 +251,9 @@ def _show_plan(session: RolloutSession, manifest: Manifest, preview_bundle: byte
         session.say(f"  {line}")
     for line in result.changes or [NO_IMPACT]:
         session.say(f"  {line}")
+    result.notes = list(dict.fromkeys(note for preview in previews for note in preview.notes))
+    for note in result.notes:
+        session.say(f"  note: {note}")
 
     # Edges have different clients, so their figures for the same finding differ.
     findings: list[ConfigFinding] = []

@@ -33,7 +33,7 @@ from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
 from gslb.config.schema.config import Config
-from gslb.config.validate.notes import notes
+from gslb.config.validate.notes import added_notes, notes
 from gslb.control.plans.comparison.answers import SampleAnswers, answers
 from gslb.control.plans.comparison.comparison import (
     NEW_NAMESERVERS,
@@ -129,13 +129,12 @@ def plan(
             return EXIT_FAILURE
         return code
 
-    new_notes = notes(new.config)
     if against is not None:
         old = _load(Path(against), environment)
-        old_notes = notes(old.config)
-        new_notes = [note for note in new_notes if note not in old_notes]
+        new_notes = added_notes(old.config, new.config)
         changes = compare_plans(old.plan, old.locator, new.plan, new.locator)
     else:
+        new_notes = notes(new.config)
         active = _active_answers(list(node_urls(directory, node).values()))
         common = [name for name in new.plan.services if name in active.services]
         proposed = answers(

@@ -52,6 +52,7 @@ class ApplyResult:
         replaces: The version before it; "" for the nodes' files.
         settings: The keys whose values change.
         changes: What changes for clients.
+        notes: The notes of `gslb check` that are new.
         findings: What the plan needs a confirmation for.
         nodes: The last state of each node.
     """
@@ -62,6 +63,7 @@ class ApplyResult:
     replaces: str = ""
     settings: Sequence[str] = ()
     changes: Sequence[str] = ()
+    notes: Sequence[str] = ()
     findings: Sequence[ConfigFinding] = ()
     nodes: Mapping[str, NodeProgress] = field(default_factory=dict)
 

@@ -5,8 +5,9 @@ import re
 
 import pytest
 
-from tests.simulation.bundles import apply_command, use_bundles
+from tests.simulation.bundles import apply_command, config_directory, use_bundles
 from tests.simulation.helpers import configure, node_status, start
+from tests.simulation.trace import NEAREST
 
 UNUSED = "no-answer/old.example.com"
 NO_SERVERS = "no-servers/dublin/web"
@@ -77,3 +78,17 @@ def test_an_edge_probes_new_addresses_that_were_accepted(cluster):
     cluster.deploy()
     output = cluster.output("reload", "--accept", "new-addresses/dublin", exit_code=2)
     assert advised_option(output) == ["--accept", "new-addresses/dublin,region-down/dublin"]
+
+
+def test_the_preview_asks_about_a_lost_home_page_and_prints_new_notes(cluster):
+    use_bundles(cluster)
+    start(cluster)
+    assert "note:" in cluster.output("check", str(config_directory(cluster)))
+    cluster.file("dublin.yaml").update(
+        "balancer", routes=[{"match": {"path": "/api/"}, "pool": "web"}]
+    )
+    output = cluster.output(*apply_command(cluster), exit_code=2)
+    assert f"no-route/{NEAREST}/dublin" in advised_option(output)[1]
+    assert "no client moves" not in output
+    notes = re.findall("note: .*", output)
+    assert notes and all("routes serve only /api/" in note for note in notes)

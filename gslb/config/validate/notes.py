@@ -120,6 +120,12 @@ def notes(config: Config) -> list[str]:
     return result
 
 
+def added_notes(old: Config, new: Config) -> list[str]:
+    """Return the notes about `new` that `old` doesn't have."""
+    known = set(notes(old))
+    return [note for note in notes(new) if note not in known]
+
+
 def _note_unused_dnssec_keys(config: Config) -> Iterator[str]:
     directory = KeyDirectory(config.secrets.dnssec)
     for zone, section in config.zones.items():

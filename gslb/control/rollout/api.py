@@ -13,6 +13,7 @@ from gslb.common.events import emit
 from gslb.config.files.bundle import BUNDLE_BYTES_MAX, manifest_of
 from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.config.files.texts import Revision
+from gslb.config.validate.notes import added_notes
 from gslb.control.cluster.members import Members
 from gslb.control.plans.changed_settings import changed_settings
 from gslb.control.plans.plan_comparison import large_changes
@@ -28,7 +29,7 @@ from gslb.model.identifiers import NodeId
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 
-SETTINGS_MAX = 200  # in a preview
+LISTED_MAX = 200  # settings or notes in a preview
 
 log = logging.getLogger("gslb.control")
 
@@ -103,9 +104,11 @@ class RolloutApi(Component):
             # shouldn't ask about a move only when the edges have applied it.
             findings += await plans.in_thread(lambda: large_changes(plans.plan, config, {}))
         settings = await plans.in_thread(lambda: changed_settings(plans.config, config))
+        notes = await plans.in_thread(lambda: added_notes(plans.config, config))
         return BundlePreview(
-            settings=settings[:SETTINGS_MAX],
+            settings=settings[:LISTED_MAX],
             changes=await plans.in_thread(lambda: describe_changes(plans, config)),
+            notes=notes[:LISTED_MAX],
             findings=unaccepted(findings, manifest_of(bundle.manifest).accepted),
         )
 

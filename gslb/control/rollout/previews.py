@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from itertools import islice
+from itertools import chain, islice
 
 from gslb.admin.reload_responses import ReloadPreview
 from gslb.config.files.texts import Revision
@@ -13,6 +13,7 @@ from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import compare_config
 from gslb.control.rollout.component import Rollout
 from gslb.control.rollout.decisions import ReloadRequest
+from gslb.control.rollout.route_changes import lost_routes
 from gslb.errors import ConfigError, GeoError
 
 CHANGES_MAX = 50  # lines in a response
@@ -66,7 +67,8 @@ def describe_changes(plans: Plans, config: Config) -> list[str]:
         comparison = compare_config(plans.plan, config, plans.recent.sample())
     except GeoError as error:
         return [*notes, f"the answers for clients can't be compared: {error}"]
-    texts = comparison.texts()
+    routes = (finding.text for finding in lost_routes(plans.config, config))
+    texts = chain(routes, comparison.texts())
     notes += islice(texts, CHANGES_MAX)
     if more := sum(1 for _ in texts):
         notes.append(f"and {more} more changes")

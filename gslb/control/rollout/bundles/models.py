@@ -67,4 +67,5 @@ class BundlePreview:
 
     settings: Annotated[Sequence[str], doc("the keys whose values change")] = ()
     changes: Annotated[Sequence[str], doc("the changes for clients, as in `gslb plan`")] = ()
+    notes: Annotated[Sequence[str], doc("the new notes of `gslb check`")] = ()
     findings: Annotated[Sequence[ConfigFinding], doc("what the operator has yet to accept")] = ()

@@ -1,0 +1,40 @@
+"""The changes of routes that need a confirmation."""
+
+import pytest
+
+from gslb.control.rollout.route_changes import lost_routes
+from tests.support.config_files import changed, loaded
+
+WWW = "no-route/www.example.com/east"
+API = "no-route/api.example.com/east"
+
+
+def east_with(lines):
+    return {"east.yaml": changed("east.yaml", "  pools:", f"  {lines}\n  pools:")}
+
+
+def names(findings):
+    return [finding.name for finding in findings]
+
+
+@pytest.mark.parametrize(
+    ("matches", "expected"),
+    [
+        (["path: /api/*"], [API, WWW]),
+        (["path: /api/*", ""], []),
+        (["path: /api/*", "host: www.example.com"], [API]),
+        (["host: '*.example.com', path: /, method: GET"], []),
+        (["method: POST"], [API, WWW]),
+        (["headers: {X-Beta: 'yes'}"], [API, WWW]),
+    ],
+)
+def test_a_first_route_may_leave_the_home_page_without_one(tmp_path, matches, expected):
+    routes = ", ".join(f"{{match: {{{match}}}, pool: web}}" for match in matches)
+    old = loaded(tmp_path)
+    assert names(lost_routes(old, loaded(tmp_path, east_with(f"routes: [{routes}]")))) == expected
+
+
+def test_a_service_that_had_no_home_page_loses_none(tmp_path):
+    old = loaded(tmp_path, east_with("routes: [{match: {path: /v1/*}, pool: web}]"))
+    new = loaded(tmp_path, east_with("routes: [{match: {path: /v2/*}, pool: web}]"))
+    assert not names(lost_routes(old, new))
