@@ -15,7 +15,7 @@ from gslb.control.dns.claims.component import saved_claims
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import large_changes, with_saved_databases
 from gslb.control.plans.recent_networks import saved_clients
-from gslb.control.rollout.route_changes import lost_routes
+from gslb.control.rollout.route_changes import lost_routes, weaker_access
 from gslb.edge.dns.aliases import unproven_aliases, unproven_services
 from gslb.model.findings import ConfigFinding
 from gslb.runtime.context import NodeOptions
@@ -33,6 +33,7 @@ async def client_findings(plans: Plans, config: Config) -> list[ConfigFinding]:
         return [
             *large_changes(plans.plan, config, recent),
             *lost_routes(plans.config, config),
+            *weaker_access(plans.config, config),
             *lost_certificates(plans.plan, draft),
             *lost_claims(old, new, saved_claims(plans.state_directory)),
         ]
@@ -50,7 +51,7 @@ def needs_reload(old: Config, new: Config, node: NodeOptions, state: StateDirect
     after = compile_plan(new, generation=0, region=None, geo=None)
     recent = saved_clients(state).sample(int(time.time() * 1000))
     findings = large_changes(with_saved_databases(before, old, state), new, recent)
-    findings += lost_routes(old, new)
+    findings += [*lost_routes(old, new), *weaker_access(old, new)]
     if any(service.source for service in old.services.values()):
         admissions = Admission(before, old.services), Admission(after, new.services)
         findings += lost_claims(*admissions, saved_claims(state))

@@ -1,4 +1,4 @@
-"""Finds risky changes of the regions' routes. Health checks pass them, because they use no route.
+"""Finds risky changes of the regions' routes and access rules, which no health check notices.
 
 It compares configurations instead of Plans, so that an edge finds them in the preview.
 """
@@ -6,12 +6,16 @@ It compares configurations instead of Plans, so that an edge finds them in the p
 from __future__ import annotations
 
 from collections.abc import Iterator
+from http import HTTPStatus
 
 from gslb.balancer.routing.router import Router
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
+from gslb.config.validate.hosts import routes_serving
 from gslb.model import Route
 from gslb.model.findings import ConfigFinding
+
+RULES_SHOWN = 5
 
 
 def lost_routes(old: Config, new: Config) -> Iterator[ConfigFinding]:
@@ -47,3 +51,45 @@ def _router(config: Config, region: str) -> Router[Route]:
         and all(one.source == "listener" or one.kind == "absent" for one in route.conditions)
     ]
     return Router(routes, routes)
+
+
+def weaker_access(old: Config, new: Config) -> Iterator[ConfigFinding]:
+    """Find regions that join a service without an access rule that one of its other regions has.
+
+    The networks in the rules aren't compared, because they may differ between regions on purpose.
+    """
+    for name, service in new.services.items():
+        if name not in old.services:
+            continue
+        peers = set(service.regions).intersection(old.services[name].regions)
+        for region in sorted(set(service.regions) - peers):
+            expected = {rule for peer in peers for rule in _access_rules(new, peer, name)}
+            if missing := sorted(expected - set(_access_rules(new, region, name))):
+                text = (
+                    f"{name}: {region} would serve clients that its other regions refuse: it lacks "
+                    + ", ".join(missing[:RULES_SHOWN])
+                )
+                yield ConfigFinding.of("weaker-access", region, name, text=text)
+
+
+def _access_rules(config: Config, region: str, service: str) -> Iterator[str]:
+    """Describe each way in which a region refuses clients. Another balancer has no known one."""
+    balancer = config.balancers.get(region)
+    if balancer is None:
+        return
+    if balancer.allow:
+        yield "`balancer.allow`"
+    if balancer.deny:
+        yield "`balancer.deny`"
+    if any(listener.requires_client_certificate for listener in balancer.listen):
+        yield "a listener that requires client certificates"
+    for route in routes_serving(balancer, service):
+        rules = {
+            "`allow`": route.allow,
+            "`deny`": route.deny,
+            "`client_certificate`": route.requires_certificate,
+            "a refusal": route.respond and route.respond.status >= HTTPStatus.BAD_REQUEST,
+        }
+        for path in route.match.path_patterns:
+            pattern = path if isinstance(path, str) else path.text
+            yield from (f"{rule} for {pattern}" for rule, is_set in rules.items() if is_set)

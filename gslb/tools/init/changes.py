@@ -50,6 +50,12 @@ def current_layout(folder: ClusterFolder) -> ClusterLayout:
     checks = [pool.health.check for pool in pools if pool.health]
     checks += [region.check for region in config.regions.values() if region.check]
     layout.health_path = next((one.path for one in checks if isinstance(one, HttpCheck)), "/")
+
+    # Rules that differ between regions need a decision, so `gslb apply` asks about those.
+    for key in ("allow", "deny"):
+        rules = [getattr(balancer, key) for balancer in config.balancers.values()]
+        if any(rules) and len(set(map(frozenset, rules))) == 1:
+            layout.access[key] = rules[0]
     return layout
 
 

@@ -87,6 +87,7 @@ class ClusterLayout:
         domain: The zone that is delegated to the edges, which is also the first service.
         edges: The addresses of each edge, by name.
         regions: The regions, by name.
+        access: The networks in `allow` and `deny` for new regions, by key.
         health_path: The path that health checks request.
         email: The contact for the certificate authority, or "".
         acme_directory: The URL of the certificate authority, or "" for the default.
@@ -96,6 +97,7 @@ class ClusterLayout:
     domain: str
     edges: dict[str, tuple[str, ...]] = field(default_factory=dict)
     regions: dict[str, NewRegion] = field(default_factory=dict)
+    access: dict[str, tuple[str, ...]] = field(default_factory=dict)
     health_path: str = "/"
     email: str = ""
     acme_directory: str = ""

@@ -160,6 +160,10 @@ def _region_lines(layout: ClusterLayout, region: NewRegion) -> list[str]:
         ]
     return [
         *lines,
+        *(
+            f"  {key}: {flow_list(networks)}\t# as in the other regions"
+            for key, networks in layout.access.items()
+        ),
         "  pools:\t# without `routes`, the only pool gets all requests",
         "    web:",
         f"      health: {{{check}, host: {scalar(layout.domain)}}}",

@@ -81,6 +81,15 @@ def test_a_new_region_joins_the_services_that_have_all_others():
     assert snapshot() == before
 
 
+def test_a_new_region_gets_the_access_rules_that_its_peers_share():
+    for region in ("oslo", "rome"):
+        rules = {"allow": ["10.0.0.0/8", "2001:db8::/32"], "deny": ["10.1.0.0/16"]}
+        ConfigFile(Path(f"config/{region}.yaml")).update("balancer", **rules)
+    gslb(f"hosts add {PARIS}")
+    paris = load(export("paris"), environment={}).balancers["paris"]
+    assert {"allow": list(paris.allow), "deny": list(paris.deny)} == rules
+
+
 def test_a_new_edge_needs_no_new_file_on_other_hosts():
     before = snapshot()
     oslo = snapshot(export("oslo"))

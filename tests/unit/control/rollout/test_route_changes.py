@@ -1,8 +1,8 @@
-"""The changes of routes that need a confirmation."""
+"""The changes of routes and regions that need a confirmation."""
 
 import pytest
 
-from gslb.control.rollout.route_changes import lost_routes
+from gslb.control.rollout.route_changes import lost_routes, weaker_access
 from tests.support.config_files import changed, loaded
 
 WWW = "no-route/www.example.com/east"
@@ -38,3 +38,31 @@ def test_a_service_that_had_no_home_page_loses_none(tmp_path):
     old = loaded(tmp_path, east_with("routes: [{match: {path: /v1/*}, pool: web}]"))
     new = loaded(tmp_path, east_with("routes: [{match: {path: /v2/*}, pool: web}]"))
     assert not names(lost_routes(old, new))
+
+
+ADMIN = "routes: [{match: {path: %s}, %s}, {match: {}, pool: web}]"
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        "allow: [10.0.0.0/8]",
+        "deny: [10.0.0.0/8]",
+        ADMIN % ("/admin", "pool: web, allow: [10.0.0.0/8]"),
+        ADMIN % ("{regex: /a.*}", "respond: {status: 403}"),
+    ],
+)
+def test_a_region_must_join_a_service_with_the_access_rules_of_its_peers(tmp_path, rule):
+    def load(regions, **files):
+        main = changed("gslb.yaml", "regions: [east]", f"regions: {regions}")
+        main += "secrets: {cookie: {env: KEY}}\n"
+        return loaded(tmp_path, {"gslb.yaml": main, **east_with(rule), **files}, KEY="x" * 40)
+
+    old = load("[east]")
+    new = load("[east, west]")
+    assert names(weaker_access(old, new)) == ["weaker-access/west/api.example.com"]
+    assert not names(weaker_access(new, new)), "it is asked only once"
+
+    west = east_with(rule.replace("10.0", "11.0"))["east.yaml"].replace("east", "west")
+    new = load("[east, west]", **{"west.yaml": west})
+    assert not names(weaker_access(old, new))
