@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import click
 
 from gslb.cli.init import add_hosts, format_ports, host_instructions, host_options, redis_notes
 from gslb.cli.options import DIRECTORY, exit_on_signals
+from gslb.config.compile.plan import compile_plan
 from gslb.config.files.zone_names import nameservers
 from gslb.config.schema.config import Config
+from gslb.control.plans.comparison.comparison import compare_plans
 from gslb.errors import GslbError, UnknownName
+from gslb.model.findings import ConfigFinding, accept_option, unaccepted
+from gslb.steering.geo.locate import Locator
 from gslb.tools.delegation.formats import zone_file
 from gslb.tools.delegation.parent_records import delegation_records, parent_zone
 from gslb.tools.init import redis_files
@@ -104,7 +109,7 @@ def add(
     for note in redis_notes([*folder.hosts.values(), *added]):
         click.echo(f"note: {note}")
 
-    steps = [f"Apply the change:\n  gslb apply {CONFIG} --accept"]
+    steps = [_apply_step(folder.config, config)]
     if added:
         ports = "\n".join(format_ports([host_instructions(host) for host in added]))
         names = " ".join(host.name for host in added)
@@ -142,7 +147,22 @@ def remove(name: str) -> None:
         if name in host.nodes:
             command = f"ssh -t {host.addresses[0]} sudo systemctl disable --now {units}"
             steps.append(f"Stop it:\n  {command}")
-    _print_steps([*steps, f"Apply the change:\n  gslb apply {CONFIG} --accept"])
+    _print_steps([*steps, _apply_step(before, config)])
+
+
+def _apply_step(before: Config, after: Config) -> str:
+    """Return the step that applies a change. It accepts the effects of this change, and no others."""
+    old, new = (compile_plan(one, generation=1, region=None, geo=None) for one in (before, after))
+    comparison = compare_plans(old, Locator(None, old.services), new, Locator(None, new.services))
+    # Only the edges know how many clients move.
+    findings = list(replace(comparison, moves={}).large_changes(0.0))
+    findings += [
+        ConfigFinding.of("clients-move", name, text="")
+        for name, service in after.services.items()
+        if service.regions != before.services[name].regions
+    ]
+    option = f" {accept_option(unaccepted(findings, ()))}" if findings else ""
+    return f"Apply the change:\n  gslb apply {CONFIG}{option}"
 
 
 def _delegation_steps(verb: str, larger: Config, smaller: Config) -> Iterator[str]:

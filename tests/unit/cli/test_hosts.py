@@ -1,6 +1,7 @@
 """`gslb hosts`. tests/e2e/test_tutorial.py installs real hosts."""
 
 import errno
+import re
 import shlex
 import shutil
 from pathlib import Path
@@ -79,6 +80,18 @@ def test_a_new_region_joins_the_services_that_have_all_others():
     assert units("paris") == ["gslb-region@paris"]
     assert "gslb drain paris" in gslb("hosts remove paris")
     assert snapshot() == before
+
+
+def test_the_advice_accepts_only_the_effects_of_the_change():
+    def option(command):
+        return re.search("gslb apply config(.*)", gslb(f"hosts {command}"))[1].strip()
+
+    moves = ",".join(f"clients-move/{name}app.example.com" for name in ("a.", "", "b."))
+    assert option(f"add {PARIS}") == f"--accept {moves}"
+    lost = "no-answer/paris.app.example.com,region-removed/paris"
+    assert option("remove paris") == f"--accept {moves},{lost}"
+    assert option("add --edge 203.0.113.53") == ""
+    assert option("remove edge-3") == "--accept no-answer/ns3.app.example.com"
 
 
 def test_a_new_region_gets_the_access_rules_that_its_peers_share():
