@@ -73,6 +73,7 @@ def _write_deploy_key(*, as_json: bool) -> None:
             raise GslbError(f"{name} exists already: move it away, or run this in another folder")
     key = DeployKey.generate()
     try:
+        _ignore_in_git(PRIVATE_FILE)
         key.write(Path(PRIVATE_FILE))
         Path(PUBLIC_FILE).write_text(key.public_text)
     except OSError as error:
@@ -85,6 +86,13 @@ def _write_deploy_key(*, as_json: bool) -> None:
         f"2. Run `gslb hosts install`, or copy {PUBLIC_FILE} beside gslb.yaml on all hosts and reload.\n"
         "3. From then on, change the configuration with `gslb apply`: see docs/howto/apply.md."
     )
+
+
+def _ignore_in_git(name: str) -> None:
+    gitignore = Path(".gitignore")
+    lines = gitignore.read_bytes().splitlines() if gitignore.exists() else []
+    if (entry := f"/{name}".encode()) not in lines:
+        gitignore.write_bytes(b"\n".join([*lines, entry, b""]))
 
 
 @click.command()

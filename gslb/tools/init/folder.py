@@ -33,6 +33,7 @@ from gslb.tools.init import redis_files
 from gslb.tools.init.host_folders import (
     ADMIN_CERTIFICATE,
     CONFIG,
+    GITIGNORE,
     HOSTS,
     NODE_KEY,
     SECRETS,
@@ -43,7 +44,6 @@ from gslb.tools.init.layout import ClusterLayout, Host
 from gslb.tools.init.yaml_files import ADMIN_PORT, ALERTS_FILE, yaml_files
 
 SCHEMA = "schema"
-GITIGNORE = ".gitignore"
 SECRET_ENTRIES = (PRIVATE_FILE, redis_files.AUTHORITY_KEY_FILE, ACCESS_FILE, SECRETS, HOSTS)
 ENTRIES = (CONFIG, SCHEMA, GITIGNORE, PUBLIC_FILE, *SECRET_ENTRIES)
 

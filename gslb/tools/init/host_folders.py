@@ -21,6 +21,7 @@ SECRETS = "secrets"
 HOSTS = "hosts"
 NODE_KEY = "node.key"
 ADMIN_CERTIFICATE = "admin.pem"
+GITIGNORE = ".gitignore"
 
 
 def load_without_secrets(texts: ConfigTexts) -> Config:
@@ -112,9 +113,12 @@ def _read_tree(directory: Path) -> dict[str, bytes]:
 
 
 def write_host_folder(directory: Path, files: Mapping[str, bytes]) -> None:
-    """Write files into a new directory. Only their owner can read them, also in a copy."""
+    """Write files into a new directory. Only their owner can read them, also in a copy.
+
+    Git ignores the directory, since it has keys, and may be inside a repository.
+    """
     directory.mkdir(0o700)
-    for name, data in files.items():
+    for name, data in {GITIGNORE: b"*\n", **files}.items():
         path = directory / name
         path.parent.mkdir(0o700, parents=True, exist_ok=True)
         path.touch(0o600)

@@ -4,6 +4,7 @@ import errno
 import re
 import shlex
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -171,6 +172,19 @@ def test_a_host_gets_the_current_files_and_only_its_own_keys(tmp_path):
     keys = {name.removesuffix(".key") for name in files if name.endswith(".key")}
     assert keys == {"node", "admin", "cluster", "cookie", "redis-client"}
     assert load(export("oslo"), environment={}).secrets.cluster == ("n" * 32, "o" * 32)
+
+
+@pytest.mark.needs("git")
+def test_git_picks_up_no_key_that_a_command_writes(monkeypatch):
+    gslb("hosts export edge-1 exported")
+    Path("other").mkdir()
+    with monkeypatch.context() as patch:
+        patch.chdir("other")
+        gslb("generate keys --deploy")
+    subprocess.run(["git", "init", "-q"], check=True)
+    files = subprocess.check_output(["git", "add", "--dry-run", "."], text=True)
+    assert "other/deploy.pub" in files
+    assert ".key" not in files and "exported" not in files
 
 
 def test_install_continues_after_a_dead_host_and_names_it(tmp_path, monkeypatch):
