@@ -97,7 +97,8 @@ def add(
         add_hosts(layout, edges, regions, balancers)
         change = ClusterChange(folder)
         added = change.add(layout)
-        config = change.commit()
+        config = change.check()
+        change.commit()
 
     for name in sorted(config.regions.keys() - folder.config.regions.keys()):
         services = [key for key, service in config.services.items() if name in service.regions]
@@ -123,7 +124,8 @@ def add(
 
 @hosts.command()
 @click.argument("name")
-def remove(name: str) -> None:
+@click.option("--yes", "-y", is_flag=True, help="Don't ask before deleting files.")
+def remove(name: str, yes: bool) -> None:
     """Remove an edge or a region from the files, and print the next steps.
 
     This deletes the region's file, and the keys of the host. The cluster doesn't change yet.
@@ -134,7 +136,11 @@ def remove(name: str) -> None:
             raise UnknownName("edge or region", name, [*before.edges, *before.regions])
         change = ClusterChange(folder)
         change.remove(name)
-        config = change.commit()
+        config = change.check()
+        if change.removed and not yes:
+            deleted = ", ".join(change.removed)
+            click.confirm(f"Delete {deleted}? Git can't restore keys.", abort=True, err=True)
+        change.commit()
 
     if name in before.edges:
         steps = [*_delegation_steps("delete", before, config), "Wait for the TTL of these records."]

@@ -69,7 +69,7 @@ class ClusterChange:
         self._access = Access.read(folder.path / ACCESS_FILE)
         self._admin_urls = dict(self._access.nodes)
         self._added: dict[str, str] = {}  # by path in the folder
-        self._removed: list[str] = []
+        self.removed: list[str] = []
 
     # Adding
 
@@ -148,9 +148,9 @@ class ClusterChange:
         self._main.remove(["node_keys"], node.__eq__)
         for name, host in self._folder.hosts.items():
             if host.nodes == (node,):
-                self._removed.append(f"{HOSTS}/{name}")
+                self.removed.append(f"{HOSTS}/{name}")
             elif host.edge == node:
-                self._removed += [f"{HOSTS}/{name}/{file}" for file in redis_files.SERVER_FILES]
+                self.removed += [f"{HOSTS}/{name}/{file}" for file in redis_files.SERVER_FILES]
 
     def _remove_edge(self, name: str) -> None:
         if len(self._folder.config.edges) == 1:
@@ -169,7 +169,7 @@ class ClusterChange:
         for file, data in self._folder.texts.contents.items():
             if file.endswith(".yaml") and yaml_reader.read(file, data).tree.get("region") == name:
                 del self._texts[file]
-                self._removed.append(f"{CONFIG}/{file}")
+                self.removed.append(f"{CONFIG}/{file}")
         # Policies that name it need a decision, so the check reports them.
         for service in self._main.names("services"):
             for key in ("regions", "urls", "addresses"):
@@ -192,8 +192,8 @@ class ClusterChange:
 
     # Writing
 
-    def commit(self) -> Config:
-        """Check the new configuration, change the files, and return it."""
+    def check(self) -> Config:
+        """Check the new configuration, and return it."""
         directory = self._folder.path
         for name in self._added:
             if os.path.lexists(directory / name):
@@ -209,13 +209,15 @@ class ClusterChange:
             ) from None
         for region in (None, *config.balancers):
             compile_plan(config, generation=1, region=region, geo=None)
+        return config
 
+    def commit(self) -> None:
+        """Change the files, after `check`."""
         changed = {
             ACCESS_FILE: replace(self._access, nodes=self._admin_urls).text,
             f"{CONFIG}/{MAIN_FILE}": self._main.text,
         }
-        _replace_files(directory, self._added | changed, self._removed)
-        return config
+        _replace_files(self._folder.path, self._added | changed, self.removed)
 
 
 def _replace_files(directory: Path, files: Mapping[str, str], removed: list[str]) -> None:

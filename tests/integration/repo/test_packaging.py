@@ -315,3 +315,27 @@ def test_what_is_imported_is_declared_and_the_reverse() -> None:
     declared.add("fakeredis")  # in the extra `demo`: only the demo's own store imports it
     # which ruamel.yaml imports itself, if it is there
     assert imported() | {"ruamel-yaml-clib"} == declared
+
+
+@pytest.mark.parametrize(
+    ("options", "answer", "continues"),
+    [
+        ("--purge", "", False),
+        ("--purge", "\n", False),
+        ("--purge", "y\n", True),
+        ("--purge --yes", "", True),
+    ],
+)
+def test_a_purge_asks_before_it_deletes_keys(tmp_path, options, answer, continues):
+    # It runs as an ordinary user who has no installation, so that it can't delete anything.
+    (tmp_path / "id").write_text("#!/bin/sh\necho 1000\n")
+    (tmp_path / "id").chmod(0o755)
+    done = subprocess.run(
+        ["/bin/sh", ROOT / "deploy/uninstall", *options.split()],
+        input=answer,
+        env={"PATH": str(tmp_path), "HOME": str(tmp_path)},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert ("not installed" if continues else "nothing was changed") in done.stderr

@@ -131,7 +131,7 @@ class Routine:
 
     def remove_edge(self) -> None:
         """Follows the steps that the command prints, but doesn't wait an hour for the TTL."""
-        output = self._run(f"gslb hosts remove {self._sydney.edge}")
+        output = self._run(f"gslb hosts remove {self._sydney.edge} --yes")
         records = self._deployment.delegation
         for record in RECORD.findall(output):
             records = records.replace(record, "")
@@ -224,7 +224,7 @@ class Routine:
         self._run("cp /usr/local/bin/gslb-uninstall .", host=host)
         self._run(script("deploy.md", "Uninstalling"), host=host)
         self._run("ls /etc/gslb/node.key /var/lib/gslb-*/*/certificates", host=host)
-        self._run("./gslb-uninstall --purge", host=host)
+        self._run("./gslb-uninstall --purge --yes", host=host)
         folders = "/etc /run /usr/local /usr/share/doc /var/lib /var/cache /var/log"
         left = self._run(
             f"find /opt -maxdepth 1 -name gslb; find {folders} -maxdepth 4 -name 'gslb*'", host=host

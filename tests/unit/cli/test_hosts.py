@@ -22,8 +22,8 @@ PARIS = "--region Paris 203.0.113.80 10.0.0.1:8000"
 MAIN = Path("config/gslb.yaml")
 
 
-def gslb(line, exit_code=0):
-    result = CliRunner().invoke(cli, shlex.split(line), catch_exceptions=False)
+def gslb(line, exit_code=0, answer="y\n"):
+    result = CliRunner().invoke(cli, shlex.split(line), input=answer, catch_exceptions=False)
     assert result.exit_code == exit_code, result.output
     return result.output
 
@@ -143,6 +143,15 @@ def test_an_error_changes_nothing(command, message):
     before = snapshot()
     assert message in gslb(f"hosts {command}", exit_code=2)
     assert snapshot() == before
+
+
+def test_remove_asks_before_it_deletes_keys():
+    before = snapshot()
+    for answer in ("n\n", "\n", ""):
+        assert "Delete hosts/edge-2?" in gslb("hosts remove edge-2", exit_code=1, answer=answer)
+        assert snapshot() == before
+    gslb("hosts remove edge-2 --yes", answer="")
+    assert not Path("hosts/edge-2").exists()
 
 
 def test_a_failure_at_the_last_file_restores_the_others(monkeypatch):
