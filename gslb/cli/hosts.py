@@ -9,6 +9,9 @@ from pathlib import Path
 
 import click
 
+from gslb.admin.config_responses import AdminUrls
+from gslb.cli.answers import request_first
+from gslb.cli.cluster import find_access
 from gslb.cli.init import add_hosts, format_ports, host_instructions, host_options, redis_notes
 from gslb.cli.options import DIRECTORY, exit_on_signals
 from gslb.config.compile.plan import compile_plan
@@ -22,7 +25,7 @@ from gslb.tools.delegation.formats import zone_file
 from gslb.tools.delegation.parent_records import delegation_records, parent_zone
 from gslb.tools.init import redis_files
 from gslb.tools.init.changes import ClusterChange, current_layout
-from gslb.tools.init.host_folders import CONFIG, ClusterFolder, write_host_folder
+from gslb.tools.init.host_folders import CONFIG, HOSTS, ClusterFolder, write_host_folder
 from gslb.tools.init.remote import install_remotely
 
 
@@ -63,8 +66,23 @@ def install(names: Sequence[str], user: str | None) -> None:
             except GslbError as error:  # a dead host must not keep new keys from the others
                 click.echo(error, err=True)
                 failed.append(host.name)
+        if not names and (skipped := _nodes_without_host(folder)):
+            click.echo(
+                f"warning: skipped {', '.join(skipped)}: part of the cluster, but missing in {HOSTS}/. "
+                "Such a host keeps its old secrets: finish removing it, or restore its files",
+                err=True,
+            )
     if failed:
         raise GslbError(f"not all hosts are done: repeat `gslb hosts install {' '.join(failed)}`")
+
+
+def _nodes_without_host(folder: ClusterFolder) -> list[str]:
+    """Return the edges and regions of the files or of the running cluster that have no folder."""
+    nodes = {*folder.config.edges, *folder.config.balancers}
+    if access := find_access(folder.path / CONFIG):
+        for active in request_first(access.urls, "/admin-urls", AdminUrls).received.values():
+            nodes |= {node.name for node in active.nodes}
+    return sorted(nodes - {node for host in folder.hosts.values() for node in host.nodes})
 
 
 @hosts.command()

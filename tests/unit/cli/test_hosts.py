@@ -10,11 +10,15 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from gslb.admin import client
 from gslb.admin.access_file import Access
+from gslb.admin.config_responses import AdminUrls, configured_nodes
 from gslb.cli.main import cli
+from gslb.common.json_documents import to_json
 from gslb.config.load import load
 from gslb.errors import ConfigError
 from gslb.tools import installation
+from gslb.tools.init.host_folders import ClusterFolder
 from gslb.tools.init.yaml_edit import YamlText
 from tests.support.config_file import ConfigFile
 
@@ -196,11 +200,33 @@ def test_git_picks_up_no_key_that_a_command_writes(monkeypatch):
     assert ".key" not in files and "exported" not in files
 
 
-def test_install_continues_after_a_dead_host_and_names_it(tmp_path, monkeypatch):
+@pytest.fixture
+def remote_hosts(tmp_path, monkeypatch):
+    """The first edge is dead. The other one has the nodes of `gslb init` in its configuration."""
     ssh = tmp_path / "ssh"
     ssh.write_text('#!/bin/sh\n[ "$1" != -t ] || echo "$2" >> done\n[ "$1" != me@192.0.2.53 ]\n')
     ssh.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
+    nodes = configured_nodes(ClusterFolder(Path()).config)
+
+    def request_json(url, _path):
+        if "192.0.2.53" in str(url):
+            raise client.NodeUnreachable("no response")
+        return to_json(AdminUrls("edge-2", nodes))
+
+    monkeypatch.setattr(client, "request_json", request_json)
+
+
+@pytest.mark.usefixtures("remote_hosts")
+def test_install_names_the_hosts_that_it_has_no_files_for():
+    assert "skipped" not in gslb("hosts install")
+    gslb("hosts remove rome")  # but nobody has applied this
+    shutil.rmtree("hosts/oslo")
+    assert "warning: skipped oslo, rome: " in gslb("hosts install")
+
+
+@pytest.mark.usefixtures("remote_hosts")
+def test_install_continues_after_a_dead_host_and_names_it():
     assert "repeat `gslb hosts install edge-1`" in gslb("hosts install --user me", exit_code=2)
     assert Path("done").read_text() == "me@198.51.100.53\nme@192.0.2.80\nme@198.51.100.80\n"
 
