@@ -30,7 +30,8 @@ class ConfigFiles:
 def config(file: str | None, directory: Path, node: str | None, as_json: bool) -> None:
     """Print the configuration that the cluster uses: all files, or only FILE.
 
-    It has no secrets: passwords in URLs and the paths of webhooks are replaced by REDACTED.
+    REDACTED replaces passwords in URLs, the paths of webhooks, and header fields with names such as
+    Authorization, Cookie or X-Api-Key. Secrets in other places, such as a command, are printed.
     """
     _, active = active_config(node_urls(directory, node).values())
     contents = texts_of(active, directory).contents

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import re
+from collections.abc import Iterator
+
+from ruamel.yaml import YAML
+from ruamel.yaml.nodes import MappingNode, Node, ScalarNode, SequenceNode
 
 from gslb.admin.config_responses import ActiveConfig, AdminUrls, configured_nodes
 from gslb.admin.handlers import Operations
@@ -18,6 +22,11 @@ _SECRETS_IN_URLS = (
     re.compile(rb"""([?&](?:sentinel_|ssl_)?password=)[^\s&"']*[^\s&"',\]}]"""),
     re.compile(rb"""(webhook["']?:\s++["']?https?://[^\s/?]++[/?])[^\s"']*[^\s"',\]}]"""),
 )
+# Header fields of checks and routes may have secrets, too. Only their names tell.
+_HEADER_KEYS = {"headers", "request_headers", "response_headers"}
+_is_secret_field = re.compile(
+    r"auth(?!enticate)|cookie|credential(?!s)|key|passw|secret|signature|token", re.IGNORECASE
+).search
 
 
 class ConfigApi(Component):
@@ -41,10 +50,47 @@ class ConfigApi(Component):
 
 
 def _redacted(revision: Revision) -> str:
-    """Return the packed texts without passwords, and without the paths of webhooks."""
+    """Return the packed texts without passwords, the paths of webhooks and secret header fields."""
     texts = revision.unpack()
     for name in texts:
         if name.endswith(".yaml"):
             for pattern in _SECRETS_IN_URLS:
                 texts[name] = pattern.sub(rb"\1REDACTED", texts[name])
+            if b"headers" in texts[name]:
+                texts[name] = _without_secret_fields(texts[name].decode("utf-8-sig")).encode()
     return Revision.of(texts).packed
+
+
+def _without_secret_fields(text: str) -> str:
+    """Replace the values of secret header fields in valid YAML, which stays a valid configuration."""
+    replacements = dict(_secret_fields(YAML(typ="safe", pure=True).compose(text)))
+    parts = []
+    position = 0
+    for node in sorted(replacements, key=lambda node: node.start_mark.index):
+        anchor = f"&{node.anchor} " if node.anchor else ""
+        parts += [text[position : node.start_mark.index], f'{anchor}"{replacements[node]}"']
+        written = text[node.start_mark.index : node.end_mark.index]
+        position = node.start_mark.index + len(written.rstrip())  # a block ends with line breaks
+    return "".join([*parts, text[position:]])
+
+
+def _secret_fields(
+    node: Node, *, in_headers: bool = False, is_secret: bool = False
+) -> Iterator[tuple[Node, str]]:
+    """Yield each scalar with a secret, and what replaces it. Checks write `Name: value` in a list."""
+    if isinstance(node, MappingNode):
+        for key, value in node.value:
+            yield from _secret_fields(
+                value,
+                in_headers=in_headers or key.value in _HEADER_KEYS,
+                is_secret=is_secret or (in_headers and bool(_is_secret_field(key.value))),
+            )
+    elif isinstance(node, SequenceNode):
+        for item in node.value:
+            name, colon, _ = (item.value if isinstance(item, ScalarNode) else "").partition(":")
+            if in_headers and colon and _is_secret_field(name):
+                yield item, f"{name}: REDACTED"
+            else:
+                yield from _secret_fields(item, in_headers=in_headers, is_secret=is_secret)
+    elif is_secret and node.tag == "tag:yaml.org,2002:str":  # not `{present: true}`
+        yield node, "REDACTED"
