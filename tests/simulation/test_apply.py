@@ -465,3 +465,14 @@ def test_commands_on_a_host_use_the_applied_configuration_and_not_its_files(new_
     assert "example.org" in active["files"]["gslb.yaml"]
     assert "example.org" in run(cluster, "check", "--without-secrets")["zones"]
     cluster.output("zone", "delegation", "example.org")
+
+
+def test_commands_for_emergencies_work_despite_a_syntax_error(new_cluster):
+    cluster = started(new_cluster, edge_count=1, region_count=2)
+    apply(cluster, 1)
+    with (cluster.nodes["edge-1"].config_directory / "gslb.yaml").open("a") as file:
+        file.write("services: [\n")
+    cluster.output("drain", "dublin")
+    cluster.until(lambda: cluster.resolve() == ["virginia"], within_s=2)
+    for command in ("undrain dublin", "status", "history", "rollback --yes"):
+        assert "warning: " in cluster.output(*command.split())
