@@ -134,3 +134,25 @@ def test_an_edge_with_a_wrong_cluster_key_is_not_called_stopped(new_cluster):
     assert [(row.node, row.state) for row in status.missing] == [("edge-2", "rejected")]
     for edge in ("edge-1", "edge-2"):
         assert cluster.problems(edge) == {("invalid_signature", "edge-2")}
+
+
+@pytest.mark.slow
+def test_nobody_is_accused_after_a_wrong_cluster_key_is_repaired(new_cluster):
+    cluster = new_cluster(edge_count=2, store_count=2, servers_per_region=1)
+    key_file = cluster.file("cluster.key").path
+    key_file.write_text("a" * 32)
+    cluster.file("gslb.yaml").add("secrets", {"cluster": {"file": "cluster.key"}})
+    cluster.start()
+    cluster.wait(3)
+    key_file.write_text("b" * 32)
+    cluster.deploy("edge-2")
+    cluster.output("reload", on="edge-2")
+    cluster.until(lambda: cluster.notified("invalid_signature"), within_s=30, poll_s=1)
+
+    key_file.write_text("a" * 32)
+    cluster.deploy("edge-2")
+    cluster.output("reload", on="edge-2")
+    cluster.wait(4)
+    assert not cluster.problems()
+    cluster.wait(10)
+    assert {alert.subject for alert in cluster.trace.notifications} == {"edge-2"}

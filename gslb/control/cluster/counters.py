@@ -18,3 +18,7 @@ class CounterChanges:
             changed_at = now
         self._counters[name] = (value, changed_at)
         return now - changed_at < window_s
+
+    def settle(self, name: str, value: int) -> None:
+        """Record the value of a counter, and forget its changes so far."""
+        self._counters[name] = (value, -math.inf)

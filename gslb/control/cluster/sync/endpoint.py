@@ -47,6 +47,7 @@ class Coordinator(Protocol):
     def nearest(self) -> StoreEndpoint | None: ...
     def after_exchange(self) -> None: ...
     def check_own_heartbeat(self, data: bytes) -> None: ...
+    def forget_unsigned(self, node: str) -> None: ...
 
 
 class StoreEndpoint:
@@ -195,11 +196,14 @@ class StoreEndpoint:
             try:
                 if heartbeat := self._inbox.receive_heartbeat(node, data, server, now, now_ms):
                     has_news = True
-                    self._track_unsigned(node, is_signed=heartbeat.is_signed)
+                    if heartbeat.is_signed:
+                        self._sync.forget_unsigned(node)
+                    else:
+                        self._track_unsigned(node)
             except Rejected as reason:
                 self._ignored[str(reason)] += 1
                 if str(reason) == "signature":
-                    self._track_unsigned(node, is_signed=False)
+                    self._track_unsigned(node)
         if (has_news or self._sync.nearest() is self) and self._inbox.should_hurry(self._number):
             self.wakeup.set()
         self._sync.after_exchange()
@@ -290,10 +294,9 @@ class StoreEndpoint:
         self._round_s = now - self._round_began_at
         self._round_began_at = math.inf
 
-    def _track_unsigned(self, node: str, *, is_signed: bool) -> None:
+    def _track_unsigned(self, node: str) -> None:
         self.unsigned.pop(node, None)
-        if not is_signed:
-            self.unsigned[node] = time.monotonic()
+        self.unsigned[node] = time.monotonic()
         if len(self.unsigned) > NODES_MAX:
             del self.unsigned[next(iter(self.unsigned))]
 

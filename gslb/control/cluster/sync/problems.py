@@ -10,6 +10,8 @@ from gslb.model.problems import Problem
 
 NODES_MAX = 5  # nodes that have a problem of their own
 WRONG_SIGNATURE_WINDOW_S = 60.0  # a value with a wrong signature is reported for this time
+# A node with a wrong key is rejected without a break. A forgery is soon overwritten by its node.
+WRONG_KEY_MIN_S = 3.0
 REMEDY = "give all nodes the intended `secrets.cluster`, and reload them"
 
 
@@ -66,6 +68,7 @@ class StoreProblems:
     def __init__(self, node: str) -> None:
         self._node = node
         self._counters = CounterChanges()
+        self._rejecting_since: dict[str, float] = {}  # by endpoint, while it has rejected nodes
 
     def update(
         self,
@@ -86,13 +89,21 @@ class StoreProblems:
             name = endpoint.endpoint
             if trouble := store_trouble(endpoint):
                 yield Problem("store_unreachable", name, trouble)
-            if own_key_problem:
-                continue  # this node's own reports are among those with a wrong signature
             count = endpoint.ignored.get("signature", 0)
-            if self._counters.changed_within(name, count, WRONG_SIGNATURE_WINDOW_S, now):
+            # This node's own reports, or those of a node that was repaired, explain the count.
+            if self._was_repaired(endpoint, now) or own_key_problem:
+                self._counters.settle(name, count)
+            elif self._counters.changed_within(name, count, WRONG_SIGNATURE_WINDOW_S, now):
                 yield from wrong_keys(self._node, endpoint.unsigned, accepted, name)
         if own_key_problem:
             yield Problem("invalid_signature", self._node, own_key_problem)
+
+    def _was_repaired(self, endpoint: StoreEndpointStatus, now: float) -> bool:
+        """Return whether the last node with a wrong key has just got the right one."""
+        if endpoint.unsigned:
+            self._rejecting_since.setdefault(endpoint.endpoint, now)
+            return False
+        return now - self._rejecting_since.pop(endpoint.endpoint, now) >= WRONG_KEY_MIN_S
 
 
 def duplicate_name(node: str) -> Problem:

@@ -184,6 +184,11 @@ class StoreSync:
         working = (endpoint for endpoint in self._endpoints if endpoint.up_since is not None)
         return min(working, key=lambda endpoint: endpoint.distance(now), default=None)
 
+    def forget_unsigned(self, node: str) -> None:
+        """Note that a node signs again. Only one server delivers each heartbeat, so tell them all."""
+        for endpoint in self._endpoints:
+            endpoint.unsigned.pop(node, None)
+
     def after_exchange(self) -> None:
         """Update since when this node is connected, and send new challenges and answers."""
         now = time.monotonic()

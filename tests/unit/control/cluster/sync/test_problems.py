@@ -69,3 +69,16 @@ def test_wrong_signatures_are_reported_while_new_ones_come():
     assert places(3, 62.0) == []
     assert places(4, 63.0) == ["edge-2"]
     assert places(5, 64.0, "node_keys doesn't list its key") == ["edge-1"]
+
+
+@pytest.mark.parametrize(("rejected_s", "remaining"), [(1, [WHERE]), (10, [])])
+def test_a_repair_ends_the_problem_at_once_but_an_overwritten_forgery_does_not(
+    rejected_s, remaining
+):
+    detector = StoreProblems("edge-1")
+    for now, unsigned in ((0, ["edge-2"]), (rejected_s, [])):
+        endpoint = StoreEndpointStatus(
+            endpoint=WHERE, kind="single", up=True, ignored={"signature": 3}, unsigned=unsigned
+        )
+        problems = list(detector.update([endpoint], {"edge-2"}, "", now))
+    assert [problem.component for problem in problems] == remaining
