@@ -53,13 +53,10 @@ cluster: .venv  ## measure the traffic and the CPU time of nodes in clusters of 
 	.ci/apt ip:iproute2 nft:nftables redis-server:redis-server
 	$(BIN)/python -m tests.lab.bench.cluster_cost $(CLUSTER)
 
-clients: .venv  ## measure when clients of a failed region are served again, with gslb and other products; CLIENTS=--help lists the options
+clients: .venv  ## measure when clients of a failed region are served again, with gslb and gdnsd; CLIENTS=--help lists the options
 	.ci/apt ip:iproute2 nft:nftables nginx:nginx unbound:unbound curl:curl go:golang-go java:default-jdk-headless \
-		chromium:chromium dig:bind9-dnsutils nsd:nsd knotd:knot gdnsd:gdnsd pdns_server:pdns-server \
-		/usr/share/doc/pdns-backend-bind:pdns-backend-bind /usr/share/doc/pdns-backend-geoip:pdns-backend-geoip
-	@# Debian has no CoreDNS. Without it and without micromamba, the table lacks this product.
-	-command -v coredns .cache/coredns/bin/coredns || micromamba create -qy -p .cache/coredns -c conda-forge coredns
-	PATH="$$PATH:$(ROOT)/.cache/coredns/bin" $(BIN)/python -m tests.lab.bench.clients $(CLIENTS)
+		chromium:chromium firefox-esr:firefox-esr certutil:libnss3-tools dig:bind9-dnsutils gdnsd:gdnsd
+	$(BIN)/python -m tests.lab.bench.clients $(CLIENTS)
 
 drill-report: .venv  ## run each drill RUNS times and print percentiles; KINDS="kill delay" runs some
 	.ci/apt redis-server:redis-server

@@ -1,4 +1,4 @@
-"""Measures how soon real clients are served again when a region is lost, with gslb and with others.
+"""Measures how soon real clients are served again when a region is lost, with gslb and with gdnsd.
 
 Run it with `make -C tests/lab clients`.
 
@@ -26,7 +26,7 @@ from tests.lab.bench.clients.measure import measure
 from tests.support.network import PATH
 from tests.support.sandbox import ROOT
 
-USUAL = "curl,python,go,java,chromium"
+USUAL = "curl,python,go,java,chromium,firefox"
 START = "<!-- measured -->"
 END = "<!-- end -->"
 

@@ -33,13 +33,14 @@ START_S = 60.0  # for the servers, on a busy machine
 LOOK_S = 2.0
 GOLDEN_RATIO = 1.618  # its multiples are spread evenly between whole numbers
 PAUSE_S = 3.0  # between the requests of a client, as in programs/
-SERVERS = ("ip", "nft", "nginx", "nsd", "unbound", "curl", "dig")
+SERVERS = ("ip", "nft", "nginx", "unbound", "curl", "dig", "certutil")
 KINDS = {  # by name, the command that prints its version
     "curl": ("curl", "--version"),
     "python": (sys.executable, "--version"),
     "go": ("go", "version"),
     "java": ("java", "--version"),
     "chromium": ("chromium", "--version"),
+    "firefox": ("firefox-esr", "--version"),
     "curl-kept": ("curl", "--version"),
     "aiohttp": (sys.executable, "--version"),
 }
@@ -102,15 +103,16 @@ class Plan:
 
 
 class Internet:
-    """`with Internet(folder, plan, hosts, zones) as internet: internet.start_clients(zones)`"""
+    """`with Internet(folder, plan, hosts, zones, ca) as internet: internet.start_clients(zones)`"""
 
     def __init__(
-        self, folder: Path, plan: Plan, hosts: Mapping[str, str], zones: Mapping[str, str]
+        self, folder: Path, plan: Plan, hosts: Mapping[str, str], zones: Mapping[str, str], ca: Path
     ) -> None:
-        """`hosts`: their addresses by name; `zones`: the address of the name server of each."""
+        """`hosts`: their addresses by name; `zones`: the address of each name server; `ca`: whom clients trust."""
         self.plan = plan
         self.folder = folder
         self._zones = zones
+        self._ca = ca
         addresses = {"resolver": RESOLVER, "clients": CLIENTS, **hosts}
         self.network = Network(folder, addresses, {"clients": RESOLVER})
         self._read: dict[tuple[str, Path], int] = {}  # by kind and log, the bytes that were read
@@ -137,16 +139,20 @@ class Internet:
 
     def start_resolver(self) -> None:
         """It keeps the order of addresses, so that all clients use the first one: nobody is spared by luck."""
-        more = "  rrset-roundrobin: no"
+        # Browsers also look up their makers' names. These must fail at once, or other lookups would wait for them.
+        more = (
+            "  rrset-roundrobin: no\n  local-zone: . static\n  local-zone: example.com. transparent"
+        )
         self.network.start(
             "resolver", "resolver", *unbound(self.folder / "resolver", RESOLVER, self._zones, more)
         )
 
-    def region_of(self, name: str) -> str:
-        """Who serves a request for this name now."""
-        return self.network.run(
-            "clients", "curl", "--silent", "--location", "--max-time", "2", name
-        ).stdout
+    def region_at(self, address: str, name: str) -> str:
+        """Who serves a request for this name at this address now; "" unless that is with HTTP/2."""
+        curl = "curl", "--silent", "--max-time", "2", "--write-out", " %{http_version}"
+        target = "--cacert", str(self._ca), "--resolve", f"{name}:443:{address}", f"https://{name}/"
+        region, _, version = self.network.run("clients", *curl, *target).stdout.rpartition(" ")
+        return region if version == "2" else ""
 
     def start_clients(self, zones: Iterable[str]) -> float:
         """Starts their programs, and returns when it is time for the loss: this time."""
@@ -197,9 +203,9 @@ class Internet:
                 command = [sys.executable, "-m", "tests.lab.bench.clients.programs.python", kind]
         file = self.folder / f"{name}.clients"
         os.mkfifo(file)
-        self.network.start(
-            name, "clients", *command, str(self.plan.limit_s), str(file), folder=ROOT
-        )
+        command += [str(self.plan.limit_s), str(file)]
+        trust = dict.fromkeys(("SSL_CERT_FILE", "CURL_CA_BUNDLE"), str(self._ca))
+        self.network.start(name, "clients", *command, folder=ROOT, env=trust)
         if kind != "others":
             self._read[kind, self.folder / f"{name}.log"] = 0
         opened: list[int] = []
@@ -231,15 +237,18 @@ class Internet:
                     self._visits.setdefault(name.partition(".")[2], []).append(visit)
         return self._visits.get(zone, [])
 
-    def waiting(self, zone: str) -> int:
-        """How many clients of this zone weren't served by the other region at their last request."""
-        last = {(visit.kind, visit.client): visit.region for visit in self.visits(zone)}
-        return len(self.plan.kinds) * self.plan.clients - sum(
-            region == THERE for region in last.values()
-        )
+    def waiting(self, zone: str, survivor: str, lost_at: float) -> int:
+        """How many clients of this zone weren't served by the region `survivor` at their last request."""
+        last = {
+            (visit.kind, visit.client): visit.region
+            for visit in self.visits(zone)
+            if visit.at
+            > lost_at + self.plan.limit_s  # an earlier one may have begun before the loss
+        }
+        return len(self.plan.kinds) * self.plan.clients - list(last.values()).count(survivor)
 
     def check_served(self, zone: str, lost_at: float) -> None:
-        """Without this, the figures would mean nothing: each client used the region that was then lost."""
+        """Without this, the figures would mean nothing: each client was served by HERE before the loss."""
         last = {
             (visit.kind, visit.client): visit.region
             for visit in self.visits(zone)
@@ -251,16 +260,15 @@ class Internet:
                 f"{HERE} did not serve {others[:3]} before the loss: is the machine too busy?"
             )
 
-    def watch(self, zones: Sequence[str], until_at: float) -> list[str]:
-        """Waits until all clients are served again, or until this time. Returns the zones whose clients still wait."""
+    def watch(self, zones: Sequence[str], survivor: str, lost_at: float) -> None:
+        """Waits until the region `survivor` serves all clients, or the plan's patience has ended."""
+        until_at = lost_at + self.plan.patience_s
         said_at = 0.0
         while True:
             time.sleep(max(0.0, min(LOOK_S, until_at - time.time())))
-            waiting = {zone: count for zone in zones if (count := self.waiting(zone))}
+            waiting = sum(self.waiting(zone, survivor, lost_at) for zone in zones)
             if not waiting or time.time() >= until_at:
-                return list(waiting)
+                return
             if time.time() > said_at + 30:
                 said_at = time.time()
-                say(
-                    f"{sum(waiting.values())} clients still wait; at most {until_at - said_at:.0f} s more"
-                )
+                say(f"{waiting} clients still wait; at most {until_at - said_at:.0f} s more")

@@ -11,10 +11,17 @@ from dataclasses import asdict, dataclass
 
 LOSSES = {
     "killed": "the balancer is killed",
-    "dark": "the network is gone",
+    "dark": "the region's network is gone",
     "503": "the application answers 503",
+    "edge": "an edge's network is gone",
 }
-TITLES = {"python": "Python", "go": "Go", "java": "Java", "chromium": "Chromium"}
+TITLES = {
+    "python": "Python",
+    "go": "Go",
+    "java": "Java",
+    "chromium": "Chromium",
+    "firefox": "Firefox",
+}
 REPEATS_WITHIN = 0.2
 
 
@@ -30,14 +37,13 @@ class Visit:
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """The clients of one kind. For each: the seconds until it was served again, its failed requests, its lost log-ins.
+    """The clients of one kind. For each: the seconds until it was served again, and its failed requests.
 
-    The seconds are infinite if it was not served again without an operator.
+    The seconds are infinite if it was not served again while it was watched.
     """
 
     again_s: Sequence[float]
     failed: Sequence[int]
-    log_ins: Sequence[int]
 
     @property
     def figures(self) -> dict[str, float]:
@@ -56,24 +62,19 @@ class Cell:
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One product at one loss; `cells`: by the kind of client; `operator`: what one had to do."""
+    """One product at one loss; `cells`: by the kind of client."""
 
     loss: str
     product: str
     cells: Mapping[str, Cell]
-    operator: str
 
 
 def seconds(value: float) -> str:
     return "never" if math.isinf(value) else f"{value:.0f}"
 
 
-def cells(visits: Iterable[Visit], lost_at: float, ended_at: float, other: str) -> dict[str, Cell]:
-    """By kind. A client is served again from the request on after which only the `other` region served it.
-
-    Each region keeps its own log-ins, so a client loses one whenever another region serves it than the time before.
-    That is counted after `ended_at`, too, when an operator has stepped in.
-    """
+def cells(visits: Iterable[Visit], lost_at: float, survivor: str) -> dict[str, Cell]:
+    """By kind. A client is served again from the request on after which the region `survivor` served all."""
     clients: dict[str, dict[str, list[Visit]]] = {}
     for visit in sorted(visits, key=lambda visit: visit.at):
         clients.setdefault(visit.kind, {}).setdefault(visit.client, []).append(visit)
@@ -81,21 +82,14 @@ def cells(visits: Iterable[Visit], lost_at: float, ended_at: float, other: str) 
     for kind, visits_by_client in clients.items():
         again_s = []
         failed = []
-        log_ins = []
         for _, client_visits in sorted(visits_by_client.items()):
-            after = [visit for visit in client_visits if lost_at < visit.at <= ended_at]
-            served = list(itertools.takewhile(lambda visit: visit.region == other, reversed(after)))
+            after = [visit for visit in client_visits if lost_at < visit.at]
+            served = list(
+                itertools.takewhile(lambda visit: visit.region == survivor, reversed(after))
+            )
             again_s.append(round(served[-1].at - lost_at, 2) if served else math.inf)
             failed.append(sum(not visit.region for visit in after))
-            log_ins.append(
-                sum(
-                    a != b
-                    for a, b in itertools.pairwise(
-                        visit.region for visit in client_visits if visit.region
-                    )
-                )
-            )
-        cell_by_kind[kind] = Cell(again_s, failed, log_ins)
+        cell_by_kind[kind] = Cell(again_s, failed)
     return cell_by_kind
 
 
@@ -110,23 +104,10 @@ def table(lines: Sequence[Sequence[str]]) -> str:
 
 def as_markdown(rows: Sequence[Row], kinds: Sequence[str]) -> str:
     """A line for each loss and product, a column for each kind of client."""
-    lines = [
-        ("", *(TITLES.get(kind, kind) for kind in kinds), "log-ins lost", "an operator had to")
-    ]
+    lines = [("", *(TITLES.get(kind, kind) for kind in kinds))]
     for loss, group in itertools.groupby(rows, lambda row: row.loss):
-        lines.append((f"**{LOSSES[loss]}**", *[""] * (len(kinds) + 2)))
-        for row in group:
-            log_ins = statistics.mean(
-                count for cell in row.cells.values() for count in cell.log_ins
-            )
-            lines.append(
-                (
-                    row.product,
-                    *(str(row.cells[kind]) for kind in kinds),
-                    f"{log_ins:.1f}",
-                    row.operator,
-                )
-            )
+        lines.append((f"**{LOSSES[loss]}**", *[""] * len(kinds)))
+        lines += [(row.product, *(str(row.cells[kind]) for kind in kinds)) for row in group]
     return table(lines)
 
 
@@ -136,8 +117,8 @@ def as_json(rows: Sequence[Row]) -> str:
 
 
 def from_json(text: str) -> list[Row]:
-    def cell(again_s: list[float | None], **others: list[int]) -> Cell:
-        return Cell([math.inf if delay_s is None else delay_s for delay_s in again_s], **others)
+    def cell(again_s: list[float | None], failed: list[int]) -> Cell:
+        return Cell([math.inf if delay_s is None else delay_s for delay_s in again_s], failed)
 
     return [
         Row(**row | {"cells": {kind: cell(**fields) for kind, fields in row["cells"].items()}})

@@ -1,13 +1,14 @@
-"""gdnsd with its plug-ins `simplefo` and `http_status`: see gdnsd-plugin-simplefo(8)."""
+"""gdnsd with its plug-ins `simplefo` and `http_status`: see gdnsd-plugin-simplefo(8). nginx serves the regions."""
 
 from collections.abc import Sequence
 
-from tests.lab.bench.clients.driver import Product, Site, zone_file
+from tests.lab.bench.clients.driver import APPLICATION_PORT, Product, Site
 from tests.lab.bench.clients.internet import HERE, THERE
+from tests.support.reference_proxies import nginx_of
 
 
 def configure(site: Site) -> Sequence[str]:
-    # It refuses an interval below 2 s. Two failures then take about as long as three of the others.
+    # It refuses an interval below 2 s. Two failures then take about as long as three of gslb.
     site.write(
         "config",
         f"""
@@ -20,9 +21,27 @@ plugins => {{ simplefo => {{
 }} }}
 """,
     )
-    records = [f"{host} {site.ttl_s}/{site.ttl_s} DYNA simplefo!www" for host in site.hosts]
-    site.write(f"zones/{site.zone}", zone_file(site.address("dns"), records))
+    records = [
+        "@ 3600 SOA ns hostmaster 1 3600 600 86400 60",
+        "@ 3600 NS ns",
+        f"ns 3600 A {site.address('dns')}",
+        *(f"{host} {site.ttl_s}/{site.ttl_s} DYNA simplefo!www" for host in site.hosts),
+    ]
+    site.write(f"zones/{site.zone}", "\n".join([*records, ""]))
     return "gdnsd", "-c", str(site.folder), "start"
 
 
-PRODUCT = Product("gdnsd", ("gdnsd", "--help"), configure)
+def balancer(site: Site, region: str) -> Sequence[str]:
+    """nginx with its defaults before the application. Port 80 is for gdnsd's check, which has no TLS."""
+    folder = site.folder / f"balancer-{region}"
+    folder.mkdir()
+    servers = (
+        f"""server {{ listen 80; listen 443 ssl http2; server_name {name};
+  ssl_certificate {issued.certificate}; ssl_certificate_key {issued.key};
+  location / {{ proxy_pass http://127.0.0.1:{APPLICATION_PORT}; }} }}"""
+        for name, issued in site.issue_certificates().items()
+    )
+    return nginx_of(folder, "\n".join(servers))
+
+
+PRODUCT = Product("gdnsd and nginx", ("gdnsd", "--help"), configure, balancer)

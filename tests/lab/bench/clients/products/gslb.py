@@ -1,23 +1,26 @@
-"""gslb as a name server alone, with its default checks: nginx serves the regions."""
+"""gslb as the name server and as the balancer of both regions. Clients connect to the regions."""
 
 from collections.abc import Sequence
 
-from tests.lab.bench.clients.driver import Product, Site
+from tests.lab.bench.clients.driver import APPLICATION_PORT, Product, Site
 from tests.lab.bench.clients.internet import HERE, THERE
 
 VERSION = ("gslb", "--version")
 LOCATIONS = {HERE: "{latitude: 51.5, longitude: -0.1}", THERE: "{latitude: 40.7, longitude: -74.0}"}
 
 
-def edge(
-    site: Site, region_keys: str, *, records: Sequence[str] = (), service_keys: str = ""
-) -> Sequence[str]:
-    """Writes the files, and returns the edge's command. ADDRESS in `region_keys` is the region's, HOST the client's."""
-    ttl = f"{{min: {site.ttl_s}s, max: {site.ttl_s}s}}"
-    services = "".join(
-        f"  {host}.{site.zone}: {{regions: [{HERE}, {THERE}], ttl: {ttl}, {service_keys.replace('HOST', host)}}}\n"
-        for host in site.hosts
-    )
+def edge(name: str) -> Sequence[str]:
+    return "gslb", "edge", "--name", name
+
+
+def region(_: Site, name: str) -> Sequence[str]:
+    return "gslb", "region", "--name", name
+
+
+def configure(site: Site, proxies: Sequence[str] = (), service_keys: str = "") -> Sequence[str]:
+    """Writes the files, and returns the name server's command. With `proxies`, all edges have a front door."""
+    certificates = ", ".join(issued.listen for issued in site.issue_certificates().values())
+    listen = f'[{{address: "0.0.0.0:443", http2: true, tls: {{certificates: [{certificates}]}}}}]'
     site.write("cookie.key", "the same on all nodes of this measurement")
     site.write(
         "regions/gslb.yaml",
@@ -25,18 +28,36 @@ def edge(
 cluster: clients
 geo: {{database: null}}
 secrets: {{cookie: [{{file: ../cookie.key}}]}}
-edge: {{workers: 1, dns: {{listen: ["0.0.0.0:53"]}}, frontdoor: {{listen: ["0.0.0.0:80"]}}}}
-edges: {{edge-1: {{}}}}
+probe: {{ca: {site.authority.file}}}
+edge: {{workers: 1, dns: {{listen: ["0.0.0.0:53"]}}, frontdoor: {{listen: {listen if proxies else []}}}}}
+edges: {{{", ".join(f"{name}: {{}}" for name in ("dns", *proxies))}}}
 zones:
-  {site.zone}: {{nameservers: {{ns: [{site.address("dns")}]}}, records: [{", ".join(records)}]}}
+  {site.zone}: {{nameservers: {{ns: [{site.address("dns")}]}}}}
 services:
-{services}""",
+  "*.{site.zone}":
+    regions: [{HERE}, {THERE}]
+    ttl: {{min: {site.ttl_s}s, max: {site.ttl_s}s}}
+{service_keys}""",
     )
-    for region, location in LOCATIONS.items():
-        keys = f"region: {region}\nlocation: {location}\nurl: http://ADDRESS\n{region_keys}\n"
-        site.write(f"regions/{region}.yaml", keys.replace("ADDRESS", site.address(region)))
-    return "gslb", "edge", "--name", "edge-1"
+    for name, location in LOCATIONS.items():
+        site.write(
+            f"regions/{name}.yaml",
+            f"""
+region: {name}
+location: {location}
+url: https://{site.address(name)}
+addresses: [{site.address(name)}]
+balancer:
+  workers: 1
+  listen: {listen}
+  routes: [{{match: {{}}, pool: web}}]
+  pools:
+    web:
+      servers: [{{host: 127.0.0.1, port: {APPLICATION_PORT}}}]
+      health: {{type: http, path: /health, interval: 1s, timeout: 800ms, fall: 3}}
+""",
+        )
+    return edge("dns")
 
 
-OTHER_BALANCER = "targets: [ADDRESS]\ncheck: {type: http, path: /health}"
-PRODUCT = Product("gslb", VERSION, lambda site: edge(site, OTHER_BALANCER))
+PRODUCT = Product("gslb", VERSION, configure, region)

@@ -6,14 +6,19 @@ import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
+import java.security.GeneralSecurityException;
+import java.security.KeyStore;
+import java.security.cert.CertificateFactory;
 import java.time.Duration;
 import java.util.Locale;
 import java.util.Scanner;
+import javax.net.ssl.SSLContext;
+import javax.net.ssl.TrustManagerFactory;
 
 public class Client {
-    public static void main(String[] words) throws IOException {
+    public static void main(String[] words) throws IOException, GeneralSecurityException {
         Duration limit = Duration.ofMillis((long) (1000 * Double.parseDouble(words[0])));
-        HttpClient http = HttpClient.newBuilder().followRedirects(HttpClient.Redirect.NORMAL).build();
+        HttpClient http = HttpClient.newBuilder().sslContext(trusting(System.getenv("SSL_CERT_FILE"))).build();
         Scanner lines = new Scanner(new FileInputStream(words[1]));
         while (lines.hasNext()) {
             String name = lines.next();
@@ -22,8 +27,19 @@ public class Client {
         }
     }
 
+    static SSLContext trusting(String file) throws IOException, GeneralSecurityException {
+        KeyStore store = KeyStore.getInstance(KeyStore.getDefaultType());
+        store.load(null);
+        store.setCertificateEntry("ca", CertificateFactory.getInstance("X.509").generateCertificate(new FileInputStream(file)));
+        TrustManagerFactory trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
+        trust.init(store);
+        SSLContext context = SSLContext.getInstance("TLS");
+        context.init(null, trust.getTrustManagers(), null);
+        return context;
+    }
+
     static void play(HttpClient http, String name, long start, Duration limit) {
-        HttpRequest request = HttpRequest.newBuilder(URI.create("http://" + name + "/")).timeout(limit).build();
+        HttpRequest request = HttpRequest.newBuilder(URI.create("https://" + name + "/")).timeout(limit).build();
         try {
             Thread.sleep(Math.max(0, start - System.currentTimeMillis()));
             for (int left = Integer.MAX_VALUE; left > 0; ) {

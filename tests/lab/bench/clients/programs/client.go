@@ -13,7 +13,7 @@ import (
 )
 
 func get(client *http.Client, name string) string {
-	reply, err := client.Get("http://" + name + "/")
+	reply, err := client.Get("https://" + name + "/")
 	if err != nil {
 		return ""
 	}

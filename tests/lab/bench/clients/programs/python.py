@@ -1,63 +1,57 @@
-"""Clients in Python, and those that Python starts: curl and Chromium.
+"""Clients in Python, and those that Python starts: curl and the browsers.
 
 python -m tests.lab.bench.clients.programs.python KIND LIMIT_S FILE, whose lines are "NAME UNIX_TIME". A client starts
-at this time, and requests http://NAME/ every 3 s, unless one still runs. For each request a line "NAME REGION
+at this time, and requests https://NAME/ every 3 s, unless one still runs. For each request a line "NAME REGION
 UNIX_TIME" is printed, with "-" for the region if it has failed. A client that has moved to us-east ends after five
-responses in a row from there, which saves CPU time.
+responses in a row from there, which saves CPU time. All clients trust the authority in $SSL_CERT_FILE.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import math
+import os
 import socket
 import subprocess
 import sys
 import time
 import urllib.request
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import aiohttp
 import dns.message
+from aiohttp import web
+from aiohttp.test_utils import TestServer
 
 from tests.support.browser import Browser
 
 PAUSE_S = 3.0
-LOOK_S = 0.5
 THERE = "us-east"
 ENOUGH = 5
-CURL = ("curl", "--silent", "--fail", "--location")
-BROWSER_FLAGS = (
-    "--disable-web-security",  # one page plays the users of many sites, and reads their responses
-    "--disable-extensions",
-    "--disable-component-update",  # these and the next only save CPU time
-    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,PreloadTopChromeWebUI,SpareRendererForSitePerProcess",
-)
+CURL = ("curl", "--silent", "--fail")
 Clients = dict[str, float]  # by name, when they start
 Fetch = Callable[[str], Awaitable[str]]
-_PAGE = """
-window.seen = [];
+_PAGE = """<!doctype html><script type="module">
 const wait = (seconds) => new Promise((done) => setTimeout(done, 1000 * seconds));
 async function play(name, start) {
   await wait(start - Date.now() / 1000);
   for (let left = Infinity; left > 0; ) {
     let region = "";
     try {
-      const reply = await fetch(`http://${name}/`, {signal: AbortSignal.timeout(1000 * LIMIT)});
+      const reply = await fetch(`https://${name}/`, {signal: AbortSignal.timeout(1000 * LIMIT)});
       const text = await reply.text();
       region = reply.ok ? text.trim() : "";
     } catch {}
-    seen.push(`${name} ${region || "-"} ${Date.now() / 1000}`);
+    fetch("/visit", {method: "POST", body: `${name} ${region || "-"} ${Date.now() / 1000}`});
     left = region == "us-east" ? left - 1 : 5;
     await wait(PAUSE - (Date.now() / 1000 - start) % PAUSE);
   }
 }
-for (const [name, start] of CLIENTS) void play(name, start);  // `look` would wait for the promise
-"""
+for (const [name, start] of Object.entries(await (await fetch("/timetable")).json())) play(name, start);
+</script>"""
 
 
 def timetable() -> Clients:
@@ -116,7 +110,7 @@ async def curl(clients: Clients, limit_s: float) -> None:
     )
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     shells = {
-        name: await asyncio.create_subprocess_exec(*loop, f"http://{name}/", **pipes)
+        name: await asyncio.create_subprocess_exec(*loop, f"https://{name}/", **pipes)
         for name in clients
     }
 
@@ -134,7 +128,7 @@ async def curl_kept(clients: Clients, limit_s: float) -> None:
 
     async def client(name: str, start: float) -> None:
         await asyncio.sleep(start - time.time())
-        command = (*CURL, "--max-time", str(limit_s), *pace, f"http://{name}/?[1-9999]")
+        command = (*CURL, "--max-time", str(limit_s), *pace, f"https://{name}/?[1-9999]")
         process = await asyncio.create_subprocess_exec(
             *command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
         )
@@ -152,7 +146,7 @@ async def urllib_new(clients: Clients, limit_s: float) -> None:
     def get(name: str) -> str:
         with (
             contextlib.suppress(OSError),
-            urllib.request.urlopen(f"http://{name}/", timeout=limit_s) as reply,
+            urllib.request.urlopen(f"https://{name}/", timeout=limit_s) as reply,
         ):
             return str(reply.read(), "utf-8")
         return ""
@@ -169,29 +163,64 @@ async def aiohttp_session(clients: Clients, limit_s: float) -> None:
 
         async def fetch(name: str) -> str:
             with contextlib.suppress(aiohttp.ClientError, TimeoutError):
-                async with session.get(f"http://{name}/", raise_for_status=True) as reply:
+                async with session.get(f"https://{name}/", raise_for_status=True) as reply:
                     return await reply.text()
             return ""
 
         await play(fetch, clients)
 
 
+@contextlib.asynccontextmanager
+async def served_page(limit_s: float) -> AsyncIterator[str]:
+    """Yields the URL of the page that plays a browser's clients, and prints the requests that it reports."""
+
+    async def page(_: web.Request) -> web.Response:
+        text = _PAGE.replace("LIMIT", str(limit_s)).replace("PAUSE", str(PAUSE_S))
+        return web.Response(text=text, content_type="text/html")
+
+    async def clients(_: web.Request) -> web.Response:
+        return web.json_response(await asyncio.to_thread(timetable))
+
+    async def visit(request: web.Request) -> web.Response:
+        print(await request.text(), flush=True)
+        return web.Response()
+
+    application = web.Application()
+    application.add_routes(
+        [web.get("/", page), web.get("/timetable", clients), web.post("/visit", visit)]
+    )
+    async with TestServer(application) as server:
+        yield str(server.make_url("/"))
+
+
+def new_home(database: str) -> Path:
+    """Makes this program's home folder, with an NSS database at this path that trusts the authority."""
+    home = Path(sys.argv[3]).with_suffix(".home")
+    (home / database).mkdir(parents=True)
+    os.environ["HOME"] = str(home)
+    authority = "-n", "test", "-t", "C,,", "-i", os.environ["SSL_CERT_FILE"]
+    subprocess.run(["certutil", "-d", f"sql:{home / database}", "-A", *authority], check=True)
+    return home
+
+
 async def chromium(limit_s: float) -> None:
-    """One browser, whose page sends the requests."""
-    resolver = Path("/etc/resolv.conf").read_text().split()[1]
-    script = _PAGE.replace("LIMIT", str(limit_s)).replace("PAUSE", str(PAUSE_S))
-    async with Browser(
-        Path(sys.argv[3]).with_suffix(".browser"), resolver, BROWSER_FLAGS
-    ) as browser:
+    home = new_home(".pki/nssdb")
+    async with served_page(limit_s) as url, Browser(home / "browser") as browser:
         await browser.call("Log.disable")  # it would report each failed request
-        await browser.look(script.replace("CLIENTS", json.dumps(list(timetable().items()))))
-        while True:
-            await asyncio.sleep(LOOK_S)
-            lines = await browser.look("seen.splice(0).join('\\n')")
-            if lines:
-                print(lines, flush=True)
+        await browser.open(url)
+        await asyncio.Future()
 
 
+async def firefox(limit_s: float) -> None:
+    profile = new_home("profile") / "profile"
+    async with served_page(limit_s) as url:
+        process = await asyncio.create_subprocess_exec(
+            "firefox-esr", "--headless", "--profile", profile, url, stdout=subprocess.DEVNULL
+        )
+        await process.wait()
+
+
+BROWSERS = {"chromium": chromium, "firefox": firefox}
 KINDS = {
     "others": others,
     "curl": curl,
@@ -203,5 +232,5 @@ KINDS = {
 if __name__ == "__main__":
     kind, limit, _ = sys.argv[1:]
     asyncio.run(
-        chromium(float(limit)) if kind == "chromium" else KINDS[kind](timetable(), float(limit))
+        BROWSERS[kind](float(limit)) if kind in BROWSERS else KINDS[kind](timetable(), float(limit))
     )
