@@ -108,7 +108,7 @@ def compare_products(args: argparse.Namespace, kinds: Sequence[str]) -> int:
     earlier = report.from_json(args.compare.read_text()) if args.compare else None
     commands = {name: product.version for name, product in products().items()}
     chosen = {name: products()[name] for name in installed(args.products, commands)}
-    plan = Plan(kinds, args.clients, args.limit, patience_s=args.patience or args.ttl + 150.0)
+    plan = Plan(kinds, args.clients, args.limit, patience_s=args.patience or args.ttl + 140.0)
     rows: list[report.Row] = []
     for loss in args.losses:
         rows += measure(plan, chosen, loss, args.ttl)

@@ -80,7 +80,7 @@ class Plan:
     limit_s: float = 5.0
     lead_s: float = 5.0
     spread_s: float = 60.0
-    patience_s: float = 160.0
+    patience_s: float = 150.0
 
     @property
     def hosts(self) -> list[str]:
