@@ -370,10 +370,11 @@ def _omitted_addresses(
 ) -> Iterator[Note]:
     """Yield a note for each of `regions` that lacks some of its configured addresses."""
     for configured, current in zip(service.regions, regions, strict=True):
-        if configured.name in internal_regions:
-            configured = configured.for_internal_clients()  # noqa: PLW2901
+        whole = (
+            configured.for_internal_clients() if current.name in internal_regions else configured
+        )
         usable = current.addresses(family)
-        omitted = [address for address in configured.addresses(family) if address not in usable]
+        omitted = [address for address in whole.addresses(family) if address not in usable]
         if usable and omitted:
             reason = f"without {', '.join(omitted)}: down or draining"
             yield Note("address", current.name, kept=True, reason=reason)
