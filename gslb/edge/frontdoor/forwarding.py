@@ -260,6 +260,9 @@ class ForwardingRules(Rules):
         if not is_forwarded(service.mode, exchange.method, exchange.head, len(exchange.head)):
             return self._redirect(exchange, self._choose_region(exchange), "")
 
+        if exchange.hop is not None and region_hop.is_check(exchange.specials):
+            return self._answer_check(exchange)
+
         # A request that already has the signed field was forwarded before, so it is in a loop.
         if exchange.hop is not None:
             raise HttpError(
@@ -333,6 +336,13 @@ class ForwardingRules(Rules):
         status = HTTPStatus.FOUND if safe else HTTPStatus.TEMPORARY_REDIRECT
         writer = exchange.connection.writer
         return OwnResponse(status.value, reason, lambda _: start + writer.ending, self.own_edits)
+
+    def _answer_check(self, exchange: ForwardedExchange) -> OwnResponse:
+        """Answer the check of a service whose `addresses` name this edge. Regions have their own."""
+        start = b"HTTP/1.1 200 OK\r\nDate: %b\r\n" % self._runtime.date
+        start += b"Content-Length: 0\r\nCache-Control: no-store\r\n"
+        writer = exchange.connection.writer
+        return OwnResponse(HTTPStatus.OK.value, "", lambda _: start + writer.ending, None)
 
     # Choosing the region
 
