@@ -1,7 +1,8 @@
-"""Rejects the policies ``fence`` and ``leader`` where they can't be enforced."""
+"""Rejects the policies ``fence`` and ``leader``, and a manual failback, where they can't be enforced."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping
 
 from gslb.config.compile.plan import compile_plan
@@ -40,6 +41,11 @@ def check_restrictions(document: Document, config: Config) -> None:
         if follows_leader(service.steering):
             for message, remedy in _leader_errors(config, service):
                 document.add_at((*path, "steering"), message, remedy)
+        elif _has_manual_failback(config, service):
+            for message, remedy in _family_errors(
+                config, service, "have to serve alone until a manual failback"
+            ):
+                document.add_at((*path, "regions"), message, remedy)
         fence_policies = [
             (index, policy)
             for index, policy in enumerate(service.steering)
@@ -113,10 +119,20 @@ def _leader_errors(config: Config, service: ServiceSection) -> Iterator[tuple[st
     }
     for key in (key for key, is_set in ignored.items() if is_set):
         yield f"`{key}` has no effect with `leader`: clients only get the leader", f"remove `{key}`"
+    yield from _family_errors(config, service, "be the leader")
+
+
+def _has_manual_failback(config: Config, service: ServiceSection) -> bool:
+    regions = (config.regions[name] for name in service.regions if name in config.regions)
+    return math.inf in (service.failback, *(region.failback for region in regions))
+
+
+def _family_errors(config: Config, service: ServiceSection, role: str) -> Iterator[tuple[str, str]]:
+    """Yield an error for each family that a region lacks, which may get all clients as `role`."""
     for family, capable in _regions_by_family(config, service).items():
         if lacking := [name for name in service.regions if name not in capable]:
             lack = f"the service has IPv{family} addresses, but none in {', '.join(lacking)}"
-            yield f"{lack}, which may be the leader", _family_remedy(family)
+            yield f"{lack}, which may {role}", _family_remedy(family)
 
 
 def _family_remedy(family: int) -> str:

@@ -160,6 +160,14 @@ def test_leader_is_refused_where_it_cant_work(tmp_path, service, message):
     assert message in actual
 
 
+def test_a_manual_failback_needs_the_same_families_in_all_regions(tmp_path):
+    """Otherwise the service would be split by family, or have no AAAA answer while west waits."""
+    (message,) = messages(tmp_path, "failback: manual")
+    assert "IPv6 addresses, but none in east, which may have to serve alone" in message
+    assert messages(tmp_path, "families: apart", east=f"{EAST}failback: manual\n") == [message]
+    assert messages(tmp_path, "failback: manual\n    families: together", east=EAST) == []
+
+
 def test_leader_is_refused_with_secondaries(tmp_path):
     assert messages(tmp_path, LEADER) == []
     (message,) = messages(tmp_path, LEADER, zone=SECONDARIES)
