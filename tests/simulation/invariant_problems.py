@@ -93,13 +93,16 @@ def no_problem_blames_others(scenario: Scenario, trace: Trace) -> Iterator[str]:
 
 
 def commands_work_and_do_no_harm(scenario: Scenario, trace: Trace) -> Iterator[str]:
-    """A suggested command succeeds, and changes nothing except by draining the faulty server."""
+    """A suggested command succeeds, and changes nothing except to drain the faulty server, or to
+    end the wait for a manual failback."""
     for diagnosis in trace.diagnoses:
         server = diagnosis.step.host
         remedy = f"gslb drain {scenario.topology.region_of(server)}/web/{server}"
         for problem in diagnosis.problems:
             if problem.failure:
                 yield f"`{problem.command}` fails on {diagnosis.node}: {problem.failure}"
+            elif problem.component.endswith(" failback"):
+                continue
             elif (
                 problem.command not in {"", remedy} and problem.command.split()[1] not in READ_ONLY
             ):
