@@ -17,7 +17,7 @@ from typing import Annotated
 from annotated_types import Ge, Le, MaxLen, Predicate
 from pydantic import AfterValidator, Strict
 
-from gslb.common.lww_map import LwwMap
+from gslb.common.lww_map import LwwMap, Stamp
 from gslb.common.patterns import wildcard_matcher
 from gslb.common.report_fields import EntryStamp, ReportType, UnixMilliseconds
 from gslb.common.text import quoted
@@ -149,6 +149,7 @@ class Override:
         broke_glass: Whether the operator has ignored a safety rule.
         sessions_until_ms: When the last session leaves a draining region; 0 for never.
         since_ms: When it was set.
+        wait_stamp: If it has replaced a wait for a manual failback, the stamp of that.
     """
 
     target: Annotated[str, Strict(), MaxLen(TARGET_MAX), AfterValidator(_canonical_target)]
@@ -160,6 +161,7 @@ class Override:
     broke_glass: Annotated[bool, Strict()] = False
     sessions_until_ms: UnixMilliseconds = 0
     since_ms: UnixMilliseconds = 0
+    wait_stamp: EntryStamp | None = None
 
     def is_active(self, now_ms: int) -> bool:
         is_tombstone = self.action not in STATES and self.weight is None
@@ -292,6 +294,7 @@ class Overrides(LwwMap[Override]):
         expires_ms: int = 0,
         broke_glass: bool = False,
         sessions_until_ms: int = 0,
+        wait_stamp: Stamp | None = None,
     ) -> Override:
         """Set an override, or remove one with the action "auto" or "weight:auto".
 
@@ -308,6 +311,7 @@ class Overrides(LwwMap[Override]):
             broke_glass=broke_glass,
             sessions_until_ms=sessions_until_ms,
             since_ms=now_ms,
+            wait_stamp=wait_stamp,
         )
 
         if not self.put(override, now_ms):

@@ -468,8 +468,9 @@ class RegionHealth:
             for name, state in states.items()
             if state is State.UP and vantage not in self.shared_hosts.get(name, ())
         )
-        # A region that drains or has no servers also passes its probes.
-        if self.blocked and any(
+        # If several hosts accuse each other, the links between them may be at fault. And a region
+        # that drains or has no servers also passes its probes.
+        if len(self.blocked) == 1 and any(
             self.evaluated.get(name, State.UP) is State.UP for name in confirmed
         ):
             self._blocked_since = {

@@ -291,7 +291,9 @@ class Components:
             evaluate,
             failing_checks=lambda: self.regions.failing() | self.servers.failing(),
         )
-        self.failback = FailbackMonitor(context, plans, members, self.overrides)
+        self.failback = FailbackMonitor(
+            context, plans, members, self.overrides, self.regions.health
+        )
         self.drain = DrainProgress(context, plans, publisher, members)
         self._peers = Peers(context, self.store.sync)
         self._precheck = ServerPreCheck(context, plans, publisher, self.prober)

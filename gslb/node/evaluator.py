@@ -162,8 +162,7 @@ class StatusEvaluator:
         )
 
         # Each of the following steps needs the results of those before it.
-        is_isolated = components.regions.health.isolated
-        status = components.failback.evaluate(status, now, is_isolated=is_isolated)
+        status = components.failback.evaluate(status, now)
         status = replace(status, share=components.capacity.measure(plan, status, now))
         status = components.outcomes.evaluate(status, now)
         status = replace(
@@ -174,6 +173,7 @@ class StatusEvaluator:
             leaders=components.leaders.evaluate(status),
             geo_missing=components.plans.config.geo.database is not None and plan.geo is None,
         )
+        is_isolated = components.regions.health.isolated
         self._observe_claims(status.claims)
         components.updates.observe(
             status, components.regions.names.known, now, is_isolated=is_isolated

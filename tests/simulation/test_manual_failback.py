@@ -7,7 +7,10 @@ import contextlib
 
 import pytest
 
-from gslb.control.overrides.manual_failback import SAME_LOSS_MS
+from gslb.control.overrides.manual_failback import RETURN_TOGETHER_S, SAME_LOSS_MS
+from gslb.tools.demo.clients import NoAnswer, get
+from tests.simulation.cluster import address
+from tests.simulation.config_edits import use_node_keys
 from tests.simulation.helpers import (
     FAILOVER_S,
     RETURN_S,
@@ -22,6 +25,7 @@ from tests.simulation.helpers import (
     use_other_balancer,
 )
 from tests.simulation.http_clients import request, serving_region
+from tests.simulation.network import network
 
 PRIMARY, STANDBY = ["dublin"] * 2, ["virginia"] * 2
 SITES = ("edge-1", "redis", "dublin"), ("edge-2", "redis-2", "virginia")
@@ -189,7 +193,90 @@ def test_an_edge_remembers_who_had_the_clients_before_everything_failed(new_clus
     stays(cluster, STANDBY, for_s=RETURN_S + 3)
 
 
+def test_a_region_that_is_down_when_its_drain_expires_waits(new_cluster):
+    cluster = started(new_cluster)
+    cluster.output("drain", "dublin", "--for", "6s")
+    cluster.wait(SPREAD_S)
+    cluster.kill("dublin")
+    cluster.wait(8)
+    cluster.start("dublin")
+    stays(cluster, STANDBY, for_s=RETURN_S + 3)
+
+
+def test_a_manual_failback_that_is_set_during_the_outage_counts(new_cluster):
+    cluster = new_cluster(edge_count=2, servers_per_region=1)
+    configure(cluster, steering=["failover"])
+    start(cluster)
+    cluster.kill("dublin")
+    cluster.wait(FAILOVER_S)
+    cluster.file("dublin.yaml").add("failback", "manual")
+    cluster.deploy()
+    for edge in cluster.topology.edges:
+        cluster.output("reload", "--skip-canary", on=edge)
+    cluster.wait(SPREAD_S)
+    cluster.start("dublin")
+    stays(cluster, STANDBY, for_s=RETURN_S + 3)
+
+
+def test_a_drain_for_the_repair_does_not_change_which_region_served_last(new_cluster):
+    cluster = started(new_cluster)
+    fail_over(cluster)
+    cluster.output("drain", "virginia", "--break-glass", "--reason", "a test")
+    for _ in range(2):
+        cluster.output("drain", "dublin", "--break-glass", "--reason", "a test")
+        stays(cluster, STANDBY, for_s=SPREAD_S)
+
+
+def test_undrain_of_a_region_ends_the_waits_of_its_services(new_cluster):
+    cluster = started(new_cluster, of_service=True)
+    fail_over(cluster)
+    cluster.output("undrain", "dublin")
+    cluster.until(lambda: dns_regions(cluster) == PRIMARY, 2 * SPREAD_S)
+
+
+def test_a_region_that_waits_closes_new_tcp_connections(new_cluster):
+    cluster = prepare(new_cluster)
+    cluster.file("dublin.yaml").append("balancer/listen", {"address": "0.0.0.0:81", "tcp": "web"})
+    start(cluster)
+    url = f"http://{address('dublin-a')}:81/"
+    assert get(url).body == b"dublin-web-1"
+    fail_over(cluster)
+    with pytest.raises(NoAnswer):
+        get(url)
+    cluster.output("undrain", "dublin")
+    assert cluster.until(lambda: get(url), 2 * SPREAD_S).body == b"dublin-web-1"
+
+
 # Nothing waits without a reason
+
+
+@pytest.mark.parametrize("shares_hosts", [False, True], ids=["site", "host"])
+def test_a_failed_uplink_of_the_standby_does_not_make_the_primary_wait(new_cluster, shares_hosts):
+    cluster = prepare(new_cluster, shares_hosts=shares_hosts)
+    use_node_keys(cluster)
+    start(cluster)
+    site = [name for name, host in network.hosts.items() if host.site == "virginia"]
+    with cut(cluster, site, sorted(network.hosts.keys() - site)):
+        cluster.wait(8)
+    for _ in range(48):  # its clients are back at once
+        assert dns_regions(cluster)[0] == "dublin"
+        cluster.wait(0.25)
+    assert dns_regions(cluster) == PRIMARY
+    assert waiting(cluster) == waiting(cluster, "edge-2") == []
+
+
+def test_an_edge_that_has_missed_a_failback_does_not_go_back_to_the_standby(new_cluster):
+    cluster = started(new_cluster)
+    fail_over(cluster)
+    cluster.kill("edge-2")
+    cluster.output("undrain", "dublin")
+    cluster.wait(RETURN_S)
+    cluster.kill("virginia")
+    cluster.wait(FAILOVER_S + RETURN_TOGETHER_S)
+    cluster.start("edge-2")
+    cluster.until(lambda: cluster.resolve(edge="edge-2"), within_s=10)
+    stays(cluster, PRIMARY, for_s=RETURN_TOGETHER_S + 2)
+    assert waiting(cluster) == []
 
 
 def test_a_healthy_cluster_does_not_wait_despite_packet_loss_and_an_outage_of_redis(new_cluster):

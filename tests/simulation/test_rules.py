@@ -14,6 +14,7 @@ from gslb.health.observed_share import AWAY_MIN_S
 from gslb.tools.demo.clients import NoAnswer, query_dns
 from tests.simulation.cluster import address
 from tests.simulation.faults import set_primary
+from tests.simulation.helpers import use_other_balancer
 from tests.simulation.network import DNS_PORT, network
 from tests.simulation.processes import Process, current_process
 from tests.simulation.scenario import Feature
@@ -217,6 +218,14 @@ def test_5_hosts_that_see_only_each_other_down_keep_their_clients_and_page(new_c
         [page] = cluster.trace.firing
         assert (page.rule, page.level) == ("mass_failure", "page")
         assert "no other host can reach dublin and virginia" in page.text
+
+
+def test_5_two_hosts_that_accuse_each_other_lose_no_clients_to_an_external_region(new_cluster):
+    cluster = new_cluster(**TWO_HOSTS, region_count=3)
+    use_other_balancer(cluster, "mumbai")
+    started(cluster)
+    with cluster.firewall("dublin"), cluster.firewall("virginia"):
+        assert answered(cluster, 10) == {"dublin"}
 
 
 def test_5_a_service_with_a_check_follows_regions_that_only_their_hosts_reach(new_cluster):

@@ -243,6 +243,19 @@ class RegionFailover:
 
     # Waiting for a manual failback
 
+    def waits_as_a_whole(self) -> bool:
+        """Whether the whole region waits, and has not served last for any service."""
+        if not self.waits or self.session_share:
+            return False
+        assert self._world is not None
+        services, status = self._world.plan.services, self._world.status
+        here = self._runtime.balancer.region
+        remaining = (
+            without_waiting(services[name], None, status)
+            for name in status.waiting.keys() & services.keys()
+        )
+        return not any(each is not None and here in each.regions for each in remaining)
+
     def must_leave(self, exchange: HttpExchange) -> bool:
         """Whether a request must not be served here, because this region waits for its failback.
 

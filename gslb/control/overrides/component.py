@@ -103,8 +103,11 @@ class OverrideControl(Component):
         sessions_until_ms = 0
         if change.sessions_until_s is not None:
             sessions_until_ms = now_ms + int(change.sessions_until_s * 1000)
+        wait_stamp = None
         replaced = self.overrides.entries.get((str(target), False))
-        if replaced is not None and replaced.is_wait and change.action in {"drain", "down"}:
+        if replaced is not None and change.action in {"drain", "down"}:
+            wait_stamp = replaced.stamp if replaced.is_wait else replaced.wait_stamp
+        if wait_stamp is not None:
             if expires_ms:
                 message = f"{target} waits for a manual failback, so this override must not expire"
                 raise ChangeRefused(message, 409, "for")
@@ -119,12 +122,25 @@ class OverrideControl(Component):
                 expires_ms=expires_ms,
                 broke_glass=bool(violation),
                 sessions_until_ms=sessions_until_ms,
+                wait_stamp=wait_stamp,
             )
         except ValueError as error:
             raise ChangeRefused(str(error), 409, "target") from None
         self._emit_change(override, violation)
+        if change.action == "auto":
+            self._end_waits_in(str(target), change.author)
         self._save()
         self._evaluate()  # the operator's override counts at once
+
+    def _end_waits_in(self, region: str, author: str) -> None:
+        """End the waits of single services. A service's check often fails before its region does."""
+        now_ms = self._context.now_ms()
+        for wait in self.overrides.states(now_ms):
+            if wait.is_wait and wait.parsed_target.region == region:
+                removal = self.overrides.set(
+                    wait.target, "auto", reason="", author=author, now_ms=now_ms
+                )
+                self._emit_change(removal, "")
 
     def _emit_change(self, override: Override, violation: str) -> None:
         """Log an event for an override that an operator has set or removed."""

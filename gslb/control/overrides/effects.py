@@ -62,7 +62,7 @@ def forced_services(overrides: Overrides, plan: Plan, now_ms: int) -> dict[str, 
             if override is not None and None not in others:
                 reason = f"an override forces it for {service.name}: {override.text}"
                 status = RegionStatus(STATES[override.action], reason, forced=True)
-                if override.sessions_until_ms:  # it has replaced a wait
+                if override.wait_stamp is not None:
                     status = replace(status, session_share=0.0)
                 statuses[service_key(service.name, region.name)] = status
     return statuses

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
@@ -10,8 +11,11 @@ from gslb.common.json_documents import JsonObject, from_json, json_fields
 from gslb.control.cluster.members import Member, Members
 from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.manual_failback import (
+    RETURN_TOGETHER_S,
     ServingRegions,
+    UnprovenLoss,
     Witness,
+    expiring_pairs,
     has_manual_failback,
     is_confirmed,
     is_lost,
@@ -21,14 +25,16 @@ from gslb.control.overrides.manual_failback import (
 from gslb.control.overrides.models import HEALTH_CHANGED, SavedServing
 from gslb.control.overrides.problems import failback_pending, only_waiting_left
 from gslb.control.plans.component import Plans
-from gslb.health.region_reports import FRESH_S
-from gslb.model import OverrideTarget, Plan, Service, Status
+from gslb.health.region_reports import FRESH_S, VIEW
+from gslb.health.region_view import RegionHealth
+from gslb.model import OverrideTarget, Plan, Service, State, Status
 from gslb.model.identifiers import NodeId
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 
 START_WAIT_MAX_S = 10.0  # see `may_miss_waits`; the supervisor allows twice that for a start
+_CLIENT_COUNTERS = ("gslb_dns_answers_by_region_total", "gslb_frontdoor_requests_total")
 
 
 class FailbackMonitor(Component):
@@ -38,8 +44,14 @@ class FailbackMonitor(Component):
     """
 
     def __init__(
-        self, context: NodeContext, plans: Plans, members: Members, overrides: OverrideControl
+        self,
+        context: NodeContext,
+        plans: Plans,
+        members: Members,
+        overrides: OverrideControl,
+        regions: RegionHealth,
     ) -> None:
+        self._regions = regions
         self._context = context
         self._plans = plans
         self._members = members
@@ -48,6 +60,9 @@ class FailbackMonitor(Component):
         self._serving = ServingRegions()
         self._lost: set[tuple[str, str]] = set()  # services and regions, at the last evaluation
         self._changed_ms = context.now_ms()
+        self._automatic: set[str] = set()  # the other services
+        self._unproven: dict[str, UnprovenLoss] = {}  # by the target of the wait
+        self._is_first_evaluation = True
         context.directory.restore("serving", self._restore)
 
     def _restore(self, document: JsonObject) -> None:
@@ -59,6 +74,10 @@ class FailbackMonitor(Component):
             for service in plan.services.values()
             if has_manual_failback(service) and not service.home
         ]
+        for service in self._services:
+            if service.name in self._automatic:
+                self._serving.adopt(service)
+        self._automatic = plan.services.keys() - {service.name for service in self._services}
 
     def may_miss_waits(self, started_at: float, now: float) -> bool:
         """Whether an edge that has just started should listen to the others before it answers.
@@ -79,7 +98,7 @@ class FailbackMonitor(Component):
 
     # Evaluation
 
-    def evaluate(self, status: Status, now: float, *, is_isolated: bool) -> Status:
+    def evaluate(self, status: Status, now: float) -> Status:
         """Return the Status with the regions that wait, including those that lose clients by it."""
         lost = {
             (service.name, region.name)
@@ -87,6 +106,9 @@ class FailbackMonitor(Component):
             for region in service.regions
             if is_lost(status.of(service.name, region.name))
         }
+        if self._is_first_evaluation and self._has_missed_changes(now):
+            self._serving.forget()
+        self._is_first_evaluation = False
         if lost != self._lost:
             self._lost = lost
             self._changed_ms = self._context.now_ms()
@@ -94,15 +116,58 @@ class FailbackMonitor(Component):
 
         if self._context.role == "edge":
             before = self._serving.by_service
+            active = self._overrides.overrides.states(self._context.now_ms())
             targets = self._serving.observe(
-                self._services, self._with_waiting(status), now, is_isolated=is_isolated
+                self._services,
+                self._with_waiting(status),
+                now,
+                is_isolated=self._regions.isolated,
+                expiring=expiring_pairs(self._services, active),
             )
+            self._unproven |= {
+                target: UnprovenLoss(self._count_clients())
+                for target in targets
+                if self._may_be_own_fault(OverrideTarget.parse(target).region)
+            }
             self._overrides.begin_waits(targets)
             self._settle_own_waits(status, now)
             if self._serving.by_service != before:
                 saved = SavedServing(self._serving.by_service)
                 self._context.directory.save("serving", json_fields(saved))
         return self._with_waiting(status)
+
+    def _has_missed_changes(self, now: float) -> bool:
+        """Return whether another edge had settled before this node started."""
+        settled_ms = self._changed_ms - RETURN_TOGETHER_S * 1000
+        changes_ms = (_witness(edge).changed_ms for edge in self._members.of_region("", now))
+        return any(at_ms is not None and at_ms < settled_ms for at_ms in changes_ms)
+
+    def _may_be_own_fault(self, region: str) -> bool:
+        """Return whether a region is silent, and the cluster has other edges to serve its clients."""
+        observation = self._regions.observations.get(region)
+        is_silent = observation is not None and not observation.ok and not observation.answered
+        return is_silent and any(not member.region for member in self._members.known.values())
+
+    def _is_proven(self, target: str, now: float) -> bool:
+        """Return whether a loss is more than a failure of this edge's uplink."""
+        if target not in self._unproven:
+            return True
+        region = OverrideTarget.parse(target).region
+        if region not in self._regions.observations:
+            return False
+        observation = self._regions.observations[region]
+        failed_probe_at = -math.inf if observation.ok else observation.sent_at
+        views = (edge.get(VIEW) for edge in self._members.of_region("", now))
+        other_edge_agrees = any(view.get(region) is State.DOWN for view in views)
+        loss = self._unproven[target]
+        if other_edge_agrees or loss.is_proven(self._count_clients(), failed_probe_at, now):
+            del self._unproven[target]
+        return target not in self._unproven
+
+    def _count_clients(self) -> int:
+        series = self._plans.series
+        cells = [cell for name in _CLIENT_COUNTERS for _, cell in series.series(name)]
+        return sum(row[cell] for row in self._context.scoreboard.counters for cell in cells)
 
     def _with_waiting(self, status: Status) -> Status:
         services = self._plans.plan.services
@@ -112,9 +177,10 @@ class FailbackMonitor(Component):
 
     def _settle_own_waits(self, status: Status, now: float) -> None:
         """Share or withdraw the drains that only this edge has, as soon as it can tell."""
-        for wait in self._overrides.overrides.states(self._context.now_ms()):
-            if not wait.is_unconfirmed:
-                continue
+        active = self._overrides.overrides.states(self._context.now_ms())
+        waits = {wait.target: wait for wait in active if wait.is_unconfirmed}
+        self._unproven = {key: loss for key, loss in self._unproven.items() if key in waits}
+        for wait in waits.values():
             target = OverrideTarget.parse(wait.target)
             is_up = not is_lost(status.of(target.service, target.region))
             witnesses = [
@@ -123,7 +189,10 @@ class FailbackMonitor(Component):
                 if member.has_values and now - member.current_at(HEALTH_CHANGED) <= FRESH_S
             ]
             is_over = is_up and self._members.knows_enough(now)
-            confirmed = is_confirmed(wait.since_ms, witnesses, is_over=is_over)
+            if not self._is_proven(wait.target, now):
+                confirmed = False if is_over else None
+            else:
+                confirmed = is_confirmed(wait.since_ms, witnesses, is_over=is_over)
             if confirmed is not None:
                 self._overrides.settle_wait(wait, is_confirmed=confirmed)
 

@@ -16,13 +16,26 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import product
 from typing import NamedTuple
 
 from gslb.health.overrides import Override, OverrideIndex
-from gslb.model import Candidate, Client, Region, RegionStatus, Service, State, Status, service_key
+from gslb.model import (
+    Candidate,
+    Client,
+    Policy,
+    Region,
+    RegionStatus,
+    Service,
+    State,
+    Status,
+    service_key,
+)
+from gslb.steering.engine import Ranking
 from gslb.steering.policies.failover import Failover
+from gslb.steering.policies.fence import Fence
 from gslb.steering.policies.tiers import Tiers
-from gslb.steering.restrictions import follows_leader, is_restricted
+from gslb.steering.restrictions import fenced_groups, follows_leader
 
 # After a time in which no region could serve, the clients stay where they were for this long.
 # Otherwise chance would decide which region waits after they have all restarted or failed together.
@@ -67,7 +80,7 @@ def waiting_regions(
             key = service_key(service.name, region.name)
             override = index.latest(key) or index.latest(region.name)
             if override is not None and override.action != "up" and _is_manual(service, region):
-                stamps[region.name] = override.stamp
+                stamps[region.name] = override.wait_stamp or override.stamp
         if stamps:
             waiting[service.name] = tuple(sorted(stamps, key=stamps.__getitem__))
 
@@ -78,6 +91,19 @@ def waiting_regions(
             if shared := tuple(name for name in first if all(name in each for each in others)):
                 waiting[service.name] = shared
     return waiting
+
+
+def expiring_pairs(services: Iterable[Service], active: Sequence[Override]) -> set[str]:
+    """Return each `service@region` whose state is set by an override that expires."""
+    index = OverrideIndex(active)
+    pairs = set()
+    for service in services if active else ():
+        for region in service.regions:
+            key = service_key(service.name, region.name)
+            override = index.latest(key) or index.latest(region.name)
+            if override is not None and override.expires_ms:
+                pairs.add(key)
+    return pairs
 
 
 def with_waits(status: Status, active: Iterable[Override], services: Iterable[Service]) -> Status:
@@ -139,8 +165,25 @@ class ServingRegions:
         self.by_service = {service: tuple(names) for service, names in by_service.items()}
         self._unserved_at = dict.fromkeys(by_service, now)
 
+    def forget(self) -> None:
+        """Drop what `restore` has loaded, because the cluster has gone on without this edge."""
+        self.by_service = {}
+        self._unserved_at = {}
+
+    def adopt(self, service: Service) -> None:
+        """Begin to follow a running service, whose usual regions may have lost their clients."""
+        all_up = Status(regions={one.name: RegionStatus(State.UP) for one in service.regions})
+        takers = _takers(service, service.regions, all_up)
+        self.by_service[service.name] = tuple(region.name for region in takers)
+
     def observe(
-        self, services: Collection[Service], status: Status, now: float, *, is_isolated: bool
+        self,
+        services: Collection[Service],
+        status: Status,
+        now: float,
+        *,
+        is_isolated: bool,
+        expiring: Collection[str] = (),
     ) -> list[str]:
         """Return what loses its clients by this Status and must wait: regions, or `service@region`.
 
@@ -149,6 +192,7 @@ class ServingRegions:
             status: With all overrides and `waiting`.
             now: The time in seconds.
             is_isolated: This edge reaches no region, so the states are only the last known ones.
+            expiring: The `service@region` whose override expires. They wait if they are lost then.
         """
         self._draining_since = {
             key: self._draining_since.get(key, now) for key in self._self_draining(services, status)
@@ -185,6 +229,12 @@ class ServingRegions:
                         is_whole = is_lost(status.regions.get(region.name))
                         is_of_region = is_whole and math.isinf(region.failback_s)
                         targets.append(region.name if is_of_region else key)
+            had_clients = before.get(service.name, ())
+            names += tuple(
+                name
+                for name in waiting
+                if name in had_clients and service_key(service.name, name) in expiring
+            )
             if names:
                 self.by_service[service.name] = names
         return list(dict.fromkeys(targets))
@@ -193,7 +243,7 @@ class ServingRegions:
         for service in services:
             for name in self.by_service.get(service.name, ()):
                 health = status.of(service.name, name)
-                if health is not None and health.state is State.DRAINING:
+                if health is not None and health.state is State.DRAINING and not health.forced:
                     yield service_key(service.name, name)
 
 
@@ -207,21 +257,52 @@ def _takers(service: Service, regions: Iterable[Region], status: Status) -> dict
     }
     pool = [region for region, each in usable.items() if each.state is not State.DRAINING]
     pool = [region for region in pool if usable[region].share] or pool or [*usable]
-    ranking = tuple(Candidate(region, usable[region].state) for region in pool)
+    takers: dict[Region, State] = {}
+    groups = {frozenset(region.name for region in pool), *fenced_groups(service)}
+    for chain, group in product((service.chain, *service.chains_by_location.values()), groups):
+        ranking = tuple(Candidate(one, usable[one].state) for one in pool if one.name in group)
+        if ranking and not service.takes_claims:
+            ranking = _without_standbys(chain, ranking)
+        takers |= {candidate.region: candidate.state for candidate in ranking}
+    return {region: takers[region] for region in pool if region in takers}
 
-    # Only `tiers` and `failover` treat all clients alike, and so make a region a standby.
-    is_uniform = not (service.chains_by_location or service.takes_claims)
-    if ranking and is_uniform and not is_restricted(service.chain):
-        for policy in service.chain:
-            if not isinstance(policy, (Tiers, Failover)):
-                break
+
+def _without_standbys(chain: Iterable[Policy], ranking: Ranking) -> Ranking:
+    """Only `tiers` and `failover` treat all clients alike, and so make a region a standby."""
+    for policy in chain:
+        if isinstance(policy, (Tiers, Failover)):
             ranking = policy.apply(ranking, None, Client(0)).candidates
-        else:
-            ranking = (min(ranking, key=lambda candidate: candidate.state is State.UNKNOWN),)
-    return {candidate.region: candidate.state for candidate in ranking}
+        elif not isinstance(policy, Fence):
+            return ranking
+    return (min(ranking, key=lambda candidate: candidate.state is State.UNKNOWN),)
 
 
 # Whether the whole cluster waits
+
+
+@dataclass(slots=True)
+class UnprovenLoss:
+    """The loss of a region that only this edge has seen. Its own uplink may have failed instead.
+
+    No client was then sent elsewhere, since none has reached the edge.
+
+    Attributes:
+        clients: How many answers and requests the edge had counted at the loss.
+        reached_at: When that number first grew.
+    """
+
+    clients: int
+    reached_at: float = math.inf
+
+    def is_proven(self, clients: int, failed_probe_at: float, now: float) -> bool:
+        """Return whether clients have reached the edge while it didn't reach the region.
+
+        Clients also return with the uplink, before the region is up again. So a probe must have
+        failed that was sent after the first of them came.
+        """
+        if clients != self.clients:
+            self.reached_at = min(self.reached_at, now)
+        return failed_probe_at > self.reached_at
 
 
 class Witness(NamedTuple):

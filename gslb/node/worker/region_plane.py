@@ -81,7 +81,10 @@ class RegionPlane(DataPlane):
             self._early_sessions.clear()
             head_s = proxy.runtime.balancer.timeouts.head_s
             forwarder = self._forwarder = Forwarder(
-                lambda: proxy.pools, self._listeners.clients, proxy.meter
+                lambda: proxy.pools,
+                self._listeners.clients,
+                proxy.meter,
+                proxy.failover.waits_as_a_whole,
             )
             # Its access rules must apply to the first connection.
             forwarder.swap(world.plan, Counters(self._row.cells, world.plan.counters))

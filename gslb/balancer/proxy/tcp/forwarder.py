@@ -47,6 +47,7 @@ class Forwarder:
         pools: Returns the worker's current pools, by name.
         clients: The connections of all listeners of the worker.
         meter: Counts the outcomes of the connections.
+        is_closed: Returns whether new connections must not reach the region's servers.
     """
 
     def __init__(
@@ -54,7 +55,9 @@ class Forwarder:
         pools: Callable[[], Mapping[str, ProxyPool]],
         clients: ClientConnections,
         meter: OutcomeMeter,
+        is_closed: Callable[[], bool] = lambda: False,
     ) -> None:
+        self.is_closed = is_closed
         self.meter = meter
         self.pools = pools
         self.clock = time.monotonic
@@ -237,6 +240,8 @@ class TcpSession:
         result = "no_server"
         timeouts = self._timeouts
         attempts = self._pool.state.pool.retries.attempts
+        if self._forwarder.is_closed():
+            attempts = 0
         for attempt in range(1, attempts + 1):
             server = self._pool.pick(key, self._forwarder.clock(), tried)
             if server is None:

@@ -108,9 +108,9 @@ class SecondaryViews:
             for key in (region.name, service_key(service.name, region.name))
         }
         states = {key: inputs.states[key] for key in sorted(state_keys & inputs.states.keys())}
+        owners = {*regions, *(region.name for region in regions.values())}
         addresses = {
-            name: inputs.addresses[name]
-            for name in sorted(regions.keys() & inputs.addresses.keys())
+            name: inputs.addresses[name] for name in sorted(owners & inputs.addresses.keys())
         }
         # The service of an ALIAS may be in another zone, so the digest of this zone's configuration
         # doesn't cover it.

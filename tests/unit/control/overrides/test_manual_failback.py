@@ -18,6 +18,7 @@ from gslb.control.overrides.manual_failback import (
 from gslb.health.overrides import FAILBACK, Overrides
 from gslb.model import Location, Region, RegionStatus, Service, State, Status
 from gslb.steering.policies.failover import Failover
+from gslb.steering.policies.fence import Fence
 from gslb.steering.policies.nearest import Nearest
 from gslb.steering.policies.tiers import Tiers
 
@@ -60,6 +61,13 @@ def drains(*targets, author=FAILBACK):
         (replace(WWW, chain=(Nearest(),)), status(us=DOWN), ["www@us"]),
         (replace(ONLY_EU, chain=(Nearest(),)), status(us=DOWN), []),
         (WWW, status(us=DOWN), []),
+        (replace(WWW, chain=(Fence(countries={"DE": ("eu",)}), Failover())), status(us=DOWN), []),
+        (
+            replace(WWW, chain=(Fence(countries={"US": ("us",)}), Failover())),
+            status(us=DOWN),
+            ["www@us"],
+        ),
+        (replace(WWW, chains_by_location={"country JP": (Failover(),)}), status(us=DOWN), []),
         (replace(WWW, chain=(Tiers((("eu", "us"),)), Nearest())), status(ap=DOWN), []),
         (WWW, status(eu=replace(DOWN, forced=True)), []),
         (WWW, status(eu=DOWN, us=DOWN, ap=DRAINING), []),
