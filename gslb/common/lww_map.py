@@ -114,10 +114,16 @@ class LwwMap(Generic[T]):
             key=lambda entry: entry.stamp,
         )
 
-    def put(self, entry: T, now_ms: int) -> bool:
-        """Store a local entry. Return False if the map is full; tombstones always fit."""
+    def put(self, entry: T, now_ms: int, *, may_displace: bool = False) -> bool:
+        """Store a local entry. Return False if the map is full; tombstones always fit.
+
+        With `may_displace`, an entry takes the room of one in a much larger group.
+        """
         others = [other for other in self.active(now_ms) if other.key != entry.key]
-        if entry.is_active(now_ms) and len(others) >= self._capacity:
+        sizes = Counter(map(self._group_of, others))
+        is_small = 2 * (sizes[self._group_of(entry)] + 1) <= max(sizes.values(), default=0)
+        is_full = len(others) >= self._capacity and not (may_displace and is_small)
+        if entry.is_active(now_ms) and is_full:
             return False
         self._restored.discard(entry.key)
         self.entries[entry.key] = entry

@@ -55,6 +55,12 @@ class OwnedAddress(NamedTuple):
     address: str
 
 
+class _Witness(NamedTuple):
+    vantage: str
+    region: str
+    family: int
+
+
 VotesField = ReportField[tuple[ReportedVote, ...]]
 _VOTES = Annotated[tuple[Row[ReportedVote], ...], Entries(VOTES_MAX)]
 REGION_ADDRESSES: VotesField = declare_field(
@@ -125,7 +131,8 @@ class AddressHealth:
             and len(self.sets[key.owner].all) > 1
         ]
 
-        supported = [key for key in doubted if self._is_supported(key)]
+        witnesses = self._witnesses() if doubted else set()
+        supported = [key for key in doubted if self._is_supported(key, witnesses)]
         self._supported_since = {key: self._supported_since.get(key, now) for key in supported}
         statuses = {key: self._decide(key, now) for key in doubted}
         self.faults = {
@@ -207,7 +214,16 @@ class AddressHealth:
             return RegionStatus(State.DRAINING, heard[0].reason)
         return status
 
-    def _is_supported(self, key: OwnedAddress) -> bool:
+    def _witnesses(self) -> set[_Witness]:
+        """Return who sees which region up in which family, from outside its host."""
+        return {
+            _Witness(vantage, self.sets[key.owner].region, family_of(key.address))
+            for key, votes in self.votes.items()
+            for vantage, vote in votes.items()
+            if vote.state is AddressState.UP and vantage not in self.on_its_host(key)
+        }
+
+    def _is_supported(self, key: OwnedAddress, witnesses: Iterable[_Witness]) -> bool:
         """Return whether other hosts show that a failure isn't the fault of those who see it.
 
         This is for two regions, where an observer has no second address to confirm a failure with.
@@ -223,13 +239,10 @@ class AddressHealth:
 
         region = self.sets[key.owner].region
         return any(
-            vote.state is AddressState.UP
-            and views.get(vantage) is not State.DOWN
-            and vantage not in self.on_its_host(other)
-            for other, votes in self.votes.items()
-            if self.sets[other.owner].region != region
-            and family_of(other.address) == family_of(key.address)
-            for vantage, vote in votes.items()
+            witness.region != region
+            and witness.family == family_of(key.address)
+            and views.get(witness.vantage) is not State.DOWN
+            for witness in witnesses
         )
 
     def on_its_host(self, key: OwnedAddress) -> Collection[str]:

@@ -314,7 +314,8 @@ class Overrides(LwwMap[Override]):
             wait_stamp=wait_stamp,
         )
 
-        if not self.put(override, now_ms):
+        # A wait protects data, and nobody is there to make room for it.
+        if not self.put(override, now_ms, may_displace=override.is_wait):
             raise ValueError(
                 f"there are {OVERRIDES_MAX} overrides already: remove one first, see `gslb status`"
             )

@@ -8,6 +8,7 @@ import contextlib
 import pytest
 
 from gslb.control.overrides.manual_failback import RETURN_TOGETHER_S, SAME_LOSS_MS
+from gslb.http.probe_token import probe_tokens
 from gslb.tools.demo.clients import NoAnswer, get
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import use_node_keys
@@ -26,6 +27,7 @@ from tests.simulation.helpers import (
 )
 from tests.simulation.http_clients import request, serving_region
 from tests.simulation.network import network
+from tests.simulation.trace import NEAREST
 
 PRIMARY, STANDBY = ["dublin"] * 2, ["virginia"] * 2
 SITES = ("edge-1", "redis", "dublin"), ("edge-2", "redis-2", "virginia")
@@ -155,6 +157,10 @@ def test_no_request_reaches_the_servers_of_a_region_that_waits(new_cluster, of_s
     assert request(cluster, "edge-1", Cookie=cookie).headers["x-gslb-region"] == "virginia"
     for region in cluster.topology.regions:
         assert b"virginia" in request(cluster, region, Cookie=cookie).body
+    token = probe_tokens("simulated", ["c" * 64])[0]
+    as_check = {"X-Gslb-Hop": "check", "X-Gslb-Probe": token.decode()}
+    for fields in ({"Host": address("dublin-a")}, as_check):
+        assert b"dublin-web" not in request(cluster, "dublin", **fields).body
 
     cluster.kill("virginia-web-1")
     for _ in range(8):
@@ -263,6 +269,18 @@ def test_a_failed_uplink_of_the_standby_does_not_make_the_primary_wait(new_clust
         cluster.wait(0.25)
     assert dns_regions(cluster) == PRIMARY
     assert waiting(cluster) == waiting(cluster, "edge-2") == []
+
+
+def test_a_client_that_opens_the_breaker_of_a_route_makes_no_region_wait(new_cluster):
+    cluster = prepare(new_cluster)
+    check = {"type": "http", "path": "/health"}
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", check=check)
+    route = {"match": {}, "pool": "web", "breaker": {"failures": 5}}
+    cluster.file("dublin.yaml").update("balancer", routes=[route])
+    start(cluster)
+    cluster.servers["dublin-web-1"].statuses["/broken"] = 500
+    assert [cluster.get("dublin", "/broken").status for _ in range(8)][-1] == 503
+    stays(cluster, PRIMARY, for_s=FAILOVER_S + 2)
 
 
 def test_an_edge_that_has_missed_a_failback_does_not_go_back_to_the_standby(new_cluster):

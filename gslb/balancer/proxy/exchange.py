@@ -115,6 +115,7 @@ class HttpExchange(Request):
     specials: Sequence[Field] = ()
     hop: Peer | None = None  # the client, if an edge or another region has forwarded the request
     has_invalid_signature = False  # it claims to be forwarded so, but its signature is wrong
+    is_signed_check = False  # it is a service's check, with a signature for exactly this request
     assigned_id = b""  # by a trusted proxy
     scheme = b""  # see `client_scheme`
     upgrade = b""  # the protocols that the server may switch to

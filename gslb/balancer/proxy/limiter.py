@@ -250,7 +250,7 @@ class Limiter:
     def _limit_concurrency(
         self, limiter: ConcurrencyLimiter, exchange: HttpExchange
     ) -> Refusal | None:
-        if self._is_exempt(limiter.name, exchange.client):
+        if exchange.is_signed_check or self._is_exempt(limiter.name, exchange.client):
             return None
         if exceeded := limiter.enter(self.shedder.shares[self._priority(exchange)]):
             refusal = Refusal(503, _CONCURRENCY_REASONS[exceeded], _RETRY_AFTER_FIELD)

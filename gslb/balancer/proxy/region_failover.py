@@ -28,6 +28,7 @@ from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.client_certificate import forwarded_certificate
 from gslb.http.forwarding import Peer, client_scheme, uses_tls
 from gslb.http.own_responses import ERRORS
+from gslb.http.probe_token import is_signed_check, probe_tokens
 from gslb.http.request import host_name
 from gslb.http.request_head import RequestHead, request_specials
 from gslb.http.signed_urls import is_presigned
@@ -241,6 +242,10 @@ class RegionFailover:
             )
         return None
 
+    def has_signed_check(self, exchange: HttpExchange) -> bool:
+        """Whether a request has the signature of a service's check."""
+        return is_signed_check(exchange, (self._secret, *self._old_secrets))
+
     # Waiting for a manual failback
 
     def waits_as_a_whole(self) -> bool:
@@ -261,15 +266,20 @@ class RegionFailover:
 
         An operator's drain lets sessions and late clients finish, so it counts only once they end.
         """
-        if not self.waits or exchange.request.is_check or exchange.route.config.stays_in_region:
+        if not self.waits or exchange.is_signed_check or exchange.route.config.stays_in_region:
             return False
         assert self._world is not None
         plan, status = self._world.plan, self._world.status
+        # Without `secrets.cookie`, no other node can sign a check for this one.
+        if exchange.request.is_check and plan.probe_tokens == probe_tokens(plan.cluster, ()):
+            return False
         here = self._runtime.balancer.region
         host = host_name(exchange.host)
         steered, named = self._find_service(exchange.host)
         # The region's own name may stand for several services, of which only some wait.
-        is_for_all = not self.session_share
+        is_for_all = not self.session_share or all(
+            here in status.waiting.get(name, ()) for name in self._rule.services
+        )
         service = plan.services.get(steered if steered and is_for_all else plan.service_of(host))
         if service is None:
             return False

@@ -315,6 +315,9 @@ def _fail_without_route(_: HttpExchange) -> str:
 
 
 def _ask_breaker(breaker: RouteBreaker, exchange: HttpExchange) -> str | None:
+    # One client can open the breaker, and must not make the service count as down by that.
+    if exchange.is_signed_check:
+        return None
     exchange.permit = breaker.admit(exchange.request.started)
     return "route_open" if exchange.permit is None else None
 

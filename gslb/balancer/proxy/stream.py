@@ -241,6 +241,7 @@ class Stream:
             peer = exchange.hop
             if is_check(head.specials) and has_token(data, self._runtime.clients.probe_tokens):
                 self.request.is_check = True
+                exchange.is_signed_check = self._shared.failover.has_signed_check(exchange)
                 self._writer.closing = True
 
         # Believe the forwarding fields only if they come from a trusted proxy.

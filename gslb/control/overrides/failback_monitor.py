@@ -186,7 +186,9 @@ class FailbackMonitor(Component):
             witnesses = [
                 _witness(member)
                 for member in self._members.alive(now)
-                if member.has_values and now - member.current_at(HEALTH_CHANGED) <= FRESH_S
+                if member.has_values
+                and now - member.heard_at <= FRESH_S
+                and HEALTH_CHANGED.name not in member.missing_since  # a Redis may withhold it
             ]
             is_over = is_up and self._members.knows_enough(now)
             if not self._is_proven(wait.target, now):

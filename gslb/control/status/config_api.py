@@ -25,7 +25,8 @@ _SECRETS_IN_URLS = (
 # Header fields of checks and routes may have secrets, too. Only their names tell.
 _HEADER_KEYS = {"headers", "request_headers", "response_headers"}
 _is_secret_field = re.compile(
-    r"auth(?!enticate)|cookie|credential(?!s)|key|passw|secret|signature|token", re.IGNORECASE
+    r"auth(?!enticate)|cookie|(?<!allow-)credential|jwt|key|passw|secret|signature|token|verif",
+    re.IGNORECASE,
 ).search
 
 

@@ -408,3 +408,12 @@ def test_a_failback_of_a_wildcard_is_not_one_of_the_names_below_it():
         assert (
             OverrideIndex(overrides.states(NOW)).latest("shop.apps.test@eu") is not None
         ) is others
+
+
+def test_the_overrides_of_one_region_leave_room_for_the_wait_of_another():
+    overrides = Overrides("edge-1")
+    for number in range(OVERRIDES_MAX):
+        overrides.set(f"us/web/s{number}", "drain", reason="", author="ada", now_ms=1)
+    overrides.set("eu", "drain", reason="", author="failback", now_ms=2)
+    assert overrides.of_region("eu", 2).is_wait
+    assert len(overrides.active(2)) == OVERRIDES_MAX
