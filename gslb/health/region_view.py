@@ -16,6 +16,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from gslb.common.distance import RoundTrip
+from gslb.common.text import quoted
 from gslb.health.capacity_share import SHARE_MIN
 from gslb.health.evidence import OWN_PROBE, Evidence
 from gslb.health.mass_failure import LastProbes, MassFailureGuard
@@ -415,7 +416,7 @@ class RegionHealth:
                 up[name] = status.state is State.UP and (status.forced or not self.isolated)
 
             if not status.forced and report is not SelfReportState.NO_SERVERS:
-                status = _with_probe_result(status, observation, self.node)
+                status = self._with_failure(name, status)
 
             share = 1.0 if status.forced else self._share(reports[name], now)
             if share < 1.0 and status.state is not State.DOWN:
@@ -454,6 +455,19 @@ class RegionHealth:
             if not (status.forced or status.state is State.UNKNOWN):
                 self.last_good[name] = status.state
         return statuses
+
+    def _with_failure(self, name: str, status: RegionStatus) -> RegionStatus:
+        """Add the result of a probe. On a blocked region's host, that of another observer."""
+        observation = self.observations.get(name)
+        is_up_here = observation is not None and observation.tracker.state is State.UP
+        if not (name in self.blocked and is_up_here and status.state is State.DOWN):
+            return _with_probe_result(status, observation, self.node)
+        failures = self.reasons(name)
+        if not failures:
+            return status
+        vantage = min(failures)
+        failure = f"last probe from {vantage}: {quoted(failures[vantage])}"
+        return replace(status, reason=f"{status.reason}; {failure}")
 
     def _update_blocked(self, vantages: Mapping[str, Mapping[str, State]], now: float) -> None:
         """Find the regions that only their own host sees up, and whether another one is better."""

@@ -95,23 +95,33 @@ class Network(NamedTuple):
     is_private: bool
 
 
+class PrivateNetwork(NamedTuple):
+    """The private addresses that are taken to be in one network."""
+
+    region: str
+    family: int
+    is_internal: bool
+
+
 @dataclass(slots=True)
 class Reach:
     """Which networks an observer reaches. All its Targets share this.
 
     Attributes:
         answered_at: When an address on another host, which was up, last passed a probe.
-        private_regions: The regions and families of which a private address has passed a probe.
-            Any number of unconnected networks may use the same range, so only this shows that the
-            observer is in the right one.
+        private_networks: Those in which an address has passed a probe. Any number of unconnected
+            networks may use the same range, so only this shows that the observer is in the right one.
     """
 
     answered_at: dict[Network, float] = field(default_factory=dict)
-    private_regions: set[tuple[str, int]] = field(default_factory=set)
+    private_networks: set[PrivateNetwork] = field(default_factory=set)
 
     def keep(self, regions: Collection[str]) -> None:
         """Forget all other regions."""
-        self.private_regions = {key for key in self.private_regions if key[0] in regions}
+        self.private_networks = {one for one in self.private_networks if one.region in regions}
+
+    def record_answer(self, address: str, now: float) -> None:
+        self.answered_at[Network(family_of(address), is_private(address))] = now
 
     def has_answered_after(self, network: Network, time: float) -> bool:
         """Return whether this network, or the public one of its family, has answered since then."""
@@ -162,6 +172,7 @@ class _Target:
 
     network: Network
     tracker: Tracker
+    is_internal: bool = False
     failure: str = ""
     failing_since: float | None = None
     is_confirmed: bool = False
@@ -203,6 +214,8 @@ class Targets:
             or _Target(Network(family_of(address), is_private(address)), options.tracker())
             for address in addresses.all
         }
+        for address, target in self._targets.items():
+            target.is_internal = address in addresses.internal
         self._round = {address: one for address, one in self._round.items() if address in known}
 
     @property
@@ -249,8 +262,12 @@ class Targets:
         )
 
     def _has_passed_privately(self, target: _Target) -> bool:
-        key = self._addresses.region, target.network.family
-        return target.network.is_private and key in self._reach.private_regions
+        return self._private_network(target) in self._reach.private_networks
+
+    def _private_network(self, target: _Target) -> PrivateNetwork | None:
+        if not target.network.is_private:
+            return None
+        return PrivateNetwork(self._addresses.region, target.network.family, target.is_internal)
 
     def votes(self) -> dict[str, AddressVote]:
         """Return this observer's view of the addresses that it can judge."""
@@ -339,8 +356,8 @@ class Targets:
         if body and (report := parse_self_report(body)) is not None:
             target.report = _AddressReport(report.state, body)
 
-        if target.network.is_private:
-            self._reach.private_regions.add((self._addresses.region, target.network.family))
+        if private_network := self._private_network(target):
+            self._reach.private_networks.add(private_network)
         # When the observer's own network returns, one address is the first to respond. By the time
         # that it is up again, the others have been probed, too, so it confirms no outdated failure.
         if target.tracker.state is State.UP:

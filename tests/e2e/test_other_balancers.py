@@ -138,6 +138,6 @@ def test_a_certificate_must_fit(small, tmp_path):
             "DNS leaves out the other",
         )
         assert re.search(
-            f"target {theirs} of region us-east is down .*certificate",
+            f"address {theirs} of region us-east is down .*certificate",
             cluster.log_tail("edge-1", 99),
         )

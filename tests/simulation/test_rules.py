@@ -206,6 +206,8 @@ def test_5_clients_leave_a_region_that_only_its_own_host_reaches(new_cluster):
         assert cluster.resolve(edge="edge-2") == ["virginia"]
         assert cluster.logged("edge-1", "only its own host sees it up; edge-2 and virginia see it")
         cluster.wait(AWAY_MIN_S + 1)
+        [page] = [one for one in cluster.status().problems if one.rule == "region_down"]
+        assert 'last probe from edge-2: "no answer within' in page.text
     # The edge on its host never saw it fail, but must also return the clients gradually.
     cluster.until(lambda: cluster.logged("edge-1", "its clients return gradually"), within_s=10)
 

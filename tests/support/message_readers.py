@@ -55,7 +55,7 @@ from gslb.health.name_server_check import NameServerCheck
 from gslb.health.overrides import Overrides
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
-from gslb.health.targets import Targets
+from gslb.health.targets import AddressSet, Reach, Targets
 from gslb.http import grpc
 from gslb.http.chunked import ChunkedBody, ChunkedEncoder, ObservedChunks, PayloadCounter
 from gslb.http.client_address import NOBODY, client_end, parse_networks
@@ -372,8 +372,8 @@ def read_probe(data: bytes) -> None:
     regions = RegionHealth("edge", ProbeOptions())
     regions.configure(["eu"], ProbeOptions())
     regions.record_probe("eu", True, "", data, 1.0)
-    targets = Targets()
-    targets.configure(RegionAddresses(("192.0.2.1",)), ProbeOptions())
+    targets = Targets(Reach())
+    targets.configure(AddressSet("eu", RegionAddresses(("192.0.2.1",))), ProbeOptions())
     targets.record_probe("192.0.2.1", True, "", 1.0, 0.1, data)
 
 

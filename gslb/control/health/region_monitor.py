@@ -12,6 +12,7 @@ import math
 import time
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import replace
+from urllib.parse import urlsplit
 
 from gslb.common.events import emit
 from gslb.config.compile.certificate_names import automatic_regions
@@ -52,6 +53,7 @@ from gslb.health.region_reports import FAILURES, REGION_STATE, ROUND_TRIPS, VIEW
 from gslb.health.region_view import RegionHealth
 from gslb.health.targets import AddressSet, Reach, RoundResult, options_of
 from gslb.health.uptimes import LostRegions
+from gslb.http.client_address import parse_address
 from gslb.model import (
     Plan,
     Region,
@@ -129,6 +131,7 @@ class RegionMonitor(Component):
         self._state_changes = StateChanges()
         self.failover_services: Mapping[str, Service] = {}
         self._fences: Fences = {}
+        self._url_addresses: dict[str, str] = {}  # of the regions whose URL has one
         self._active_passive: set[str] = set()  # the regions of services that are never split
         self.addresses = AddressMonitor(
             self.health, members, REGION_ADDRESSES, Reach(), view_changed
@@ -163,6 +166,8 @@ class RegionMonitor(Component):
         self.health.shared_hosts = shared_hosts(self._plans.config)
         self._shares.configure(plan, external=rules.keys())
         self.addresses.reach.keep(regions)
+        hosts = {name: urlsplit(region.url).hostname or "" for name, region in regions.items()}
+        self._url_addresses = {name: host for name, host in hosts.items() if parse_address(host)}
         self._active_passive = {
             region.name
             for service in plan.services.values()
@@ -239,6 +244,9 @@ class RegionMonitor(Component):
         address = self._address_of(key)
         if not address:
             self._record_result(name, RoundResult(ok, reason, took_s, body), now)
+            is_up = ok and self.health.observations[name].tracker.state is State.UP
+            if is_up and name in self._url_addresses:
+                self.addresses.reach.record_answer(self._url_addresses[name], now)
             return
 
         targets = self.addresses.targets[name]

@@ -109,7 +109,7 @@ class ServiceMonitor(Component):
     def _set_targets(self) -> None:
         """Tell the probe runner which checks this node runs, at intervals that stay within RATE.
 
-        The key of a check is its pair. If the service has its own addresses, one of them follows.
+        The key of a check is its pair. If the service has several addresses there, one follows.
         """
         plan = self._plans.plan
         checked = {pair: self._configured_probes[pair] for pair in self.health.options}
@@ -142,7 +142,8 @@ class ServiceMonitor(Component):
                 targets[pair] = target
             else:
                 for address in probe.addresses.all:
-                    targets[*pair, address] = replace(target, addresses=(address,))
+                    key = (*pair, address) if len(probe.addresses.all) > 1 else pair
+                    targets[key] = replace(target, addresses=(address,))
         self.probes.runner.set_targets(targets)
 
     def _destinations(self, region: Region) -> tuple[str, ...]:
@@ -155,12 +156,18 @@ class ServiceMonitor(Component):
             return self._reachable.get(region.name) or direct
         return ()
 
+    def _split(self, key: Hashable) -> tuple[Pair, str]:
+        """Return the pair in the key of a check, and the service's own address or ""."""
+        service, region, *named = cast("tuple[str, ...]", key)
+        own = self._configured_probes[service, region].addresses
+        return (service, region), (named or own.all)[0] if own else ""
+
     # Evidence
 
     def _record_result(
         self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
     ) -> None:
-        pair, address = _split(key)
+        pair, address = self._split(key)
         _, region = pair
         responded = ok or body is not None
         if address:
@@ -181,7 +188,7 @@ class ServiceMonitor(Component):
             self._has_new_results = True
 
     def _is_changing(self, key: Hashable) -> bool:
-        pair, address = _split(key)
+        pair, address = self._split(key)
         if address and self.addresses.targets[service_key(*pair)].is_changing(address):
             return True
         observation = self.health.observations[pair]
@@ -352,9 +359,3 @@ class ServiceMonitor(Component):
             down=down,
         )
         return ServiceChecksSection(summary)
-
-
-def _split(key: Hashable) -> tuple[Pair, str]:
-    """Return the pair in the key of a check, and its address or ""."""
-    service, region, *address = cast("tuple[str, ...]", key)
-    return (service, region), "".join(address)

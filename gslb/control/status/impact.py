@@ -392,7 +392,7 @@ def _gaps(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
     with_failed_address = {
         problem.component.partition(" ")[0]
         for problem in facts.problems
-        if problem.rule == "address_down"
+        if problem.rule in {"address_down", "health_uncertain"} and " " in problem.component
     }
     for name in sorted(with_failed_address.intersection(counted)):
         yield name, "Health checks fail for an address of {}; unanswered requests aren't counted"

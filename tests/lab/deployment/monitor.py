@@ -110,7 +110,9 @@ class Monitor:
         reply = dns.message.from_wire(self._socket.recv(4096))
         question = self._questions[reply.id]
         records = itertools.chain.from_iterable(reply.answer)
-        regions = frozenset(self._region_at[record.address] for record in records)
+        regions = frozenset(
+            self._region_at.get(record.address, record.address) for record in records
+        )
         answer = Answer(time.monotonic(), *question, regions)
         previous = self._latest.get(question, answer)
         if previous.regions != regions:

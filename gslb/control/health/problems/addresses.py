@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from gslb.common.text import quoted, some_names
-from gslb.health.address_view import AddressHealth, OwnedAddress
+from gslb.health.address_view import AddressHealth
 from gslb.health.targets import AddressState
 from gslb.model import State
 from gslb.model.identifiers import OverrideTarget
@@ -31,6 +31,8 @@ def address_problems(health: AddressHealth, ignored: Collection[str] = ()) -> It
         family = family_of(key.address)
         if usable[key.owner].lost == family and key.address not in health.sets[key.owner].internal:
             text = f"{owner} is down for IPv{family}: {key.address}: {status.reason}"
+            if health.sets[key.owner].is_active_passive:
+                text += "; it stays in the answers of services with a leader or a manual failback"
             yield Problem("address_down", " ".join(key), text, "page")
         else:
             text = f"{key.address} of {owner} is down, and excluded from answers: {status.reason}"
@@ -47,7 +49,6 @@ def _unreached_addresses(health: AddressHealth, ignored: Collection[str]) -> Ite
         for vantage, vote in votes.items()
         if vote.state not in _FAILING
     }
-    by_observer: dict[str, list[OwnedAddress]] = {}
     for key, votes in health.votes.items():
         if key in health.faults or key.owner in ignored:
             continue
@@ -61,12 +62,10 @@ def _unreached_addresses(health: AddressHealth, ignored: Collection[str]) -> Ite
                 f"the fault may be theirs: {health.failure(key)}"
             )
             yield Problem("address_down", " ".join(key), text, "page")
-        else:
-            for vantage in observers:
-                by_observer.setdefault(vantage, []).append(key)
-
-    for vantage, keys in by_observer.items():
-        addresses = some_names(f"{key.address} of {owner_text(key.owner)}" for key in keys)
-        reason = quoted(health.votes[keys[0]][vantage].reason)
-        text = f"{vantage} can't reach {addresses}: {reason} (others can)"
-        yield Problem("health_uncertain", f"{vantage} {health.report_field.name}", text)
+        elif observers:
+            reason = quoted(votes[observers[0]].reason)
+            text = (
+                f"{some_names(observers)} can't reach {key.address} of {owner_text(key.owner)}: "
+                f"{reason} (others can)"
+            )
+            yield Problem("health_uncertain", " ".join(key), text)
