@@ -52,6 +52,8 @@ def test_broken_ipv6_moves_only_ipv6_clients_and_names_the_address(new_cluster):
         text = problem_texts(cluster)["address_down", "page"]
         assert text.startswith(f"region dublin is down for IPv6: {ipv6_address('dublin-a')}: no ")
         assert set(region_states(cluster).values()) == {"up"}
+        explanation = cluster.output("explain", NEAREST, "--client", "141.20.0.1")
+        assert "dublin: down for IPv6" in explanation
 
         # It starts with the last good state (rule 9).
         cluster.kill("edge-1")

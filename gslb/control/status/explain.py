@@ -160,7 +160,7 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
             service, location, status_for_claims(service, status), inputs.evidence, decisions
         ),
         answers=answers,
-        family_notes=_zone_notes(service, plan) or _family_notes(service),
+        family_notes=_zone_notes(service, plan) or _family_notes(service, status),
         addresses_by_leader=by_leader,
         claim_note=_claim_note(query_name, service, inputs),
     )
@@ -255,7 +255,7 @@ def _zone_notes(service: Service, plan: Plan) -> list[str]:
     return ["its name is in none of the zones, so only the front door steers its clients"]
 
 
-def _family_notes(service: Service) -> list[str]:
+def _family_notes(service: Service, status: Status) -> list[str]:
     """Return notes on where IPv4 and IPv6 may lead to different regions, or why they can't."""
     if service.is_ipv4:
         return ["no client gets IPv6 addresses (`families: ipv4`)"]
@@ -273,6 +273,8 @@ def _family_notes(service: Service) -> list[str]:
                 f"{', '.join(regions)}: no IPv{family} address, so clients get those of another "
                 "region, and may go there"
             )
+        if lost := [one.name for one in service.regions if status.is_family_down(one, family)]:
+            notes.append(f"{', '.join(lost)}: down for IPv{family}, see `gslb status`")
     return notes
 
 
