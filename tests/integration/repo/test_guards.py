@@ -105,7 +105,6 @@ GUARDS = [
         " and vantage not in self.shared_hosts.get(name, ())",
         "",
         "tests/unit/health/test_region_view.py",
-        simulated="test_5_hosts_that_see_only",
     ),
     Guard(
         5,
