@@ -374,6 +374,11 @@ class OverrideIndex:
             return None
         return latest_match((self._active[index] for index in sorted(positions)), name)
 
+    def of_service(self, service: str, region: str) -> Override | None:
+        """Return the last override of a service in a region, or else of the region."""
+        own = self.latest(service_key(service, region)) if service else None
+        return own or self.latest(region)
+
     def of_server(self, region: str, pool: str, server: str) -> Override | None:
         """Return the last override of a server, or else of its pool."""
         of_server = self.latest(str(OverrideTarget(region, pool, server)))
@@ -394,15 +399,13 @@ class Exclusions:
             A reason for messages: "drain", "down", "unhealthy" or "weight 0". It is empty if the
             region does take new clients.
         """
-        targets = [region, service_key(service, region)] if service else [region]
-
-        # An override for the service takes precedence over one for the region.
-        override = self._states.latest(targets[-1]) or self._states.latest(region)
+        override = self._states.of_service(service, region)
         if override is not None and override.action != "up":
             return override.action
         if override is None and health is State.DOWN:
             return "unhealthy"
 
+        targets = [region, service_key(service, region)] if service else [region]
         for target in targets:
             override = self._weights.latest(target)
             if override is not None and not override.weight:

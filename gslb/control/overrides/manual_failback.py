@@ -77,8 +77,7 @@ def waiting_regions(
             continue
         stamps = {}
         for region in service.regions:
-            key = service_key(service.name, region.name)
-            override = index.latest(key) or index.latest(region.name)
+            override = index.of_service(service.name, region.name)
             if override is not None and override.action != "up" and _is_manual(service, region):
                 stamps[region.name] = override.wait_stamp or override.stamp
         if stamps:
@@ -99,10 +98,9 @@ def expiring_pairs(services: Iterable[Service], active: Sequence[Override]) -> s
     pairs = set()
     for service in services if active else ():
         for region in service.regions:
-            key = service_key(service.name, region.name)
-            override = index.latest(key) or index.latest(region.name)
+            override = index.of_service(service.name, region.name)
             if override is not None and override.expires_ms:
-                pairs.add(key)
+                pairs.add(service_key(service.name, region.name))
     return pairs
 
 

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 from gslb.common.text import quoted, some_names
 from gslb.health.overrides import FAILBACK, Override, OverrideIndex
-from gslb.model import Service, State, Status, service_key
+from gslb.model import Service, State, Status
 from gslb.model.problems import Problem
 
 FORGOTTEN_AFTER_S = 86_400
@@ -107,7 +107,7 @@ def only_waiting_left(
         usable = [name for name, each in health.items() if each and each.state is not State.DOWN]
         if set(usable) <= set(waiting):
             for name in usable:
-                override = index.latest(service_key(service.name, name)) or index.latest(name)
+                override = index.of_service(service.name, name)
                 if override is not None:
                     affected.setdefault(override.target, []).append(service.name)
     for target, names in affected.items():

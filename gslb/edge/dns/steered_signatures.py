@@ -78,7 +78,7 @@ def _address_choices(
     for region in regions:
         if region.name in signed_addresses:
             previous = signed_addresses[region.name]
-            yield (previous.ipv4 if family == 4 else previous.ipv6)[:1]
+            yield previous.of(family)[:1]
 
 
 def dnssec_bytes_max(owner: SignedOwner) -> int:
