@@ -149,6 +149,11 @@ class SeriesTable:
             if metric == name:
                 yield tuple(values), slot
 
+    def total(self, rows: Iterable[Sequence[int]], *names: str) -> int:
+        """Return the sum of all series of these counters, in the rows of all processes."""
+        cells = [cell for name in names for _, cell in self.series(name)]
+        return sum(row[cell] for row in rows for cell in cells)
+
     def _add(self, slots: dict[str, int], metric: Metric, values: Labels) -> None:
         key = _series_key(metric.name, values)
         if key not in slots and self._next_free_cell + metric.width <= MAX_SERIES:

@@ -165,9 +165,7 @@ class FailbackMonitor(Component):
         return target not in self._unproven
 
     def _count_clients(self) -> int:
-        series = self._plans.series
-        cells = [cell for name in _CLIENT_COUNTERS for _, cell in series.series(name)]
-        return sum(row[cell] for row in self._context.scoreboard.counters for cell in cells)
+        return self._plans.series.total(self._context.scoreboard.counters, *_CLIENT_COUNTERS)
 
     def _with_waiting(self, status: Status) -> Status:
         services = self._plans.plan.services

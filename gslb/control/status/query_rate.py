@@ -32,8 +32,7 @@ class QueryRate(Component):
             self._report = {QUERY_RATE.name: round(max(0.0, rate), 1)}
 
     def _queries(self) -> int:
-        cells = [cell for _, cell in self._plans.series.series("gslb_dns_queries_total")]
-        return sum(row[cell] for row in self._context.scoreboard.counters for cell in cells)
+        return self._plans.series.total(self._context.scoreboard.counters, "gslb_dns_queries_total")
 
     def report(self) -> Mapping[str, float]:
         return self._report

@@ -5,15 +5,17 @@ from types import SimpleNamespace
 
 import pytest
 
+from gslb.common.telemetry import SeriesTable
 from gslb.control.status import query_rate
 from gslb.control.status.query_rate import QueryRate
 
 
 async def test_the_rate_is_that_of_all_workers_and_series_in_the_last_interval(monkeypatch):
     workers = [[1000, 0, 0], [0, 0, 0]]  # the last cell is another metric
-    series = {"gslb_dns_queries_total": [("udp", 0), ("tcp", 1)]}
+    series = SeriesTable()
+    series.slots = {"gslb_dns_queries_total\tudp": 0, "gslb_dns_queries_total\ttcp": 1, "other": 2}
     context = SimpleNamespace(role="edge", scoreboard=SimpleNamespace(counters=workers))
-    rate = QueryRate(context, SimpleNamespace(series=SimpleNamespace(series=series.get)))
+    rate = QueryRate(context, SimpleNamespace(series=series))
     intervals = [
         (10.0, [[1100, 20, 999], [30, 0, 999]]),
         (20.0, [[1200, 20, 999], [30, 0, 999]]),
